@@ -61,7 +61,8 @@ impl Disk for RealDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        // An empty one goes without a file descriptor, for lack of which it may have stayed empty.
+        fs::remove_dir(path).or_else(|_| fs::remove_dir_all(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
