@@ -6,6 +6,7 @@ mod decode;
 mod encode;
 mod json;
 mod names;
+mod reuse;
 mod schema;
 mod structs;
 mod tables;

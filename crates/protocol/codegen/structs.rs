@@ -1,7 +1,7 @@
 //! A message's module: its structs, their defaults, and the traits.
 
 use crate::codegen::schema::{Field, Message, Struct};
-use crate::codegen::{decode, encode, names, types};
+use crate::codegen::{decode, encode, names, reuse, types};
 
 /// The module of one message.
 pub(super) fn module(message: &Message) -> String {
@@ -19,9 +19,14 @@ pub(super) fn module(message: &Message) -> String {
         out += &format!("const MIN_SIZE: usize = {};\n", types::min_size(message, s));
         out += &decode::function(message, s);
         out += &encode::function(message, s);
-        out += "}\n";
+        if reuse::has_shelf(message, s) {
+            out += "fn array() -> Vec<Self> { Self::list() }\n}\n";
+            out += &reuse::list(s);
+        } else {
+            out += "}\n";
+        }
     }
-    out + &message_impl(message) + "}\n"
+    out + &message_impl(message) + &reuse::recycle(message) + "}\n"
 }
 
 /// The messages themselves, beside their modules.

@@ -1,7 +1,7 @@
 //! Kafka's wire protocol: messages, their codec, API keys, error codes and ids.
 //!
 //! The types in [`messages`] are generated from `schema/*.json` (Kafka's message definitions) by `codegen`. Decoding
-//! borrows from the input and allocates one vector an array; encoding appends to a byte vector and can leave out the
+//! borrows from the input and allocates one vector an array (but see [`reuse`]); encoding appends to a byte vector and can leave out the
 //! bytes of record batches. Input is never trusted: counts and lengths are checked against the bytes that are there.
 //!
 //! ```
@@ -36,6 +36,7 @@ mod primitive;
 mod reader;
 mod records;
 mod request;
+pub mod reuse;
 mod structs;
 mod uuid;
 mod writer;
@@ -66,6 +67,7 @@ pub mod messages {
         pub(crate) use std::borrow::Cow;
 
         pub(crate) use crate::message::{Message, Wire, absent, need};
+        pub(crate) use crate::reuse::{MOST_ARRAY_BYTES, Shelf};
         pub(crate) use crate::{DecodeError, EncodeError, Reader, Records, Str, Structs, Uuid, Writer};
     }
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));

@@ -45,6 +45,10 @@ pub(crate) trait Wire<'a>: Sized {
     const MIN_SIZE: usize;
     fn dec(r: &mut Reader<'a>, v: i16) -> Result<Self, DecodeError>;
     fn enc(&self, w: &mut Writer, v: i16) -> Result<(), EncodeError>;
+    /// An empty array to decode into.
+    fn array() -> Vec<Self> {
+        Vec::new()
+    }
 }
 
 /// Decodes when the version is one of `M`'s.

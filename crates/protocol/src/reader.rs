@@ -255,7 +255,8 @@ impl<'a> Reader<'a> {
     /// An array of structs, or null.
     pub(crate) fn opt_structs<T: Wire<'a>>(&mut self, flexible: bool, version: i16) -> Result<Option<Vec<T>>> {
         let Some(count) = self.shared_count::<T>(flexible, T::MIN_SIZE)? else { return Ok(None) };
-        let mut structs = Vec::with_capacity(count.min(MAX_PREALLOCATED));
+        let mut structs = T::array();
+        structs.reserve_exact(count.min(MAX_PREALLOCATED));
         for _ in 0..count {
             structs.push(T::dec(self, version)?);
         }
