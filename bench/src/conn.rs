@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use anyhow::{Context, Result, bail};
 
-/// Smallest receive buffer, in bytes.
+/// Smallest receive buffer, and the longest read, in bytes.
 const RECV_BYTES: usize = 256 << 10;
 /// The same of a frugal connection, in bytes: it is made anew for each reply.
 const FRUGAL_RECV_BYTES: usize = 4 << 10;
@@ -79,7 +79,9 @@ impl Conn {
     /// Reads once and hands each whole reply, without its length prefix, to `handle`.
     pub(crate) fn receive(&mut self, mut handle: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         self.make_room();
-        match self.stream.read(&mut self.inbox[self.end..]) {
+        // Megabytes in one read would count in the latency of all other connections.
+        let until = self.inbox.len().min(self.end + RECV_BYTES);
+        match self.stream.read(&mut self.inbox[self.end..until]) {
             Ok(0) => bail!("the server closed a connection"),
             Ok(len) => self.end += len,
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return Ok(()),
