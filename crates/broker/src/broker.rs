@@ -22,12 +22,12 @@ use milena_quorum::{DirectoryError, FormatError, QuorumError};
 use crate::cleaner::LogCleaner;
 use crate::controller::Controller;
 use crate::coordinators::CoordinatorThread;
-use crate::disk_threads::DiskThreads;
 use crate::flusher::FlushTimer;
 use crate::maintenance::Maintenance;
 use crate::replicas::Replicas;
 pub use crate::storage::Fatal;
 use crate::storage::{OpenReport, Storage};
+use crate::thread_pool::ThreadPool;
 
 /// How long a stop waits for requests in flight.
 const STOP_PATIENCE: Duration = Duration::from_secs(3);
@@ -35,7 +35,8 @@ const STOP_PATIENCE: Duration = Duration::from_secs(3);
 /// A running node.
 pub struct Broker {
     server: Server,
-    readers: DiskThreads,
+    readers: ThreadPool,
+    workers: ThreadPool,
     controller: Controller,
     maintenance: Maintenance,
     coordinators: CoordinatorThread,
@@ -181,6 +182,7 @@ impl Broker {
     /// When something can't be written; the next start then recovers.
     pub fn stop(self) -> Result<(), BrokerError> {
         self.server.stop(STOP_PATIENCE);
+        self.workers.stop();
         self.coordinators.stop();
         self.readers.stop();
         self.cleaner.stop();

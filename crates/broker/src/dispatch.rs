@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use milena_net::{Frames, Outgoing, Peer as NetPeer, Pipelining, Replies, Reply, Service};
-use milena_protocol::ApiKey;
-use smallvec::SmallVec;
+use milena_protocol::{ApiKey, reused};
 
 use crate::decided;
 use crate::handlers::{api_versions, produce};
@@ -12,6 +11,8 @@ use crate::registry::{self, Api, Handler};
 use crate::request::{Call, Header, OwnedRequest, Refusal};
 use crate::services::Services;
 use crate::session::Peer;
+use crate::storage::Fatal;
+use crate::thread_pool::ThreadPool;
 
 /// Most Produce requests that are taken together.
 const MOST_TAKEN_TOGETHER: usize = 256;
@@ -41,6 +42,11 @@ impl Dispatch {
             Err(refusal) => return Err(refusal),
         };
         match api.handler {
+            Handler::Now(handle) if call.is_long() => {
+                let request = OwnedRequest::new(&call, replies);
+                later(hand_over(&self.services.workers, request, &self.services, handle), replies);
+                Ok(())
+            }
             Handler::Now(handle) => replies.try_ready(|out| handle(&call, &self.services, out)),
             Handler::Either(handle) => handle(&call, &self.services, replies),
             Handler::Produce => unreachable!("serve_produce takes every version that is served"),
@@ -59,7 +65,7 @@ impl Dispatch {
 
     /// Takes the Produce requests at the front together; `false` when there are none.
     fn serve_produce(&self, frames: &mut Frames<'_>, replies: &mut Replies<'_>) -> Result<bool, Refusal> {
-        let mut taken: SmallVec<[&mut [u8]; 8]> = SmallVec::new();
+        let mut taken = reused!(&'static mut [u8]);
         while taken.len() < MOST_TAKEN_TOGETHER && frames.peek().is_some_and(is_produce) {
             taken.extend(frames.take());
         }
@@ -77,21 +83,22 @@ pub fn later(answer: impl Future<Output = Result<Reply, Refusal>> + 'static, rep
     replies.later(Box::pin(reply), Pipelining::Hold);
 }
 
-/// Has a reader thread answer a request that looks at files, or takes many locks.
+/// Has one of `threads` answer a request that looks at files, takes many locks or is long.
 ///
 /// # Errors
 /// Those of `handle`.
-pub async fn read(
+pub fn hand_over(
+    threads: &ThreadPool,
     request: OwnedRequest,
-    services: Arc<Services>,
+    services: &Arc<Services>,
     handle: fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), Refusal>,
-) -> Result<Reply, Refusal> {
-    let readers = services.readers.clone();
-    let answered = readers.ask(move || {
+) -> impl Future<Output = Result<Reply, Refusal>> + use<> {
+    let (threads, services) = (threads.clone(), Arc::clone(services));
+    let answer = move || {
         let mut out = Outgoing::new();
         handle(&request.call(), &services, &mut out).map(|()| out)
-    });
-    answered.await.map_or_else(|| Ok(Reply::close("its read was given up")), |out| out.map(Reply::frame))
+    };
+    async move { threads.ask(answer).await.ok_or(Refusal::GivenUp)?.map(Reply::frame) }
 }
 
 /// The API that serves a request.
@@ -127,6 +134,10 @@ impl Service for Dispatch {
     }
 
     fn disconnect(&self, _peer: Peer) {}
+
+    fn reactor_failed(&self) {
+        self.services.storage.failures().end(Fatal::Panic { thread: "reactor" });
+    }
 }
 
 /// A later answer that is a whole frame.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::{ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
@@ -15,6 +15,8 @@ use crate::partition::{Partition, TopicIdentity};
 pub const INITIAL_EPOCH: i32 = 0;
 /// Epoch of a request that wants no session, or ends one.
 pub const FINAL_EPOCH: i32 = -1;
+/// Most bytes that a session, or a fetch that waits, keeps for partitions that do not exist.
+const MOST_UNKNOWN_BYTES: usize = 256 << 10;
 
 /// One partition that is fetched.
 #[derive(Clone)]
@@ -127,9 +129,17 @@ impl FetchPartitions {
         self.slots.is_empty()
     }
 
+    /// Whether they may stay in memory for as long as the client likes: there is an end to the partitions that exist, and
+    /// none to those that a client makes up.
+    pub fn may_be_kept(&self) -> bool {
+        let unknown = self.slots.iter().filter(|slot| slot.is_unknown());
+        unknown.map(|slot| size_of::<Slot>() + slot.topic.name.len()).sum::<usize>() <= MOST_UNKNOWN_BYTES
+    }
+
     /// Moves those for which `served` holds behind the others, so that every partition gets its turn.
     pub fn rotate(&mut self, served: impl Fn(usize) -> bool) {
-        let mut new_place = vec![0; self.slots.len()];
+        let mut new_place = reused!(usize);
+        new_place.resize(self.slots.len(), 0);
         let waiting = (0..self.slots.len()).filter(|&at| !served(at)).count();
         let (mut front, mut back) = (0, waiting);
         for (at, place) in new_place.iter_mut().enumerate() {
@@ -230,6 +240,9 @@ pub struct Session {
     /// What it fetches.
     pub partitions: Arc<Mutex<FetchPartitions>>,
     epoch: i32,
+    /// How many partitions.
+    size: usize,
+    began: Instant,
     used: Instant,
 }
 
@@ -242,15 +255,21 @@ pub struct FetchSessions {
 
 impl FetchSessions {
     /// Room for `most` sessions (`max.incremental.fetch.session.cache.slots`); one that was not used for `eviction` may
-    /// have to go for a new one.
+    /// have to go for a new one, and one that was used for longer than that for a new one with more partitions.
     pub fn new(most: usize, eviction: Duration) -> Self {
         Self { most, eviction, sessions: Mutex::default() }
     }
 
-    /// Begins a session over `partitions`; 0 when there is no room.
-    pub fn begin(&self, partitions: &Arc<Mutex<FetchPartitions>>, uses_topic_ids: bool, now: Instant) -> i32 {
+    /// Begins a session over `partitions`, which are `size` many; 0 when there is no room.
+    pub fn begin(
+        &self,
+        partitions: &Arc<Mutex<FetchPartitions>>,
+        size: usize,
+        uses_topic_ids: bool,
+        now: Instant,
+    ) -> i32 {
         let mut sessions = self.sessions.lock();
-        if sessions.len() >= self.most && !self.evict_one(&mut sessions, now) {
+        if sessions.len() >= self.most && !self.evict_one(&mut sessions, size, now) {
             return 0;
         }
         let id = loop {
@@ -260,8 +279,13 @@ impl FetchSessions {
             }
         };
         let partitions = Arc::clone(partitions);
-        sessions.insert(id, Session { id, uses_topic_ids, partitions, epoch: 1, used: now });
+        sessions.insert(id, Session { id, uses_topic_ids, partitions, epoch: 1, size, began: now, used: now });
         id
+    }
+
+    /// A session has `size` partitions now.
+    pub fn resized(&self, id: i32, size: usize) {
+        self.sessions.lock().entry(id).and_modify(|session| session.size = size);
     }
 
     /// Ends a session.
@@ -303,15 +327,14 @@ impl FetchSessions {
         self.len() == 0
     }
 
-    fn evict_one(&self, sessions: &mut FxHashMap<i32, Session>, now: Instant) -> bool {
-        let oldest = sessions.values().min_by_key(|session| session.used);
-        match oldest {
-            Some(session) if now.duration_since(session.used) > self.eviction => {
-                let id = session.id;
-                sessions.remove(&id).is_some()
-            }
-            _ => false,
-        }
+    /// Makes room for a session of `size` partitions, if it may.
+    fn evict_one(&self, sessions: &mut FxHashMap<i32, Session>, size: usize, now: Instant) -> bool {
+        let stale = sessions.values().filter(|session| now - session.used > self.eviction);
+        let smaller =
+            sessions.values().filter(|session| session.size < size && session.used - session.began > self.eviction);
+        let evicted = stale.min_by_key(|session| session.used).or_else(|| smaller.min_by_key(|session| session.size));
+        let evicted = evicted.map(|session| session.id);
+        evicted.and_then(|id| sessions.remove(&id)).is_some()
     }
 }
 

@@ -10,14 +10,14 @@ use std::time::Duration;
 use milena_io::Clock;
 use parking_lot::Mutex;
 
-use crate::disk_threads::DiskThreads;
 use crate::partition::Partition;
 use crate::storage::Failures;
+use crate::thread_pool::ThreadPool;
 use crate::vital;
 
 /// Flushes partitions on threads of its own.
 pub struct Flusher {
-    threads: DiskThreads,
+    threads: ThreadPool,
     clock: Arc<dyn Clock>,
     /// Partitions that have records which `flush.ms` will make due.
     watched: Mutex<Vec<Arc<Partition>>>,
@@ -26,7 +26,7 @@ pub struct Flusher {
 impl Flusher {
     /// One that has a thread when there is something to flush.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { threads: DiskThreads::new("flusher", 1), clock, watched: Mutex::default() }
+        Self { threads: ThreadPool::new("flusher", 1), clock, watched: Mutex::default() }
     }
 
     /// The wall clock, ms since 1970.
@@ -41,7 +41,11 @@ impl Flusher {
 
     /// Queues a partition. The queue has each at most once.
     pub(crate) fn queue(&self, partition: Arc<Partition>) {
-        self.threads.run(move || partition.flush_now());
+        self.threads.run(move || {
+            // After a panic the partition would never be queued again, and its producers would wait for ever.
+            let _watch = vital::Watch::new(partition.directory().failures(), "flusher");
+            partition.flush_now();
+        });
     }
 
     /// Looks at the partition at every tick until it is flushed.

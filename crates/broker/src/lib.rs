@@ -16,8 +16,6 @@ pub mod controller;
 pub mod coordinators;
 /// Requests that the controller decides.
 pub mod decided;
-/// Threads for what may wait for the disk.
-pub mod disk_threads;
 /// From frames to handlers.
 pub mod dispatch;
 /// What follows when levels of features go up.
@@ -60,6 +58,8 @@ pub mod session;
 pub mod settings;
 /// The log directories: where partitions are put, opened, checkpointed and deleted.
 pub mod storage;
+/// Threads for what may wait for the disk or take long.
+pub mod thread_pool;
 /// Threads that a node can't go on without.
 mod vital;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use milena_io::Clock;
 use parking_lot::{Condvar, Mutex};
 
-use crate::disk_threads::DiskThreads;
 use crate::partition::{FutureReplica, Partition};
+use crate::thread_pool::ThreadPool;
 
 /// How often a thread that pauses looks whether it still has to.
 const GLANCE: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ type Wake = Box<dyn Fn() + Send + Sync>;
 
 /// Copies logs on threads of its own.
 pub struct Mover {
-    threads: DiskThreads,
+    threads: ThreadPool,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
     stopping: AtomicBool,
@@ -47,7 +47,7 @@ impl Mover {
         let (free_at, rate) = (clock.monotonic(), UNLIMITED);
         let state = State { rate, free_at, caught_up: Vec::new(), stalled: Vec::new() };
         Self {
-            threads: DiskThreads::new("mover", 1),
+            threads: ThreadPool::new("mover", 1),
             clock,
             state: Mutex::new(state),
             stopping: AtomicBool::new(false),

@@ -11,12 +11,12 @@ use milena_net::Connections;
 use milena_protocol::{ErrorCode, Uuid};
 
 use crate::coordinators::Coordinators;
-use crate::disk_threads::DiskThreads;
 use crate::partition::{Partition, TopicIdentity};
 use crate::replicas::Replicas;
 use crate::services::Live;
 use crate::settings::{PartitionSettings, changes_connection_limits, connection_limits};
 use crate::storage::{New, Storage};
+use crate::thread_pool::ThreadPool;
 
 /// Follows the metadata.
 pub struct Publisher {
@@ -31,7 +31,7 @@ pub struct Publisher {
     /// What lives on partitions of internal topics.
     pub coordinators: Arc<Coordinators>,
     /// What reads from the disk for requests.
-    pub readers: DiskThreads,
+    pub readers: ThreadPool,
     /// How many connections there may be.
     pub connections: Arc<Connections>,
 }

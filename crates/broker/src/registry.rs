@@ -32,7 +32,7 @@ pub struct Api {
 /// How an API is served.
 #[derive(Clone, Copy)]
 pub enum Handler {
-    /// Answers at once from memory, reading the frame where it was received.
+    /// Answers at once from memory, reading the frame where it was received; a long request on a `worker` thread.
     Now(fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), Refusal>),
     /// Decided by the controller, and answered when its records are durable; later requests of the connection wait.
     Decided(Decide, Refuse),

@@ -5,8 +5,9 @@ use std::borrow::Cow;
 
 use milena_net::{Claim, Outgoing, Replies};
 use milena_protocol::messages::ResponseHeader;
+use milena_protocol::reuse::Reused;
 use milena_protocol::{
-    ApiKey, DecodeError, EncodeError, Gap, Message, Reader, Writer, framing, response_header_version,
+    ApiKey, DecodeError, EncodeError, Gap, Message, Reader, Writer, framing, response_header_version, reused,
 };
 
 use crate::controller::ControllerError;
@@ -63,6 +64,12 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// Whether it may name so many things that other connections should not wait until it is answered.
+    pub fn is_long(&self) -> bool {
+        const LONG_BODY_BYTES: usize = 256 << 10;
+        self.body.len() > LONG_BODY_BYTES
+    }
+
     /// Decodes the body.
     ///
     /// # Errors
@@ -92,11 +99,16 @@ impl<'a> Call<'a> {
 ///
 /// # Errors
 /// [`Refusal::Unanswerable`] when the response says something that this version has no words for.
-pub fn answer<'r, M: Message<'r>>(header: &Header<'_>, out: &mut Outgoing, response: &M) -> Result<Vec<Gap>, Refusal> {
-    let mut writer = Writer::over(std::mem::take(&mut out.bytes));
+pub fn answer<'r, M: Message<'r>>(
+    header: &Header<'_>,
+    out: &mut Outgoing,
+    response: &M,
+) -> Result<Reused<Gap>, Refusal> {
+    let mut gaps = reused!(Gap);
+    let mut writer = Writer { buf: std::mem::take(&mut out.bytes), gaps: std::mem::take(&mut *gaps) };
     let written = write(header, &mut writer, response);
-    out.bytes = writer.buf;
-    written.map(|()| writer.gaps)
+    (out.bytes, *gaps) = (writer.buf, writer.gaps);
+    written.map(|()| gaps)
 }
 
 fn write<'r, M: Message<'r>>(header: &Header<'_>, writer: &mut Writer, response: &M) -> Result<(), Refusal> {
@@ -228,6 +240,9 @@ pub enum Refusal {
     /// A Produce request with acks=0 failed; closing is the only way to say so.
     #[error("a produce request with acks=0 failed: {0}")]
     SilentFailure(&'static str),
+    /// The thread that was to answer it has panicked, or the broker stops.
+    #[error("its answer was given up")]
+    GivenUp,
     /// What was decided can't be promised.
     #[error(transparent)]
     Controller(#[from] ControllerError),

@@ -12,13 +12,13 @@ use milena_raft::VoterSet;
 use crate::auto_topics::AutoTopics;
 use crate::controller::ControllerHandle;
 use crate::coordinators::Coordinators;
-use crate::disk_threads::DiskThreads;
 use crate::fetch_sessions::FetchSessions;
 use crate::maintenance::MaintenanceHandle;
 use crate::producer_ids::ProducerIds;
 use crate::published::Published;
 use crate::replicas::Replicas;
 use crate::storage::Storage;
+use crate::thread_pool::ThreadPool;
 
 /// Everything that handlers use.
 pub struct Services {
@@ -39,7 +39,9 @@ pub struct Services {
     /// Ids for producers.
     pub producer_ids: ProducerIds,
     /// What reads from the disk without a reactor's waiting for it.
-    pub readers: DiskThreads,
+    pub readers: ThreadPool,
+    /// What computes for so long that the other connections of a reactor would notice.
+    pub workers: ThreadPool,
     /// Wall clock.
     pub clock: Arc<dyn Clock>,
     /// The log directories.

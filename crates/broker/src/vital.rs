@@ -6,10 +6,17 @@ use std::thread::{self, JoinHandle};
 
 use crate::storage::{Failures, Fatal};
 
-/// Tells of a panic when the thread ends with it.
-struct Watch {
+/// Ends the node when it is dropped by a panic.
+pub(crate) struct Watch {
     failures: Arc<Failures>,
     thread: &'static str,
+}
+
+impl Watch {
+    /// Watches over work of the thread with this name.
+    pub(crate) fn new(failures: &Arc<Failures>, thread: &'static str) -> Self {
+        Self { failures: Arc::clone(failures), thread }
+    }
 }
 
 impl Drop for Watch {
@@ -30,7 +37,7 @@ pub(crate) fn spawn<R: Send + 'static>(
     thread: &'static str,
     run: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<JoinHandle<R>> {
-    let watch = Watch { failures: Arc::clone(failures), thread };
+    let watch = Watch::new(failures, thread);
     thread::Builder::new().name(thread.into()).spawn(move || {
         let _watch = watch;
         run()

@@ -132,17 +132,17 @@ fn batch(records: i64, value: usize, codec: Codec) -> Vec<u8> {
 }
 
 #[test]
-fn a_produce_request_allocates_a_few_times_and_never_for_its_records() {
+fn a_produce_request_allocates_nothing() {
     let mut line = Line::new();
     let small = batch(1, 100, Codec::None);
-    line.costs("a small request", &produce(1, &small), 1, 4);
-    line.costs("64 small requests at once", &produce(1, &small).repeat(64), 64, 271);
-    line.costs("a request for 10 partitions", &produce(10, &small), 1, 8);
+    line.costs("a small request", &produce(1, &small), 1, 0);
+    line.costs("64 small requests at once", &produce(1, &small).repeat(64), 64, 0);
+    line.costs("a request for 10 partitions", &produce(10, &small), 1, 0);
     for codec in Codec::ALL {
         let thousand = produce(1, &batch(1000, 100, codec));
-        line.costs(&format!("a request with 1,000 records, {}", codec.name()), &thousand, 1, 4);
+        line.costs(&format!("a request with 1,000 records, {}", codec.name()), &thousand, 1, 0);
     }
-    line.costs("a request of 900 kB", &produce(1, &batch(9, 100_000, Codec::None)), 1, 4);
+    line.costs("a request of 900 kB", &produce(1, &batch(9, 100_000, Codec::None)), 1, 0);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_fetch_allocates_a_few_times_and_never_for_long_records() {
     line.turn(&produce(9, &batch(1, 100, Codec::None)), 1);
     line.costs("a small fetch", &fetch(1, 0, NO_SESSION), 1, 12);
     line.costs("a fetch of 9 partitions", &fetch(9, 0, NO_SESSION), 1, 30);
-    for (what, offset, most) in [("nothing new", 1, 3), ("9 small batches", 0, 13)] {
+    for (what, offset, most) in [("nothing new", 1, 0), ("9 small batches", 0, 0)] {
         let began = wire::response("Fetch", 12, line.turn(&fetch(9, offset, (0, 0)), 1)).unwrap();
         let session = began.body["sessionId"].as_i64().unwrap() as i32;
         let polls: Vec<_> = (1..).map(|epoch| fetch(0, 0, (session, epoch))).take(ALL_TURNS).collect();

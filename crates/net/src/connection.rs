@@ -23,7 +23,7 @@ use crate::warm::Warmth;
 use crate::{Peer, Service};
 
 /// Bytes sent in one turn, after which other connections have theirs.
-const MAX_SENT_PER_TURN: usize = 4 << 20;
+const MAX_SENT_PER_TURN: usize = 512 << 10;
 
 /// Why a connection ends.
 enum End {

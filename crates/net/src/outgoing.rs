@@ -47,6 +47,8 @@ pub(crate) struct PlacedRange {
 
 /// File ranges that are sent and still kept.
 const MAX_SENT_RANGES: usize = 64;
+/// Room for file ranges that is kept when all are sent.
+const MAX_IDLE_RANGES: usize = 16;
 
 /// A part of an [`Outgoing`] that one system call sends.
 #[derive(Debug)]
@@ -239,7 +241,8 @@ impl Outgoing {
         debug_assert!(self.next().is_none());
         (self.sent, self.ranges_sent) = (0, 0);
         self.bytes.clear();
-        self.ranges = Vec::new();
+        self.ranges.clear();
+        self.ranges.shrink_to(MAX_IDLE_RANGES);
     }
 }
 

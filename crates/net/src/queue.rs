@@ -19,7 +19,7 @@ const MAX_IDLE_SLOTS: usize = 8;
 /// A later reply, and what is ready behind it.
 struct Slot {
     state: SlotState,
-    /// No further frame is served until it resolves.
+    /// No further frame is served until its reply is made.
     holds: bool,
     after: Outgoing,
 }
@@ -70,7 +70,7 @@ pub(crate) struct ReplyQueue {
     behind: u64,
     /// How many of the last slots were never polled.
     fresh: usize,
-    /// Unresolved slots that hold the connection.
+    /// Slots that hold the connection.
     held: usize,
     /// The connection ends after some reply: no further frame is served.
     shut: bool,
@@ -185,13 +185,17 @@ impl ReplyQueue {
         for (index, slot) in self.slots.iter_mut().enumerate().skip(from) {
             let Some(reply) = slot.state.poll(index == 0, cx) else { continue };
             self.behind += reply.len();
-            self.held -= usize::from(slot.holds);
+            // What is still to be written must not see what later requests do.
+            if !matches!(reply.content, Content::Write(_)) {
+                self.held -= usize::from(std::mem::take(&mut slot.holds));
+            }
             self.shut |= reply.close.is_some();
             slot.state = SlotState::Done(reply);
         }
         while let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front()
-            && let Some(Slot { state: SlotState::Done(reply), after, .. }) = self.slots.pop_front()
+            && let Some(Slot { state: SlotState::Done(reply), after, holds }) = self.slots.pop_front()
         {
+            self.held -= usize::from(holds);
             self.behind -= reply.len() + after.len();
             self.send(reply, after);
         }
@@ -206,7 +210,10 @@ impl ReplyQueue {
             Content::Frame(frame) => self.out.append_frame(frame),
             Content::Write(write) => {
                 let mark = self.out.begin();
-                write(&mut self.out);
+                if let Err(reason) = write(&mut self.out) {
+                    self.out.abandon(mark);
+                    return self.close_as(Closing { reason: reason.into(), now: false });
+                }
                 self.out.seal(mark)
             }
         };

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::accept;
 use crate::connection::Connection;
@@ -214,17 +215,14 @@ pub(crate) async fn run<S: Service>(mut seed: Seed<S>) {
         stopping: Cell::new(false),
         empty: Notify::new(),
     });
-    tokio::task::spawn_local(Rc::clone(&reactor).sweep_for_ever());
-    let accepting: Vec<_> = seed
-        .listeners
-        .drain(..)
-        .map(|listener| {
-            tokio::task::spawn_local(accept::run(listener, Arc::clone(&seed.shared), Arc::clone(&seed.outboxes)))
-        })
-        .collect();
+    let mut chores = JoinSet::new();
+    chores.spawn_local(Rc::clone(&reactor).sweep_for_ever());
+    let accept = |listener| accept::run(listener, Arc::clone(&seed.shared), Arc::clone(&seed.outboxes));
+    let accepting: Vec<_> = seed.listeners.drain(..).map(|listener| chores.spawn_local(accept(listener))).collect();
     let deadline = loop {
         tokio::select! {
             Some(accepted) = seed.inbox.recv() => open(&reactor, &seed.service, accepted),
+            Some(_) = chores.join_next() => seed.service.reactor_failed(),
             changed = seed.stop.changed() => match (changed, *seed.stop.borrow()) {
                 (Ok(()), None) => {}
                 (Ok(()), Some(deadline)) => break deadline,
@@ -232,7 +230,7 @@ pub(crate) async fn run<S: Service>(mut seed: Seed<S>) {
             },
         }
     };
-    accepting.iter().for_each(tokio::task::JoinHandle::abort);
+    accepting.iter().for_each(AbortHandle::abort);
     drop(seed);
     reactor.drain(deadline).await;
 }

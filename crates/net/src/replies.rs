@@ -25,7 +25,7 @@ pub enum Pipelining {
     Continue,
 }
 
-type WriteReply = Box<dyn FnOnce(&mut Outgoing)>;
+type WriteReply = Box<dyn FnOnce(&mut Outgoing) -> Result<(), String>>;
 
 pub(crate) enum Content {
     Nothing,
@@ -45,8 +45,9 @@ impl Reply {
         Self { content: Content::Frame(frame), close: None }
     }
 
-    /// A frame that is written straight into the connection's buffer, when its turn has come.
-    pub fn write(write: impl FnOnce(&mut Outgoing) + 'static) -> Self {
+    /// A frame that is written straight into the connection's buffer, when its turn has come. After an error there is no
+    /// frame, and the connection is closed for that reason.
+    pub fn write(write: impl FnOnce(&mut Outgoing) -> Result<(), String> + 'static) -> Self {
         Self { content: Content::Write(Box::new(write)), close: None }
     }
 

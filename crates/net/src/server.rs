@@ -49,14 +49,19 @@ impl BoundServer {
         Arc::clone(&self.connections)
     }
 
+    /// How many reactor threads there will be.
+    pub fn reactors(&self) -> usize {
+        self.config.reactors.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from)).max(1)
+    }
+
     /// Starts the reactor threads, which accept and serve connections until [`Server::stop`].
     ///
     /// # Errors
     /// [`NetError::Reactor`]; then nothing runs.
     pub fn start<S: Service>(self, service: Arc<S>) -> Result<Server, NetError> {
         let addresses = self.local_addrs();
+        let reactors = self.reactors();
         let Self { config, listeners, connections } = self;
-        let reactors = config.reactors.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from)).max(1);
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
         let shared = Arc::new(Shared { config, connections, memory });
         let (stop, stopped) = watch::channel(None);

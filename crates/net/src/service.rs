@@ -36,4 +36,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// The connection has ended; outstanding replies were dropped.
     fn disconnect(&self, session: Self::Session);
+
+    /// A reactor no longer accepts connections, or no longer looks after idle ones, as after a panic.
+    fn reactor_failed(&self) {}
 }

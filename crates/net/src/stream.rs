@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 /// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn.
-const MAX_SENDFILE_BYTES: u64 = 1 << 20;
+const MAX_SENDFILE_BYTES: u64 = 512 << 10;
 /// Unread bytes that are thrown away at the end of a connection.
 const MAX_DRAINED_BYTES: usize = 1 << 20;
 

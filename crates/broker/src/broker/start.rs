@@ -17,7 +17,6 @@ use crate::auto_topics::AutoTopics;
 use crate::cleaner::LogCleaner;
 use crate::controller::Controller;
 use crate::coordinators::Coordinators;
-use crate::disk_threads::DiskThreads;
 use crate::dispatch::Dispatch;
 use crate::features::Registrations;
 use crate::fetch_sessions::FetchSessions;
@@ -31,6 +30,7 @@ use crate::replicas::Replicas;
 use crate::services::{Live, Node, Services, Voting};
 use crate::settings::{PartitionSettings, connection_limits, net_config};
 use crate::storage::{OpenReport, Storage, Wanted};
+use crate::thread_pool::ThreadPool;
 
 /// How long a fetch session must be unused before a new one may take its place; Kafka has no setting for it either.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
@@ -162,7 +162,8 @@ impl Parts {
         let Registered { mut log, epoch, defaults, node } = quorum;
         let node_id = config.node_id();
         let flusher = storage.flusher();
-        let readers = DiskThreads::new("reader", 1);
+        let readers = ThreadPool::new("reader", 1);
+        let workers = ThreadPool::new("worker", bound.reactors());
         let (delay_ms, interval_ms) = (config.log_initial_task_delay_ms(), config.log_flush_scheduler_interval_ms());
         let flush_timer =
             flusher.start_timer(delay_ms, interval_ms, storage.failures()).map_err(BrokerError::Thread)?;
@@ -217,6 +218,7 @@ impl Parts {
             node: Node { id: node_id, cluster_id },
             producer_ids: ProducerIds::default(),
             readers: readers.clone(),
+            workers: workers.clone(),
         };
         let services = Arc::new(services);
         coordinators.markers().take_producer_ids_from(&services);
@@ -224,6 +226,7 @@ impl Parts {
         Ok(Broker {
             server,
             readers,
+            workers,
             controller,
             maintenance,
             coordinators: coordinator_thread,

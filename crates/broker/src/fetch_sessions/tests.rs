@@ -66,7 +66,7 @@ fn nothing_is_kept_of_a_topic_without_partitions() {
 fn a_session_goes_on_only_with_its_next_epoch_and_its_way_of_naming_topics() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120));
     let now = Instant::now();
-    let id = sessions.begin(&Arc::default(), true, now);
+    let id = sessions.begin(&Arc::default(), 1, true, now);
     assert_ne!(id, 0);
     assert_eq!(sessions.resume(id, 2, true, now).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
     assert_eq!(sessions.resume(id, 1, false, now).err(), Some(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR));
@@ -80,7 +80,7 @@ fn a_session_goes_on_only_with_its_next_epoch_and_its_way_of_naming_topics() {
 fn the_epoch_wraps_to_one() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120));
     let now = Instant::now();
-    let id = sessions.begin(&Arc::default(), true, now);
+    let id = sessions.begin(&Arc::default(), 1, true, now);
     sessions.sessions.lock().get_mut(&id).unwrap().epoch = i32::MAX;
     assert!(sessions.resume(id, i32::MAX, true, now).is_ok());
     assert!(sessions.resume(id, 1, true, now).is_ok());
@@ -90,10 +90,25 @@ fn the_epoch_wraps_to_one() {
 fn a_full_cache_gives_up_only_what_was_not_used_for_long() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120));
     let now = Instant::now();
-    let first = sessions.begin(&Arc::default(), true, now);
-    assert_eq!(sessions.begin(&Arc::default(), true, now + Duration::from_secs(120)), 0);
-    let second = sessions.begin(&Arc::default(), true, now + Duration::from_secs(121));
+    let first = sessions.begin(&Arc::default(), 1, true, now);
+    assert_eq!(sessions.begin(&Arc::default(), 1, true, now + Duration::from_secs(120)), 0);
+    let second = sessions.begin(&Arc::default(), 1, true, now + Duration::from_secs(121));
     assert_ne!(second, 0);
     assert_eq!(sessions.resume(first, 1, true, now).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     assert_eq!(sessions.len(), 1);
+}
+
+#[test]
+fn a_session_that_has_had_its_time_makes_room_for_a_larger_one() {
+    let sessions = FetchSessions::new(1, Duration::from_secs(120));
+    let now = Instant::now();
+    let begin = |size, now| sessions.begin(&Arc::default(), size, true, now);
+    let first = begin(1, now);
+    sessions.resized(first, 2);
+    assert_eq!(begin(3, now), 0);
+    let later = now + Duration::from_secs(121);
+    sessions.resume(first, 1, true, later).unwrap();
+    assert_eq!(begin(2, later), 0);
+    assert_ne!(begin(3, later), 0);
+    assert_eq!(sessions.resume(first, 2, true, later).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
 }

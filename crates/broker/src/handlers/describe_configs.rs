@@ -38,7 +38,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
         return replies.try_ready(|out| answer_to(call, &request, services, out));
     }
     let request = OwnedRequest::new(call, replies);
-    dispatch::later(dispatch::read(request, Arc::clone(services), handle), replies);
+    dispatch::later(dispatch::hand_over(&services.readers, request, services, handle), replies);
     Ok(())
 }
 

@@ -27,7 +27,7 @@ pub const API: Api = Api::new(ApiKey::DESCRIBE_LOG_DIRS, 1..=5, Handler::Later(s
 
 /// A file system may take its time to say how large it is, and the lock of each partition is taken.
 fn serve(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
-    Box::pin(dispatch::read(request, services, handle))
+    Box::pin(dispatch::hand_over(&services.readers, request, &services, handle))
 }
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {

@@ -10,13 +10,15 @@ mod read;
 mod reply;
 mod wait;
 
+use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 
-use milena_net::{Pipelining, Replies};
+use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
 
+use crate::dispatch;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, OwnedRequest, Refusal};
 use crate::services::Services;
 
 /// The registry's line.
@@ -27,16 +29,37 @@ pub const API: Api = Api::new(ApiKey::FETCH, 4..=18, Handler::Either(serve));
 /// # Errors
 /// When its bytes are not a Fetch request or its answer is too long to be said.
 pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
-    let most_bytes = services.config().fetch_max_bytes();
-    let (topics, sessions) = (services.replicas.topics(), &services.fetch_sessions);
-    let fetch = context::open(call, &topics, sessions, most_bytes, services.node.id)?;
-    if !fetch.isolation_is_known() && fetch.finds_a_partition() {
+    if call.is_long() {
+        dispatch::later(serve_long(OwnedRequest::new(call, replies), Arc::clone(services)), replies);
+        return Ok(());
+    }
+    let fetch = context::open(call, services)?;
+    if fetch.isolation_is_refused() {
         return replies.try_ready(|out| reply::refuse_isolation(call, out));
     }
     let mut read = read::read(&fetch, read::Reach::Memory);
     if read.answers(&fetch) {
         return replies.try_ready(|out| reply::answer(&fetch, &mut read, &services.fetch_sessions, out));
     }
-    replies.later(Box::pin(wait::answer_later(fetch, Arc::clone(services))), Pipelining::Hold);
+    dispatch::later(wait::answer_later(fetch, Arc::clone(services)), replies);
     Ok(())
+}
+
+/// The same on a `worker` thread, up to where the request has to wait.
+async fn serve_long(request: OwnedRequest, services: Arc<Services>) -> Result<Reply, Refusal> {
+    let its_services = Arc::clone(&services);
+    let served = services.workers.ask(move || {
+        let call = request.call();
+        let fetch = context::open(&call, &its_services)?;
+        if fetch.isolation_is_refused() {
+            let mut out = Outgoing::new();
+            return reply::refuse_isolation(&call, &mut out).map(|()| Break(out));
+        }
+        Ok(wait::answer_from_disk(&fetch, &its_services, false)?.map_or(Continue(fetch), Break))
+    });
+    let served = served.await.ok_or(Refusal::GivenUp)??;
+    match served {
+        Break(answer) => Ok(Reply::frame(answer)),
+        Continue(fetch) => wait::answer_later(fetch, services).await,
+    }
 }

@@ -51,7 +51,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     let request = OwnedRequest::new(call, replies);
     let search =
         |call: &Call<'_>, services: &Services, out: &mut Outgoing| handle(call, &call.request()?, services, out);
-    dispatch::later(dispatch::read(request, Arc::clone(services), search), replies);
+    dispatch::later(dispatch::hand_over(&services.readers, request, services, search), replies);
     Ok(())
 }
 

@@ -4,8 +4,8 @@
 //! All consecutive Produce requests of a wake-up are taken together: every batch is checked where it was received, then
 //! each partition appends all of its batches with one write, then the answers leave in request order. A batch that is
 //! refused leaves no trace; partitions fail or succeed on their own. Where `flush.messages` wants a flush first, the answer comes
-//! after it. What batches are decompressed to is bounded for all of them, and when it was much, other connections come before this one's
-//! next requests.
+//! after it. What batches are decompressed to is bounded for all of them, and when it is much a `worker` thread goes on
+//! where the reactor has stopped.
 
 mod append;
 mod check;
@@ -24,6 +24,7 @@ use crate::request::Refusal;
 use crate::services::Services;
 
 use plan::Plan;
+use records::Work;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::PRODUCE, 3..=13, Handler::Produce).advertised_from(0);
@@ -42,9 +43,13 @@ pub fn serve(frames: &mut [&mut [u8]], services: &Services, replies: &mut Replie
         verify::verify(frames, &mut plan, &services.coordinators, always_verify, now_ms);
         check::transactional(frames, &mut plan);
     }
-    let took_long = append::append(frames, &mut plan, now_ms);
-    if took_long || plan.parts.iter().any(|part| part.awaits > 0) {
-        return wait::answer(plan, took_long, replies).and(checked);
+    if !append::append(frames, &mut plan, Work::Short, now_ms) {
+        wait::for_worker(frames, plan, services, replies);
+        return checked;
+    }
+    if plan.parts.iter().any(|part| part.awaits > 0) {
+        wait::for_flush(plan, replies);
+        return checked;
     }
     for request in &plan.requests {
         reply::answer(request, &plan, replies)?;

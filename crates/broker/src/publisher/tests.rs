@@ -40,7 +40,7 @@ impl Cluster {
         let (replicas, storage) = (Arc::default(), Arc::new(storage));
         let clock = Arc::new(SimClock::new(0));
         let coordinators = Arc::new(Coordinators::new(Arc::clone(&live), clock, Arc::clone(&replicas)));
-        let readers = DiskThreads::new("reader", 1);
+        let readers = ThreadPool::new("reader", 1);
         let connections = milena_net::Server::bind(milena_net::NetConfig::default()).unwrap().limits();
         let publisher = Publisher { node_id: 1, live, replicas, storage, coordinators, readers, connections };
         Self { disk, publisher }

@@ -93,6 +93,11 @@ impl Directory {
         }
     }
 
+    /// Where failures are told that the node can't go on with.
+    pub(crate) fn failures(&self) -> &Arc<Failures> {
+        &self.failures
+    }
+
     /// Takes it offline.
     pub(super) fn fail(&self, error: &dyn std::fmt::Display) {
         if self.offline.swap(true, Ordering::Relaxed) {

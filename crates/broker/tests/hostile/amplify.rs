@@ -134,3 +134,28 @@ fn naming_the_same_thing_again_and_again_takes_little_memory() {
     let groups = again(&json!({"groupId": "o", "topics": null}), 10 * OFTEN);
     ask(&node, &row("OffsetFetch", 8, json!({"groups": groups, "requireStable": false})));
 }
+
+#[test]
+fn partitions_that_are_made_up_are_kept_neither_by_a_session_nor_by_a_fetch_that_waits() {
+    let _alone = alone();
+    let node = Node::start();
+    let mut client = node.client();
+    client.patience = Duration::from_secs(120);
+    create_topic(&mut client, "t", 1, &[]);
+    let mut fetch = |partitions: usize, id: &Value, epoch: i32, wait: i32| {
+        let partitions: Value = (0..partitions).map(|partition| json!({"partition": partition})).collect();
+        let topics = json!([{"topic": "t", "partitions": partitions}]);
+        let body = json!({"maxWaitMs": wait, "minBytes": 1, "sessionId": id, "sessionEpoch": epoch, "topics": topics});
+        client.call("Fetch", 12, &body).unwrap()
+    };
+    // A request that its reactor answers, and one for a worker.
+    for many in [5000, OFTEN] {
+        let answer = fetch(many, &json!(0), 0, i32::MAX);
+        assert_eq!(answer["sessionId"], 0);
+        assert_eq!(answer["responses"][0]["partitions"].as_array().unwrap().len(), many);
+        let session = fetch(100, &json!(0), 0, 0)["sessionId"].take();
+        assert_eq!(fetch(200, &session, 1, 0)["errorCode"], 0);
+        assert_eq!(fetch(many, &session, 2, i32::MAX)["errorCode"], 70);
+        assert_eq!(fetch(0, &session, 3, 0)["errorCode"], 70);
+    }
+}

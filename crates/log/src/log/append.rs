@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 
 use milena_records::{Batch, BatchError, BatchMut, batches};
+use smallvec::SmallVec;
 
 use super::recent::Start;
 use super::{Log, Segment};
@@ -375,7 +376,7 @@ impl Log {
 }
 
 /// The batches that are not left out.
-fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, Unwritten)]) -> Vec<IoSlice<'b>> {
+fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, Unwritten)]) -> SmallVec<[IoSlice<'b>; 64]> {
     let mut left_out = unwritten.iter().map(|(at, _)| *at).peekable();
     let written = batches.iter().enumerate().filter(|(at, _)| left_out.next_if_eq(at).is_none());
     written.map(|(_, bytes)| IoSlice::new(bytes)).collect()

@@ -89,7 +89,10 @@ impl Lab {
         let reply = async move {
             gate.acquire().await.unwrap().forget();
             match frame[0] {
-                b'w' => Reply::write(move |out| out.bytes.extend_from_slice(&frame)),
+                b'w' => Reply::write(move |out| {
+                    out.bytes.extend_from_slice(&frame);
+                    Ok(())
+                }),
                 b'k' => Reply::close("asked to, later"),
                 b'N' => Reply::none(),
                 b'y' => panic!("asked to, later"),

@@ -11,6 +11,7 @@ use crate::fetch_sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL
 use crate::partition::{Isolation, TopicIdentity};
 use crate::replicas::Topics;
 use crate::request::{Call, Refusal};
+use crate::services::Services;
 
 /// First version with sessions.
 const FIRST_SESSION_VERSION: i16 = 7;
@@ -47,14 +48,9 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    /// Whether the isolation level is one that exists.
-    pub(super) fn isolation_is_known(&self) -> bool {
-        (0..=1).contains(&self.isolation)
-    }
-
-    /// Whether there is a partition to read from: Kafka looks at the isolation level only then.
-    pub(super) fn finds_a_partition(&self) -> bool {
-        self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
+    /// Whether the isolation level is none that exists. Kafka looks at it only when there is a partition to read from.
+    pub(super) fn isolation_is_refused(&self) -> bool {
+        !(0..=1).contains(&self.isolation) && self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
     }
 
     /// What the client wants to see.
@@ -85,30 +81,35 @@ pub(super) enum SessionUse {
 ///
 /// # Errors
 /// When its bytes are not a Fetch request.
-pub(super) fn open(
-    call: &Call<'_>,
-    topics: &Topics,
-    sessions: &FetchSessions,
-    most_bytes: i32,
-    node_id: i32,
-) -> Result<Fetch, Refusal> {
-    let request: FetchRequest<'_> = call.request()?;
+pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Refusal> {
+    let mut request: FetchRequest<'_> = call.request()?;
     let version = call.header.version;
-    let (partitions, session) = open_session(&request, version, topics, sessions);
+    let sessions = &services.fetch_sessions;
+    let (mut partitions, mut session) = open_session(&request, version, &services.replicas.topics(), sessions);
+    if !partitions.lock().may_be_kept() {
+        // It is answered at once, as by a broker without room for its session.
+        request.max_wait_ms = 0;
+        if let SessionUse::Incremental { id, .. } = std::mem::replace(&mut session, SessionUse::None) {
+            sessions.end(id);
+            (partitions, session) = (Arc::default(), SessionUse::Refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+        }
+    }
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
-    Ok(Fetch {
+    let fetch = Fetch {
         version,
-        node_id,
+        node_id: services.node.id,
         correlation_id: call.header.correlation_id,
         max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
         min_bytes: i64::from(request.min_bytes),
-        max_bytes: i64::from(request.max_bytes.min(most_bytes).min(MOST_BYTES)),
+        max_bytes: i64::from(request.max_bytes.min(services.config().fetch_max_bytes()).min(MOST_BYTES)),
         isolation: request.isolation_level,
         replica,
         partitions,
         session,
-    })
+    };
+    request.recycle();
+    Ok(fetch)
 }
 
 fn open_session(
@@ -152,6 +153,7 @@ fn go_on(
     sessions: &FetchSessions,
 ) -> Option<SessionUse> {
     let mut partitions = partitions.lock();
+    let size = partitions.slots().len();
     add(&mut partitions, &request.topics, by_id, topics);
     let forgotten = request.forgotten_topics_data.iter();
     partitions
@@ -159,6 +161,9 @@ fn go_on(
     if partitions.is_empty() {
         sessions.end(request.session_id);
         return None;
+    }
+    if partitions.slots().len() != size {
+        sessions.resized(request.session_id, partitions.slots().len());
     }
     for slot in partitions.slots() {
         refresh(slot, by_id, topics);

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use milena_log::{AbortedTxn, EpochEnd, LogError, Slice};
-use milena_protocol::ErrorCode;
+use milena_protocol::reuse::Reused;
+use milena_protocol::{ErrorCode, reused};
 
 use super::context::{Fetch, SessionUse};
 use crate::fetch_sessions::Slot;
@@ -69,7 +70,7 @@ pub(super) enum Reach {
 /// What all partitions answer, in the order of the fetch's slots.
 pub(super) struct Read {
     /// One for each slot.
-    pub partitions: Vec<PartitionRead>,
+    pub partitions: Reused<PartitionRead>,
     bytes: i64,
     ends_wait: bool,
     nothing_to_wait_for: bool,
@@ -111,8 +112,13 @@ pub(super) fn read(fetch: &Fetch, reach: Reach) -> Read {
 }
 
 fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
-    let mut read =
-        Read { partitions: Vec::new(), bytes: 0, ends_wait: false, nothing_to_wait_for: true, wants_disk: false };
+    let mut read = Read {
+        partitions: reused!(PartitionRead),
+        bytes: 0,
+        ends_wait: false,
+        nothing_to_wait_for: true,
+        wants_disk: false,
+    };
     read.partitions.reserve(slots.len());
     let mut left = fetch.max_bytes;
     for slot in slots {

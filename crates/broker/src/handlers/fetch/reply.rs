@@ -12,7 +12,8 @@ use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, Fet
 use milena_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
 };
-use milena_protocol::{ApiKey, ErrorCode, Records};
+use milena_protocol::reuse::Reused;
+use milena_protocol::{ApiKey, ErrorCode, Records, reused};
 
 use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
@@ -50,7 +51,7 @@ pub(super) fn answer(
         SessionUse::Incremental { .. } => true,
         _ => false,
     };
-    let session_id = session_id(fetch, sessions);
+    let session_id = session_id(fetch, partitions.slots().len(), sessions);
     let told = tell(partitions.slots(), &read.partitions, incremental);
     let slots: &[Slot] = partitions.slots();
     let response = FetchResponse {
@@ -60,8 +61,8 @@ pub(super) fn answer(
     };
     let large = told.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
-    put(fetch, out, &response, large.collect())?;
-    drop(response);
+    put(fetch, out, &response, large)?;
+    response.recycle();
     if incremental && read.has_records() {
         partitions.rotate(|at| read.partitions[at].len() > 0);
     }
@@ -93,14 +94,14 @@ pub(super) fn refuse_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<()
 
 /// Answers nothing but an error.
 fn refuse(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing) -> Result<(), Refusal> {
-    put(fetch, out, &FetchResponse { error_code: error.0, session_id, ..Default::default() }, Vec::new())
+    put(fetch, out, &FetchResponse { error_code: error.0, session_id, ..Default::default() }, [])
 }
 
-fn session_id(fetch: &Fetch, sessions: &FetchSessions) -> i32 {
+fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
     match fetch.session {
         SessionUse::Begin => {
             let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
-            sessions.begin(&fetch.partitions, by_id, Instant::now())
+            sessions.begin(&fetch.partitions, size, by_id, Instant::now())
         }
         SessionUse::Incremental { id, .. } => id,
         _ => 0,
@@ -110,8 +111,8 @@ fn session_id(fetch: &Fetch, sessions: &FetchSessions) -> i32 {
 /// Which slots are answered, and notes for each what the client now knows. A full answer has all of them, an
 /// incremental one those with records, an error or a moved end. Topics that do not exist by their ids come behind those that
 /// could be read, and partitions that do not exist otherwise come last.
-fn tell(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Vec<usize> {
-    let mut told = Vec::with_capacity(slots.len());
+fn tell(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reused<usize> {
+    let mut told = reused!(usize);
     let place = |read: &PartitionRead| match read.error {
         ErrorCode::UNKNOWN_TOPIC_ID if read.unknown => 1,
         _ => 2 * u8::from(read.unknown),
@@ -131,13 +132,13 @@ fn tell(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Vec<u
 
 /// Small pieces of records, read from their files.
 struct Copied {
-    bytes: Vec<u8>,
-    ranges: Vec<Option<Range<usize>>>,
+    bytes: Reused<u8>,
+    ranges: Reused<Option<Range<usize>>>,
 }
 
 impl Copied {
     fn small(reads: &mut [PartitionRead]) -> Self {
-        let mut copied = Self { bytes: Vec::new(), ranges: Vec::with_capacity(reads.len()) };
+        let mut copied = Self { bytes: reused!(u8), ranges: reused!(Option<Range<usize>>) };
         for read in reads {
             let range = copied.copy(read);
             copied.ranges.push(range);
@@ -172,7 +173,7 @@ fn topics<'r>(
     copied: &'r Copied,
 ) -> Vec<FetchableTopicResponse<'r>> {
     let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
-    let mut topics: Vec<FetchableTopicResponse<'r>> = Vec::new();
+    let mut topics = FetchableTopicResponse::list();
     let mut last = None;
     for &at in told {
         let slot = &slots[at];
@@ -182,7 +183,7 @@ fn topics<'r>(
             topics.push(FetchableTopicResponse {
                 topic: Cow::Borrowed(name),
                 topic_id: slot.topic.id,
-                ..Default::default()
+                partitions: PartitionData::list(),
             });
         }
         let records = match &copied.ranges[at] {
@@ -222,11 +223,11 @@ fn aborted(found: &AbortedTxn) -> AbortedTransaction {
 }
 
 /// Writes the answer, with file ranges in the gaps that the response leaves.
-fn put(
+fn put<'r>(
     fetch: &Fetch,
     out: &mut Outgoing,
     response: &FetchResponse<'_>,
-    large: Vec<(&Slice, &Arc<Partition>)>,
+    large: impl IntoIterator<Item = (&'r Slice, &'r Arc<Partition>)>,
 ) -> Result<(), Refusal> {
     let header = Header::new(ApiKey::FETCH, fetch.version, fetch.correlation_id, None);
     let gaps = put_answer(&header, out, response)?;

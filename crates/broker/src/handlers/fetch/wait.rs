@@ -7,14 +7,14 @@ use milena_net::{Outgoing, Reply};
 use tokio::time::{Instant, timeout_at};
 
 use super::context::Fetch;
-use super::read::{Reach, Read, read};
+use super::read::{Reach, read};
 use super::reply;
 use crate::purgatory::Waiting;
 use crate::request::Refusal;
 use crate::services::Services;
 
 /// Answers when enough has come, at the latest after the fetch's longest wait.
-pub(super) async fn answer_later(fetch: Fetch, services: Arc<Services>) -> Reply {
+pub(super) async fn answer_later(fetch: Fetch, services: Arc<Services>) -> Result<Reply, Refusal> {
     let deadline = Instant::now() + fetch.max_wait;
     let waiting = {
         let mut partitions = fetch.partitions.lock();
@@ -25,34 +25,27 @@ pub(super) async fn answer_later(fetch: Fetch, services: Arc<Services>) -> Reply
     loop {
         let mut read = read(&fetch, Reach::Memory);
         if read.wants_disk {
-            if let Some(reply) = answer_from_disk(&fetch, &services, is_late).await {
-                return reply;
+            let (fetch, its_services) = (Arc::clone(&fetch), Arc::clone(&services));
+            let answered = services.readers.ask(move || answer_from_disk(&fetch, &its_services, is_late));
+            if let Some(answer) = answered.await.ok_or(Refusal::GivenUp)?? {
+                return Ok(Reply::frame(answer));
             }
         } else if is_late || read.answers(&fetch) {
-            return answer(&fetch, &mut read, &services).map_or_else(close, Reply::frame);
+            return Ok(Reply::write(move |out| {
+                reply::answer(&fetch, &mut read, &services.fetch_sessions, out).map_err(|refusal| refusal.to_string())
+            }));
         }
         is_late = timeout_at(deadline, waiting.changed()).await.is_err();
     }
 }
 
-/// Reads on another thread. `None` when there is not enough, which is answered all the same if it is late.
-async fn answer_from_disk(fetch: &Arc<Fetch>, services: &Arc<Services>, is_late: bool) -> Option<Reply> {
-    let (fetch, its_services) = (Arc::clone(fetch), Arc::clone(services));
-    let answered = services.readers.ask(move || {
-        let mut read = read(&fetch, Reach::Disk);
-        (is_late || read.answers(&fetch)).then(|| answer(&fetch, &mut read, &its_services))
-    });
-    match answered.await {
-        Some(answered) => answered.map(|answered| answered.map_or_else(close, Reply::frame)),
-        None => Some(Reply::close("its read was given up")),
+/// Not for a reactor. `None` when there is not enough, which is answered all the same if it is late.
+pub(super) fn answer_from_disk(fetch: &Fetch, services: &Services, is_late: bool) -> Result<Option<Outgoing>, Refusal> {
+    let mut read = read(fetch, Reach::Disk);
+    if !is_late && !read.answers(fetch) {
+        return Ok(None);
     }
-}
-
-fn answer(fetch: &Fetch, read: &mut Read, services: &Services) -> Result<Outgoing, Refusal> {
     let mut out = Outgoing::new();
-    reply::answer(fetch, read, &services.fetch_sessions, &mut out).map(|()| out)
-}
-
-fn close(refusal: Refusal) -> Reply {
-    Reply::close(refusal.to_string())
+    reply::answer(fetch, &mut read, &services.fetch_sessions, &mut out)?;
+    Ok(Some(out))
 }

@@ -1,38 +1,41 @@
 //! Appends the batches of taken-together Produce requests: their records are checked before the partition's lock is taken,
-//! then there is one write for each partition. The lists need no memory of their own for the requests of a client that waits
-//! for each answer.
+//! then there is one write for each partition.
 
-use milena_log::Unwritten;
-use milena_protocol::ErrorCode;
-use smallvec::SmallVec;
+use milena_log::{Unwritten, VerificationGuard};
+use milena_protocol::reuse::Reused;
+use milena_protocol::{ErrorCode, reused};
 
 use super::plan::{Part, Plan};
-use super::records::{self, Accepted, Tools};
+use super::records::{self, Accepted, Tools, Work};
 
-/// Appends every batch that passed its checks and notes its offset. Returns whether that took long.
-pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, now_ms: i64) -> bool {
+/// Appends the batches that are pending and notes their offsets. False when that is too much `work`: then the last batches
+/// of some partitions are still pending.
+pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, work: Work, now_ms: i64) -> bool {
     let received = frames.iter().map(|frame| frame.len()).sum();
     let mut batches = batch_slices(frames, &plan.parts);
     let parts = &mut plan.parts;
-    let mut order: SmallVec<[usize; 8]> = (0..parts.len()).filter(|&at| parts[at].partition.is_some()).collect();
-    order.sort_by_key(|&at| parts[at].partition_key());
+    let mut order = reused!(usize).with((0..parts.len()).filter(|&at| parts[at].is_pending()));
+    order.sort_unstable_by_key(|&at| (parts[at].partition_key(), at));
     Tools::with(|tools| {
-        tools.begin(received);
+        tools.begin(work, received, parts.iter().map(|part| part.rejected.len()).sum());
         let mut rest = &order[..];
         while let Some(&first) = rest.first() {
             let key = parts[first].partition_key();
             let len = rest.iter().take_while(|&&at| parts[at].partition_key() == key).count();
             let (group, after) = rest.split_at(len);
             append_group(group, parts, &mut batches, now_ms, tools);
+            if parts[group[len - 1]].is_pending() {
+                return false;
+            }
             rest = after;
         }
-        tools.have_worked_long()
+        true
     })
 }
 
 /// The bytes of each part's batch: disjoint pieces of the frames, in the order of the parts.
-fn batch_slices<'f>(frames: &'f mut [&mut [u8]], parts: &[Part]) -> SmallVec<[Option<&'f mut [u8]>; 8]> {
-    let mut slices = SmallVec::with_capacity(parts.len());
+fn batch_slices<'f>(frames: &'f mut [&mut [u8]], parts: &[Part]) -> Reused<Option<&'f mut [u8]>> {
+    let mut slices = reused!(Option<&'static mut [u8]>);
     let mut parts = parts.iter().peekable();
     for (number, frame) in frames.iter_mut().enumerate() {
         let (mut rest, mut at) = (&mut **frame, 0);
@@ -62,21 +65,19 @@ fn append_group(
     if good.is_empty() {
         return;
     }
-    let guards = good.iter().map(|(at, _)| parts[*at].guard);
-    let guards: SmallVec<[_; 8]> =
-        if guards.clone().any(|guard| guard.is_some()) { guards.collect() } else { SmallVec::new() };
-    let mut taken: SmallVec<[&mut [u8]; 8]> = SmallVec::with_capacity(good.len());
-    for (at, accepted) in &mut good {
+    let guards = reused!(Option<VerificationGuard>).with(good.iter().map(|(at, _)| parts[*at].guard));
+    let mut taken = reused!(&'static mut [u8]);
+    for (at, accepted) in &mut *good {
         taken.extend(accepted.rebuilt.as_deref_mut().or_else(|| batches[*at].take()));
     }
     let appended = partition.append_as_leader(&mut taken, &guards, now_ms);
-    let offsets: SmallVec<[i64; 8]> = taken.iter().map(|batch| base_offset(batch)).collect();
+    let offsets = reused!(i64).with(taken.iter().map(|batch| base_offset(batch)));
     drop(taken);
     match appended {
         Ok(appended) => {
             let end = appended.last_offset + 1;
             let awaits = if partition.high_watermark() >= end { 0 } else { end };
-            for ((at, accepted), base_offset) in good.iter().zip(offsets) {
+            for ((at, accepted), &base_offset) in good.iter().zip(&*offsets) {
                 parts[*at].base_offset = base_offset;
                 parts[*at].append_time = accepted.append_time.unwrap_or(-1);
                 parts[*at].log_start_offset = partition.log_start_offset();
@@ -114,14 +115,11 @@ fn check_records(
     batches: &mut [Option<&mut [u8]>],
     now_ms: i64,
     tools: &mut Tools,
-) -> SmallVec<[(usize, Accepted); 8]> {
-    let mut good = SmallVec::with_capacity(group.len());
+) -> Reused<(usize, Accepted)> {
+    let mut good = reused!((usize, Accepted));
     for &at in group {
         let part = &mut parts[at];
         let (Some(bytes), Some(partition)) = (&mut batches[at], &part.partition) else { continue };
-        if !part.is_good() {
-            continue;
-        }
         let settings = partition.settings();
         let accepted = records::accept(bytes, &settings.records, now_ms, tools);
         match accepted {
@@ -130,6 +128,7 @@ fn check_records(
                 part.refuse(ErrorCode::RECORD_LIST_TOO_LARGE, None);
             }
             Ok(accepted) => good.push((at, accepted)),
+            Err(rejection) if tools.gave_up(&rejection) => break,
             Err(rejection) => part.reject(rejection),
         }
     }
@@ -143,11 +142,30 @@ fn base_offset(batch: &[u8]) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use milena_records::BatchBuilder;
+    use milena_records::{BatchBuilder, Compression};
 
     use super::super::plan::Part;
     use super::*;
     use crate::test_partitions;
+
+    #[test]
+    fn a_worker_goes_on_in_order_where_a_reactor_has_given_up() {
+        let replicas = test_partitions::topic(&[&[]]);
+        let partition = replicas.topics().by_name("t").unwrap().served(0).unwrap().clone();
+        let mut plan = Plan::default();
+        let mut frames = [1, 17 << 20, 1].map(|len| {
+            let mut builder = BatchBuilder::new().compression(Compression::Zstd, 1);
+            builder.push(0, None, Some(&vec![0; len]), &[]);
+            let frame = builder.build().unwrap();
+            plan.parts.push(Part::new(plan.parts.len(), 0..frame.len(), 0, Ok(partition.clone())));
+            frame
+        });
+        for (work, is_done, offsets) in [(Work::Short, false, [0, -1, -1]), (Work::Long, true, [0, 1, 2])] {
+            assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, work, 0), is_done);
+            let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
+            assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
+        }
+    }
 
     #[test]
     fn a_partition_that_was_deleted_between_check_and_append_is_unknown() {
@@ -159,7 +177,7 @@ mod tests {
         let mut plan = Plan::default();
         plan.parts.push(Part::new(0, 0..frame.len(), 0, Ok(partition.clone())));
         partition.retire();
-        append(&mut [&mut frame], &mut plan, 0);
+        append(&mut [&mut frame], &mut plan, Work::Short, 0);
         assert_eq!(plan.parts[0].error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
     for (answer, topic) in asked.enumerate() {
         add_topic(topic, answer, header.version, frame, topics, plan);
     }
-    if repeats::may_be_in(&body.topic_data) {
+    if repeats::are_in(&body.topic_data) {
         repeats::mark(&mut plan.topics[first_topic..], &mut plan.parts);
     }
     let parts = &mut plan.parts[first..];
@@ -49,6 +49,7 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
         transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
         topics: first_topic..plan.topics.len(),
     });
+    body.recycle();
     Ok(())
 }
 

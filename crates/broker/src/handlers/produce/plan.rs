@@ -42,6 +42,11 @@ impl Plan {
         }
     }
 
+    /// Bytes of memory that it takes, about.
+    pub(super) fn size(&self) -> usize {
+        size_of_val(&self.topics[..]) + size_of_val(&self.parts[..])
+    }
+
     /// The topics of a request.
     pub(super) fn topics(&self, request: &Request) -> &[Topic] {
         &self.topics[request.topics.clone()]
@@ -160,8 +165,12 @@ impl Part {
         }
     }
 
-    /// Whether it can be answered. One whose flush has failed, or whose partition has gone, turns into a failure.
+    /// Whether it can be answered. One whose flush has failed, or whose partition has gone, turns into a failure, and
+    /// so does one that its worker has never come to.
     pub(super) fn settle(&mut self) -> bool {
+        if self.is_pending() {
+            self.refuse(ErrorCode::REQUEST_TIMED_OUT, None);
+        }
         let Some(partition) = self.partition.as_ref().filter(|_| self.awaits > 0) else { return true };
         match partition.acknowledges(self.awaits) {
             None => return false,
@@ -178,6 +187,11 @@ impl Part {
     /// Whether it is to be written.
     pub(super) fn is_good(&self) -> bool {
         self.error == ErrorCode::NONE && !self.replaced
+    }
+
+    /// Whether it is still to be written.
+    pub(super) fn is_pending(&self) -> bool {
+        self.is_good() && self.base_offset < 0
     }
 
     /// Equal for parts of the same partition; 0 for unknown ones.

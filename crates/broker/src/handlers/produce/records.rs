@@ -16,8 +16,8 @@ use crate::settings::{MAX_DECOMPRESSED_BYTES, RecordRules};
 const MAX_REJECTED_RECORDS: usize = 10_000;
 /// How many bytes may be decompressed for each that was received.
 const MAX_RATIO: usize = 32;
-/// After so many decompressed bytes, others' requests come first.
-const LONG_WORK: u64 = 16 << 20;
+/// Most decompressed bytes of requests taken together that the other connections of a reactor wait for.
+const SHORT_WORK: u64 = 16 << 20;
 /// The stamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
@@ -26,11 +26,21 @@ const OUT_OF_WINDOW: &str = "The timestamp is too far from the broker's clock";
 const APPEND_TIME_SET: &str = "Only the broker sets the append time";
 const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not stored";
 
+/// How long the thread may take that looks at records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Work {
+    /// A reactor: what is longer is left to a worker.
+    Short,
+    /// A worker: what is longer is refused.
+    Long,
+}
+
 /// Contexts that are reused from batch to batch, and what the requests that are taken together may still cost: batches of a
 /// few kilobytes can be very long.
 pub(super) struct Tools {
     decompressor: Decompressor,
     compressor: Compressor,
+    work: Work,
     /// Most decompressed bytes.
     budget: u64,
     /// What the decompressor had produced before.
@@ -44,22 +54,28 @@ impl Tools {
         Self {
             decompressor: Decompressor::new(0),
             compressor: Compressor::new(),
+            work: Work::Long,
             budget: MAX_DECOMPRESSED_BYTES as u64,
             produced_before: 0,
             listed_left: MAX_REJECTED_RECORDS,
         }
     }
 
-    /// From now on batches belong to other requests, which are so long together.
-    pub(super) fn begin(&mut self, bytes: usize) {
-        self.budget = MAX_DECOMPRESSED_BYTES.max(bytes.saturating_mul(MAX_RATIO)) as u64;
+    /// From now on batches belong to other requests, which have so many `bytes` together, and of which so many rejected
+    /// records are `listed` already.
+    pub(super) fn begin(&mut self, work: Work, bytes: usize, listed: usize) {
+        self.work = work;
+        self.budget = match work {
+            Work::Short => SHORT_WORK,
+            Work::Long => MAX_DECOMPRESSED_BYTES.max(bytes.saturating_mul(MAX_RATIO)) as u64,
+        };
         self.produced_before = self.decompressor.produced();
-        self.listed_left = MAX_REJECTED_RECORDS;
+        self.listed_left = MAX_REJECTED_RECORDS - listed;
     }
 
-    /// Whether the requests have taken long.
-    pub(super) fn have_worked_long(&self) -> bool {
-        self.produced() >= LONG_WORK
+    /// Whether a worker, which may take longer, might accept what was rejected.
+    pub(super) fn gave_up(&self, rejection: &Rejection) -> bool {
+        self.work == Work::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
     }
 
     fn produced(&self) -> u64 {
@@ -70,7 +86,7 @@ impl Tools {
     fn limit(&self, rules: &RecordRules) -> usize {
         let most = rules.max_decompressed_bytes();
         match self.produced() {
-            0 => most,
+            0 if self.work == Work::Long => most,
             produced => most.min(usize::try_from(self.budget.saturating_sub(produced)).unwrap_or(most)),
         }
     }

@@ -290,13 +290,10 @@ fn batches_that_come_together_share_what_may_be_decompressed() {
     let bytes = builder.build().unwrap();
     let mut tools = Tools::new();
     let mut of = |received: usize, count: usize| {
-        tools.begin(received);
-        assert!(!tools.have_worked_long());
+        tools.begin(Work::Long, received, 0);
         let errors =
             (0..count).map(|_| accept(&mut bytes.clone(), &rules(), NOW, &mut tools).err().map(|why| why.error));
-        let errors: Vec<_> = errors.collect();
-        assert!(tools.have_worked_long());
-        errors
+        errors.collect::<Vec<_>>()
     };
     assert_eq!(
         of(bytes.len(), 4),
@@ -313,7 +310,7 @@ fn the_first_batch_may_be_as_long_as_its_topic_says() {
     assert_eq!(refusal(bytes.clone(), &rules()).0, ErrorCode::MESSAGE_TOO_LARGE);
     let rules = RecordRules { max_batch_bytes: MAX_DECOMPRESSED_BYTES + 1000, ..rules() };
     let mut tools = Tools::new();
-    tools.begin(bytes.len());
+    tools.begin(Work::Long, bytes.len(), 0);
     assert!(accept(&mut bytes.clone(), &rules, NOW, &mut tools).is_ok());
     assert!(accept(&mut good(Compression::Zstd), &rules, NOW, &mut tools).is_err());
 }
@@ -335,7 +332,7 @@ fn lists_of_rejected_records_that_come_together_end_somewhere() {
         rejection.records.len()
     };
     assert_eq!([listed(), listed(), listed()], [MAX_REJECTED_RECORDS - 3000, 3000, 0]);
-    tools.begin(bytes.len());
+    tools.begin(Work::Long, bytes.len(), 0);
     assert_eq!(accept(&mut bytes, &keyed(), NOW, &mut tools).unwrap_err().records.len(), MAX_REJECTED_RECORDS - 3000);
 }
 

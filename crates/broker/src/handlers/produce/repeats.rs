@@ -2,23 +2,22 @@
 
 use std::collections::HashMap;
 
-use milena_protocol::Uuid;
 use milena_protocol::messages::produce_request::TopicProduceData;
-use smallvec::SmallVec;
+use milena_protocol::{Uuid, reused};
 
 use super::plan::{Part, Topic};
 
-/// Whether a topic, or a partition within a topic's entry, may come twice. It surely does not in what usual clients send.
-pub(super) fn may_be_in(topics: &[TopicProduceData<'_>]) -> bool {
-    let in_order = |topic: &TopicProduceData<'_>| topic.partition_data.is_sorted_by(|a, b| a.index < b.index);
-    !topics.iter().all(in_order) || has_twins(topics)
+/// Whether a topic, or a partition within a topic's entry, comes twice. It does not in what usual clients send.
+pub(super) fn are_in(topics: &[TopicProduceData<'_>]) -> bool {
+    let has_repeats = |topic: &TopicProduceData<'_>| {
+        let indexes = topic.partition_data.iter().map(|data| data.index);
+        indexes.len() > 1 && has_twins(&mut reused!(i32).with(indexes))
+    };
+    let keys = topics.iter().map(|topic| (&*topic.name, topic.topic_id));
+    topics.iter().any(has_repeats) || (keys.len() > 1 && has_twins(&mut reused!((&'static str, Uuid)).with(keys)))
 }
 
-fn has_twins(topics: &[TopicProduceData<'_>]) -> bool {
-    if topics.len() < 2 {
-        return false;
-    }
-    let mut keys: SmallVec<[(&str, Uuid); 8]> = topics.iter().map(|topic| (&*topic.name, topic.topic_id)).collect();
+fn has_twins(keys: &mut [impl Ord]) -> bool {
     keys.sort_unstable();
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }

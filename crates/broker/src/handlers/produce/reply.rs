@@ -46,17 +46,19 @@ fn put(request: &Request, plan: &Plan, out: &mut Outgoing) -> Result<(), Refusal
     let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
     let response = ProduceResponse { responses, ..Default::default() };
     let header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);
-    put_answer(&header, out, &response).map(|_| ())
+    put_answer(&header, out, &response)?;
+    response.recycle();
+    Ok(())
 }
 
 fn topic_responses<'p>(topics: &'p [Topic], parts: &'p [Part], version: i16) -> Vec<TopicProduceResponse<'p>> {
-    let mut responses = Vec::with_capacity(topics.len());
+    let mut responses = TopicProduceResponse::list();
     for topic in topics {
         if topic.answer == responses.len() {
             responses.push(TopicProduceResponse {
                 name: Cow::Borrowed(if version < FIRST_TOPIC_ID_VERSION { topic.name.as_str() } else { "" }),
                 topic_id: topic.id,
-                partition_responses: Vec::with_capacity(topic.parts.len()),
+                partition_responses: PartitionProduceResponse::list(),
             });
         }
         let answered = parts[topic.parts.clone()].iter().filter(|part| !part.replaced);

@@ -1,47 +1,53 @@
-//! Answers of Produce that come after a flush. The reactor goes on meanwhile, with later requests of the connection too; behind
-//! requests that took long, with those of other connections first.
+//! Answers of Produce that come later: after a flush, or after a worker has appended what takes long. The reactor goes on
+//! meanwhile.
 
-use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use milena_net::{Pipelining, Replies, Reply};
+use milena_net::{Claim, Pipelining, Replies, Reply};
+use tokio::sync::Mutex;
 
 use super::plan::Plan;
-use super::reply;
+use super::records::Work;
+use super::{append, reply};
 use crate::purgatory::Waiting;
-use crate::request::Refusal;
+use crate::services::Services;
 
-/// Answers each request, at once or when what it waits for is durable. When they `took_long`, the last one's answer lets others in.
-///
-/// # Errors
-/// As [`reply::answer`].
-pub(super) fn answer(plan: Plan, took_long: bool, replies: &mut Replies<'_>) -> Result<(), Refusal> {
-    let requests = 0..plan.requests.len();
-    let yielding = took_long.then(|| requests.end.saturating_sub(1));
-    let plan = Rc::new(RefCell::new(plan));
-    for request in requests {
-        if yielding == Some(request) {
-            let plan = Rc::clone(&plan);
-            let answer = async move {
-                tokio::task::yield_now().await;
-                answer_later(plan, request).await
-            };
-            replies.later(Box::pin(answer), Pipelining::Hold);
-        } else if plan.borrow_mut().settle(request) {
-            let plan = plan.borrow();
-            reply::answer(&plan.requests[request], &plan, replies)?;
-        } else {
-            replies.later(Box::pin(answer_later(Rc::clone(&plan), request)), Pipelining::Continue);
-        }
-    }
-    Ok(())
+/// Answers each request when what it waits for is durable. Later requests of the connection are served meanwhile.
+pub(super) fn for_flush(plan: Plan, replies: &mut Replies<'_>) {
+    answer_each(plan, Pipelining::Continue, replies);
 }
 
-async fn answer_later(plan: Rc<RefCell<Plan>>, request: usize) -> Reply {
-    let waiting = Waiting::join(plan.borrow().awaited(request));
-    while !plan.borrow_mut().settle(request) {
+/// Has a worker append what is pending, and answers afterwards. Later requests of the connection wait, or their batches
+/// would overtake these.
+pub(super) fn for_worker(frames: &[&mut [u8]], plan: Plan, services: &Services, replies: &mut Replies<'_>) {
+    let mut copies: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
+    let claim = replies.claim(copies.iter().map(Vec::len).sum());
+    let plan = answer_each(plan, Pipelining::Hold, replies);
+    let mut plan = plan.try_lock_owned().expect("no answer is polled before the handler has returned");
+    let clock = Arc::clone(&services.clock);
+    services.workers.run(move || {
+        let mut frames: Vec<&mut [u8]> = copies.iter_mut().map(Vec::as_mut_slice).collect();
+        append::append(&mut frames, &mut plan, Work::Long, clock.now_ms());
+        drop(claim);
+    });
+}
+
+/// Gives each request a later answer. None of them comes while the plan is locked.
+fn answer_each(plan: Plan, pipelining: Pipelining, replies: &mut Replies<'_>) -> Arc<Mutex<Plan>> {
+    let (requests, claim) = (plan.requests.len(), Rc::new(replies.claim(plan.size())));
+    let plan = Arc::new(Mutex::new(plan));
+    for request in 0..requests {
+        replies.later(Box::pin(answer(Arc::clone(&plan), request, Rc::clone(&claim))), pipelining);
+    }
+    plan
+}
+
+async fn answer(plan: Arc<Mutex<Plan>>, request: usize, _claim: Rc<Claim>) -> Reply {
+    let waiting = Waiting::join(plan.lock().await.awaited(request));
+    while !plan.lock().await.settle(request) {
         waiting.changed().await;
     }
-    let plan = plan.borrow();
+    let plan = plan.lock().await;
     reply::later(&plan.requests[request], &plan)
 }

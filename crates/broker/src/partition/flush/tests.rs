@@ -315,3 +315,20 @@ fn a_new_partitions_topic_id_is_durable_with_its_first_record() {
         assert_eq!(milena_log::read_topic_id(&world.disk, &dir(0)).unwrap(), Some(id));
     }
 }
+
+#[test]
+fn a_panic_in_a_flush_ends_the_node() {
+    struct Panics;
+    impl crate::partition::CommitListener for Panics {
+        fn committed(&self) -> bool {
+            panic!("as the test wants it")
+        }
+    }
+    let world = World::new(0);
+    let partition = world.partition(0, &[("flush.messages", "1")]);
+    partition.add_listener(Arc::new(Panics));
+    append(&partition);
+    world.flusher.stop();
+    let fatal = partition.directory().failures().fatal().borrow().clone();
+    assert_eq!(fatal, Some(crate::storage::Fatal::Panic { thread: "flusher" }));
+}

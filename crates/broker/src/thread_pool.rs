@@ -1,4 +1,4 @@
-//! Threads for what may wait for the disk, so that no reactor does. They come when there is work and go when there has been
+//! Threads for what may wait for the disk or take long, so that no reactor does. They come when there is work and go when there has been
 //! none for a while. What the work is, and that there is not too much of it, is its owner's business.
 
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Some threads and the queue of what they do, first come, first served. A clone shares them.
 #[derive(Clone)]
-pub struct DiskThreads {
+pub struct ThreadPool {
     shared: Arc<Shared>,
 }
 
@@ -37,7 +37,7 @@ struct State {
     stopping: bool,
 }
 
-impl DiskThreads {
+impl ThreadPool {
     /// Up to `most` threads of this name, at least one.
     pub fn new(name: &'static str, most: usize) -> Self {
         let state = State { jobs: VecDeque::new(), threads: 0, idle: 0, most: most.max(1), stopping: false };
@@ -67,12 +67,12 @@ impl DiskThreads {
         match std::thread::Builder::new().name(shared.name.into()).spawn(move || shared.serve()) {
             Ok(_) => state.threads += 1,
             Err(error) if state.threads == 0 => {
-                tracing::error!(%error, "no thread can be started for the disk; a reactor waits for it");
+                tracing::error!(%error, "no thread can be started; a reactor does its work");
                 let jobs = std::mem::take(&mut state.jobs);
                 drop(state);
                 jobs.into_iter().for_each(|job| job());
             }
-            Err(error) => tracing::warn!(%error, "no further thread can be started for the disk"),
+            Err(error) => tracing::warn!(%error, "no further thread can be started"),
         }
     }
 
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn no_more_threads_than_allowed_work_at_once_and_a_stop_does_what_is_queued() {
-        let threads = DiskThreads::new("test", 2);
+        let threads = ThreadPool::new("test", 2);
         let (done, busy, most) =
             (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
         let (go, wait) = mpsc::channel::<()>();
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn what_nobody_waits_for_any_more_is_not_done() {
-        let threads = DiskThreads::new("test", 1);
+        let threads = ThreadPool::new("test", 1);
         let (go, wait) = mpsc::channel::<()>();
         threads.run(move || assert!(wait.recv().is_err()));
         let done = Arc::<AtomicUsize>::default();
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_panic_takes_no_thread_away() {
-        let threads = DiskThreads::new("test", 1);
+        let threads = ThreadPool::new("test", 1);
         let (told, tell) = (mpsc::channel(), 7);
         threads.run(|| panic!("as the test wants it"));
         let to = told.0;
