@@ -2,11 +2,26 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use milena_testkit::server::{Kind, Options, Server};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+
+/// Longer than anything takes that happens at all.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Whether it comes true.
+fn eventually(mut is_true: impl FnMut() -> bool) -> bool {
+    let until = Instant::now() + PATIENCE;
+    while !is_true() {
+        if Instant::now() >= until {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    true
+}
 
 fn server() -> Server {
     Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).start().expect("a broker")
@@ -56,10 +71,17 @@ fn lines(child: &mut Child, count: usize) -> Vec<String> {
     lines
 }
 
-fn terminate(child: Child) -> Output {
-    let pid = Pid::from_child(&child);
-    kill_process(pid, Signal::TERM).expect("it runs");
+fn terminate(mut child: Child) -> Output {
+    kill_process(Pid::from_child(&child), Signal::TERM).expect("it runs");
+    if !eventually(|| child.try_wait().expect("a child").is_some()) {
+        child.kill().expect("it runs");
+    }
     child.wait_with_output().expect("it ends")
+}
+
+/// The log end offset of the only partition of topic `t`.
+fn end_offset(server: &Server) -> u64 {
+    run(server, "kafka-get-offsets {at} --topic t").trim().trim_start_matches("t:0:").parse().expect("an offset")
 }
 
 /// The committed offset of the only partition of a group, and how many members it has.
@@ -132,12 +154,10 @@ fn a_console_producer_that_is_terminated_writes_what_it_has_read() {
     let mut input = producer.stdin.take().expect("a pipe");
     let long = "x".repeat(900);
     input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("it reads");
-    while run(&server, "kafka-get-offsets {at} --topic t") != "t:0:1\n" {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    assert!(eventually(|| end_offset(&server) == 1));
     let output = terminate(producer);
     assert_eq!(output.status.code(), Some(143), "{output:?}");
-    assert_eq!(run(&server, "kafka-get-offsets {at} --topic t"), "t:0:2\n");
+    assert_eq!(end_offset(&server), 2);
 }
 
 #[test]
@@ -171,9 +191,7 @@ fn a_producer_that_is_interrupted_says_what_it_wrote() {
     let mut input = producer.stdin.take().expect("a pipe");
     let long = "x".repeat(900);
     input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("it reads");
-    while run(&server, "kafka-get-offsets {at} --topic t") != "t:0:1\n" {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    assert!(eventually(|| end_offset(&server) == 1));
     let output = terminate(producer);
     assert!(output.status.success(), "{output:?}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "2 records written to t\n");
@@ -215,15 +233,15 @@ fn a_measurement_that_is_stopped_tells_what_it_has() {
     let server = server();
     topic(&server, "t", 1, "");
     for line in ["perf produce t -r 20 -o json", "perf e2e t -r 20 -o json"] {
-        let before = run(&server, "kafka-get-offsets {at} --topic t");
+        let before = end_offset(&server);
         let measurement = command(&server, line).spawn().expect("built");
-        while run(&server, "kafka-get-offsets {at} --topic t") == before {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        // A round trip is counted before the next one begins.
+        assert!(eventually(|| end_offset(&server) >= before + 2));
         let output = terminate(measurement);
         assert!(output.status.success(), "{output:?}");
         let told: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        assert!(told["records"].as_u64().is_some(), "{told}");
+        let (records, written) = (told["records"].as_u64().expect("a number"), end_offset(&server) - before);
+        assert!((written - 1..=written).contains(&records), "{written} were written: {told}");
     }
 }
 

@@ -9,7 +9,7 @@ use milena_client::protocol::messages::list_offsets_request::{ListOffsetsPartiti
 use milena_client::protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, ListOffsetsRequest};
 use milena_client::{Admin, Client, CoordinatorKind, Error, Target, check};
 
-use crate::common::{Cluster, create_topic, unique};
+use crate::common::{Cluster, create_topic, eventually, unique};
 
 /// The log end offset of a partition that is empty.
 async fn ask_leader(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
@@ -134,10 +134,10 @@ async fn a_topic_that_is_created_by_being_asked_for_does_not_bring_back_others()
     let cluster = Cluster::start();
     let client = cluster.builder().metadata_max_age(Duration::from_millis(1)).build().unwrap();
     let gone = create_topic(&client, 1, &[]).await;
-    while client.topic(&gone, false).await.is_err() {}
+    eventually(async || client.topic(&gone, false).await).await;
     client.admin().delete_topics(std::slice::from_ref(&gone)).await.unwrap();
     let new = unique("new");
-    while client.topic(&new, true).await.is_err() {}
+    eventually(async || client.topic(&new, true).await).await;
     let names: Vec<String> = client.admin().list_topics().await.unwrap().into_iter().map(|topic| topic.name).collect();
     assert!(names.contains(&new) && !names.contains(&gone), "{names:?}");
 }

@@ -1,11 +1,12 @@
 //! The broker under test, and names that no other test uses.
 
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 use milena::testing::Broker;
 use milena_client::protocol::messages::CreateTopicsRequest;
 use milena_client::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use milena_client::{Client, ClientBuilder, Target, check};
+use milena_client::{Client, ClientBuilder, Error, Target, check};
 
 /// A broker for one test; another process's if there is one to test against.
 pub struct Cluster {
@@ -59,4 +60,13 @@ pub async fn create_topic(client: &Client, partitions: i32, configs: &[(&'static
     });
     created.await.unwrap();
     name
+}
+
+/// Tries until it is done; fails with the last error when that takes longer than anything that happens at all.
+pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, Error>) {
+    let until = Instant::now() + Duration::from_secs(60);
+    while let Err(error) = attempt().await {
+        assert!(Instant::now() < until, "{error}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }

@@ -9,7 +9,7 @@ use milena_client::{
     Client, Compression, Consumer, Error, IsolationLevel, OffsetReset, Producer, Record, SeekTo, TopicPartition,
 };
 
-use crate::common::{Cluster, create_topic, unique};
+use crate::common::{Cluster, create_topic, eventually, unique};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Keeps records that say that they are old.
@@ -324,7 +324,7 @@ async fn a_topic_that_is_created_anew_is_read_from_its_beginning() {
     assert!(consumer.poll(Duration::from_millis(50)).await.unwrap().is_none());
     let anew = NewTopic { partitions: Some(1), ..NewTopic::named(&topic) };
     // It is gone a moment after it was deleted.
-    while admin.create_topics(vec![anew.clone()], false).await.unwrap()[0].1.is_err() {}
+    eventually(async || admin.create_topics(vec![anew.clone()], false).await?.remove(0).1).await;
     let producer = client.producer().build().unwrap();
     produce(&producer, &topic, 100..105).await;
     assert_eq!(values(&mut consumer, 5).await, (100..105).collect::<Vec<_>>());
