@@ -1,40 +1,114 @@
 //! The signals that ask a program to end in order.
 
-use tokio::signal::unix::{SignalKind, signal};
+use std::future::{pending, poll_fn};
+use std::sync::OnceLock;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+use std::{io, process, thread};
 
-/// A signal that asks a program to end.
+use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::sync::watch;
+
+/// The same signal again within this time is no second one: `timeout` sends it to the program, and then to its process group.
+const ECHO: Duration = Duration::from_millis(250);
+
+/// A signal that asks a program to end, with its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
+    /// The terminal is gone.
+    HangUp = 1,
     /// Ctrl-C.
-    Interrupt,
+    Interrupt = 2,
     /// What `kill`, `timeout` and service managers send.
-    Terminate,
+    Terminate = 15,
 }
 
 impl Signal {
-    /// Waits for one. From the first time on, none of them ends the program by itself.
-    pub async fn to_end() -> Self {
-        tokio::select! {
-            () = received(SignalKind::interrupt()) => Self::Interrupt,
-            () = received(SignalKind::terminate()) => Self::Terminate,
+    /// Waits for the first Ctrl-C or SIGTERM since this was first called. A second one ends the program at once.
+    pub fn to_end() -> impl Future<Output = Self> {
+        static FIRST: OnceLock<watch::Receiver<Option<Signal>>> = OnceLock::new();
+        let mut first = FIRST.get_or_init(keep_watch).clone();
+        async move {
+            let signal = first.wait_for(Option::is_some).await.ok().and_then(|signal| *signal);
+            signal.expect("the watch is kept as long as the program runs")
         }
     }
 
     /// The exit code of a Java program that ended by it: 128 and the signal's number.
     pub fn code(self) -> u8 {
+        128 + self as u8
+    }
+
+    /// What the system calls it.
+    pub fn name(self) -> &'static str {
         match self {
-            Self::Interrupt => 130,
-            Self::Terminate => 143,
+            Self::HangUp => "SIGHUP",
+            Self::Interrupt => "SIGINT",
+            Self::Terminate => "SIGTERM",
         }
     }
 }
 
-async fn received(kind: SignalKind) {
-    if let Ok(mut signals) = signal(kind)
-        && signals.recv().await.is_some()
-    {
-        return;
+/// Listens on a thread of its own, because the command's may be stuck in a write to standard output.
+fn keep_watch() -> watch::Receiver<Option<Signal>> {
+    let signals = Signals::listen(&[Signal::Interrupt, Signal::Terminate]);
+    let mut signals = signals.expect("listening needs a few descriptors only");
+    let (tell, told) = watch::channel(None);
+    thread::spawn(move || {
+        let (first, heard) = (signals.wait(), Instant::now());
+        tell.send_replace(Some(first));
+        loop {
+            let next = signals.wait();
+            if next != first || heard.elapsed() > ECHO {
+                process::exit(next.code().into());
+            }
+        }
+    });
+    told
+}
+
+/// Signals that do not end the program by themselves any more.
+pub struct Signals {
+    runtime: Runtime,
+    streams: Vec<(Signal, unix::Signal)>,
+}
+
+impl Signals {
+    /// From now on, none of these is missed.
+    ///
+    /// # Errors
+    /// When no descriptors are left.
+    pub fn listen(signals: &[Signal]) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let listen = |&signal: &Signal| {
+            let _inside = runtime.enter();
+            Ok((signal, unix::signal(SignalKind::from_raw(signal as i32))?))
+        };
+        let streams = signals.iter().map(listen).collect::<io::Result<_>>()?;
+        Ok(Self { runtime, streams })
     }
-    // Where it can't be listened to, it ends the program by itself.
-    std::future::pending().await
+
+    fn wait(&mut self) -> Signal {
+        let Ok(signal) = self.wait_unless(pending::<std::convert::Infallible>());
+        signal
+    }
+
+    /// Blocks until the next one comes.
+    ///
+    /// # Errors
+    /// What `failed` gives, if that comes first.
+    pub fn wait_unless<E>(&mut self, failed: impl Future<Output = E>) -> Result<Signal, E> {
+        let next = poll_fn(|cx| {
+            let mut streams = self.streams.iter_mut();
+            let came = streams.find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
+            came.map_or(Poll::Pending, Poll::Ready)
+        });
+        self.runtime.block_on(async {
+            tokio::select! {
+                signal = next => Ok(signal),
+                error = failed => Err(error),
+            }
+        })
+    }
 }

@@ -1,6 +1,6 @@
 //! Commands and tools that go on until somebody stops them: what they have done by then, and what they leave.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -113,6 +113,21 @@ fn a_consumer_that_is_terminated_commits_and_leaves_its_group() {
     assert_eq!(lines(&mut consumer, 2), ["one", "two"]);
     assert!(terminate(consumer).status.success());
     assert_eq!(group(&server, "g"), (2.into(), 0));
+}
+
+#[test]
+fn a_second_signal_ends_a_consumer_whose_standard_output_is_blocked() {
+    let server = server();
+    // One record, of which a pipe holds only a part.
+    topic(&server, "t", 1, &"x".repeat(900_000));
+    for line in ["consume t --from beginning", "kafka-console-consumer {at} --topic t --from-beginning"] {
+        let mut consumer = command(&server, line).spawn().expect("built");
+        let mut out = consumer.stdout.take().expect("a pipe");
+        out.read_exact(&mut [0]).expect("it has begun to print");
+        kill_process(Pid::from_child(&consumer), Signal::INT).expect("it runs");
+        let output = terminate(consumer);
+        assert!(matches!(output.status.code(), Some(130 | 143)), "{line}: {output:?}");
+    }
 }
 
 #[test]

@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use milena_broker::broker::{Broker, Fatal, check_supported};
+use milena_broker::broker::{Broker, check_supported};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::settings;
+use crate::signal::{Signal, Signals};
 
 /// Arguments of `milena start`.
 #[derive(clap::Args)]
@@ -30,16 +30,14 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let without_effect = settings.without_effect().map(|warning| warning.message);
     let unreachable = config.unreachable_replicas(1).into_iter().map(|setting| format!("{setting}; set it to 1"));
     without_effect.into_iter().chain(unreachable).for_each(|warning| settings::warn(&warning));
-    let signals = Signals::listen()?;
+    let mut signals =
+        Signals::listen(&[Signal::Interrupt, Signal::Terminate, Signal::HangUp]).context("listening for signals")?;
     let data_dirs = config.log_dirs().join(", ");
     take_open_files();
     let broker = Broker::start(config, !settings.has_file())?;
     tell(&broker, &data_dirs, began);
-    let signal = match signals.wait(broker.failed()) {
-        Ended::Signal(signal) => signal,
-        // Not stopped in order: the next start checks what was open.
-        Ended::Fatal(fatal) => return Err(fatal.into()),
-    };
+    // A broker that has failed is not stopped in order: the next start checks what was open.
+    let signal = signals.wait_unless(broker.failed())?.name();
     say(format_args!("milena: {signal} received, stopping"));
     broker.stop()?;
     say(format_args!("milena: stopped in order; the next start has nothing to recover"));
@@ -94,44 +92,6 @@ fn tell(broker: &Broker, data_dirs: &str, began: Instant) {
 /// A line on standard output. Where nobody reads it any more, or its disk is full, the broker goes on without.
 fn say(line: fmt::Arguments<'_>) {
     let _ = writeln!(io::stdout(), "{line}");
-}
-
-/// Why a broker ends.
-enum Ended {
-    Signal(&'static str),
-    Fatal(Fatal),
-}
-
-/// Ctrl-C, SIGTERM and SIGHUP.
-struct Signals {
-    runtime: tokio::runtime::Runtime,
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
-    hang_up: tokio::signal::unix::Signal,
-}
-
-impl Signals {
-    fn listen() -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let listen = |kind| {
-            let _inside = runtime.enter();
-            signal(kind).context("listening for signals")
-        };
-        let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        let hang_up = listen(SignalKind::hangup())?;
-        Ok(Self { runtime, interrupt, terminate, hang_up })
-    }
-
-    fn wait(mut self, failed: impl Future<Output = Fatal>) -> Ended {
-        self.runtime.block_on(async {
-            tokio::select! {
-                _ = self.interrupt.recv() => Ended::Signal("SIGINT"),
-                _ = self.terminate.recv() => Ended::Signal("SIGTERM"),
-                _ = self.hang_up.recv() => Ended::Signal("SIGHUP"),
-                fatal = failed => Ended::Fatal(fatal),
-            }
-        })
-    }
 }
 
 #[cfg(test)]

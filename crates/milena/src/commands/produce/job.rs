@@ -7,7 +7,7 @@ use std::io::{IsTerminal, stderr, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_client::{Error, Producer, Topic};
 use serde_json::{Value, json};
@@ -148,10 +148,8 @@ impl<'j> Job<'j> {
             }
         };
         let outcome = self.deliveries.during(work, &mut arrived).await;
-        tokio::select! {
-            () = self.deliveries.flush(self.producer, &mut arrived) => outcome,
-            _ = Signal::to_end() => bail!("interrupted; what became of the last records is not known"),
-        }
+        self.deliveries.flush(self.producer, &mut arrived).await;
+        outcome
     }
 
     async fn lines(&self, reading: &Reading) -> Result<()> {
