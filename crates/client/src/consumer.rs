@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -250,8 +250,7 @@ impl Consumer {
     /// When what was received could not be committed.
     pub async fn close(mut self, patience: Duration) -> Result<(), Error> {
         let until = Instant::now() + patience;
-        let left = timeout_at(until, self.leave(until)).await;
-        let left = left.unwrap_or_else(|_| Err(Error::timeout("leaving the group", patience, None)));
+        let left = self.leave(until).await;
         let committed = match &self.group {
             Some(group) => left.and(group.close(&self.fetcher.partitions, until).await),
             None => left,

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 use super::group::{Change, Member, Polling, Wanted};
 use super::offsets::{Commit, GroupOffsets, Name, Offsets};
@@ -164,18 +164,23 @@ impl Consumer {
         }
     }
 
-    /// Leaves the group, if it is a member.
+    /// Leaves the group, if it is a member. What is not committed by `until` is not waited for.
     pub(super) async fn leave(&mut self, until: Instant) -> Result<(), Error> {
+        let within = until.saturating_duration_since(Instant::now());
+        let late = |_| Err(Error::timeout("leaving the group", within, None));
         // What is being given up already comes first.
-        let revoked = poll_fn(|cx| self.poll_revoked(until, cx)).await;
-        let Some(Subscribed { member, .. }) = self.subscribed.take() else { return Ok(()) };
+        let revoked = timeout_at(until, poll_fn(|cx| self.poll_revoked(until, cx))).await.unwrap_or_else(late);
+        let Some(Subscribed { member, farewell: unfinished, .. }) = self.subscribed.take() else { return Ok(()) };
+        if let Some(unfinished) = unfinished {
+            self.drop_partitions(&unfinished.partitions);
+        }
         // From here on nothing is read, also when this is dropped.
         let mut farewell = self.farewell(self.assignment(), until);
         self.drop_partitions(&farewell.partitions);
         self.be(None);
-        let committed = poll_fn(|cx| self.poll_farewell(&mut farewell, cx)).await;
+        let committed = timeout_at(until, poll_fn(|cx| self.poll_farewell(&mut farewell, cx))).await;
         member.leave(until.saturating_duration_since(Instant::now())).await;
-        revoked.and(committed)
+        revoked.and(committed.unwrap_or_else(late))
     }
 
     /// Ready when nothing is being given up.

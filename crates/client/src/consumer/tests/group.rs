@@ -218,3 +218,25 @@ async fn who_leaves_before_it_knows_its_name_gives_back_the_place_that_is_kept_f
     consumer.close(60 * SECOND).await.unwrap();
     assert_eq!(fake.0.lock().group.left, ["me"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
+    // With a partition that is being given up already, and without.
+    for kept in [vec![1], vec![0, 1]] {
+        let fake = Fake::new(1, 0, 2, 3);
+        fake.0.lock().group.assigned = vec![0, 1];
+        let client = quick().default_api_timeout(5 * SECOND).build_over(Arc::new(fake.clone())).unwrap();
+        let mut consumer = member_with(client.consumer(), "consumer", &[TOPIC]);
+        receive_all(&fake, &mut consumer, 2).await;
+        {
+            let mut state = fake.0.lock();
+            (state.group.epoch, state.group.assigned, state.commit_delay) = (2, kept, 3600 * SECOND);
+        }
+        assert!(consumer.poll(5 * SECOND).await.unwrap().is_none());
+        // Commits are carried out one after the other.
+        let _before = consumer.commit_async().unwrap();
+        let left = timeout(6 * SECOND, consumer.unsubscribe()).await;
+        assert!(matches!(left, Ok(Err(Error::Timeout { .. }))), "{left:?}");
+        assert!(consumer.assignment().is_empty() && consumer.subscription().is_empty());
+    }
+}
