@@ -275,8 +275,9 @@ impl Driver {
                 reply.map(|reply| self.hear(read(&reply).map(Answer::Heartbeat)))
             }
             Request::Leave(request) => {
-                let reply = self.exchange(request, LEAVE, patience).await;
-                reply.map(|reply| self.hear(read(&reply).map(Answer::Leave)))
+                // Never given up: a member that was expelled has forgotten its name, and could not say it again.
+                let reply = async { self.send(request, LEAVE, patience).await?.await }.await;
+                return self.hear(read(&reply).map(Answer::Leave));
             }
             Request::ConsumerHeartbeat(request) => {
                 let reply = self.exchange(request, CONSUMER_HEARTBEAT, patience).await;

@@ -240,3 +240,19 @@ async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
         assert!(consumer.assignment().is_empty() && consumer.subscription().is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn who_is_expelled_and_closed_before_it_could_say_so_leaves_by_its_name() {
+    let fake = Fake::new(1, 0, 1, 3);
+    // The first heartbeat holds back what follows it.
+    fake.0.lock().group.throttle_time_ms = 10_000;
+    let builder = fake.client().consumer().set("max.poll.interval.ms", "4000").unwrap();
+    let mut consumer = member_with(builder, "classic", &[TOPIC]);
+    receive_all(&fake, &mut consumer, 1).await;
+    tokio::time::sleep(5 * SECOND).await;
+    assert!(consumer.group_metadata().unwrap().member.is_empty() && fake.0.lock().group.left.is_empty());
+    let closed = consumer.close(60 * SECOND).await;
+    assert_eq!(closed.unwrap_err().code(), Some(ErrorCode::UNKNOWN_MEMBER_ID));
+    assert!(fake.0.lock().commits.is_empty());
+    assert_eq!(fake.0.lock().group.left, ["me"]);
+}

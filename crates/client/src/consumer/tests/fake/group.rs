@@ -25,6 +25,8 @@ pub(crate) struct Group {
     pub(crate) heartbeats: Vec<i32>,
     /// How long the others take to join.
     pub(crate) join_delay: Duration,
+    /// What heartbeats of the classic protocol are told.
+    pub(crate) throttle_time_ms: i32,
     /// Members of the classic protocol that have left.
     pub(crate) left: Vec<String>,
 }
@@ -59,7 +61,7 @@ impl Group {
             ApiKey::SYNC_GROUP => Reply::Sync(sync(&came.body())),
             ApiKey::HEARTBEAT => {
                 let error_code = self.codes.pop().map_or(0, |code| code.0);
-                Reply::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
+                Reply::Heartbeat(HeartbeatResponse { error_code, throttle_time_ms: self.throttle_time_ms })
             }
             ApiKey::LEAVE_GROUP => {
                 let request: LeaveGroupRequest<'_> = came.body();
