@@ -92,7 +92,8 @@ impl ClientBuilder {
         self
     }
 
-    /// How long one request may take before its connection is given up.
+    /// How long one request may take before its connection is given up, and the longest that a broker's throttle time is
+    /// waited for.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.config.request_timeout = timeout;

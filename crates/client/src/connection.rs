@@ -118,7 +118,7 @@ impl Connection {
         tracing::debug!(%address, "connected");
         let (commands, queue) = mpsc::channel(QUEUE);
         let metrics = ConnectionMetrics::new(&config.client_id);
-        let throttle = Throttle::new(metrics.throttle_time_ms.clone());
+        let throttle = Throttle::new(config.request_timeout, metrics.throttle_time_ms.clone());
         let driver = Driver::new(stream, Arc::clone(&address), queue, config, metrics);
         let span = tracing::debug_span!("connection", address = &*address);
         let task = tokio::spawn(driver.run().instrument(span));

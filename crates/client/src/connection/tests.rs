@@ -77,6 +77,20 @@ async fn a_broker_that_wants_to_hear_nothing_for_a_while_is_left_alone() {
     assert!(waited >= Duration::from_secs(5), "{waited:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_broker_is_left_alone_no_longer_than_a_request_may_take() {
+    let (client, [mut peer]) = client(|builder| builder.request_timeout(Duration::from_secs(3)));
+    let serve = async {
+        peer.greet().await;
+        let came = peer.next().await;
+        peer.groups(&came, i32::MAX).await;
+        let came = timeout(Duration::from_secs(4), peer.next()).await.expect("it is asked again");
+        peer.groups(&came, 0).await;
+    };
+    let (answers, ()) = tokio::join!(async { (ask(&client).await.unwrap(), ask(&client).await.unwrap()) }, serve);
+    assert_eq!(answers, (i32::MAX, 0));
+}
+
 #[tokio::test]
 async fn an_old_broker_is_asked_again_in_the_version_that_it_has() {
     let (client, [mut peer]) = client(|builder| builder);

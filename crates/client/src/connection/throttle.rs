@@ -17,17 +17,20 @@ pub(crate) struct Throttle(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     until: Mutex<Option<Instant>>,
+    /// One response silences a connection no longer than this; it could ask for 24 days.
+    longest: Duration,
     times: Histogram,
 }
 
 impl Throttle {
-    pub(crate) fn new(times: Histogram) -> Self {
-        Self(Arc::new(Shared { until: Mutex::default(), times }))
+    pub(crate) fn new(longest: Duration, times: Histogram) -> Self {
+        Self(Arc::new(Shared { until: Mutex::default(), longest, times }))
     }
 
     /// A response may ask for a while, which it is returned; a shorter one does not cut short what was asked for before.
     pub(crate) fn note<'a>(&self, response: &impl Message<'a>) -> Option<Duration> {
         let wait = u64::try_from(response.throttle_time_ms()).ok().filter(|ms| *ms > 0).map(Duration::from_millis)?;
+        let wait = wait.min(self.0.longest);
         self.0.times.record(ms(wait));
         let until = Instant::now() + wait;
         let mut at = self.0.until.lock();
