@@ -32,7 +32,7 @@
 //! |---|---|
 //! | `connection_creation_total`, `connection_close_total`, `request_total`, `response_total`, `outgoing_byte_total`, `incoming_byte_total`, `request_latency_ms`, `throttle_time_ms` | `kafka_client_` |
 //! | `record_send_total`, `record_retry_total`, `record_error_total`, `batch_split_total`, `buffer_exhausted_total`, `buffer_available_bytes`, `batch_size`, `records_per_request`, `compression_rate`, `record_queue_time_ms`, `produce_throttle_time_ms` | `kafka_producer_` |
-//! | `records_consumed_total`, `bytes_consumed_total`, `fetch_total`, `fetch_size`, `fetch_throttle_time_ms`, and `records_lag` with the labels `topic` and `partition` too | `kafka_consumer_` |
+//! | `records_consumed_total`, `bytes_consumed_total`, `fetch_total`, `fetch_size`, `fetch_throttle_time_ms`, and `records_lag` with the labels `topic` and `partition` too, 0 for a partition that is not read any more | `kafka_consumer_` |
 //!
 //! Settings have Kafka's names and defaults; see [`ClientBuilder`]. Errors are one type, [`Error`], which knows whether
 //! trying again can help. Every future may be dropped at any time: what was not sent by then is not sent.

@@ -93,14 +93,29 @@ handles! {
     }
 }
 
-/// How many records a consumer is behind in a partition.
-pub(crate) fn lag(client_id: &str, partition: &TopicPartition) -> Gauge {
-    gauge!(
-        "kafka_consumer_records_lag",
-        "client_id" => client_id.to_owned(),
-        "topic" => partition.topic.to_string(),
-        "partition" => partition.partition.to_string(),
-    )
+/// How many records a consumer is behind in a partition. A gauge can't be taken back, so it shows 0 when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Lag(Gauge);
+
+impl Lag {
+    pub(crate) fn new(client_id: &str, partition: &TopicPartition) -> Self {
+        Self(gauge!(
+            "kafka_consumer_records_lag",
+            "client_id" => client_id.to_owned(),
+            "topic" => partition.topic.to_string(),
+            "partition" => partition.partition.to_string(),
+        ))
+    }
+
+    pub(crate) fn set(&self, records: i64) {
+        self.0.set(records as f64);
+    }
+}
+
+impl Drop for Lag {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 /// A time as histograms have it.

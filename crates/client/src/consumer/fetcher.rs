@@ -201,7 +201,7 @@ impl Fetcher {
         let Some(lag) = self.lag(slot) else { return };
         let id = &self.client.config().client_id;
         let Partition { name, lag: shown, .. } = self.partitions.note(slot);
-        shown.get_or_insert_with(|| crate::metrics::lag(id, name)).set(lag as f64);
+        shown.get_or_insert_with(|| crate::metrics::Lag::new(id, name)).set(lag);
     }
 
     fn pop(&mut self) -> Option<Item> {

@@ -3,12 +3,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use metrics::Gauge;
 use milena_protocol::Uuid;
 use tokio::time::Instant;
 
 use super::range::{End, Range};
 use crate::error::Error;
+use crate::metrics::Lag;
 use crate::topic_partition::TopicPartition;
 
 /// A partition that is or was assigned; it keeps its place as long as the consumer lives.
@@ -101,7 +101,7 @@ pub(super) struct Partition {
     pub(super) not_before: Option<Instant>,
     pub(super) ends: Option<LogEnds>,
     /// Where the lag is shown.
-    pub(super) lag: Option<Gauge>,
+    pub(super) lag: Option<Lag>,
     /// What came before it was paused, or while it is.
     pub(super) held: VecDeque<Item>,
     dirty: bool,
@@ -239,6 +239,7 @@ impl Partitions {
             self.assigned -= 1;
             let partition = self.change(slot);
             partition.assigned = false;
+            partition.lag = None;
             partition.restart();
         }
     }

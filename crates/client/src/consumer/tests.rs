@@ -132,6 +132,24 @@ async fn what_a_consumer_does_is_counted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_partition_that_is_not_read_any_more_shows_no_lag() {
+    let seen = Seen::default();
+    let _guard = metrics::set_default_local_recorder(&seen);
+    let lag = || seen.values("kafka_consumer_records_lag").pop().unwrap();
+    let fake = Fake::new(1, 0, 1, 100);
+    let mut consumer = consumer(&fake);
+    consumer.recv().await.unwrap();
+    assert!(lag() > 0.0);
+    consumer.assign([]);
+    assert_eq!(lag(), 0.0);
+    consumer.assign([at(0)]);
+    consumer.recv().await.unwrap();
+    assert!(lag() > 0.0);
+    drop(consumer);
+    assert_eq!(lag(), 0.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_truncated_log_is_noticed_when_another_leader_has_it() {
     let fake = Fake::new(1, 0, 1, 10);
     let mut reader = consumer(&fake);
