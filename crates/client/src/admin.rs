@@ -35,7 +35,7 @@ mod transactions;
 pub use cluster::{ApiRange, BrokerDescription, ClusterDescription, Endpoints};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ConfigType, ResourceType};
 pub use features::{Feature, FeatureUpdate, Features, UpgradeType};
-pub use groups::{GroupDescription, GroupListing, GroupMember};
+pub use groups::{GroupDescription, GroupListing, GroupMember, MemberName};
 pub use log_dirs::{LogDir, ReplicaInfo, ReplicaMove};
 pub use offsets::CommittedOffset;
 pub use quorum::{QuorumDescription, QuorumReplica, VoterEndpoint};

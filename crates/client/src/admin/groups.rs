@@ -2,9 +2,10 @@
 
 use milena_protocol::messages::consumer_group_describe_response as described;
 use milena_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use milena_protocol::messages::leave_group_request::MemberIdentity;
 use milena_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest,
-    ListGroupsRequest,
+    LeaveGroupRequest, ListGroupsRequest,
 };
 use milena_protocol::{ErrorCode, Message, Reader};
 
@@ -15,6 +16,15 @@ use crate::error::{Error, check};
 
 /// The protocol type of groups of consumers.
 const CONSUMER: &str = "consumer";
+
+/// Which member of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberName {
+    /// By its member id.
+    Id(String),
+    /// A static member, by its `group.instance.id`.
+    Instance(String),
+}
 
 /// A group in a list. Kinds and states have Kafka's names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,6 +155,27 @@ impl Admin {
             Ok(classic(group))
         })
         .await
+    }
+
+    /// Takes a member out of its group, so that others get its partitions before its session ends. One that still runs joins
+    /// again.
+    ///
+    /// # Errors
+    /// `UNKNOWN_MEMBER_ID` when the group has no such member.
+    pub async fn remove_member(&self, group: &str, member: &MemberName) -> Result<(), Error> {
+        let (member_id, group_instance_id) = match member {
+            MemberName::Id(id) => (id.as_str().into(), None),
+            MemberName::Instance(instance) => ("".into(), Some(instance.as_str().into())),
+        };
+        let reason = Some("member was removed by an admin".into());
+        let members = vec![MemberIdentity { member_id, group_instance_id, reason }];
+        let request = LeaveGroupRequest { group_id: group.into(), members, ..Default::default() };
+        let call = self.client.call(Target::Coordinator(CoordinatorKind::Group, group), &request);
+        let read = call.versions(3..).read(|response| {
+            check(response.error_code, None)?;
+            check(response.members.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?.error_code, None)
+        });
+        read.await
     }
 
     /// Deletes groups with the offsets that they have committed. A group must be empty.

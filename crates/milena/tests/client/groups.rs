@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena::testing::Broker;
+use milena_client::admin::MemberName;
+use milena_client::protocol::ErrorCode;
 use milena_client::{
     Client, CommittedOffset, Consumer, ConsumerBuilder, IsolationLevel, OffsetReset, Producer, RebalanceListener,
     Record, SeekTo, TopicPartition,
@@ -259,6 +261,23 @@ async fn a_static_member_comes_back_without_anybody_noticing() {
         assert_eq!(first.seen.lock().unwrap().revoked.len(), revoked, "{way:?}");
         first.leave().await;
         second.leave().await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_is_gone_is_removed_by_either_of_its_names() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let admin = client.admin();
+    for (way, by_id) in [(WAYS[0], true), (WAYS[0], false), (WAYS[4], true), (WAYS[4], false)] {
+        let (topic, group) = (create_topic(&client, 1, &[]).await, unique("group"));
+        let member = join(&client, &group, &topic, &[way, &[("group.instance.id", "a")]].concat());
+        settle(&[&member], 1).await;
+        let id = member.stop().await.group_metadata().unwrap().member;
+        let name = if by_id { MemberName::Id(id) } else { MemberName::Instance("a".to_owned()) };
+        admin.remove_member(&group, &name).await.unwrap();
+        let again = admin.remove_member(&group, &name).await.unwrap_err();
+        assert_eq!(again.code(), Some(ErrorCode::UNKNOWN_MEMBER_ID), "{way:?} {name:?}");
     }
 }
 
