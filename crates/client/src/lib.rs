@@ -23,6 +23,8 @@
 //! # }
 //! ```
 //!
+//! `examples/` has a program for each main use, to be run in this order: `admin`, `produce`, `consume`, `transaction`.
+//!
 //! What happens is told to `tracing`, in spans of connections, calls, producers and members, and counted by way of the crate
 //! `metrics`: a program that installs a recorder before it builds a client, such as an exporter for Prometheus, sees these, with
 //! the label `client_id`. They are Kafka's with `kafka_` and the group in front; times are in milliseconds, and those of throttling

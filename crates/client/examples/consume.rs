@@ -1,0 +1,27 @@
+//! Reads `orders` as a member of a group, until nothing comes any more.
+//!
+//! `cargo run -p milena-client --example consume [HOST:PORT]`
+
+use std::time::Duration;
+
+use milena_client::{Client, Error, OffsetReset};
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Error> {
+    let servers = std::env::args().nth(1).unwrap_or_else(|| "localhost:9092".to_owned());
+    let client = Client::builder().bootstrap_servers(&servers).build()?;
+    let mut consumer = client.consumer().group_id("shipping").offset_reset(OffsetReset::Earliest).build()?;
+    consumer.subscribe(["orders"])?;
+    while let Some(records) = consumer.poll(PATIENCE).await? {
+        for record in &records {
+            let value = String::from_utf8_lossy(record.value.unwrap_or_default());
+            println!("{} at {}: {value}", records.topic_partition(), record.offset);
+        }
+    }
+    // This commits what was received.
+    consumer.close(PATIENCE).await?;
+    client.close(PATIENCE).await;
+    Ok(())
+}
