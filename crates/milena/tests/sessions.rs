@@ -50,10 +50,23 @@ fn run(server: &Server, line: &str) -> String {
     if !status.success() {
         text += &format!("[exit code {}]\n", status.code().unwrap_or(-1));
     }
-    text.replace(&server.addr().to_string(), "localhost:9092")
+    on_the_disk_of_the_page(&text.replace(&server.addr().to_string(), "localhost:9092"))
 }
 
-/// Without what is another each time: ids, and what a disk has.
+/// What `doctor` would say on the page's disk, however full this machine's is.
+fn on_the_disk_of_the_page(text: &str) -> String {
+    let finding = r"(?m)^\w+ +(disk space +)\S+ on broker 1: \d+ % of \d+ MiB are left\n( +Shorter .*\n)?";
+    let finding = regex_lite::Regex::new(finding).expect("an expression");
+    let sum = match finding.find(text).and_then(|found| found.as_str().split(' ').next()) {
+        Some("error") => "1 error, 0 warnings\n[exit code 1]",
+        Some("warning") => "0 errors, 1 warning",
+        _ => "0 errors, 0 warnings",
+    };
+    let text = finding.replace(text, "ok       ${1}/var/lib/milena on broker 1: 62 % of 258019 MiB are left\n");
+    text.replace(sum, "0 errors, 0 warnings")
+}
+
+/// Without what is another each time: ids.
 fn plain(text: &str) -> String {
     let is_id = |word: &str| {
         word.len() == 22

@@ -138,10 +138,11 @@ async fn clock(admin: &Admin, findings: &mut Findings) {
         Err(error) => return findings.failed("clock", &error),
         Ok(quorum) => quorum,
     };
-    let here = before.midpoint(local.now_ms());
+    let after = local.now_ms();
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
     let Some(there) = leader.and_then(|leader| leader.last_caught_up) else { return };
-    let skew = there.saturating_sub(here);
+    // It may have answered at any moment in between: a slow answer is no wrong clock.
+    let skew = there.saturating_sub(there.max(before).min(after));
     let what = format!("controller {} is {skew} ms away from this machine", quorum.leader);
     let advice = "Have both follow the same time servers: retention and timestamps go by these clocks.";
     match skew.saturating_abs() {
