@@ -105,7 +105,9 @@ fn prepare(server: &Server) {
 
 #[test]
 fn the_page_shows_what_a_person_sees() {
-    let server = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).start().expect("a broker");
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    // The page's records have a fixed time, which retention finds too old.
+    let server = options.set("log.initial.task.delay.ms", "3600000").start().expect("a broker");
     prepare(&server);
     let told = std::fs::read_to_string(page()).expect("docs/cli.md");
     let mut seen = String::new();
