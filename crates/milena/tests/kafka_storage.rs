@@ -1,0 +1,30 @@
+//! `kafka-storage` beside Kafka's own. `kafka_storage.txt` has standard output and exit codes of `kafka.tools.StorageTool` of
+//! Apache Kafka 4.4.0, run from top to bottom with these settings, with `DIR` for the folder and `ID` for the directory's id.
+
+use std::process::Command;
+
+const OF_KAFKA: &str = include_str!("kafka_storage.txt");
+const SETTINGS: &str = "\
+process.roles=broker,controller
+node.id=1
+listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093
+controller.listener.names=CONTROLLER
+controller.quorum.bootstrap.servers=localhost:9093
+log.dirs=DIR/data
+";
+
+#[test]
+fn it_prints_what_the_tool_of_kafka_prints() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().to_str().expect("text");
+    std::fs::write(dir.path().join("server.properties"), SETTINGS.replace("DIR", path)).expect("room for a file");
+    let mut seen = String::new();
+    for line in OF_KAFKA.lines().filter_map(|line| line.strip_prefix("$ ")) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+        let output = command.current_dir(path).arg("kafka-storage").args(line.split(' ')).output().expect("built");
+        let text = String::from_utf8_lossy(&output.stdout).replace(path, "DIR");
+        seen += &format!("$ {line}\n{text}[exit code {}]\n", output.status.code().unwrap_or(-1));
+    }
+    let id = regex_lite::Regex::new(r"directory\.id=[\w-]{22}").expect("an expression");
+    assert_eq!(id.replace_all(&seen, "directory.id=ID"), OF_KAFKA);
+}
