@@ -31,6 +31,8 @@ impl Pipes {
     }
 }
 
+impl Transport for DuplexStream {}
+
 impl Transports for Pipes {
     fn open<'a>(&'a self, _: &'a str, _: u16, _: &'a ClientConfig) -> Opening<'a> {
         let stream = self.0.lock().pop_front().ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused));

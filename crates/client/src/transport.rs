@@ -7,15 +7,36 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
+use nix::sys::socket::setsockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpSocket, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
 use crate::config::ClientConfig;
 
 /// A stream of bytes in both directions.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
+    /// From now on, who waits to read need not be woken before so many bytes are there, or the stream ends.
+    fn set_low_water(&mut self, _bytes: usize) -> io::Result<()> {
+        Ok(())
+    }
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+impl Transport for TcpStream {
+    fn set_low_water(&mut self, bytes: usize) -> io::Result<()> {
+        // Linux also wakes when the socket's buffer can't take so many; others are not known to.
+        if cfg!(target_os = "linux") {
+            setsockopt(self, option::ReceiveLowWater, &bytes)?;
+        }
+        Ok(())
+    }
+}
+
+/// The socket option that nix has no name for.
+mod option {
+    use nix::{libc, setsockopt_impl, sockopt_impl};
+
+    sockopt_impl!(ReceiveLowWater, SetOnly, libc::SOL_SOCKET, libc::SO_RCVLOWAT, usize);
+}
 
 /// A stream that comes about.
 pub(crate) type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + 'a>>;

@@ -78,6 +78,8 @@ pub(super) struct Driver {
     unflushed: bool,
     in_flight: VecDeque<Waiting>,
     frames: Frames,
+    /// What the stream was last told to wait for, bytes.
+    low_water: usize,
     metrics: Open,
     max_idle: Duration,
     last_use: Instant,
@@ -103,6 +105,7 @@ impl Driver {
             unflushed: false,
             in_flight: VecDeque::new(),
             frames: Frames::new(config.max_response),
+            low_water: 1,
             metrics: Open::new(metrics),
             max_idle: config.connections_max_idle,
             last_use: Instant::now(),
@@ -237,7 +240,7 @@ impl Driver {
         loop {
             let read = pin!(self.stream.read_buf(self.frames.room())).poll(cx);
             match read {
-                Poll::Pending => return Ok(came),
+                Poll::Pending => return self.set_low_water().map(|()| came),
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Poll::Ready(bytes) => {
                     self.metrics.incoming_byte_total.increment(bytes? as u64);
@@ -248,6 +251,15 @@ impl Driver {
                 self.answer(frame)?;
             }
         }
+    }
+
+    /// A long response comes in many pieces, and being woken for each costs nearly as much as reading it.
+    fn set_low_water(&mut self) -> io::Result<()> {
+        let bytes = self.frames.low_water();
+        if std::mem::replace(&mut self.low_water, bytes) != bytes {
+            self.stream.set_low_water(bytes)?;
+        }
+        Ok(())
     }
 
     fn answer(&mut self, frame: Bytes) -> io::Result<()> {

@@ -15,6 +15,8 @@ const LEAST: usize = 4 << 10;
 const MOST_AHEAD: usize = 1 << 20;
 /// Bytes of all buffers that wait to be read into again.
 const MOST_KEPT: usize = 32 << 20;
+/// Bytes of a long response that are worth being woken for: the least that pay for saying so, and the most.
+const LOW_WATER: (usize, usize) = (64 << 10, 512 << 10);
 
 /// What has been read and not yet been handed on.
 #[derive(Debug)]
@@ -45,15 +47,22 @@ impl Frames {
     /// Where to read to: there is room.
     pub(crate) fn room(&mut self) -> &mut BytesMut {
         let come = self.buffer.len();
-        let more = self.size().map_or(self.expected, |size| {
-            let missing = (4 + size.unsigned_abs() as usize).saturating_sub(come);
-            // As much again as has come, so that a size alone takes no memory.
-            missing.clamp(1, MOST_AHEAD.max(come))
-        });
+        // As much again as has come, so that a size alone takes no memory.
+        let more = self.missing().map_or(self.expected, |missing| missing.clamp(1, MOST_AHEAD.max(come)));
         if !self.buffer.try_reclaim(more) {
             self.change_buffer(come + more);
         }
         &mut self.buffer
+    }
+
+    /// Bytes that the next response lacks, if its size is there.
+    fn missing(&self) -> Option<usize> {
+        self.size().map(|size| (4 + size.unsigned_abs() as usize).saturating_sub(self.buffer.len()))
+    }
+
+    /// How many bytes to wait for before reading on: never more than are sure to come.
+    pub(crate) fn low_water(&self) -> usize {
+        self.missing().filter(|missing| *missing >= LOW_WATER.0).map_or(1, |missing| missing.min(LOW_WATER.1))
     }
 
     /// Goes on in a buffer of this size at least: one that was kept and is free again, or a new one.
@@ -169,6 +178,16 @@ mod tests {
             response(&mut frames, 100);
         }
         assert!(frames.kept.is_empty());
+    }
+
+    #[test]
+    fn no_more_is_waited_for_than_a_response_lacks() {
+        let mut frames = fed(&1_000_000u32.to_be_bytes(), 1 << 20);
+        for (come, low_water) in [(0, LOW_WATER.1), (800_000, 200_000), (199_000, 1), (1000, 1)] {
+            frames.room().extend_from_slice(&vec![0; come]);
+            frames.next().unwrap();
+            assert_eq!(frames.low_water(), low_water);
+        }
     }
 
     #[test]

@@ -324,6 +324,8 @@ struct Buffered {
     tried: bool,
 }
 
+impl Transport for Buffered {}
+
 impl AsyncRead for Buffered {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
@@ -404,4 +406,34 @@ async fn a_connection_that_several_wait_for_is_tried_once_for_all() {
     assert_eq!(refusing.0.load(Ordering::Relaxed), 1);
     assert!(client.connection(Target::Any).await.is_err());
     assert_eq!(refusing.0.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test]
+async fn long_and_short_responses_and_the_end_within_one_come_through_a_socket_of_any_buffer() {
+    const SIZES: [usize; 6] = [3 << 20, 4, 600_000, 70_000, 200_000, 100];
+    for buffer in ["-1", "32768"] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let builder = Client::builder().bootstrap_servers(&listener.local_addr().unwrap().to_string());
+        let client = builder.properties([("receive.buffer.bytes", buffer)]).unwrap().build().unwrap();
+        let (mut pipe, theirs) = duplex(20_000);
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut listener.accept().await?.0, &mut pipe).await });
+        let mut peer = Peer(theirs);
+        let connection = tokio::join!(client.connection(Target::Any), peer.greet()).0.unwrap();
+        let mut answer = async |size: usize, sent: usize| {
+            let request = ListGroupsRequest::default();
+            let pending = connection.send(&request, VERSION, Duration::from_secs(60)).await.unwrap();
+            let id = peer.next().await.id;
+            let frame = [&(size as u32).to_be_bytes()[..], &id.to_be_bytes(), &vec![0; sent - 4]].concat();
+            peer.0.write_all(&frame).await.unwrap();
+            if sent < size {
+                peer.0.shutdown().await.unwrap();
+            }
+            // Less than the request's own time, whose end would wake the connection.
+            timeout(Duration::from_secs(30), pending).await.expect("it is woken")
+        };
+        for size in SIZES {
+            assert_eq!(answer(size, size).await.unwrap().frame().len(), size);
+        }
+        assert!(matches!(answer(1 << 20, 100_000).await, Err(Error::Disconnected { .. })));
+    }
 }
