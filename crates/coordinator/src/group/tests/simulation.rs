@@ -264,9 +264,13 @@ const EAGER: Kind = Kind::Classic { eager: true };
 const COOPERATIVE: Kind = Kind::Classic { eager: false };
 const BOTH_WAYS: Migration = Migration { upgrades: true, downgrades: true };
 
-/// How many seeds each mix is run with.
-fn seeds() -> std::ops::Range<u64> {
-    0..12 * milena_testkit::rounds()
+/// The seeds that each mix is run with.
+fn seeds() -> impl Iterator<Item = u64> {
+    let seeds = match std::env::var("MILENA_SEED") {
+        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
+        Err(_) => (0..12 * milena_testkit::rounds()).collect(),
+    };
+    seeds.into_iter().inspect(|seed| println!("MILENA_SEED={seed}"))
 }
 
 #[test]
