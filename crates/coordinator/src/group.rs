@@ -230,6 +230,7 @@ impl Engine for Groups {
         for (id, group) in &self.consumers {
             group.loaded(id, cx);
         }
+        self.remove_orphans(cx);
         self.schedule_expiry(cx);
     }
 

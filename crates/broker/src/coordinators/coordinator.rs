@@ -40,6 +40,16 @@ pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effec
     /// How much of a partition is read at once when it is loaded, bytes.
     fn load_buffer_bytes(config: &BrokerConfig) -> i32;
 
+    /// How long a request waits for what was written up to it to be committed, ms; `None` is as long as it takes.
+    fn commit_timeout_ms(_config: &BrokerConfig) -> Option<i32> {
+        None
+    }
+
+    /// What a request is told after that time.
+    fn timeout_error(_request: &Self::Request<'_>) -> ErrorCode {
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+    }
+
     /// What was loaded, for the log.
     fn summary(&self) -> String;
 

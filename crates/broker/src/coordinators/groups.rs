@@ -7,7 +7,7 @@ use milena_config::{BrokerConfig, Overrides, group};
 use milena_coordinator::group::consumer::{Metadata, TopicInfo};
 use milena_coordinator::group::{GroupSettings, Groups, Migration, Request};
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
-use milena_protocol::Uuid;
+use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
 
 use super::coordinator::CoordinatorEngine;
@@ -45,6 +45,18 @@ impl CoordinatorEngine for Groups {
 
     fn load_buffer_bytes(config: &BrokerConfig) -> i32 {
         config.offsets_load_buffer_size()
+    }
+
+    fn commit_timeout_ms(config: &BrokerConfig) -> Option<i32> {
+        Some(config.offsets_commit_timeout_ms())
+    }
+
+    fn timeout_error(request: &Request<'_>) -> ErrorCode {
+        match request {
+            // As in Kafka: its consumers before 3.9 give an OffsetFetch up at the other error.
+            Request::Fetch { .. } => ErrorCode::NOT_COORDINATOR,
+            _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        }
     }
 
     fn summary(&self) -> String {
@@ -97,6 +109,10 @@ impl Metadata for Cluster {
 
     fn name(&self, id: Uuid) -> Option<String> {
         self.image.topics().get_by_id(id).map(|topic| topic.name.to_string())
+    }
+
+    fn has(&self, id: Uuid) -> bool {
+        self.image.topics().get_by_id(id).is_some()
     }
 
     fn names(&self) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! One engine with its partition. Requests, timers and commits take turns under one lock; who has to wait for an answer
 //! waits outside of it.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use milena_coordinator::{Input, Now, Runtime, Ticket};
@@ -24,7 +25,7 @@ pub enum Answer<R> {
     /// It is there.
     Now(Result<R, ErrorCode>),
     /// It comes.
-    Later(oneshot::Receiver<R>),
+    Later(oneshot::Receiver<Result<R, ErrorCode>>),
 }
 
 impl<R> Answer<R> {
@@ -35,7 +36,7 @@ impl<R> Answer<R> {
     pub async fn get(self) -> Result<R, ErrorCode> {
         match self {
             Self::Now(answer) => answer,
-            Self::Later(answer) => answer.await.map_err(|_| ErrorCode::NOT_COORDINATOR),
+            Self::Later(answer) => answer.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)),
         }
     }
 
@@ -88,8 +89,38 @@ enum State<E: CoordinatorEngine> {
 
 struct Active<E: CoordinatorEngine> {
     runtime: Runtime<E>,
-    waiting: FxHashMap<Ticket, oneshot::Sender<E::Reply>>,
+    waiting: FxHashMap<Ticket, oneshot::Sender<Result<E::Reply, ErrorCode>>>,
+    /// Of those who wait behind records that are not committed, in the order in which they came.
+    deadlines: VecDeque<Deadline>,
     tickets: u64,
+}
+
+/// A request is told `error` unless the log is committed up to `end_offset` by `ticks_ms`.
+struct Deadline {
+    ticket: Ticket,
+    end_offset: i64,
+    ticks_ms: i64,
+    error: ErrorCode,
+}
+
+impl<E: CoordinatorEngine> Active<E> {
+    /// Sends away who has waited too long for a commit, and says when to come again. The engine is not told: the records are
+    /// in the log, and count when they are committed.
+    fn time_out(&mut self, ticks_ms: i64, high_watermark: i64) -> Option<i64> {
+        loop {
+            let first = self.deadlines.front()?;
+            if first.end_offset > high_watermark {
+                if first.ticks_ms > ticks_ms {
+                    return Some(first.ticks_ms);
+                }
+                if let Some(waiting) = self.waiting.remove(&first.ticket) {
+                    // The asker may have gone away with its connection.
+                    let _ = waiting.send(Err(first.error));
+                }
+            }
+            self.deadlines.pop_front();
+        }
+    }
 }
 
 impl<E: CoordinatorEngine> Shard<E> {
@@ -110,15 +141,21 @@ impl<E: CoordinatorEngine> Shard<E> {
         let State::Loading(deleted) = &mut *state else { return };
         let deleted = std::mem::take(deleted);
         let runtime = self.with_input(finish);
-        let mut active = Box::new(Active { runtime, waiting: FxHashMap::default(), tickets: 0 });
+        let mut active =
+            Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: VecDeque::new(), tickets: 0 });
         self.partition.add_listener(Arc::new(ShardListener(self.weak())));
-        let effects = self.step(&mut active, None, |_, _| {}, |_, reply| Some(reply));
+        // Before any request, which may be about a new topic with the name of a deleted one.
+        let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
+            if !deleted.is_empty()
+                && let Some(request) = E::topics_deleted(&deleted)
+            {
+                runtime.request(input, Ticket(0), request);
+            }
+        };
+        let effects = self.step(&mut active, None, catch_up, |_, reply| Some(reply));
         *state = State::Active(active);
         drop(state);
         self.perform(effects);
-        if !deleted.is_empty() {
-            self.topics_deleted(&deleted);
-        }
     }
 
     /// The engine can't work, or is no longer to: who waits for it is sent elsewhere.
@@ -158,6 +195,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         };
         active.tickets += 1;
         let ticket = Ticket(active.tickets);
+        let timeout_error = E::timeout_error(&request);
         let mut own = None;
         let effects = self.step(
             active,
@@ -173,15 +211,26 @@ impl<E: CoordinatorEngine> Shard<E> {
         );
         let answer = match own {
             Some(reply) => Answer::Now(Ok(reply)),
-            None => {
-                let (send, receive) = oneshot::channel();
-                active.waiting.insert(ticket, send);
-                Answer::Later(receive)
-            }
+            None => self.wait(active, ticket, timeout_error),
         };
         drop(state);
         self.perform(effects);
         answer
+    }
+
+    /// The answer that comes for a ticket; `error` when what was written so far is not committed in time.
+    fn wait(&self, active: &mut Active<E>, ticket: Ticket, error: ErrorCode) -> Answer<E::Reply> {
+        let end_offset = active.runtime.end_offset();
+        if end_offset > self.partition.high_watermark()
+            && let Some(timeout_ms) = E::commit_timeout_ms(&self.shared.live.config.load())
+        {
+            let ticks_ms = self.shared.ticks_ms().saturating_add(timeout_ms.into());
+            active.deadlines.push_back(Deadline { ticket, end_offset, ticks_ms, error });
+            self.shared.alarm.ring(ticks_ms);
+        }
+        let (send, receive) = oneshot::channel();
+        active.waiting.insert(ticket, send);
+        Answer::Later(receive)
     }
 
     /// Appends the marker of a transaction to the partition, and lets the engine know; returns the offset after it.
@@ -221,8 +270,10 @@ impl<E: CoordinatorEngine> Shard<E> {
         loop {
             let mut state = self.state.lock();
             let State::Active(active) = &mut *state else { return None };
-            let next = active.runtime.next_deadline()?;
-            if next > self.shared.ticks_ms() {
+            let ticks_ms = self.shared.ticks_ms();
+            let timeout = active.time_out(ticks_ms, self.partition.high_watermark());
+            let next = active.runtime.next_deadline().into_iter().chain(timeout).min()?;
+            if next > ticks_ms {
                 return Some(next);
             }
             let fire = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
@@ -259,7 +310,7 @@ impl<E: CoordinatorEngine> Shard<E> {
                 && let Some(waiting) = active.waiting.remove(&ticket)
             {
                 // The asker may have gone away with its connection.
-                let _ = waiting.send(reply);
+                let _ = waiting.send(Ok(reply));
             }
         }
         if let Some(at) = runtime.next_deadline() {
@@ -310,3 +361,6 @@ impl<E: CoordinatorEngine> CommitListener for ShardListener<E> {
         self.0.upgrade().map(|shard| shard.committed()).is_some()
     }
 }
+
+#[cfg(test)]
+mod tests;

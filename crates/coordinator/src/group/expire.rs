@@ -19,6 +19,7 @@ impl Groups {
     }
 
     pub(super) fn expire(&self, cx: &mut GroupCx<'_, '_>) {
+        self.remove_orphans(cx);
         let (now_ms, retention_ms) = (cx.now().wall_ms, cx.settings().offsets_retention_ms);
         let mut records = cx.records().splittable();
         for id in self.groups.keys().chain(self.consumers.keys()) {
@@ -72,6 +73,25 @@ impl Groups {
         match self.consumers.get(id) {
             Some(group) => Writing { group: id, records }.remove_group(group, std::iter::empty()),
             None => records.remove(&group_key(id)),
+        }
+    }
+
+    /// Writes the tombstones that a crash or a failed write has kept [`topics_deleted`](Self::topics_deleted) from writing.
+    pub(super) fn remove_orphans(&self, cx: &mut GroupCx<'_, '_>) {
+        let mut records = cx.records().splittable();
+        let metadata = &*cx.settings().metadata;
+        for group in self.offsets.groups() {
+            for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
+                for (partition, committed) in partitions {
+                    // A tombstone would take along what a transaction commits for a new topic of this name.
+                    if committed.is_orphan(metadata) && !self.offsets.is_pending(group, topic, *partition) {
+                        records.remove(&offset_key(group, topic, *partition));
+                    }
+                }
+            }
+        }
+        if !records.is_empty() {
+            cx.write(records, After::Nothing);
         }
     }
 

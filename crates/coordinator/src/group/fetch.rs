@@ -4,6 +4,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
 use super::api::Reply;
+use super::consumer::Metadata;
 use super::offsets::CommittedOffset;
 use super::{GroupCx, Groups};
 use crate::engine::Ticket;
@@ -74,7 +75,7 @@ impl Groups {
         if let Some(Err(error)) = checked {
             return cx.reply(ticket, Reply::Fetch(FetchedGroup { error, topics: Vec::new() }));
         }
-        match self.fetched(group, require_stable, most_bytes) {
+        match self.fetched(group, require_stable, most_bytes, &*cx.settings().metadata) {
             Some(topics) => {
                 cx.reply_when_committed(ticket, Reply::Fetch(FetchedGroup { error: ErrorCode::NONE, topics }));
             }
@@ -86,12 +87,13 @@ impl Groups {
     }
 
     /// The offsets asked for, in the order asked for; `None` when they take more than `most_bytes`: the same partition
-    /// may be asked for again and again.
+    /// may be asked for again and again. Those of deleted topics are not told, though their tombstones may be missing.
     fn fetched(
         &self,
         group: &OffsetFetchRequestGroup<'_>,
         require_stable: bool,
         most_bytes: usize,
+        metadata: &dyn Metadata,
     ) -> Option<Vec<(String, Vec<FetchedOffset>)>> {
         let id = &*group.group_id;
         let mut left = most_bytes;
@@ -99,7 +101,7 @@ impl Groups {
             let found = if require_stable && self.offsets.is_pending(id, topic, partition) {
                 FetchedOffset::none(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT)
             } else {
-                match self.offsets.get(id, topic, partition) {
+                match self.offsets.get(id, topic, partition).filter(|committed| !committed.is_orphan(metadata)) {
                     Some(committed) => FetchedOffset::some(partition, committed),
                     None => FetchedOffset::none(partition, ErrorCode::NONE),
                 }
@@ -120,8 +122,10 @@ impl Groups {
                 .of_group(id)
                 .into_iter()
                 .flatten()
+                .filter(|(_, partitions)| partitions.values().any(|committed| !committed.is_orphan(metadata)))
                 .map(|(topic, partitions)| {
-                    let offsets = partitions.keys().map(|partition| fetched(topic, *partition));
+                    let kept = partitions.iter().filter(|(_, committed)| !committed.is_orphan(metadata));
+                    let offsets = kept.map(|(partition, _)| fetched(topic, *partition));
                     Some((topic.to_string(), offsets.collect::<Option<_>>()?))
                 })
                 .collect(),

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_protocol::Uuid;
 use milena_protocol::messages::OffsetCommitValue;
 
+use super::consumer::Metadata;
+
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CommittedOffset {
@@ -33,6 +35,12 @@ impl CommittedOffset {
             topic_id: value.topic_id,
             record_offset,
         }
+    }
+
+    /// Whether its topic was deleted, whichever has the name now. An id never comes back, and no event sees older metadata
+    /// than a commit before it did.
+    pub(super) fn is_orphan(&self, metadata: &dyn Metadata) -> bool {
+        self.topic_id != Uuid::ZERO && !metadata.has(self.topic_id)
     }
 
     /// Whether it is no longer kept. Without an end of its own, `retention_ms` after `since`.

@@ -56,6 +56,11 @@ impl Metadata for Cluster {
         self.topics.iter().find(|(_, (known, _))| id == Uuid::from_bytes([*known; 16])).map(|(name, _)| name.clone())
     }
 
+    /// The topic of [`commit_request`] is always there.
+    fn has(&self, id: Uuid) -> bool {
+        id == Uuid::ONE || self.name(id).is_some()
+    }
+
     fn names(&self) -> Vec<String> {
         self.topics.keys().cloned().collect()
     }

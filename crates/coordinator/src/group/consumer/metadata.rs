@@ -17,6 +17,11 @@ pub trait Metadata: Debug + Send + Sync {
     /// The name of a topic.
     fn name(&self, id: Uuid) -> Option<String>;
 
+    /// Whether a topic exists.
+    fn has(&self, id: Uuid) -> bool {
+        self.name(id).is_some()
+    }
+
     /// The names of all topics.
     fn names(&self) -> Vec<String>;
 

@@ -170,6 +170,57 @@ fn the_offsets_of_a_deleted_topic_go() {
     assert_eq!(left(&mut bench.restart()), ["u"]);
 }
 
+/// A commit for the topic `t` that has this number for an id.
+fn of_topic(id: u8, partition: i32, offset: i64) -> OffsetCommitRequest<'static> {
+    let mut request = commit_request("", -1, "t", &[(partition, offset, "")]);
+    request.topics[0].topic_id = Uuid::from_bytes([id; 16]);
+    request
+}
+
+/// `t` was made anew with the id 2, and the offset of the old one's partition 0 has no tombstone.
+fn recreated() -> Group {
+    let mut bench = bench();
+    bench.settings.metadata = Cluster::of(1, &[("t", 1, 3)]);
+    commit(&mut bench, of_topic(1, 0, 5), 8);
+    assert_eq!(fetch(&mut bench, 0), 5);
+    bench.settings.metadata = Cluster::of(2, &[("t", 2, 3)]);
+    bench
+}
+
+#[test]
+fn a_new_topic_is_not_told_the_offsets_of_the_one_that_had_its_name() {
+    let mut bench = recreated();
+    assert_eq!((fetch(&mut bench, 0), fetch_all(&mut bench, false)), (-1, vec![]));
+    commit(&mut bench, of_topic(2, 1, 6), 8);
+    assert_eq!(fetch_all(&mut bench, false)[0].1.iter().map(|one| one.offset).collect::<Vec<_>>(), [6]);
+}
+
+#[test]
+fn missing_tombstones_come_with_a_load_or_the_expiry_and_spare_new_offsets_and_those_without_a_topic_id() {
+    for restarts in [true, false] {
+        let mut bench = recreated();
+        commit(&mut bench, of_topic(2, 1, 6), 8);
+        commit(&mut bench, of_topic(0, 2, 7), 8);
+        if restarts {
+            bench = bench.restart();
+        } else {
+            bench.advance(600_000);
+        }
+        assert_eq!((bench.log.end_offset(), bench.runtime.engine().committed_keys()), (4, 2));
+        assert_eq!([0, 1, 2].map(|partition| fetch(&mut bench, partition)), [-1, 6, 7]);
+    }
+}
+
+#[test]
+fn no_late_tombstone_takes_what_a_transaction_commits_for_the_new_topic() {
+    let mut bench = recreated();
+    commit_in_transaction(&mut bench, of_topic(2, 0, 8));
+    let mut bench = bench.restart();
+    let batch = marker(&bench.log, ControlType::Commit);
+    bench.log.batches.push(batch);
+    assert_eq!(fetch(&mut bench.restart(), 0), 8);
+}
+
 /// A batch of one offset as a transaction's.
 fn pending(log: &TestLog, offset: i64) -> Vec<u8> {
     let mut records = Records::new(0, 1000).transactional(9, 0);

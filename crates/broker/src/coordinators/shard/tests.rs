@@ -1,0 +1,153 @@
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use milena_config::{BrokerConfig, Settings};
+use milena_coordinator::group::{Groups, Reply, Request};
+use milena_io::{SimClock, SimDisk, StepKind};
+use milena_protocol::Uuid;
+use milena_protocol::messages::OffsetCommitRequest;
+use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+
+use super::{Answer, Arc, ErrorCode, Shard, Shared};
+use crate::coordinators::alarm::Alarm;
+use crate::coordinators::load::load;
+use crate::services::Live;
+use crate::test_image::{id, image, topic};
+use crate::test_partitions::{settings, topic_on};
+
+/// Groups on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
+struct World {
+    disk: Arc<SimDisk>,
+    clock: Arc<SimClock>,
+    shard: Arc<Shard<Groups>>,
+}
+
+impl World {
+    fn new(overrides: &[&str]) -> Self {
+        let mut settings = Settings::new();
+        for text in overrides {
+            settings.override_flag(text).unwrap();
+        }
+        let live = Arc::new(Live {
+            image: ArcSwap::from_pointee(image(topic("t", 1, &[&[1]])).into()),
+            config: ArcSwap::from_pointee(BrokerConfig::load(&settings).unwrap()),
+            voting: Default::default(),
+        });
+        let (disk, clock) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)));
+        let partition = topic_on(&disk, &[&[]]).topics().by_name("t").unwrap().partition(0).cloned().unwrap();
+        let shared = Arc::new(Shared { live, clock: Arc::<SimClock>::clone(&clock), alarm: Alarm::default() });
+        let shard = Shard::<Groups>::new(partition, shared, Arc::new(|_, never| match never {}));
+        load(&shard);
+        Self { disk, clock, shard }
+    }
+
+    /// Another engine takes the partition, and has yet to read it.
+    fn unload(&mut self) {
+        let old = &self.shard;
+        self.shard = Shard::new(Arc::clone(&old.partition), Arc::clone(&old.shared), Arc::clone(&old.perform));
+    }
+
+    /// Nothing is committed until syncs are released.
+    fn stall(&self) {
+        self.shard.partition.set_settings(settings(&[("flush.messages", "1")]));
+        self.disk.hold(StepKind::Sync);
+    }
+
+    /// Lets time pass; the next deadline.
+    fn advance(&self, ms: u64) -> Option<i64> {
+        self.clock.advance(Duration::from_millis(ms));
+        self.shard.fire()
+    }
+
+    fn commit(&self, topic_id: Uuid, committed_offset: i64) -> Answer<Reply> {
+        let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+        let topics = vec![OffsetCommitRequestTopic { name: "t".into(), topic_id, partitions }];
+        let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
+        self.shard.request(Request::Commit { request, version: 9 })
+    }
+
+    fn fetch(&self) -> Answer<Reply> {
+        let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
+        self.shard.request(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX })
+    }
+
+    fn offset(&self) -> Result<Option<i64>, ErrorCode> {
+        let Reply::Fetch(fetched) = get(self.fetch())? else { panic!("another answer") };
+        Ok(fetched.topics.first().map(|(_, partitions)| partitions[0].offset))
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        self.disk.release(StepKind::Sync);
+    }
+}
+
+fn get(answer: Answer<Reply>) -> Result<Reply, ErrorCode> {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(answer.get())
+}
+
+#[test]
+fn who_asks_during_the_load_is_told_to_come_again() {
+    let mut world = World::new(&[]);
+    world.commit(id(1), 5);
+    world.unload();
+    assert_eq!(world.offset(), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    assert_eq!(get(world.commit(id(1), 6)), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    load(&world.shard);
+    assert_eq!(world.offset(), Ok(Some(5)));
+}
+
+#[test]
+fn a_topic_that_is_deleted_during_the_load_loses_its_offsets() {
+    let mut world = World::new(&[]);
+    world.commit(Uuid::ZERO, 5);
+    world.unload();
+    world.shard.topics_deleted(&["t".to_owned()]);
+    load(&world.shard);
+    assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), 2));
+}
+
+#[test]
+fn a_topic_that_was_made_anew_before_the_load_has_no_offsets() {
+    let mut world = World::new(&[]);
+    world.commit(id(1), 5);
+    world.unload();
+    world.shard.shared.live.image.store(Arc::new(image(topic("t", 2, &[&[1]])).into()));
+    load(&world.shard);
+    assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), 2));
+}
+
+#[test]
+fn who_waits_when_the_engine_ends_is_sent_elsewhere() {
+    let world = World::new(&[]);
+    world.stall();
+    let waiting = world.commit(id(1), 5);
+    world.shard.end();
+    assert_eq!((get(waiting), world.offset()), (Err(ErrorCode::NOT_COORDINATOR), Err(ErrorCode::NOT_COORDINATOR)));
+}
+
+#[test]
+fn each_request_waits_for_a_stalled_sync_until_its_own_commit_timeout() {
+    let world = World::new(&["offsets.commit.timeout.ms=700"]);
+    world.stall();
+    let (early, read) = (world.commit(id(1), 5), world.fetch());
+    assert_eq!(world.advance(699), Some(700));
+    let late = world.commit(id(1), 6);
+    assert_eq!(world.advance(1), Some(1399));
+    world.disk.release(StepKind::Sync);
+    assert_eq!([early, read].map(get), [Err(ErrorCode::COORDINATOR_NOT_AVAILABLE), Err(ErrorCode::NOT_COORDINATOR)]);
+    assert_eq!((get(late).err(), world.offset()), (None, Ok(Some(6))));
+    assert_eq!(world.advance(0), Some(600_000), "only the expiry is left");
+}
+
+#[test]
+fn offsets_are_kept_for_the_minutes_that_the_broker_says() {
+    let world = World::new(&["offsets.retention.minutes=2", "offsets.retention.check.interval.ms=1"]);
+    world.commit(id(1), 5);
+    world.advance(119_999);
+    assert_eq!(world.offset(), Ok(Some(5)));
+    world.advance(1);
+    assert_eq!(world.offset(), Ok(None));
+}
