@@ -5,6 +5,7 @@
 mod common;
 
 mod cases;
+mod client_settings;
 mod compaction;
 mod connections;
 mod damage;
