@@ -99,7 +99,8 @@ impl Line {
         let (allocations, bytes) = rounds.min().unwrap();
         println!("{what}: {} allocations, {} bytes", allocations / TURNS, bytes / TURNS);
         assert!(allocations / TURNS <= most, "{what}: {} allocations a turn, not {most}", allocations / TURNS);
-        assert!(bytes / TURNS <= MOST_BYTES * most, "{what}: {} bytes a turn", bytes / TURNS);
+        // Index entries are written once for thousands of requests: less than a byte for each.
+        assert!(bytes / TURNS <= (MOST_BYTES * most).max(answers - 1), "{what}: {} bytes a turn", bytes / TURNS);
     }
 }
 
@@ -149,8 +150,8 @@ fn a_produce_request_allocates_nothing() {
 fn a_fetch_allocates_a_few_times_and_never_for_long_records() {
     let mut line = Line::new();
     line.turn(&produce(9, &batch(1, 100, Codec::None)), 1);
-    line.costs("a small fetch", &fetch(1, 0, NO_SESSION), 1, 12);
-    line.costs("a fetch of 9 partitions", &fetch(9, 0, NO_SESSION), 1, 30);
+    line.costs("a small fetch", &fetch(1, 0, NO_SESSION), 1, 4);
+    line.costs("a fetch of 9 partitions", &fetch(9, 0, NO_SESSION), 1, 9);
     for (what, offset, most) in [("nothing new", 1, 0), ("9 small batches", 0, 0)] {
         let began = wire::response("Fetch", 12, line.turn(&fetch(9, offset, (0, 0)), 1)).unwrap();
         let session = began.body["sessionId"].as_i64().unwrap() as i32;
@@ -159,7 +160,7 @@ fn a_fetch_allocates_a_few_times_and_never_for_long_records() {
         line.series_costs(&what, polls.iter().map(Vec::as_slice), 1, most);
     }
     line.turn(&produce(1, &batch(9, 100_000, Codec::None)), 1);
-    line.costs("a fetch of 900 kB", &fetch(1, 0, NO_SESSION), 1, 14);
+    line.costs("a fetch of 900 kB", &fetch(1, 0, NO_SESSION), 1, 4);
 }
 
 #[test]
