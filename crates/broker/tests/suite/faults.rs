@@ -16,11 +16,6 @@ const PRODUCERS: i32 = 4;
 /// Requests that a producer has under way.
 const UNDER_WAY: u64 = 3;
 
-/// How often a process is killed: four times, or as many times more as `MILENA_ROUNDS` says.
-fn rounds() -> u64 {
-    4 * milena_testkit::rounds()
-}
-
 /// Milliseconds since 1970: of producers that were silent for long a start knows nothing.
 fn now() -> i64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as i64
@@ -80,34 +75,50 @@ impl Producer {
     }
 }
 
-#[test]
-fn nothing_acknowledged_is_lost_or_there_twice_however_often_the_process_is_killed_under_load() {
+/// Kills a node four times for each of `MILENA_ROUNDS`, when the clients that `prepare` has made count 50 answers and up to `spread`
+/// more. Each of them does `run` until the node is gone, and `check` after every start.
+pub fn kill_under_load<C: Send>(
+    spread: usize,
+    prepare: fn(&mut RawClient) -> Vec<C>,
+    run: fn(&mut C, &mut RawClient, &AtomicU64),
+    check: fn(&C, &mut RawClient),
+) {
     let dir = TempDir::with_prefix("milena-killed-").unwrap();
     let data = dir.path().join("data");
     format_directory(&data);
-    let (mut random, mut producers) = (Random::new(now() as u64), Vec::new());
-    for _ in 0..rounds() {
+    let seed = std::env::var("MILENA_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(now() as u64);
+    println!("MILENA_SEED={seed}");
+    let (mut random, mut all) = (Random::new(seed), Vec::new());
+    for round in 0..4 * milena_testkit::rounds() {
         let process = Process::start(&data);
-        let mut client = process.client();
-        if producers.is_empty() {
-            create_topic(&mut client, "t", PRODUCERS, &[("segment.bytes", "1048576")]);
-            producers = (0..PRODUCERS).map(|partition| Producer::new(&mut client, partition)).collect();
+        if round == 0 {
+            all = prepare(&mut process.client());
         }
-        producers.iter().for_each(|producer: &Producer| producer.check(&mut client));
-        let (total, enough) = (AtomicU64::new(0), 50 + random.below(1000) as u64);
+        all.iter().for_each(|one| check(one, &mut process.client()));
+        let (total, enough) = (&AtomicU64::new(0), 50 + random.below(spread) as u64);
         std::thread::scope(|scope| {
-            for producer in &mut producers {
-                let (mut client, total) = (process.client(), &total);
-                scope.spawn(move || producer.run(&mut client, total));
-            }
+            let connected = all.iter_mut().map(|one| (one, process.client()));
+            let threads: Vec<_> =
+                connected.map(|(one, mut client)| scope.spawn(move || run(one, &mut client, total))).collect();
             while total.load(Ordering::SeqCst) < enough {
+                // A panic drops the process, which ends the other clients.
+                assert!(!threads.iter().any(|thread| thread.is_finished()), "a client has ended before kill {round}");
                 std::thread::yield_now();
             }
             process.kill();
         });
     }
     let node = Node::on(dir);
-    producers.iter().for_each(|producer| producer.check(&mut node.client()));
+    all.iter().for_each(|one| check(one, &mut node.client()));
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_or_there_twice_however_often_the_process_is_killed_under_load() {
+    let producers = |client: &mut RawClient| {
+        create_topic(client, "t", PRODUCERS, &[("segment.bytes", "1048576")]);
+        (0..PRODUCERS).map(|partition| Producer::new(client, partition)).collect()
+    };
+    kill_under_load(1000, producers, Producer::run, Producer::check);
 }
 
 /// The error of creating a topic.

@@ -1,15 +1,14 @@
 //! Committed offsets when the process is killed under load while their topic is compacted, and when the disk is full.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use milena_testkit::client::RawClient;
 use serde_json::{Value, json};
 
+use crate::common::TempDir;
 use crate::common::child::{self, Process};
 use crate::common::requests::create_topic;
-use crate::common::seeded::Random;
-use crate::common::{Node, TempDir, format_directory};
+use crate::faults::kill_under_load;
 
 const PARTITIONS: i32 = 50;
 const COMMITTERS: usize = 4;
@@ -41,6 +40,13 @@ impl Committer {
             self.acknowledged = self.sent;
         }
         Some(error)
+    }
+
+    /// Commits until the other side is gone.
+    fn run(&mut self, client: &mut RawClient, total: &AtomicU64) {
+        while self.commit(client, 1000).is_some() {
+            total.fetch_add(1, Ordering::SeqCst);
+        }
     }
 
     /// All partitions have the same number: the last one that was acknowledged, or one that was sent after it.
@@ -95,38 +101,11 @@ fn prepare(client: &mut RawClient) {
 
 #[test]
 fn no_commit_is_lost_or_torn_however_often_the_process_is_killed_while_commits_are_compacted() {
-    let dir = TempDir::with_prefix("milena-commits-").unwrap();
-    let data = dir.path().join("data");
-    format_directory(&data);
-    let seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    println!("seed {seed}");
-    let mut random = Random::new(seed);
-    let mut committers: Vec<_> = (0..COMMITTERS).map(Committer::new).collect();
-    for round in 0..4 * milena_testkit::rounds() {
-        let process = Process::start(&data);
-        let mut client = process.client();
-        if round == 0 {
-            prepare(&mut client);
-        }
-        committers.iter().for_each(|committer| committer.check(&mut client));
-        let (total, enough) = (AtomicU64::new(0), 50 + random.below(300) as u64);
-        std::thread::scope(|scope| {
-            for committer in &mut committers {
-                let (mut client, total) = (process.client(), &total);
-                scope.spawn(move || {
-                    while committer.commit(&mut client, 1000).is_some() {
-                        total.fetch_add(1, Ordering::SeqCst);
-                    }
-                });
-            }
-            while total.load(Ordering::SeqCst) < enough {
-                std::thread::yield_now();
-            }
-            process.kill();
-        });
-    }
-    let node = Node::on(dir);
-    committers.iter().for_each(|committer| committer.check(&mut node.client()));
+    let committers = |client: &mut RawClient| {
+        prepare(client);
+        (0..COMMITTERS).map(Committer::new).collect()
+    };
+    kill_under_load(300, committers, Committer::run, Committer::check);
 }
 
 /// The error of joining a new group.
