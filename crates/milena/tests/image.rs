@@ -1,5 +1,5 @@
 //! The image's entry point, `docker/run`, in a plain folder that is laid out as the image is: what test containers and compose files
-//! say in the environment becomes a running broker.
+//! say in the environment becomes a running broker. And what the broker prints, which is all that is seen of a container.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -9,8 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use milena_client::Client;
-use milena_testkit::ports;
+use milena_testkit::batch::Batch;
+use milena_testkit::client::Event;
+use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::{ports, wire};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// What test containers wait for.
@@ -202,4 +206,89 @@ fn a_controller_alone_is_refused_an_address_for_clients() {
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("is not supported on a KRaft controller"));
+}
+
+/// A broker with the topic `t`.
+fn broker() -> Server {
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&["env", "-u", "MILENA_LOG"]);
+    let server = options.set("offsets.topic.num.partitions", "1").set("log.retention.ms", "-1").start().unwrap();
+    let topics = json!([{"name": "t", "numPartitions": 1, "replicationFactor": 1}]);
+    ask(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}), "/topics/0");
+    server
+}
+
+/// Asks until this part of the answer has no error; the only ones on the way are those of a coordinator that is not there yet.
+fn ask(server: &Server, api: &str, version: i16, body: &Value, part: &str) {
+    let mut client = server.client().unwrap();
+    loop {
+        let answer = client.call(api, version, body).unwrap();
+        match answer.pointer(part).unwrap()["errorCode"].as_i64() {
+            Some(0) => return,
+            Some(14..=16) => std::thread::yield_now(),
+            _ => panic!("{answer}"),
+        }
+    }
+}
+
+/// Exactly one line has all these parts.
+#[track_caller]
+fn assert_says_once(server: &Server, parts: &[&str]) {
+    let log = server.log();
+    let lines = log.lines().filter(|line| parts.iter().all(|part| line.contains(part)));
+    assert_eq!(lines.count(), 1, "{parts:?} in\n{log}");
+}
+
+#[test]
+fn a_broker_says_that_it_has_started_and_stops_in_order_at_ctrl_c() {
+    let mut server = broker();
+    assert!(server.interrupt().unwrap().success());
+    assert_says_once(&server, &["[KafkaRaftServer nodeId=1] Kafka Server started"]);
+    assert_says_once(&server, &["SIGINT received"]);
+    server.start().unwrap();
+    assert_says_once(&server, &["Skipping recovery of 1 logs"]);
+}
+
+#[test]
+fn a_start_after_a_kill_says_what_it_recovers_and_cuts() {
+    let mut server = broker();
+    let batch = Batch::of(3, 1_700_000_000_000).build();
+    let topics = json!([{"name": "t", "partitionData": [{"index": 0, "records": wire::base64(&batch)}]}]);
+    let produce = json!({"acks": -1, "timeoutMs": 30000, "topicData": topics});
+    ask(&server, "Produce", 9, &produce, "/responses/0/partitionResponses/0");
+    server.kill().unwrap();
+    let file = server.data_dir().join("t-0/00000000000000000000.log");
+    fs::write(&file, [&fs::read(&file).unwrap()[..], &batch[..30]].concat()).unwrap();
+    server.start().unwrap();
+    server.stop().unwrap();
+    assert_says_once(&server, &["Recovering 1 logs", "no clean shutdown file"]);
+    assert_says_once(&server, &["Recovered a log (1/1 completed)", "partition=t-0", "end=3"]);
+    let place = format!("position={} offset=3 bytes=30", batch.len());
+    assert_says_once(&server, &["the log was cut", file.to_str().unwrap(), &place]);
+    assert_says_once(&server, &["not stopped in order last time; 1 checked, 30 bytes cut"]);
+}
+
+#[test]
+fn a_restart_says_how_many_commits_it_has_read_for_how_many_keys() {
+    let mut server = broker();
+    ask(&server, "FindCoordinator", 3, &json!({"key": "g"}), "");
+    for (offset, group) in ["g", "g", "h"].into_iter().enumerate() {
+        let topics = json!([{"name": "t", "partitions": [{"partitionIndex": 0, "committedOffset": offset}]}]);
+        ask(&server, "OffsetCommit", 8, &json!({"groupId": group, "topics": topics}), "/topics/0/partitions/0");
+    }
+    server.stop().unwrap();
+    server.start().unwrap();
+    ask(&server, "OffsetFetch", 7, &json!({"groupId": "g", "topics": null}), "");
+    assert_says_once(&server, &["loaded 3 commits for 2 keys of 2 groups", "__consumer_offsets-0"]);
+}
+
+#[test]
+fn bad_input_is_one_line_with_its_sender_and_the_reason() {
+    let mut server = broker();
+    let mut client = server.client().unwrap();
+    client.send_bytes(&(-7_i32).to_be_bytes().repeat(100)).unwrap();
+    assert_eq!(client.next_event(client.patience).unwrap(), Event::Closed);
+    drop(client);
+    server.stop().unwrap();
+    assert_says_once(&server, &["peer="]);
+    assert_says_once(&server, &["peer=127.0.0.1:", "a frame of -7 bytes"]);
 }

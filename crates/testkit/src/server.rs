@@ -217,6 +217,14 @@ impl Server {
         self.end(Signal::TERM)
     }
 
+    /// SIGINT, then waits for the end.
+    ///
+    /// # Errors
+    /// As [`Self::stop`].
+    pub fn interrupt(&mut self) -> Result<ExitStatus> {
+        self.end(Signal::INT)
+    }
+
     /// SIGKILL, then waits for the end.
     ///
     /// # Errors
