@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use crate::client::{Event, RawClient};
-use crate::server::Server;
+use crate::client::RawClient;
+use crate::server::{Options, Server};
 use crate::{batch, wire};
 
 /// What the server may grow by while it is harmed, in MiB. Buffers that it keeps for reuse are in it.
@@ -141,8 +141,10 @@ fn wide_fetch(server: &Server) -> Result<()> {
     })
 }
 
-/// While one connection has asked for a large cluster's metadata and does not read it, another one is answered.
+/// While one connection has asked for a large cluster's metadata again and again and hardly reads, another one of the same reactor is
+/// answered. The answers are 200 MB: a reactor that makes them all before it turns to others waits for ever, or has them in memory.
 fn wide_metadata(server: &Server) -> Result<()> {
+    let server = &Options::new(server.kind().clone()).set("num.network.threads", "1").start()?;
     let mut client = server.client()?;
     client.patience = Duration::from_secs(120);
     for number in 0..4 {
@@ -152,14 +154,13 @@ fn wide_metadata(server: &Server) -> Result<()> {
     }
     let request = wire::framed(&wire::request("Metadata", 9, 1, None, &json!({"topics": null}))?);
     let mut asking = server.client()?;
-    let mut other = server.client()?;
-    for _ in 0..10 {
-        asking.send_bytes(&request)?;
-        other.call("ApiVersions", 3, &json!({}))?;
-        match asking.next_event(Duration::from_secs(60))? {
-            Event::Frame(_) => {}
-            other => bail!("metadata: {other:?}"),
+    asking.patience = client.patience;
+    within_bounds(server, || {
+        asking.send_bytes(&request.repeat(2000))?;
+        for _ in 0..10 {
+            asking.next_frame().context("metadata")?;
+            client.call("ApiVersions", 3, &json!({}))?;
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
