@@ -1,6 +1,9 @@
 // The recorded cases that take a Java client. For each id in the arguments behind the address, a line: the id, a tab, and
 // what came of it in JSON.
 
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -13,6 +16,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.function.BooleanSupplier;
 import java.util.regex.Pattern;
+import java.util.zip.CRC32C;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 import org.apache.kafka.clients.admin.Admin;
@@ -102,6 +106,7 @@ public class Cases {
         cases.put("client.txn.describe-list", Cases::describeTransaction);
         cases.put("client.txn.ten-restarts", Cases::restarts);
         cases.put("client.txn.timeout-too-big", () -> error(() -> transactional(Map.of("transaction.timeout.ms", 900_001))));
+        cases.put("idem.java-enable-false", Cases::notIdempotent);
         cases.put("txn.new.java", () -> transactions(Map.of()));
         cases.put("txn.old.java", () -> transactions(Map.of()));
         return cases;
@@ -214,6 +219,26 @@ public class Cases {
             outcome.put("end", end(topic, 0));
             return outcome;
         }
+    }
+
+    /** No consumer shows a batch's header: it is read from the broker's file. */
+    static Object notIdempotent() throws Exception {
+        String topic = topic(1, Map.of());
+        long t0 = System.currentTimeMillis();
+        try (KafkaProducer<String, String> producer = producer(Map.of("enable.idempotence", false))) {
+            producer.send(new ProducerRecord<>(topic, 0, t0, "k", "v")).get();
+        }
+        String dir = admin.describeLogDirs(List.of(1)).allDescriptions().get().get(1).keySet().iterator().next();
+        ByteBuffer log = ByteBuffer.wrap(Files.readAllBytes(Path.of(dir, topic + "-0", "0".repeat(20) + ".log")));
+        CRC32C crc = new CRC32C();
+        crc.update(log.duplicate().position(21));
+        return List.of(Map.ofEntries(
+            Map.entry("base", log.getLong(0)), Map.entry("leaderEpoch", log.getInt(12)), Map.entry("magic", log.get(16)),
+            Map.entry("crc", log.getInt(17) == (int) crc.getValue() ? "valid" : "wrong"),
+            Map.entry("attrs", log.getShort(21) == 0 ? "none" : "some"), Map.entry("lod", log.getInt(23)),
+            Map.entry("baseTs", "T0+" + (log.getLong(27) - t0)), Map.entry("maxTs", "T0+" + (log.getLong(35) - t0)),
+            Map.entry("producerId", log.getLong(43)), Map.entry("producerEpoch", log.getShort(51)),
+            Map.entry("seq", log.getInt(53)), Map.entry("count", log.getInt(57))));
     }
 
     static Object refused(String topic, Long timestamp, String value) {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use milena_testkit::differential::runner::{self, Judged, Verdict};
+use milena_testkit::differential::runner::{self, Judged};
 use milena_testkit::differential::{cases, requests};
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
@@ -68,29 +68,15 @@ pub(crate) fn requests(args: &RequestArgs) -> Result<()> {
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut server = args.server.options()?.start()?;
     let cases = args.table.as_deref().map_or_else(cases::all, cases::of_file)?;
-    let all = runner::run(&server, cases, &args.only, |judged| print(judged, args.all))?;
+    let all = runner::run(&server, cases, &args.only, |judged| {
+        if args.all || judged.is_bad() {
+            println!("{judged}");
+        }
+    })?;
     println!("{}", runner::summary(&all));
     if all.iter().any(Judged::is_bad) {
         server.keep();
         bail!("differences that are not known; the server's folder is {}", server.dir().display());
     }
     Ok(())
-}
-
-fn print(judged: &Judged, all: bool) {
-    let id = &judged.case.id;
-    match &judged.verdict {
-        Verdict::Differs(value) => {
-            println!("DIFFERS {id}: {}\n  expected {}\n  got      {value}", judged.case.text, judged.case.outcome);
-        }
-        Verdict::Failed(error) => {
-            println!("FAILED {id}: {}\n  expected {}\n  {error}", judged.case.text, judged.case.outcome)
-        }
-        Verdict::Stale(reason) => println!("AGREES {id}, though it is listed as different: {reason}"),
-        Verdict::Known(reason) if all => println!("known {id}: {reason}"),
-        Verdict::NotServed(what) if all => println!("skipped {id}: {what}"),
-        Verdict::NoCode if all => println!("no code {id}"),
-        Verdict::Agrees if all => println!("agrees {id} ({} ms)", judged.millis),
-        _ => {}
-    }
 }

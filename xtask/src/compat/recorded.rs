@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::Client;
 
 /// APIs without which there is nothing to try.
-const NEEDS: [(&str, i64); 3] = [("client.share.consume", 78), ("client.admin.quorum", 55), ("client.admin.elect", 43)];
+const NEEDS: [(&str, i64); 1] = [("client.share.consume", 78)];
 /// Those of transactions are asked byte by byte, but for these: in a cluster of today, and in one with the transactions
 /// before version 2, which clients follow.
 const TRANSACTIONS: [&str; 2] = ["txn.new.java", "txn.old.java"];
@@ -22,7 +22,8 @@ pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Resu
     let is_served = |api: i64| keys.iter().any(|key| key["apiKey"] == api);
     let is_tried = |id: &str| {
         let needs = NEEDS.iter().find(|(case, _)| *case == id);
-        (id.starts_with("client.") || TRANSACTIONS.contains(&id)) && needs.is_none_or(|(_, api)| is_served(*api))
+        let takes_java = id.starts_with("client.") || id == "idem.java-enable-false" || TRANSACTIONS.contains(&id);
+        takes_java && needs.is_none_or(|(_, api)| is_served(*api))
     };
     let all: Vec<_> = cases::all()?.into_iter().filter(|case| is_tried(&case.id)).collect();
     let (older, others): (Vec<_>, Vec<_>) = all.iter().partition(|case| case.id == TRANSACTIONS[1]);

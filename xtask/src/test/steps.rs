@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 use milena_testkit::differential::cases as recorded_cases;
 use milena_testkit::differential::requests;
-use milena_testkit::differential::runner::{self, Judged, Verdict};
+use milena_testkit::differential::runner::{self, Verdict};
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::{cache, hostile as harm, oracle as kafka};
 
@@ -43,14 +43,23 @@ pub(super) fn clippy() -> Result<Outcome> {
     whole(&["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"])
 }
 
-/// The build that the later steps test.
+/// The build that the later steps test. All of them select the whole workspace: with fewer packages the dependencies have other
+/// features, and are compiled once more.
 pub(super) fn build() -> Result<Outcome> {
-    whole(&["build", "--quiet", "--package", "milena"])
+    whole(&["test", "--quiet", "--workspace", "--no-run"])
 }
 
 /// Unit and model tests, golden vectors and transcripts, bounded fuzzing, the tidy test: all that needs nothing but Rust and a C compiler.
 pub(super) fn tests() -> Result<Outcome> {
-    counted(&mut cargo(&["test", "--workspace", "--no-fail-fast"]))
+    let mut outcome = counted(&mut cargo(&["test", "--workspace", "--no-fail-fast"]))?;
+    outcome.skipped.extend(no_full_disks());
+    Ok(outcome)
+}
+
+/// Why the tests of a full disk try nothing here, if that is so.
+fn no_full_disks() -> Option<String> {
+    let mounted = tools::run(Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "tmpfs", "/tmp"]));
+    mounted.err().map(|why| format!("full disks: {why:#}"))
 }
 
 /// A run of tests, each of which passes or fails.
@@ -120,8 +129,8 @@ fn recorded(options: Options) -> Result<Outcome> {
     for judged in &all {
         match &judged.verdict {
             Verdict::Agrees | Verdict::Known(_) => outcome.passed += 1,
-            _ if judged.is_bad() => outcome.failures.push(describe(judged)),
-            _ => {}
+            Verdict::NotRun(_) => {}
+            _ => outcome.failures.push(judged.to_string()),
         }
     }
     if !outcome.failures.is_empty() {
@@ -130,14 +139,6 @@ fn recorded(options: Options) -> Result<Outcome> {
     }
     println!("          {}: {}", server.kind().name(), runner::summary(&all));
     Ok(outcome)
-}
-
-fn describe(judged: &Judged) -> String {
-    let got = match &judged.verdict {
-        Verdict::Differs(value) => value.to_string(),
-        other => format!("{other:?}"),
-    };
-    format!("{}: {}\n  expected {}\n  got      {got}", judged.case.id, judged.case.text, judged.case.outcome)
 }
 
 /// The table of requests against both servers.
@@ -153,13 +154,23 @@ pub(super) fn requests() -> Result<Outcome> {
     Ok(Outcome { passed: compared.len() - failures.len(), failures, skipped: Vec::new() })
 }
 
-/// The broker's transcripts, asked of Apache Kafka byte by byte.
+/// The broker's transcripts, asked of Apache Kafka byte by byte; and the batches that Milena compresses, read by it.
 pub(super) fn answers() -> Result<Outcome> {
-    if let Err(why) = apache_kafka() {
-        return Ok(skipped(why));
+    let libs = match apache_kafka() {
+        Ok(libs) => libs,
+        Err(why) => return Ok(skipped(why)),
+    };
+    let mut all = Outcome::default();
+    for (file, test) in [
+        ("suite", "transcripts::apache_kafka_has_the_same_transcripts"),
+        ("interop", "kafka_reads_our_batches_in_every_codec_and_level"),
+    ] {
+        let mut command = cargo(&["test", "--workspace", "--test", file, "--", "--exact", test, "--ignored"]);
+        let outcome = counted(command.env("MILENA_KAFKA_LIBS", &libs))?;
+        all.passed += outcome.passed;
+        all.failures.extend(outcome.failures);
     }
-    let test = "transcripts::apache_kafka_has_the_same_transcripts";
-    counted(&mut cargo(&["test", "--package", "milena-broker", "--test", "suite", "--", "--exact", test, "--ignored"]))
+    Ok(all)
 }
 
 /// The client's tests, which `tests` has run against Milena, against Apache Kafka.
@@ -169,7 +180,7 @@ pub(super) fn client() -> Result<Outcome> {
         Err(why) => return Ok(skipped(why)),
     };
     let server = Options::new(Kind::Kafka(libs)).start()?;
-    let mut command = cargo(&["test", "--package", "milena", "--test", "client", "--no-fail-fast"]);
+    let mut command = cargo(&["test", "--workspace", "--test", "client", "--no-fail-fast"]);
     counted(command.env("MILENA_TEST_BOOTSTRAP", server.addr().to_string()))
 }
 
@@ -214,7 +225,7 @@ pub(super) fn files() -> Result<Outcome> {
     let untraced = tools::need("strace", "strace").err();
     let only = untraced.is_some().then_some("left,dump,hops,compacted,tools,faces,damaged,broken");
     let checked = on_disk::check(milena()?, &libs, only)?;
-    let skipped = untraced.map(|why| format!("failing disks: {why:#}")).into_iter().collect();
+    let skipped = untraced.map(|why| format!("failing disks: {why:#}")).into_iter().chain(no_full_disks()).collect();
     Ok(Outcome { passed: checked, failures: Vec::new(), skipped })
 }
 

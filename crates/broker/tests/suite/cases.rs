@@ -1,7 +1,6 @@
 //! The cases whose outcomes were recorded from Apache Kafka, as far as they are not about what happens with time.
 
-use milena_testkit::differential::cases;
-use milena_testkit::differential::runner::{self, Verdict};
+use milena_testkit::differential::{cases, runner};
 
 use crate::common::Node;
 
@@ -9,17 +8,9 @@ use crate::common::Node;
 fn agree(only: &[&str]) {
     let node = Node::start();
     let only: Vec<_> = only.iter().map(|&start| start.to_owned()).collect();
-    let mut wrong = Vec::new();
-    let all = runner::run(&node.server(), cases::all().unwrap(), &only, |judged| {
-        let (case, outcome) = (&judged.case.id, &judged.case.outcome);
-        match &judged.verdict {
-            Verdict::Differs(got) => wrong.push(format!("{case}: expected {outcome}\n  got {got}")),
-            Verdict::Failed(error) => wrong.push(format!("{case}: {error}")),
-            Verdict::Stale(reason) => wrong.push(format!("{case} agrees, though it is listed as different: {reason}")),
-            _ => {}
-        }
-    });
-    println!("{}", runner::summary(&all.unwrap()));
+    let all = runner::run(&node.server(), cases::all().unwrap(), &only, |_| {}).unwrap();
+    println!("{}", runner::summary(&all));
+    let wrong: Vec<_> = all.iter().filter(|judged| judged.is_bad()).map(ToString::to_string).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 

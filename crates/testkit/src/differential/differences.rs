@@ -1,26 +1,46 @@
 //! Where Milena is known to differ from Apache Kafka, and why. The table is data; `docs/differences.md` tells the same
-//! to readers, and a test keeps the two together.
+//! to readers, and a test keeps the two together. Beside it stands the list of recorded cases that are not run.
+
+use serde_json::Value;
 
 /// A known difference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Difference {
     /// The id of a case or request; a trailing `*` stands for anything.
     pub(super) id: &'static str,
+    /// What Milena's outcome contains, as compact JSON.
+    pub(super) promised: &'static str,
     /// Why it is kept.
     pub(super) reason: &'static str,
 }
 
-const TABLE: &str = include_str!("../../data/differences.tsv");
-
-/// The table's rows.
-pub(super) fn all() -> impl Iterator<Item = Difference> {
-    let rows = TABLE.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    rows.filter_map(|line| line.split_once('\t')).map(|(id, reason)| Difference { id, reason })
+impl Difference {
+    /// Whether this is the outcome that Milena is said to have.
+    pub(super) fn allows(&self, outcome: &Value) -> bool {
+        outcome.to_string().contains(self.promised)
+    }
 }
 
-/// The reason why a case is known to differ.
-pub(super) fn reason(id: &str) -> Option<&'static str> {
-    all().find(|d| matches(d.id, id)).map(|d| d.reason)
+const TABLE: &str = include_str!("../../data/differences.tsv");
+const NOT_RUN: &str = include_str!("../../data/not-run.tsv");
+
+fn rows<const COLUMNS: usize>(table: &str) -> impl Iterator<Item = [&str; COLUMNS]> {
+    let rows = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    rows.map(|line| line.split('\t').collect::<Vec<_>>().try_into().expect("a row has all columns of its table"))
+}
+
+fn all() -> impl Iterator<Item = Difference> {
+    rows(TABLE).map(|[id, promised, reason]| Difference { id, promised, reason })
+}
+
+/// How a case is known to differ.
+pub(super) fn of(id: &str) -> Option<Difference> {
+    all().find(|d| matches(d.id, id))
+}
+
+/// The reason why a case may have no code here, or need an API that is not served.
+pub(super) fn not_run(id: &str) -> Option<&'static str> {
+    rows(NOT_RUN).find_map(|[pattern, reason]| matches(pattern, id).then_some(reason))
 }
 
 fn matches(pattern: &str, id: &str) -> bool {

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::context::{Facts, SILENCE};
-use super::differences;
+use super::differences::{self, Difference};
 use super::normalise::Names;
 use crate::batch::{Batch, Record};
 use crate::client::{Event, RawClient};
@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const TIMES: [&str; 2] = ["transactionStartTimeMs", "lastTimestamp"];
 
 /// APIs whose malformed requests are compared too; the others change too much, or are answered in too different ways.
-const MALFORMED: [&str; 30] = [
+const MALFORMED: [&str; 43] = [
     "Metadata",
     "CreateTopics",
     "DeleteTopics",
@@ -62,6 +62,19 @@ const MALFORMED: [&str; 30] = [
     "DescribeQuorum",
     "UnregisterBroker",
     "UpdateFeatures",
+    "FindCoordinator",
+    "JoinGroup",
+    "SyncGroup",
+    "Heartbeat",
+    "LeaveGroup",
+    "OffsetCommit",
+    "OffsetFetch",
+    "OffsetDelete",
+    "ListGroups",
+    "DescribeGroups",
+    "DeleteGroups",
+    "ConsumerGroupHeartbeat",
+    "ConsumerGroupDescribe",
 ];
 
 /// One request in one version, and the answers of both servers.
@@ -70,24 +83,25 @@ pub struct Compared {
     id: String,
     theirs: Value,
     ours: Value,
-    known: Option<&'static str>,
+    known: Option<Difference>,
 }
 
 impl Compared {
-    /// Whether the answers differ without a known reason, or agree although they are listed as different.
+    /// Whether the answers differ in another way than is known, or agree although they are listed as different.
     #[must_use]
     pub fn is_bad(&self) -> bool {
-        (self.theirs == self.ours) == self.known.is_some()
+        (self.theirs == self.ours) == self.known.is_some() || self.known.is_some_and(|known| !known.allows(&self.ours))
     }
 }
 
 impl fmt::Display for Compared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.known {
-            Some(reason) if self.is_bad() => {
-                write!(f, "{} agrees, though it is listed as different: {reason}", self.id)
+            Some(known) if self.theirs == self.ours => {
+                write!(f, "{} agrees, though it is listed as different: {}", self.id, known.reason)
             }
-            _ => write!(f, "{}\n  expected {}\n  got      {}", self.id, self.theirs, self.ours),
+            Some(known) => write!(f, "{}\n  promised {}\n  got      {}", self.id, known.promised, self.ours),
+            None => write!(f, "{}\n  expected {}\n  got      {}", self.id, self.theirs, self.ours),
         }
     }
 }
@@ -102,7 +116,7 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
     let mut ask = |id: String, request: &mut dyn FnMut(&mut Side) -> Result<Value>| -> Result<()> {
         if only.is_empty() || only.iter().any(|o| id.starts_with(o.as_str())) {
             let [theirs, ours] = [request(&mut sides[0])?, request(&mut sides[1])?];
-            all.push(Compared { known: differences::reason(&id), id, theirs, ours });
+            all.push(Compared { known: differences::of(&id), id, theirs, ours });
         }
         Ok(())
     };

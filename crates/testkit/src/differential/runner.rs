@@ -1,13 +1,15 @@
 //! Runs the cases against one server and judges their outcomes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Instant;
 
 use anyhow::Result;
 use serde_json::Value;
 
 use super::context::{Context, Facts, NotServed};
-use super::{areas, cases, differences, steps};
+use super::differences::{self, Difference};
+use super::{areas, cases, steps};
 use crate::server::Server;
 
 /// How a case ended.
@@ -17,16 +19,14 @@ pub enum Verdict {
     Agrees,
     /// It is another one.
     Differs(Value),
-    /// It is another one, for a known reason.
+    /// It is the other one that is listed, for this reason.
     Known(&'static str),
     /// It is the recorded one although a difference is listed.
     Stale(&'static str),
-    /// The case could not be run to its end.
+    /// The case could not be run to its end, or has not the outcome that its known difference promises.
     Failed(String),
-    /// An API that the case uses is not served.
-    NotServed(String),
-    /// No code knows this id.
-    NoCode,
+    /// It is listed as one that is not run here, for this reason.
+    NotRun(&'static str),
 }
 
 /// A case and how it ended.
@@ -45,6 +45,20 @@ impl Judged {
     #[must_use]
     pub fn is_bad(&self) -> bool {
         matches!(self.verdict, Verdict::Differs(_) | Verdict::Failed(_) | Verdict::Stale(_))
+    }
+}
+
+impl fmt::Display for Judged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cases::Case { id, text, outcome, .. } = &self.case;
+        match &self.verdict {
+            Verdict::Agrees => write!(f, "agrees {id} ({} ms)", self.millis),
+            Verdict::Differs(value) => write!(f, "DIFFERS {id}: {text}\n  expected {outcome}\n  got      {value}"),
+            Verdict::Known(reason) => write!(f, "known {id}: {reason}"),
+            Verdict::Stale(reason) => write!(f, "AGREES {id}, though it is listed as different: {reason}"),
+            Verdict::Failed(error) => write!(f, "FAILED {id}: {text}\n  recorded {outcome}\n  {error}"),
+            Verdict::NotRun(reason) => write!(f, "not run {id}: {reason}"),
+        }
     }
 }
 
@@ -70,7 +84,7 @@ pub fn run(
             ask_oracle(server, &facts, number, &case)
         } else {
             let outcome = outcome(server, &facts, number, &case);
-            judge(outcome, &case.outcome, differences::reason(&case.id))
+            judge(&case.id, outcome, &case.outcome, differences::of(&case.id))
         };
         let judged = Judged { case, verdict, millis: started.elapsed().as_millis() };
         report(&judged);
@@ -108,18 +122,23 @@ fn outcome(server: &Server, facts: &Facts, number: usize, case: &cases::Case) ->
 /// Whether Apache Kafka gives the recorded outcome: its lists come in the order of a hash table.
 fn ask_oracle(server: &Server, facts: &Facts, number: usize, case: &cases::Case) -> Verdict {
     let outcome = outcome(server, facts, number, case);
-    judge(outcome.map(|value| value.map(in_one_order)), &in_one_order(case.outcome.clone()), None)
+    judge(&case.id, outcome.map(|value| value.map(in_one_order)), &in_one_order(case.outcome.clone()), None)
 }
 
-fn judge(outcome: Result<Option<Value>>, expected: &Value, known: Option<&'static str>) -> Verdict {
-    match (outcome, known) {
-        (Ok(None), _) => Verdict::NoCode,
-        (Ok(Some(value)), None) if value == *expected => Verdict::Agrees,
-        (Ok(Some(value)), Some(reason)) if value == *expected => Verdict::Stale(reason),
-        (Err(error), _) if error.is::<NotServed>() => Verdict::NotServed(error.to_string()),
-        (_, Some(reason)) => Verdict::Known(reason),
-        (Ok(Some(value)), None) => Verdict::Differs(value),
-        (Err(error), None) => Verdict::Failed(format!("{error:#}")),
+fn judge(id: &str, outcome: Result<Option<Value>>, expected: &Value, known: Option<Difference>) -> Verdict {
+    let not_run = |why| differences::not_run(id).map_or(Verdict::Failed(why), Verdict::NotRun);
+    let value = match outcome {
+        Ok(Some(value)) => value,
+        Ok(None) => return not_run("no code knows it".to_owned()),
+        Err(error) if error.is::<NotServed>() => return not_run(error.to_string()),
+        Err(error) => return Verdict::Failed(format!("{error:#}")),
+    };
+    match known {
+        None if value == *expected => Verdict::Agrees,
+        None => Verdict::Differs(value),
+        Some(known) if value == *expected => Verdict::Stale(known.reason),
+        Some(known) if known.allows(&value) => Verdict::Known(known.reason),
+        Some(known) => Verdict::Failed(format!("promised {}\n  got      {value}", known.promised)),
     }
 }
 
@@ -149,11 +168,26 @@ pub fn summary(all: &[Judged]) -> String {
             Verdict::Known(_) => "known to differ",
             Verdict::Stale(_) => "agree against the list",
             Verdict::Failed(_) => "failed",
-            Verdict::NotServed(_) => "need an API that is not served",
-            Verdict::NoCode => "have no code",
+            Verdict::NotRun(_) => "are listed as not run",
         };
         *counts.entry(name).or_default() += 1;
     }
     let parts: Vec<_> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
     format!("{} cases: {}", all.len(), parts.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_known_difference_passes_with_its_promised_outcome_alone() {
+        let id = "comp.gzip.cut6";
+        let verdict = |outcome| judge(id, outcome, &Value::Null, differences::of(id));
+        assert!(matches!(verdict(Ok(Some("INVALID_RECORD(87)".into()))), Verdict::Known(_)));
+        let unserved = NotServed("Produce".to_owned()).into();
+        for outcome in [Ok(Some("NONE(0)".into())), Ok(None), Err(unserved), Err(anyhow::anyhow!("closed"))] {
+            assert!(matches!(verdict(outcome), Verdict::Failed(_)));
+        }
+    }
 }
