@@ -175,7 +175,7 @@ impl Admin {
     /// Waits until every partition answers a Fetch: Metadata may name a leader before it leads.
     pub(crate) fn wait_until_led(&mut self, version: i16, topic: &Topic) -> Result<()> {
         let until = Instant::now() + PATIENCE;
-        while let Err(e) = self.end_offsets(version, topic) {
+        while let Err(e) = self.end_offsets(version, topic, &[]) {
             if Instant::now() > until {
                 return Err(e);
             }
@@ -184,12 +184,12 @@ impl Admin {
         Ok(())
     }
 
-    /// By partition: the offset after the last record.
-    pub(crate) fn end_offsets(&mut self, version: i16, topic: &Topic) -> Result<Vec<i64>> {
+    /// By partition: the offset after the last record. `within` has an offset of each log, its end included; without one it is 0.
+    pub(crate) fn end_offsets(&mut self, version: i16, topic: &Topic, within: &[i64]) -> Result<Vec<i64>> {
         let limits = messages::FetchLimits { max_wait_ms: 0, min_bytes: 0, max_bytes: 1, partition_bytes: 1 };
         let no_session = messages::Session { id: 0, epoch: -1 };
-        let from_start = (0..topic.partitions as usize).map(|partition| (partition as u32, 0));
-        let reply = self.call(messages::fetch(version, topic, &limits, no_session, from_start))?;
+        let from = (0..topic.partitions as usize).map(|at| (at as u32, within.get(at).copied().unwrap_or(0)));
+        let reply = self.call(messages::fetch(version, topic, &limits, no_session, from))?;
         let mut ends = vec![-1; topic.partitions as usize];
         messages::read_fetch(self.open(&reply)?, version, |part| {
             messages::check_code(part.code, "Fetch of a partition")?;

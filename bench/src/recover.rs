@@ -30,7 +30,7 @@ pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
     let topic = admin.find_topic(&args.topic, None)?;
-    let ends = admin.end_offsets(versions.fetch, &topic)?;
+    let ends = admin.end_offsets(versions.fetch, &topic, &[])?;
     drop(admin);
     let bytes = log_bytes(&args.data_dir, &args.topic)?;
 
@@ -52,7 +52,7 @@ pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
         Ok(begun.elapsed().as_secs_f64() * 1e3)
     };
     let ready_ms = wait_for(&mut || admin::is_up(target.addr))?;
-    let served = || Admin::connect(target.addr).and_then(|mut admin| admin.end_offsets(versions.fetch, &topic));
+    let served = || Admin::connect(target.addr).and_then(|mut admin| admin.end_offsets(versions.fetch, &topic, &[]));
     let served_ms = wait_for(&mut || served().is_ok_and(|found| found == ends))?;
     let (cpu_s, own) = (procstat::process_cpu_s(child.id())?, Sample::take(me)?.since(&before));
     let server = Usage { cpu_s, by_name: Vec::new(), switches: 0, ..own };

@@ -328,14 +328,16 @@ fn verify_offsets(admin: &mut Admin, versions: Versions, topic: &Topic, load: &L
         }
     }
     let expected: Vec<i64> = world.ledgers.iter().map(Ledger::expected_end).collect();
-    let mut ends = admin.end_offsets(versions.fetch, topic)?;
+    // Retention may have taken the first records.
+    let within = if load.acks == 0 { &[] } else { &expected[..] };
+    let mut ends = admin.end_offsets(versions.fetch, topic, within)?;
     // With acks=0 the last requests may still be on their way.
     for _ in 0..100 {
         if ends == expected {
             break;
         }
         std::thread::sleep(Duration::from_millis(50));
-        ends = admin.end_offsets(versions.fetch, topic)?;
+        ends = admin.end_offsets(versions.fetch, topic, within)?;
     }
     ensure!(ends == expected, "the partitions end at offsets {ends:?}, not at {expected:?}");
     Ok(())

@@ -54,18 +54,20 @@ pub(crate) fn time_start(addr: SocketAddr, settle_s: f64, keep: bool, command: &
 
 /// Writes back each file under `dir` and drops it from the page cache; returns how many.
 pub(crate) fn evict(dir: &Path) -> Result<u64> {
-    let mut count = 0;
-    for entry in std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))? {
-        let entry = entry?;
-        let kind = entry.file_type()?;
-        if kind.is_dir() {
-            count += evict(&entry.path())?;
-        } else if kind.is_file() {
-            let file = std::fs::File::open(entry.path())?;
-            file.sync_data()?;
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
-            count += 1;
-        }
+    evict_all(dir).with_context(|| format!("evicting {}", dir.display()))
+}
+
+fn evict_all(path: &Path) -> std::io::Result<u64> {
+    let file = std::fs::File::open(path)?;
+    if !file.metadata()?.is_dir() {
+        file.sync_data()?;
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+        return Ok(1);
     }
-    Ok(count)
+    let counts = std::fs::read_dir(path)?.map(|entry| match evict_all(&entry?.path()) {
+        // The server goes on deleting meanwhile.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(0),
+        count => count,
+    });
+    counts.sum()
 }
