@@ -31,7 +31,11 @@ impl Signal {
         let mut first = FIRST.get_or_init(keep_watch).clone();
         async move {
             let signal = first.wait_for(Option::is_some).await.ok().and_then(|signal| *signal);
-            signal.expect("the watch is kept as long as the program runs")
+            match signal {
+                Some(signal) => signal,
+                // Nobody could listen: a signal ends the program by itself.
+                None => pending().await,
+            }
         }
     }
 
@@ -52,9 +56,8 @@ impl Signal {
 
 /// Listens on a thread of its own, because the command's may be stuck in a write to standard output.
 fn keep_watch() -> watch::Receiver<Option<Signal>> {
-    let signals = Signals::listen(&[Signal::Interrupt, Signal::Terminate]);
-    let mut signals = signals.expect("listening needs a few descriptors only");
     let (tell, told) = watch::channel(None);
+    let Ok(mut signals) = Signals::listen(&[Signal::Interrupt, Signal::Terminate]) else { return told };
     thread::spawn(move || {
         let (first, heard) = (signals.wait(), Instant::now());
         tell.send_replace(Some(first));

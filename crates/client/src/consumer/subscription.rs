@@ -153,7 +153,8 @@ impl Consumer {
     /// or reads nothing any more.
     ///
     /// # Errors
-    /// When what was received could not be committed.
+    /// When what was received could not be committed. If that took all the time, the others may get its partitions only when
+    /// its session has expired.
     pub async fn unsubscribe(&mut self) -> Result<(), Error> {
         self.leave(Instant::now() + self.client.config().api_timeout).await
     }
