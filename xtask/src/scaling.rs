@@ -14,7 +14,10 @@ use crate::bench::{build, figures, load};
 const LOADS: &[(&str, &str)] = &[
     ("small-c16-d5", "produce --connections 16 --depth 5 --record-bytes 100 --records 1"),
     ("small-c16-d64", "produce --connections 16 --depth 64 --record-bytes 100 --records 1"),
-    ("1k-lz4", "produce --connections 4 --spread 3 --depth 5 --idempotent --record-bytes 1024 --codec lz4 --max-mib 1024"),
+    (
+        "1k-lz4",
+        "produce --connections 4 --spread 3 --depth 5 --idempotent --record-bytes 1024 --codec lz4 --max-mib 1024",
+    ),
     ("txn-10", "transact --connections 16 --records 10 --record-bytes 100"),
     ("fanout-4", "mix --connections 1 --spread 12 --records 8 --rate 20000 --fanout 4"),
 ];

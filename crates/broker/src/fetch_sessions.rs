@@ -15,8 +15,6 @@ use crate::partition::{Partition, TopicIdentity};
 pub const INITIAL_EPOCH: i32 = 0;
 /// Epoch of a request that wants no session, or ends one.
 pub const FINAL_EPOCH: i32 = -1;
-/// Most bytes that a session, or a fetch that waits, keeps for partitions that do not exist.
-const MOST_UNKNOWN_BYTES: usize = 256 << 10;
 
 /// One partition that is fetched.
 #[derive(Clone)]
@@ -101,6 +99,7 @@ impl FetchPartitions {
                 self.slots[at].forgotten = true;
                 self.forgotten += 1;
             }
+            places.others.shrink_to(2 * places.others.len());
             if places.is_empty() {
                 self.places.remove(&key);
             }
@@ -127,13 +126,6 @@ impl FetchPartitions {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
-    }
-
-    /// Whether they may stay in memory for as long as the client likes: there is an end to the partitions that exist, and
-    /// none to those that a client makes up.
-    pub fn may_be_kept(&self) -> bool {
-        let unknown = self.slots.iter().filter(|slot| slot.is_unknown());
-        unknown.map(|slot| size_of::<Slot>() + slot.topic.name.len()).sum::<usize>() <= MOST_UNKNOWN_BYTES
     }
 
     /// Moves those for which `served` holds behind the others, so that every partition gets its turn.
@@ -178,6 +170,7 @@ impl FetchPartitions {
             .collect();
         self.place_anew(&new_place);
         self.slots.retain(|slot| !slot.forgotten);
+        self.slots.shrink_to(2 * kept);
     }
 }
 

@@ -176,3 +176,19 @@ fn a_service_that_leaves_frames_unanswered_loses_the_connection() {
         client.assert_gone();
     }
 }
+
+#[test]
+fn a_reply_that_is_written_in_its_turn_holds_until_then_and_leaves_nothing_when_it_fails() {
+    let running = Running::start(milena_net::NetConfig { reactors: Some(1), ..config() });
+    let mut client = running.connect();
+    running.lab.open(b'2');
+    client.send(&[b"l1", b"w2 holds", b"w3 fails"]);
+    running.lab.wait_for(&served(b"w2 holds"), 1);
+    // The only reactor has ended that turn when it answers another connection.
+    running.connect().echo(b"r0");
+    assert!(!running.lab.events().contains(&served(b"w3 fails")));
+    running.lab.open(b'1');
+    assert_eq!((client.receive(), client.receive()), (b"l1".to_vec(), b"w2 holds".to_vec()));
+    running.lab.open(b'3');
+    client.assert_gone();
+}

@@ -112,3 +112,10 @@ fn a_session_that_has_had_its_time_makes_room_for_a_larger_one() {
     assert_ne!(begin(3, later), 0);
     assert_eq!(sessions.resume(first, 2, true, later).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
 }
+
+#[test]
+fn no_room_is_kept_for_many_that_were_forgotten() {
+    let mut partitions = partitions(1000);
+    partitions.forget([(key(), 2..1000)]);
+    assert!(partitions.slots.capacity() < 10 && partitions.places[&key()].others.capacity() < 10);
+}

@@ -158,4 +158,7 @@ fn partitions_that_are_made_up_are_kept_neither_by_a_session_nor_by_a_fetch_that
         assert_eq!(fetch(many, &session, 2, i32::MAX)["errorCode"], 70);
         assert_eq!(fetch(0, &session, 3, 0)["errorCode"], 70);
     }
+    let session = fetch(2000, &json!(0), 0, 0)["sessionId"].take();
+    assert_ne!(session, 0);
+    assert_eq!(fetch(2500, &session, 1, 0)["errorCode"], 70, "those that the session has count too");
 }

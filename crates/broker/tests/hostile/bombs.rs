@@ -104,3 +104,22 @@ fn lists_of_rejected_records_take_little_memory() {
     assert_eq!(listed, 10_000);
     assert!(most < before + 4 * LITTLE, "{before} bytes before, {most} after");
 }
+
+#[test]
+fn nothing_overtakes_a_batch_that_takes_long() {
+    let _alone = alone();
+    let node = Node::start();
+    let mut client = node.client();
+    create_topic(&mut client, "t", 1, &[]);
+    let framed = |api, body: Value| wire::framed(&wire::request(api, 3, 1, None, &body).unwrap());
+    let produce = |batch: Vec<u8>| {
+        let topic = json!({"name": "t", "partitionData": [{"index": 0, "records": wire::base64(&batch)}]});
+        framed("Produce", json!({"acks": -1, "timeoutMs": 30000, "topicData": [topic]}))
+    };
+    let (long, short) = (produce(bomb(Codec::Zstd, 100 << 20)), produce(Batch::of(1, 1_700_000_000_000).build()));
+    // With another request between them, the last one is not taken together with the others.
+    client.send_bytes(&[long, short.clone(), framed("Metadata", json!({})), short].concat()).unwrap();
+    let answers = ["Produce", "Produce", "Metadata", "Produce"].map(|api| client.receive(api, 3, 1).unwrap());
+    let offsets = [0, 1, 3].map(|at| answers[at]["responses"][0]["partitionResponses"][0]["baseOffset"].clone());
+    assert_eq!(offsets, [0, 1, 2]);
+}

@@ -85,13 +85,14 @@ impl Lab {
 
     fn later(&self, frame: &[u8], replies: &mut Replies<'_>) {
         let (gate, frame) = (self.gate(frame[1]), frame.to_vec());
-        let pipelining = if frame[0] == b'h' { Pipelining::Hold } else { Pipelining::Continue };
+        let pipelining =
+            if frame[0] == b'h' || frame.ends_with(b" holds") { Pipelining::Hold } else { Pipelining::Continue };
         let reply = async move {
             gate.acquire().await.unwrap().forget();
             match frame[0] {
                 b'w' => Reply::write(move |out| {
                     out.bytes.extend_from_slice(&frame);
-                    Ok(())
+                    if frame.ends_with(b" fails") { Err("asked to".into()) } else { Ok(()) }
                 }),
                 b'k' => Reply::close("asked to, later"),
                 b'N' => Reply::none(),

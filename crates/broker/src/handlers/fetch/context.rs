@@ -22,6 +22,9 @@ const FIRST_REPLICA_STATE_VERSION: i16 = 15;
 
 /// Most bytes of records in an answer, whatever is configured: its length prefix has 31 bits.
 const MOST_BYTES: i32 = 1 << 30;
+/// Most bytes that a session, or a fetch that waits, keeps for partitions that do not exist: there is an end to those that do, and
+/// none to those that a client makes up.
+const MOST_UNKNOWN_BYTES: usize = 256 << 10;
 
 /// A Fetch request, independent of the bytes it came in.
 pub(super) struct Fetch {
@@ -84,16 +87,8 @@ pub(super) enum SessionUse {
 pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Refusal> {
     let mut request: FetchRequest<'_> = call.request()?;
     let version = call.header.version;
-    let sessions = &services.fetch_sessions;
-    let (mut partitions, mut session) = open_session(&request, version, &services.replicas.topics(), sessions);
-    if !partitions.lock().may_be_kept() {
-        // It is answered at once, as by a broker without room for its session.
-        request.max_wait_ms = 0;
-        if let SessionUse::Incremental { id, .. } = std::mem::replace(&mut session, SessionUse::None) {
-            sessions.end(id);
-            (partitions, session) = (Arc::default(), SessionUse::Refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
-        }
-    }
+    let (partitions, session) =
+        open_session(&mut request, version, &services.replicas.topics(), &services.fetch_sessions);
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
     let fetch = Fetch {
@@ -112,13 +107,19 @@ pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Refusa
     Ok(fetch)
 }
 
+/// A request with too many partitions that do not exist is served as by a broker without room for its session, and does not wait.
 fn open_session(
-    request: &FetchRequest<'_>,
+    request: &mut FetchRequest<'_>,
     version: i16,
     topics: &Topics,
     sessions: &FetchSessions,
 ) -> (Arc<Mutex<FetchPartitions>>, SessionUse) {
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
+    let unknown: usize = request.topics.iter().map(|topic| unknown_bytes(topic, by_id, topics)).sum();
+    let may_be_kept = unknown <= MOST_UNKNOWN_BYTES;
+    if !may_be_kept {
+        request.max_wait_ms = 0;
+    }
     let full = |session| {
         let mut partitions = FetchPartitions::default();
         add(&mut partitions, &request.topics, by_id, topics);
@@ -132,15 +133,33 @@ fn open_session(
         if id != 0 {
             sessions.end(id);
         }
-        return full(if epoch == INITIAL_EPOCH { SessionUse::Begin } else { SessionUse::None });
+        return full(if epoch == INITIAL_EPOCH && may_be_kept { SessionUse::Begin } else { SessionUse::None });
     }
     match sessions.resume(id, epoch, by_id, Instant::now()) {
+        Ok(partitions) if unknown > 0 && unknown + kept_unknown_bytes(&partitions) > MOST_UNKNOWN_BYTES => {
+            sessions.end(id);
+            (Arc::default(), SessionUse::Refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
+        }
         Ok(partitions) => match go_on(&partitions, request, by_id, topics, sessions) {
             Some(session) => (partitions, session),
             None => full(SessionUse::None),
         },
         Err(error) => (Arc::default(), SessionUse::Refused(error)),
     }
+}
+
+/// Memory that those partitions of a request's topic would take which are not served, at most.
+fn unknown_bytes(wanted: &FetchTopic<'_>, by_id: bool, topics: &Topics) -> usize {
+    let found = if by_id { topics.by_id(wanted.topic_id) } else { topics.by_name(&wanted.topic) };
+    let is_unknown = |it: &&FetchPartition| found.is_none_or(|topic| topic.served(it.partition).is_err());
+    wanted.partitions.iter().filter(is_unknown).count() * (size_of::<Slot>() + wanted.topic.len())
+}
+
+/// The same of those that a session has already.
+fn kept_unknown_bytes(partitions: &Mutex<FetchPartitions>) -> usize {
+    let mut partitions = partitions.lock();
+    let unknown = partitions.slots().iter().filter(|slot| slot.place.is_err());
+    unknown.map(|slot| size_of::<Slot>() + slot.topic.name.len()).sum()
 }
 
 /// Brings a session up to date with an incremental request. One that has no partitions left is over, and the request is answered

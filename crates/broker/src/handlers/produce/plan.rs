@@ -44,7 +44,10 @@ impl Plan {
 
     /// Bytes of memory that it takes, about.
     pub(super) fn size(&self) -> usize {
-        size_of_val(&self.topics[..]) + size_of_val(&self.parts[..])
+        let ids = self.requests.iter().map(|request| request.transactional_id.as_deref().map_or(0, str::len));
+        let topics = self.topics.iter().map(|topic| size_of_val(topic) + topic.name.as_str().len());
+        let parts = self.parts.iter().map(|part| size_of_val(part) + size_of_val(&part.rejected[..]));
+        ids.chain(topics).chain(parts).sum()
     }
 
     /// The topics of a request.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use milena_net::{Claim, Pipelining, Replies, Reply};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::plan::Plan;
 use super::records::Work;
@@ -27,6 +27,10 @@ pub(super) fn for_worker(frames: &[&mut [u8]], plan: Plan, services: &Services, 
     let mut plan = plan.try_lock_owned().expect("no answer is polled before the handler has returned");
     let clock = Arc::clone(&services.clock);
     services.workers.run(move || {
+        // The connection may have ended, as all do at a stop, which should not wait for what nobody is told of.
+        if Arc::strong_count(OwnedMutexGuard::mutex(&plan)) == 1 {
+            return;
+        }
         let mut frames: Vec<&mut [u8]> = copies.iter_mut().map(Vec::as_mut_slice).collect();
         append::append(&mut frames, &mut plan, Work::Long, clock.now_ms());
         drop(claim);
