@@ -49,6 +49,8 @@ pub struct Partition {
     log: Mutex<Log>,
     /// The copy of the log in another directory that will take its place. Its log is locked after the one above.
     future: Mutex<Option<Arc<FutureReplica>>>,
+    /// Held, before the log is locked, from reading an append time until its batches are appended.
+    stamping: Mutex<()>,
     leader_epoch: AtomicI32,
     high_watermark: AtomicI64,
     /// Changes after the high watermark, so that who reads it first finds it not above.
@@ -88,6 +90,7 @@ impl Partition {
             index,
             directory: ArcSwap::new(directory),
             future: Mutex::default(),
+            stamping: Mutex::default(),
             leader_epoch: AtomicI32::new(leader_epoch),
             high_watermark: AtomicI64::new(end),
             last_stable_offset: AtomicI64::new(log.last_stable_offset(end)),
@@ -133,6 +136,11 @@ impl Partition {
         now_ms: i64,
     ) -> Result<Appended, LogError> {
         self.append_with(|log, leader_epoch| log.append(batches, guards, leader_epoch, now_ms))
+    }
+
+    /// The LogAppendTime, ms, of what is appended while the guard is held: so times do not go back within the log.
+    pub fn append_time(&self) -> (MutexGuard<'_, ()>, i64) {
+        (self.stamping.lock(), self.flusher.now_ms())
     }
 
     /// Appends a batch of the coordinator that lives on this partition; with the guard that

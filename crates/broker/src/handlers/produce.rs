@@ -4,7 +4,7 @@
 //! All consecutive Produce requests of a wake-up are taken together: every batch is checked where it was received, then
 //! each partition appends all of its batches with one write, then the answers leave in request order. A batch that is
 //! refused leaves no trace; partitions fail or succeed on their own. Where `flush.messages` wants a flush first, the answer comes
-//! after it. What batches are decompressed to is bounded for all of them, and when it is much a `worker` thread goes on
+//! after it. What batches are decompressed to is bounded for each request, and when it is much a `worker` thread goes on
 //! where the reactor has stopped.
 
 mod append;

@@ -106,7 +106,7 @@ fn lists_of_rejected_records_take_little_memory() {
 }
 
 #[test]
-fn nothing_overtakes_a_batch_that_takes_long() {
+fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() {
     let _alone = alone();
     let node = Node::start();
     let mut client = node.client();
@@ -118,8 +118,9 @@ fn nothing_overtakes_a_batch_that_takes_long() {
     };
     let (long, short) = (produce(bomb(Codec::Zstd, 100 << 20)), produce(Batch::of(1, 1_700_000_000_000).build()));
     // With another request between them, the last one is not taken together with the others.
-    client.send_bytes(&[long, short.clone(), framed("Metadata", json!({})), short].concat()).unwrap();
-    let answers = ["Produce", "Produce", "Metadata", "Produce"].map(|api| client.receive(api, 3, 1).unwrap());
-    let offsets = [0, 1, 3].map(|at| answers[at]["responses"][0]["partitionResponses"][0]["baseOffset"].clone());
-    assert_eq!(offsets, [0, 1, 2]);
+    client.send_bytes(&[long.repeat(3), framed("Metadata", json!({})), short].concat()).unwrap();
+    let answers =
+        ["Produce", "Produce", "Produce", "Metadata", "Produce"].map(|api| client.receive(api, 3, 1).unwrap());
+    let offsets = [0, 1, 2, 4].map(|at| answers[at]["responses"][0]["partitionResponses"][0]["baseOffset"].clone());
+    assert_eq!(offsets, [0, 1, 2, 3]);
 }

@@ -11,11 +11,15 @@ use super::records::{self, Accepted, Tools, Work};
 /// Appends the batches that are pending and notes their offsets. False when that is too much `work`: then the last batches
 /// of some partitions are still pending.
 pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, work: Work, now_ms: i64) -> bool {
-    let received = frames.iter().map(|frame| frame.len()).sum();
-    let mut batches = batch_slices(frames, &plan.parts);
     let parts = &mut plan.parts;
-    let mut order = reused!(usize).with((0..parts.len()).filter(|&at| parts[at].is_pending()));
+    // What is refused must not depend on which requests came together.
+    let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
+    let is_due = |part: &Part| part.is_pending() && (work == Work::Short || part.frame == first);
+    let due = parts.iter().enumerate().filter(|(_, part)| is_due(part));
+    let mut order = reused!(usize).with(due.map(|(at, _)| at));
     order.sort_unstable_by_key(|&at| (parts[at].partition_key(), at));
+    let received = frames[first].len();
+    let mut batches = batch_slices(frames, parts);
     Tools::with(|tools| {
         tools.begin(work, received, parts.iter().map(|part| part.rejected.len()).sum());
         let mut rest = &order[..];
@@ -24,13 +28,13 @@ pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, work: Work, now_
             let len = rest.iter().take_while(|&&at| parts[at].partition_key() == key).count();
             let (group, after) = rest.split_at(len);
             append_group(group, parts, &mut batches, now_ms, tools);
-            if parts[group[len - 1]].is_pending() {
-                return false;
+            if group.iter().any(|&at| parts[at].is_pending()) {
+                break;
             }
             rest = after;
         }
-        true
-    })
+    });
+    !parts.iter().any(Part::is_pending)
 }
 
 /// The bytes of each part's batch: disjoint pieces of the frames, in the order of the parts.
@@ -67,10 +71,13 @@ fn append_group(
     }
     let guards = reused!(Option<VerificationGuard>).with(good.iter().map(|(at, _)| parts[*at].guard));
     let mut taken = reused!(&'static mut [u8]);
+    let has_append_time = good.iter().any(|(_, accepted)| accepted.append_time.is_some());
+    let (stamping, append_time) = has_append_time.then(|| partition.append_time()).unzip();
     for (at, accepted) in &mut *good {
-        taken.extend(accepted.rebuilt.as_deref_mut().or_else(|| batches[*at].take()));
+        taken.extend(batches[*at].take().map(|received| accepted.stored(received, append_time)));
     }
     let appended = partition.append_as_leader(&mut taken, &guards, now_ms);
+    drop(stamping);
     let offsets = reused!(i64).with(taken.iter().map(|batch| base_offset(batch)));
     drop(taken);
     match appended {
@@ -149,6 +156,21 @@ mod tests {
     use crate::test_partitions;
 
     #[test]
+    fn the_append_time_is_that_of_the_append_and_not_of_the_arrival() {
+        let replicas = test_partitions::topic(&[&[]]);
+        let partition = replicas.topics().by_name("t").unwrap().served(0).unwrap().clone();
+        partition.set_settings(test_partitions::settings(&[("message.timestamp.type", "LogAppendTime")]));
+        let mut builder = BatchBuilder::new();
+        builder.push(0, None, Some(b"value"), &[]);
+        let (mut frame, mut plan, arrival) = (builder.build().unwrap(), Plan::default(), 7);
+        plan.parts.push(Part::new(0, 0..frame.len(), 0, Ok(partition)));
+        append(&mut [&mut frame], &mut plan, Work::Long, arrival);
+        let stored = milena_records::Batch::parse(&frame).unwrap();
+        assert!(stored.max_timestamp() > arrival && stored.verify_crc().is_ok());
+        assert_eq!(plan.parts[0].append_time, stored.max_timestamp());
+    }
+
+    #[test]
     fn a_worker_goes_on_in_order_where_a_reactor_has_given_up() {
         let replicas = test_partitions::topic(&[&[]]);
         let partition = replicas.topics().by_name("t").unwrap().served(0).unwrap().clone();
@@ -160,7 +182,9 @@ mod tests {
             plan.parts.push(Part::new(plan.parts.len(), 0..frame.len(), 0, Ok(partition.clone())));
             frame
         });
-        for (work, is_done, offsets) in [(Work::Short, false, [0, -1, -1]), (Work::Long, true, [0, 1, 2])] {
+        for (work, is_done, offsets) in
+            [(Work::Short, false, [0, -1, -1]), (Work::Long, false, [0, 1, -1]), (Work::Long, true, [0, 1, 2])]
+        {
             assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, work, 0), is_done);
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));

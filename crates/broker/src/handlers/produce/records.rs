@@ -31,7 +31,7 @@ const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not sto
 pub(super) enum Work {
     /// A reactor: what is longer is left to a worker.
     Short,
-    /// A worker: what is longer is refused.
+    /// A worker, with one request at a time: what is longer is refused.
     Long,
 }
 
@@ -105,6 +105,19 @@ pub(super) struct Accepted {
     pub rebuilt: Option<Vec<u8>>,
     /// The append time that its records have now, ms; `None` when they keep their own stamps.
     pub append_time: Option<i64>,
+}
+
+impl Accepted {
+    /// The bytes to store of a batch that was `received`; one with an append time gets `append_time` in its place.
+    pub(super) fn stored<'b>(&'b mut self, received: &'b mut [u8], append_time: Option<i64>) -> &'b mut [u8] {
+        let stored = self.rebuilt.as_deref_mut().unwrap_or(received);
+        if let (Some(own), Some(time)) = (&mut self.append_time, append_time) {
+            *own = time;
+            let mut header = BatchMut::parse(stored).expect("what was accepted is a whole batch");
+            header.set_max_timestamp(TimestampType::LogAppendTime, time);
+        }
+        stored
+    }
 }
 
 /// A batch that is not stored.
@@ -297,7 +310,10 @@ fn rebuilt(
     tools: &mut Tools,
 ) -> Result<Vec<u8>, Rejection> {
     let mut out = Vec::with_capacity(batch.size());
+    let checked = tools.decompressor.produced();
     let size = rebuild(batch, target, &mut tools.decompressor, &mut tools.compressor, &mut out)?;
+    // These bytes have counted when they were checked.
+    tools.produced_before += tools.decompressor.produced() - checked;
     if size > rules.max_batch_bytes {
         return Err(Rejection::of_batch(ErrorCode::MESSAGE_TOO_LARGE));
     }

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use milena_io::Clock;
 use milena_net::{Claim, Pipelining, Replies, Reply};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -12,6 +13,7 @@ use super::records::Work;
 use super::{append, reply};
 use crate::purgatory::Waiting;
 use crate::services::Services;
+use crate::thread_pool::ThreadPool;
 
 /// Answers each request when what it waits for is durable. Later requests of the connection are served meanwhile.
 pub(super) fn for_flush(plan: Plan, replies: &mut Replies<'_>) {
@@ -21,20 +23,38 @@ pub(super) fn for_flush(plan: Plan, replies: &mut Replies<'_>) {
 /// Has a worker append what is pending, and answers afterwards. Later requests of the connection wait, or their batches
 /// would overtake these.
 pub(super) fn for_worker(frames: &[&mut [u8]], plan: Plan, services: &Services, replies: &mut Replies<'_>) {
-    let mut copies: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
-    let claim = replies.claim(copies.iter().map(Vec::len).sum());
+    let frames: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
+    let _claim = replies.claim(frames.iter().map(Vec::len).sum());
     let plan = answer_each(plan, Pipelining::Hold, replies);
-    let mut plan = plan.try_lock_owned().expect("no answer is polled before the handler has returned");
-    let clock = Arc::clone(&services.clock);
-    services.workers.run(move || {
+    let plan = plan.try_lock_owned().expect("no answer is polled before the handler has returned");
+    Job { frames, plan, workers: services.workers.clone(), clock: Arc::clone(&services.clock), _claim }.queue();
+}
+
+/// What is left to the workers.
+struct Job {
+    frames: Vec<Vec<u8>>,
+    plan: OwnedMutexGuard<Plan>,
+    workers: ThreadPool,
+    clock: Arc<dyn Clock>,
+    _claim: Claim,
+}
+
+impl Job {
+    fn queue(self) {
+        self.workers.clone().run(move || self.take_turn());
+    }
+
+    /// Appends one request, and lets other jobs go before the next.
+    fn take_turn(mut self) {
         // The connection may have ended, as all do at a stop, which should not wait for what nobody is told of.
-        if Arc::strong_count(OwnedMutexGuard::mutex(&plan)) == 1 {
+        if Arc::strong_count(OwnedMutexGuard::mutex(&self.plan)) == 1 {
             return;
         }
-        let mut frames: Vec<&mut [u8]> = copies.iter_mut().map(Vec::as_mut_slice).collect();
-        append::append(&mut frames, &mut plan, Work::Long, clock.now_ms());
-        drop(claim);
-    });
+        let mut frames: Vec<&mut [u8]> = self.frames.iter_mut().map(Vec::as_mut_slice).collect();
+        if !append::append(&mut frames, &mut self.plan, Work::Long, self.clock.now_ms()) {
+            self.queue();
+        }
+    }
 }
 
 /// Gives each request a later answer. None of them comes while the plan is locked.
