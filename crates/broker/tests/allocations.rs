@@ -99,8 +99,8 @@ impl Line {
         let (allocations, bytes) = rounds.min().unwrap();
         println!("{what}: {} allocations, {} bytes", allocations / TURNS, bytes / TURNS);
         assert!(allocations / TURNS <= most, "{what}: {} allocations a turn, not {most}", allocations / TURNS);
-        // Index entries are written once for thousands of requests: less than a byte for each.
-        assert!(bytes / TURNS <= (MOST_BYTES * most).max(answers - 1), "{what}: {} bytes a turn", bytes / TURNS);
+        // Index entries, and threads in the background, take a little now and then.
+        assert!(bytes / TURNS <= MOST_BYTES * most.max(1), "{what}: {} bytes a turn", bytes / TURNS);
     }
 }
 

@@ -78,7 +78,8 @@ fn counted(command: &mut Command) -> Result<Outcome> {
         }
     }
     if !output.status.success() {
-        let panics: Vec<_> = text.split("\n---- ").skip(1).map(|part| tail(part, 20)).collect();
+        let said = text.split("\n---- ").skip(1).filter_map(|part| part.split("\nfailures:").next());
+        let panics: Vec<_> = said.map(|said| tail(said, 20)).collect();
         let errors = String::from_utf8_lossy(&output.stderr);
         outcome.failures.push(format!("{}\n{}", panics.join("\n"), tail(&errors, 30)));
     } else if outcome.passed == 0 {

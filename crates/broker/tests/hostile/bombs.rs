@@ -111,7 +111,7 @@ fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() 
     let node = Node::start();
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
-    let framed = |api, body: Value| wire::framed(&wire::request(api, 3, 1, None, &body).unwrap());
+    let framed = |api, body: Value| wire::framed(&wire::request(api, 7, 1, None, &body).unwrap());
     let produce = |batch: Vec<u8>| {
         let topic = json!({"name": "t", "partitionData": [{"index": 0, "records": wire::base64(&batch)}]});
         framed("Produce", json!({"acks": -1, "timeoutMs": 30000, "topicData": [topic]}))
@@ -120,7 +120,7 @@ fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() 
     // With another request between them, the last one is not taken together with the others.
     client.send_bytes(&[long.repeat(3), framed("Metadata", json!({})), short].concat()).unwrap();
     let answers =
-        ["Produce", "Produce", "Produce", "Metadata", "Produce"].map(|api| client.receive(api, 3, 1).unwrap());
+        ["Produce", "Produce", "Produce", "Metadata", "Produce"].map(|api| client.receive(api, 7, 1).unwrap());
     let offsets = [0, 1, 2, 4].map(|at| answers[at]["responses"][0]["partitionResponses"][0]["baseOffset"].clone());
     assert_eq!(offsets, [0, 1, 2, 3]);
 }
