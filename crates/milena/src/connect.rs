@@ -8,7 +8,7 @@ use milena_client::{Admin, Client, ClientBuilder, Error, Target};
 use milena_config::properties;
 
 use crate::failure::usage;
-use crate::output::{Format, Output};
+use crate::output::{Format, Output, print_error};
 
 /// Names the brokers when no flag does.
 pub const VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
@@ -141,6 +141,13 @@ fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
     properties.iter().map(|(key, value)| (&**key, &**value))
 }
 
+/// Says why nothing happens, as Kafka's tools do in their log.
+async fn warn_if_away(client: Client) {
+    if let Err(error @ Error::Connect { .. }) = client.connection(Target::Any).await {
+        print_error(&format!("WARN {error}. Node may not be available; trying again.\n"));
+    }
+}
+
 /// Has `work` ask a cluster, and ends the connections.
 ///
 /// # Errors
@@ -161,7 +168,9 @@ pub fn run_client<T, E: From<Error>>(
     let runtime = runtime.expect("a runtime on the current thread needs a few descriptors only");
     let outcome = runtime.block_on(async {
         let client = connection.builder.clone().build()?;
-        if !connection.waits {
+        if connection.waits {
+            tokio::spawn(warn_if_away(client.clone()));
+        } else {
             // Once: whoever sits there can try again.
             client.connection(Target::Any).await?;
         }

@@ -112,6 +112,12 @@ fn advice(error: &Error) -> Option<&'static str> {
                  names another.",
             );
         }
+        Error::Timeout { last: Some(last), .. } if last.code() == Some(E::COORDINATOR_NOT_AVAILABLE) => {
+            return Some(
+                "Is offsets.topic.replication.factor, or transaction.state.log.replication.factor, more than there are \
+                 brokers? Otherwise --timeout waits longer.",
+            );
+        }
         Error::Timeout { .. } | Error::Disconnected { .. } => {
             return Some("The broker may be starting, stopping or overloaded; --timeout waits longer.");
         }

@@ -213,6 +213,80 @@ fn a_producer_that_is_interrupted_says_what_it_wrote() {
 }
 
 #[test]
+fn a_transaction_that_is_interrupted_is_aborted() {
+    let server = server();
+    topic(&server, "t", 1, "");
+    let mut producer =
+        command(&server, "produce t -X transactional.id=i").stdin(Stdio::piped()).spawn().expect("built");
+    let mut input = producer.stdin.take().expect("a pipe");
+    input.write_all(b"half\n").expect("it reads");
+    assert!(eventually(|| end_offset(&server) == 1));
+    let told = || serde_json::from_str::<Value>(&run(&server, "txn describe i -o json")).expect("JSON")[0].take();
+    assert!(told()["running_ms"].is_number());
+    assert_eq!(terminate(producer).status.code(), Some(1));
+    assert!(eventually(|| told()["state"] == "CompleteAbort"));
+    assert_eq!(told()["running_ms"], Value::Null);
+    assert_eq!(run(&server, "consume t --from beginning -e --committed"), "");
+}
+
+#[test]
+fn a_group_without_coordinator_is_waited_for_only_so_long() {
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let server = options.set("offsets.topic.replication.factor", "3").start().expect("a broker");
+    let output = command(&server, "consume t -g x --timeout 0.5").output().expect("built");
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    assert!(output.stderr.starts_with(b"milena: the coordinator of group x: "), "{output:?}");
+}
+
+#[test]
+fn a_tool_warns_of_a_broker_that_is_not_there() {
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
+    tool.args(["kafka-topics", "--bootstrap-server", "localhost:1", "--list"]);
+    let mut tool = tool.stderr(Stdio::piped()).spawn().expect("built");
+    let mut line = String::new();
+    BufReader::new(tool.stderr.take().expect("a pipe")).read_line(&mut line).expect("text");
+    terminate(tool);
+    assert!(line.starts_with("WARN no connection to localhost:1"), "{line}");
+}
+
+#[test]
+fn what_a_newcomer_tries_is_answered_with_what_to_do() {
+    let server = server();
+    topic(&server, "t", 1, "one\n");
+    run(&server, "consume t -g g --from beginning -c 1");
+    for (line, code, hint) in [
+        // Kafka's ends with 1 too.
+        ("kafka-cluster --help", 1, "Unregister a broker."),
+        ("produce t:0", 2, "`milena produce t -p 0`"),
+        ("start server.properties", 2, "--config server.properties"),
+        ("doctor --data-dir /nowhere", 1, "by itself"),
+        ("config unset topic t nope", 4, "has no configuration nope"),
+        ("config set broker 1 log.retension.ms=1", 4, "has no configuration log.retension.ms"),
+        ("config set broker default log.retention.ms=86400000", 0, "changed"),
+        ("topic delete __consumer_offsets", 1, "--internal"),
+        ("topic delete __consumer_offsets --internal", 0, "deleted"),
+    ] {
+        let output = command(&server, line).output().expect("built");
+        let told = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert!(output.status.code() == Some(code) && told.contains(hint), "{line}: {}: {told}", output.status);
+    }
+}
+
+#[test]
+fn the_readmes_file_can_be_formatted_and_the_doctor_finds_no_fault_with_it() {
+    let (_, rest) = include_str!("../../../README.md").split_once("```properties\n").expect("a file");
+    let dir = tempfile::tempdir().expect("a folder");
+    std::fs::write(dir.path().join("f"), rest.split_once("```").expect("its end").0).expect("room");
+    let run = |line: &str| {
+        Command::new(env!("CARGO_BIN_EXE_milena")).args(line.split(' ')).current_dir(&dir).output().expect("built")
+    };
+    assert!(run("storage format --config f --standalone").status.success());
+    let told = String::from_utf8(run("doctor --config f").stdout).expect("text");
+    let settings: Vec<_> = told.lines().filter(|line| line.contains(" settings ")).collect();
+    assert!(matches!(settings[..], [only] if only.starts_with("ok")), "{told}");
+}
+
+#[test]
 fn measurements_tell_records_and_times() {
     let server = server();
     topic(&server, "t", 2, "one\ntwo\nthree\n");
@@ -296,6 +370,7 @@ fn the_exit_code_tells_what_makes_no_sense_from_what_does_not_exist() {
                 "consume t --from soon",
                 "consume t -e -f %z",
                 "consume t --last -1",
+                "consume t -e -o yaml",
                 "consume t -X retries",
                 "consume t -X none.such=1",
                 "consume t -g g --from 5",

@@ -13,7 +13,8 @@ use milena_testkit::server::{Kind, Options, Server};
 use serde_json::json;
 
 /// What the sessions read.
-const INPUTS: [(&str, &str); 4] = [
+const INPUTS: [(&str, &str); 5] = [
+    ("placed.json", r#"{"value":"far","partition":7}"#),
     ("lines.txt", "one\ntwo\nthree\n"),
     ("keyed.txt", "apples:3\npears:5\n"),
     ("mixed.txt", "apples:3\npears\n"),
@@ -24,12 +25,18 @@ fn page() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md")
 }
 
+/// A word as a shell hands it on.
+fn unquoted(word: &str) -> &str {
+    assert!(word.starts_with('\'') || !word.contains(['\\', '[', '*']), "a shell would change {word}");
+    word.trim_matches('\'')
+}
+
 /// What a command prints on both outputs, and its exit code when that is not 0.
 fn run(server: &Server, line: &str) -> String {
     // The page has the port that everybody knows.
     let line = line.replace("localhost:9092", &server.addr().to_string());
     let (line, input) = line.split_once(" < ").map_or((&*line, None), |(line, name)| (line, Some(name)));
-    let words: Vec<&str> = line.split_whitespace().collect();
+    let words: Vec<&str> = line.split_whitespace().map(unquoted).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
     let content = |name: &str| {
         let (_, content) = INPUTS.iter().find(|(file, _)| *file == name).expect("an input of that name");

@@ -5,11 +5,12 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceType};
+use milena_config::dynamic::definition_of;
 use serde_json::{Value, json};
 
 use super::Tally;
 use crate::connect;
-use crate::failure::usage;
+use crate::failure::{Missing, usage};
 use crate::output::{Output, Table};
 
 /// Arguments of `milena config`.
@@ -155,7 +156,30 @@ fn row(entry: &ConfigEntry) -> [Value; 6] {
     ]
 }
 
+/// Refuses a misspelt name where the cluster takes any: in what is unset, and in what is set for brokers.
+async fn check_names(admin: &Admin, of: &Of, changes: &[ConfigChange]) -> Result<()> {
+    let is_broker = matches!(of.kind, Kind::Broker);
+    // What can't be described is left to the cluster.
+    let Some((_, Ok(entries))) = admin.describe_configs(vec![of.resource()?], false).await?.pop() else {
+        return Ok(());
+    };
+    for change in changes {
+        let name = match change {
+            ConfigChange::Set(name, _) if is_broker => name,
+            ConfigChange::Delete(name) => name,
+            _ => continue,
+        };
+        let is_known = entries.iter().any(|entry| entry.name == *name) || (is_broker && definition_of(name).is_some());
+        if !is_known {
+            let advice = "`milena config describe TYPE NAME --all` shows the names";
+            return Err(Missing(format!("{} has no configuration {name}; {advice}", of.label())).into());
+        }
+    }
+    Ok(())
+}
+
 async fn alter(admin: &Admin, output: Output, of: &Of, changes: Vec<ConfigChange>, dry_run: bool) -> Result<ExitCode> {
+    check_names(admin, of, &changes).await?;
     let mut tally = Tally::new(if dry_run { "can be changed" } else { "changed" });
     for (_, changed) in admin.alter_configs(vec![(of.resource()?, changes)], dry_run).await? {
         tally.add(output, &of.label(), changed);

@@ -8,11 +8,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 
 use crate::connect::{self, run_client};
 use crate::failure::usage;
-use crate::output::Format;
+use crate::output::{Format, print_error};
 use crate::printed::{Printed, Printing};
 use crate::reset;
 use crate::signal::Signal;
@@ -25,7 +26,7 @@ Examples:
   milena consume orders --from beginning -e         all that is there
   milena consume orders --from PT15M                from 15 minutes ago
   milena consume orders:0 --from 1000 -c 10         ten records from an offset
-  milena consume orders -n 5 -e                     the last five of each partition
+  milena consume orders -n 5 -e                     the last five offsets of each partition
   milena consume orders -g billing                  with the other members of a group
   milena consume orders -J | jq .value              JSON objects, which `milena produce --format json` reads
   milena consume orders -f '%t[%p]@%o %k = %s\\n'
@@ -54,13 +55,14 @@ pub struct Arguments {
     /// end, or where -X auto.offset.reset says
     #[arg(long, value_name = "WHERE", conflicts_with = "last")]
     from: Option<String>,
-    /// Begins with the last records of each partition, so many
+    /// Begins so many offsets before the end of each partition. That may be fewer records: the end of a transaction takes an
+    /// offset, and compaction leaves gaps
     #[arg(long, short = 'n', value_name = "COUNT")]
     last: Option<i64>,
-    /// Shares the partitions with the other members of a group, goes on where it has committed, and commits
+    /// Shares the partitions with the other members of a group, goes on where it has committed, and commits; not with -e or -n
     #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["exit", "last"])]
     group: Option<String>,
-    /// Ends where the partitions ended at the beginning
+    /// Ends where the partitions ended at the beginning; not with -g, where -c ends
     #[arg(long, short)]
     exit: bool,
     /// Ends after so many records
@@ -69,10 +71,10 @@ pub struct Arguments {
     /// How to print a record
     #[arg(long, short, value_name = "FORMAT", default_value = "%s\\n", conflicts_with = "json")]
     format: String,
-    /// Prints records as JSON objects, one a line; so does -o json
+    /// Prints records as JSON objects, one a line; so does -o json. There is no -o yaml
     #[arg(long, short = 'J')]
     json: bool,
-    /// Leaves out records of transactions that are not committed
+    /// Leaves out records of transactions that are open or aborted, which are printed without it
     #[arg(long)]
     committed: bool,
     /// A setting of the consumer by Kafka's name; can be given many times
@@ -83,7 +85,7 @@ pub struct Arguments {
 /// Where to begin.
 enum From {
     Place(SeekTo),
-    /// So many before the end.
+    /// So many offsets before the end.
     Last(i64),
 }
 
@@ -112,8 +114,13 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         properties.extend(place.map(|place| (RESET.to_owned(), place.to_owned())));
         properties.push(("group.id".to_owned(), group.clone()));
     }
-    let json = arguments.json || arguments.at.format() == Format::Json;
-    let printer = if json { Printer::json() } else { Printer::new(&arguments.format)? };
+    let printer = match arguments.at.format() {
+        Format::Yaml => {
+            return Err(usage!("-o yaml: records are printed as -f says, or with -o json an object a line"));
+        }
+        Format::Table if !arguments.json => Printer::new(&arguments.format)?,
+        _ => Printer::json(),
+    };
     let connection = arguments.at.connection(properties.clone())?;
     run_client(&connection, async |client| {
         let consumer = client.consumer().properties(connection.properties())?;
@@ -121,13 +128,17 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         super::check_known(&properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
         let mut ends = Ends::default();
-        if arguments.group.is_some() {
+        if let Some(group) = &arguments.group {
+            // A member looks for its coordinator for ever; other errors it tells by itself.
+            if let Err(error @ Error::Timeout { .. }) = client.admin().committed_offsets(group).await {
+                return Err(error).context(format!("the coordinator of group {group}"));
+            }
             consumer.subscribe(&arguments.topics)?;
         } else {
             let partitions = partitions(client, &arguments.topics).await?;
             ends = Ends::of(&mut consumer, &partitions).await?;
             consumer.assign(partitions);
-            begin(&mut consumer, &from, &ends).await?;
+            begin(client, &mut consumer, &from, &ends).await?;
         }
         let mut reading = Reading { consumer, printer, ends, exit: arguments.exit, count: arguments.count };
         let outcome = tokio::select! {
@@ -144,7 +155,7 @@ impl Arguments {
     /// Where to begin, where no offset is committed; `reset` is what the setting says.
     fn from(&self, reset: Option<&str>) -> Result<From> {
         if let Some(last) = self.last {
-            return if last < 0 { Err(usage!("--last {last}: is no number of records")) } else { Ok(From::Last(last)) };
+            return if last < 0 { Err(usage!("--last {last}: is no number of offsets")) } else { Ok(From::Last(last)) };
         }
         let by_setting = || match reset {
             Some("earliest") => "beginning",
@@ -186,9 +197,27 @@ pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec
 }
 
 /// Goes where the reading begins.
-async fn begin(consumer: &mut Consumer, from: &From, ends: &Ends) -> Result<()> {
+async fn begin(client: &Client, consumer: &mut Consumer, from: &From, ends: &Ends) -> Result<()> {
     let partitions = ends.partitions();
     match from {
+        From::Place(SeekTo::Offset(wanted)) => {
+            // Not `ends`: for a reader of committed records they stand before an open transaction, whose offsets exist.
+            let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+            let latest = client.admin().list_offsets(latest).await;
+            for ((partition, start), (_, end)) in consumer.beginning_offsets(&partitions).await.into_iter().zip(latest)
+            {
+                let start = start.with_context(|| format!("partition {partition}"))?;
+                let end = end.with_context(|| format!("partition {partition}"))?.offset;
+                let offset = end.unwrap_or(i64::MAX).min(*wanted).max(start);
+                if offset != *wanted {
+                    let edge = if offset > *wanted { "start" } else { "end" };
+                    print_error(&format!(
+                        "milena: partition {partition} has no offset {wanted}; reading from its {edge}, {offset}\n"
+                    ));
+                }
+                consumer.seek(&partition, SeekTo::Offset(offset))?;
+            }
+        }
         From::Place(place) => partitions.iter().try_for_each(|partition| consumer.seek(partition, *place))?,
         From::Last(last) => {
             for (partition, start) in consumer.beginning_offsets(&partitions).await {

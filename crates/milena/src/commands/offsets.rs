@@ -80,20 +80,21 @@ async fn listed(
 async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) -> Result<ExitCode> {
     let starts = listed(admin, &partitions, OffsetSpec::Earliest).await;
     let ends = listed(admin, &partitions, OffsetSpec::Latest).await;
-    let mut table = Table::new(["topic", "partition", "start", "end", "records"]);
+    let mut table = Table::new(["topic", "partition", "start", "end", "offsets"]).and_for_programs(&["records"]);
     let mut tally = Tally::new("listed");
     for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
         match start.and_then(|start| Ok((start.offset, end?.offset))) {
             Err(error) => tally.add(output, &format!("partition {partition}"), Err(error)),
             Ok((start, end)) => {
-                // An upper bound where records were compacted away.
-                let records = start.zip(end).map(|(start, end)| end - start);
+                // Of records an upper bound: markers of transactions take offsets, and compaction leaves gaps.
+                let offsets = start.zip(end).map(|(start, end)| end - start);
                 table.row([
                     json!(&*partition.topic),
                     json!(partition.partition),
                     json!(start),
                     json!(end),
-                    json!(records),
+                    json!(offsets),
+                    json!(offsets),
                 ]);
             }
         }

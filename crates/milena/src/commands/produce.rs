@@ -83,6 +83,14 @@ enum Format {
 
 /// Writes records.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+    if let Ok(one) = super::partition(&arguments.topic) {
+        return Err(usage!(
+            "`{}`: is no topic; try `milena produce {} -p {}`",
+            arguments.topic,
+            one.topic,
+            one.partition
+        ));
+    }
     let headers = super::assignments(&arguments.header)?;
     let properties = super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
     let connection = arguments.at.connection(properties.clone())?;

@@ -10,6 +10,7 @@ use milena_broker::broker::{Broker, check_supported};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::EnvFilter;
 
+use crate::failure::usage;
 use crate::settings;
 use crate::signal::{Signal, Signals};
 
@@ -18,10 +19,16 @@ use crate::signal::{Signal, Signals};
 pub struct Arguments {
     #[command(flatten)]
     settings: settings::Arguments,
+    /// Where kafka-server-start takes its file.
+    #[arg(hide = true)]
+    file: Option<String>,
 }
 
 /// Runs a broker until a signal stops it.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+    if let Some(file) = &arguments.file {
+        return Err(usage!("`{file}`: a file is given as `milena start --config {file}`"));
+    }
     let began = Instant::now();
     let filter = filter(std::env::var("MILENA_LOG").ok().as_deref())?;
     tracing_subscriber::fmt().with_env_filter(filter).with_target(false).log_internal_errors(false).init();

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{
     ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicPartition,
@@ -60,6 +60,9 @@ enum Command {
         /// Topics that do not exist are no error.
         #[arg(long)]
         if_exists: bool,
+        /// Allows the cluster's own topics, with which all groups or transactions are lost.
+        #[arg(long)]
+        internal: bool,
     },
     /// Deletes the records at the beginning of partitions.
     DeleteRecords {
@@ -106,7 +109,11 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             }
             Ok(tally.end(output))
         }
-        Command::Delete { topics, if_exists } => {
+        Command::Delete { topics, if_exists, internal } => {
+            let listed = admin.list_topics().await.context("listing topics")?;
+            if !internal && let Some(own) = listed.iter().find(|topic| topic.internal && topics.contains(&topic.name)) {
+                bail!("topic {}: holds the cluster's groups or transactions; --internal deletes it and them", own.name);
+            }
             let mut tally = Tally::new("deleted");
             for (name, deleted) in admin.delete_topics(topics).await.context("deleting topics")? {
                 let forgiven = *if_exists && is(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);

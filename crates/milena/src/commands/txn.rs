@@ -101,11 +101,12 @@ async fn describe(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitC
         match found {
             Err(error) => tally.add(output, &format!("transactional id {id}"), Err(error)),
             Ok(found) => {
+                let is_running = found.state == "Ongoing" || found.state.starts_with("Prepare");
                 let partitions: Vec<String> = found.partitions.iter().map(ToString::to_string).collect();
                 table.row([
                     json!(found.id),
                     json!(found.state),
-                    json!(found.started.map(|started| now - started)),
+                    json!(found.started.filter(|_| is_running).map(|started| now - started)),
                     json!(found.timeout),
                     json!(found.producer_id),
                     json!(found.producer_epoch),

@@ -43,7 +43,7 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-cluster", &[], COMMANDS, arguments, execute, |thrown| {
+    argparse::run("kafka-cluster", &[HELP], COMMANDS, arguments, execute, |thrown| {
         print_error(&format!("{}\n", thrown.caught().0));
     })
 }

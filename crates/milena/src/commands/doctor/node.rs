@@ -50,19 +50,21 @@ pub(super) fn look(config: Option<PathBuf>, data_dir: Option<String>, findings: 
                 let advice = "The node starts all the same. Set it to 1: no node can have others.";
                 findings.add(Level::Warning, "settings", setting.to_string(), advice);
             }
-            directories(&config.all_dirs(), findings);
+            directories(&config.all_dirs(), has_file, findings);
         }
     }
     limits(findings);
     Ok(())
 }
 
-fn directories(dirs: &[PathBuf], findings: &mut Findings) {
+fn directories(dirs: &[PathBuf], has_file: bool, findings: &mut Findings) {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
     let info = milena_quorum::info(&disk, dirs);
     for problem in info.problems {
-        let advice =
-            "`milena storage format` prepares directories; those that were in use must not be formatted again.";
+        let advice = match has_file {
+            true => "`milena storage format` prepares directories; those that were in use must not be formatted again.",
+            false => "Is it the right one? `milena start --data-dir` formats a missing or empty directory by itself.",
+        };
         findings.add(Level::Wrong, "directories", problem, advice);
     }
     for dir in info.dirs {
@@ -143,7 +145,7 @@ mod tests {
 
     fn at(dir: &Path) -> Vec<(Level, &'static str, String)> {
         let mut findings = Findings::default();
-        directories(&[dir.to_owned()], &mut findings);
+        directories(&[dir.to_owned()], true, &mut findings);
         findings.all.into_iter().map(|finding| (finding.level, finding.check, finding.what)).collect()
     }
 

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stderr, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_client::{Error, Producer, Topic};
 use serde_json::{Value, json};
@@ -24,6 +25,8 @@ use crate::signal::Signal;
 const CHUNK: usize = 256 << 10;
 /// How many records there are between two looks at the progress bar.
 const STEP: u64 = 256;
+/// How long a transaction waits for a signal after its input: Ctrl-C ends the writer of a pipe too, which may be noticed first.
+const LATE_SIGNAL: Duration = Duration::from_millis(100);
 
 /// How records stand in lines.
 pub enum Reading {
@@ -138,7 +141,8 @@ impl<'j> Job<'j> {
         .await
     }
 
-    /// Sends, until a signal says to stop, and waits until all that was sent is written or has failed.
+    /// Sends, until a signal says to stop, and waits until all that was sent is written or has failed. For a transaction the
+    /// signal is an error: a part of the input must not be committed.
     async fn to_the_end(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
         let mut arrived = |(), outcome| self.arrived(outcome);
         let work = async {
@@ -149,6 +153,11 @@ impl<'j> Job<'j> {
         };
         let outcome = self.deliveries.during(work, &mut arrived).await;
         self.deliveries.flush(self.producer, &mut arrived).await;
+        if matches!(self.sink, Sink::Transaction(_))
+            && let Ok(signal) = tokio::time::timeout(LATE_SIGNAL, Signal::to_end()).await
+        {
+            bail!("interrupted by {}", signal.name());
+        }
         outcome
     }
 
@@ -172,7 +181,7 @@ impl<'j> Job<'j> {
         if draft.key.is_none() {
             draft.key = self.defaults.key.map(|key| Cow::Borrowed(key.as_bytes()));
         }
-        self.check(draft.partition)?;
+        self.check(draft.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
         draft.partition = draft.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));
         draft.headers.insert_many(0, self.defaults.headers.iter().map(header));
@@ -201,7 +210,7 @@ impl<'j> Job<'j> {
         }
     }
 
-    /// Ends what was begun and says what became of the records. Those of a transaction are written together, or not at all.
+    /// Ends what was begun and says what became of the records. Those of a transaction are committed together, or not at all.
     ///
     /// # Errors
     /// `outcome`'s, or that of the first record that was not written.
@@ -216,7 +225,9 @@ impl<'j> Job<'j> {
         };
         match ended {
             Ok(true) => tally.report(output, &self.topic.name),
-            _ => output.note("nothing was written: the transaction was aborted"),
+            Ok(false) => output.note("nothing was committed: the transaction was aborted"),
+            // How it has ended is not known.
+            Err(_) => {}
         }
         outcome?;
         if let Some((error, count)) = tally.failed {
