@@ -134,6 +134,11 @@ impl<E: Engine> Cx<'_, '_, E> {
         self.outbox.wait(Then::Reply(ticket, reply));
     }
 
+    /// An earlier request waits from now on for what this event writes, so that its time for a commit begins to run.
+    pub fn await_commit(&mut self, ticket: Ticket) {
+        self.outbox.awaiting.push(ticket);
+    }
+
     /// Wants something done. What it rests on is to be committed: effects are for [`settle`](Engine::settle), timers, and what
     /// was loaded.
     pub fn effect(&mut self, effect: E::Effect) {

@@ -1,7 +1,8 @@
 //! Runs one engine: what it writes goes into the log in order, its answers leave when everything they rest on is
 //! committed, and its timers fire. Events come in by the methods that take an [`Input`]; after each of them the driver
 //! makes the writes ([`Runtime::next_write`], [`Runtime::written`]), does what is wanted ([`Runtime::take_effects`]) and sends
-//! the answers ([`Runtime::take_replies`]).
+//! the answers ([`Runtime::take_replies`]). How long a request waits for a commit is up to the driver
+//! ([`Runtime::take_awaiting`]).
 
 use std::collections::VecDeque;
 
@@ -31,6 +32,7 @@ struct Write<E: Engine> {
 pub(crate) struct Outbox<E: Engine> {
     pub(crate) replies: Vec<(Ticket, E::Reply)>,
     pub(crate) effects: Vec<E::Effect>,
+    pub(crate) awaiting: Vec<Ticket>,
     writes: VecDeque<Write<E>>,
     /// Writes that could not be made into batches.
     failed: Vec<E::After>,
@@ -83,7 +85,13 @@ impl<E: Engine> Runtime<E> {
         let mut runtime = Self {
             engine,
             timers: Timers::default(),
-            outbox: Outbox { replies: Vec::new(), effects: Vec::new(), writes: VecDeque::new(), failed: Vec::new() },
+            outbox: Outbox {
+                replies: Vec::new(),
+                effects: Vec::new(),
+                awaiting: Vec::new(),
+                writes: VecDeque::new(),
+                failed: Vec::new(),
+            },
             uncommitted: VecDeque::new(),
             end_offset,
             high_watermark: 0,
@@ -166,6 +174,11 @@ impl<E: Engine> Runtime<E> {
     /// The answers that may leave.
     pub fn take_replies(&mut self) -> Vec<(Ticket, E::Reply)> {
         std::mem::take(&mut self.outbox.replies)
+    }
+
+    /// Earlier requests that have begun to wait for a commit up to the [`end_offset`](Self::end_offset).
+    pub fn take_awaiting(&mut self) -> Vec<Ticket> {
+        std::mem::take(&mut self.outbox.awaiting)
     }
 
     /// What the engine wants done.

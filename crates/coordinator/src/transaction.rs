@@ -94,6 +94,19 @@ impl Transactions {
         self.all.is_empty()
     }
 
+    /// How long a request may wait for its record to be committed, ms: the transaction's timeout as that record has it
+    /// (Kafka's `TransactionStateManager.appendTransactionToLog`). `None` when it waits for no record of its own.
+    pub fn write_timeout_ms(&self, request: &Request<'_>) -> Option<i32> {
+        match request {
+            Request::Init(init) => {
+                let to_abort = self.all.get(init.id).filter(|known| known.state == State::Ongoing);
+                Some(to_abort.map_or(init.timeout_ms, |known| known.timeout_ms))
+            }
+            Request::Add { id, .. } | Request::End(End { id, .. }) => self.all.get(*id).map(|known| known.timeout_ms),
+            _ => None,
+        }
+    }
+
     /// Writes what is to be known of a transactional id. Until that is committed it takes no other request.
     fn write(&mut self, id: &Arc<str>, next: Transaction, after: After, cx: &mut TransactionCx<'_, '_>) {
         let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::unborn(next.producer.id));

@@ -23,6 +23,15 @@ use crate::services::Live;
 /// Does what an engine wants done.
 pub(super) type Perform<E> = Arc<dyn Fn(&Shard<E>, <E as Engine>::Effect) + Send + Sync>;
 
+/// How long a request waits for records to be committed.
+#[derive(Debug, Clone, Copy)]
+pub struct CommitTimeout {
+    /// From when it begins to wait for them, ms.
+    pub ms: i32,
+    /// What it is told then.
+    pub error: ErrorCode,
+}
+
 /// An engine as the broker hosts it.
 pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Send + 'static {
     /// The topic that it lives on.
@@ -40,15 +49,8 @@ pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effec
     /// How much of a partition is read at once when it is loaded, bytes.
     fn load_buffer_bytes(config: &BrokerConfig) -> i32;
 
-    /// How long a request waits for what was written up to it to be committed, ms; `None` is as long as it takes.
-    fn commit_timeout_ms(_config: &BrokerConfig) -> Option<i32> {
-        None
-    }
-
-    /// What a request is told after that time.
-    fn timeout_error(_request: &Self::Request<'_>) -> ErrorCode {
-        ErrorCode::COORDINATOR_NOT_AVAILABLE
-    }
+    /// How long a request, which it is about to handle, may wait for a commit.
+    fn commit_timeout(&self, request: &Self::Request<'_>, config: &BrokerConfig) -> CommitTimeout;
 
     /// What was loaded, for the log.
     fn summary(&self) -> String;

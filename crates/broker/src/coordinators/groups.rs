@@ -10,7 +10,7 @@ use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
 
-use super::coordinator::CoordinatorEngine;
+use super::coordinator::{CommitTimeout, CoordinatorEngine};
 use crate::published::Published;
 use crate::services::Live;
 
@@ -47,16 +47,13 @@ impl CoordinatorEngine for Groups {
         config.offsets_load_buffer_size()
     }
 
-    fn commit_timeout_ms(config: &BrokerConfig) -> Option<i32> {
-        Some(config.offsets_commit_timeout_ms())
-    }
-
-    fn timeout_error(request: &Request<'_>) -> ErrorCode {
-        match request {
+    fn commit_timeout(&self, request: &Request<'_>, config: &BrokerConfig) -> CommitTimeout {
+        let error = match request {
             // As in Kafka: its consumers before 3.9 give an OffsetFetch up at the other error.
             Request::Fetch { .. } => ErrorCode::NOT_COORDINATOR,
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        }
+        };
+        CommitTimeout { ms: config.offsets_commit_timeout_ms(), error }
     }
 
     fn summary(&self) -> String {

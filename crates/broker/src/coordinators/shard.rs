@@ -1,7 +1,6 @@
 //! One engine with its partition. Requests, timers and commits take turns under one lock; who has to wait for an answer
 //! waits outside of it.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use milena_coordinator::{Input, Now, Runtime, Ticket};
@@ -14,7 +13,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
 use super::Shared;
-use super::coordinator::{CoordinatorEngine, Perform};
+use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
 use super::marker_error;
 use crate::dispatch::frame;
 use crate::partition::{CommitListener, Partition};
@@ -89,37 +88,37 @@ enum State<E: CoordinatorEngine> {
 
 struct Active<E: CoordinatorEngine> {
     runtime: Runtime<E>,
-    waiting: FxHashMap<Ticket, oneshot::Sender<Result<E::Reply, ErrorCode>>>,
-    /// Of those who wait behind records that are not committed, in the order in which they came.
-    deadlines: VecDeque<Deadline>,
+    waiting: FxHashMap<Ticket, Waiter<E::Reply>>,
+    /// Of those who wait behind records that are not committed.
+    deadlines: Vec<Deadline>,
     tickets: u64,
 }
 
-/// A request is told `error` unless the log is committed up to `end_offset` by `ticks_ms`.
+/// A request that has no answer yet.
+struct Waiter<R> {
+    answer: oneshot::Sender<Result<R, ErrorCode>>,
+    timeout: CommitTimeout,
+}
+
+/// A request times out unless the log is committed up to `end_offset` by `ticks_ms`.
 struct Deadline {
     ticket: Ticket,
     end_offset: i64,
     ticks_ms: i64,
-    error: ErrorCode,
 }
 
 impl<E: CoordinatorEngine> Active<E> {
     /// Sends away who has waited too long for a commit, and says when to come again. The engine is not told: the records are
     /// in the log, and count when they are committed.
     fn time_out(&mut self, ticks_ms: i64, high_watermark: i64) -> Option<i64> {
-        loop {
-            let first = self.deadlines.front()?;
-            if first.end_offset > high_watermark {
-                if first.ticks_ms > ticks_ms {
-                    return Some(first.ticks_ms);
-                }
-                if let Some(waiting) = self.waiting.remove(&first.ticket) {
-                    // The asker may have gone away with its connection.
-                    let _ = waiting.send(Err(first.error));
-                }
+        self.deadlines.retain(|deadline| deadline.end_offset > high_watermark);
+        for due in self.deadlines.extract_if(.., |deadline| deadline.ticks_ms <= ticks_ms) {
+            if let Some(waiter) = self.waiting.remove(&due.ticket) {
+                // The asker may have gone away with its connection.
+                let _ = waiter.answer.send(Err(waiter.timeout.error));
             }
-            self.deadlines.pop_front();
         }
+        self.deadlines.iter().map(|deadline| deadline.ticks_ms).min()
     }
 }
 
@@ -141,8 +140,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         let State::Loading(deleted) = &mut *state else { return };
         let deleted = std::mem::take(deleted);
         let runtime = self.with_input(finish);
-        let mut active =
-            Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: VecDeque::new(), tickets: 0 });
+        let mut active = Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: Vec::new(), tickets: 0 });
         self.partition.add_listener(Arc::new(ShardListener(self.weak())));
         // Before any request, which may be about a new topic with the name of a deleted one.
         let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
@@ -195,7 +193,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         };
         active.tickets += 1;
         let ticket = Ticket(active.tickets);
-        let timeout_error = E::timeout_error(&request);
+        let timeout = active.runtime.engine().commit_timeout(&request, &self.shared.live.config.load());
         let mut own = None;
         let effects = self.step(
             active,
@@ -211,26 +209,31 @@ impl<E: CoordinatorEngine> Shard<E> {
         );
         let answer = match own {
             Some(reply) => Answer::Now(Ok(reply)),
-            None => self.wait(active, ticket, timeout_error),
+            None => self.wait(active, ticket, timeout),
         };
         drop(state);
         self.perform(effects);
         answer
     }
 
-    /// The answer that comes for a ticket; `error` when what was written so far is not committed in time.
-    fn wait(&self, active: &mut Active<E>, ticket: Ticket, error: ErrorCode) -> Answer<E::Reply> {
+    /// The answer that comes for a ticket.
+    fn wait(&self, active: &mut Active<E>, ticket: Ticket, timeout: CommitTimeout) -> Answer<E::Reply> {
+        let (answer, receive) = oneshot::channel();
+        active.waiting.insert(ticket, Waiter { answer, timeout });
+        self.set_deadline(active, ticket);
+        Answer::Later(receive)
+    }
+
+    /// A request that waits times out unless what was written so far is committed in time.
+    fn set_deadline(&self, active: &mut Active<E>, ticket: Ticket) {
         let end_offset = active.runtime.end_offset();
         if end_offset > self.partition.high_watermark()
-            && let Some(timeout_ms) = E::commit_timeout_ms(&self.shared.live.config.load())
+            && let Some(waiter) = active.waiting.get(&ticket)
         {
-            let ticks_ms = self.shared.ticks_ms().saturating_add(timeout_ms.into());
-            active.deadlines.push_back(Deadline { ticket, end_offset, ticks_ms, error });
+            let ticks_ms = self.shared.ticks_ms().saturating_add(waiter.timeout.ms.into());
+            active.deadlines.push(Deadline { ticket, end_offset, ticks_ms });
             self.shared.alarm.ring(ticks_ms);
         }
-        let (send, receive) = oneshot::channel();
-        active.waiting.insert(ticket, send);
-        Answer::Later(receive)
     }
 
     /// Appends the marker of a transaction to the partition, and lets the engine know; returns the offset after it.
@@ -307,16 +310,19 @@ impl<E: CoordinatorEngine> Shard<E> {
         });
         for (ticket, reply) in runtime.take_replies() {
             if let Some(reply) = take(ticket, reply)
-                && let Some(waiting) = active.waiting.remove(&ticket)
+                && let Some(waiter) = active.waiting.remove(&ticket)
             {
                 // The asker may have gone away with its connection.
-                let _ = waiting.send(Ok(reply));
+                let _ = waiter.answer.send(Ok(reply));
             }
         }
         if let Some(at) = runtime.next_deadline() {
             self.shared.alarm.ring(at);
         }
-        runtime.take_effects()
+        for ticket in runtime.take_awaiting() {
+            self.set_deadline(active, ticket);
+        }
+        active.runtime.take_effects()
     }
 
     fn append(&self, batch: &mut [u8], guard: Option<VerificationGuard>, now_ms: i64) -> Result<(), ErrorCode> {

@@ -11,12 +11,15 @@ use milena_protocol::{ErrorCode, Str};
 use milena_records::{Compression, EndTransaction, TimestampType};
 use parking_lot::Mutex;
 
-use super::coordinator::{Coordinator, CoordinatorEngine, Perform};
+use super::coordinator::{CommitTimeout, Coordinator, CoordinatorEngine, Perform};
 use super::shard::Shard;
 use super::{Shared, marker_error};
 use crate::partition::{CommitListener, Partition};
 use crate::replicas::Replicas;
 use crate::services::{Live, Services};
+
+/// How long a request that only reads waits for a commit, ms. Kafka's do not wait, so it has no setting for this.
+const READ_TIMEOUT_MS: i32 = 5_000;
 
 impl CoordinatorEngine for Transactions {
     const TOPIC: &'static str = "__transaction_state";
@@ -42,6 +45,11 @@ impl CoordinatorEngine for Transactions {
 
     fn load_buffer_bytes(config: &BrokerConfig) -> i32 {
         config.transaction_state_log_load_buffer_size()
+    }
+
+    fn commit_timeout(&self, request: &Request<'_>, _: &BrokerConfig) -> CommitTimeout {
+        let ms = self.write_timeout_ms(request).unwrap_or(READ_TIMEOUT_MS);
+        CommitTimeout { ms, error: ErrorCode::COORDINATOR_NOT_AVAILABLE }
     }
 
     fn summary(&self) -> String {

@@ -96,5 +96,6 @@ impl ClassicGroup {
         self.put(|member| assignment.get(&*member.id).map(Vec::as_slice).unwrap_or_default(), &mut records);
         let assigned = Assigned { group: Arc::clone(self.id()), generation: self.generation(), assignment };
         cx.write_state(records, After::Assigned(assigned));
+        self.waiting_followers().for_each(|ticket| cx.await_commit(ticket));
     }
 }

@@ -1,30 +1,34 @@
+mod transactions;
+
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_config::{BrokerConfig, Settings};
-use milena_coordinator::group::{Groups, Reply, Request};
+use milena_coordinator::group::{Groups, Join, Reply, Request};
 use milena_io::{SimClock, SimDisk, StepKind};
 use milena_protocol::Uuid;
-use milena_protocol::messages::OffsetCommitRequest;
+use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use milena_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, SyncGroupRequest};
 
-use super::{Answer, Arc, ErrorCode, Shard, Shared};
+use super::{Answer, Arc, CoordinatorEngine, ErrorCode, Perform, Shard, Shared};
 use crate::coordinators::alarm::Alarm;
 use crate::coordinators::load::load;
 use crate::services::Live;
 use crate::test_image::{id, image, topic};
 use crate::test_partitions::{settings, topic_on};
 
-/// Groups on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
-struct World {
+/// An engine on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
+struct World<E: CoordinatorEngine> {
     disk: Arc<SimDisk>,
     clock: Arc<SimClock>,
-    shard: Arc<Shard<Groups>>,
+    shard: Arc<Shard<E>>,
 }
 
-impl World {
-    fn new(overrides: &[&str]) -> Self {
+impl<E: CoordinatorEngine> World<E> {
+    fn with(overrides: &[&str], perform: Perform<E>) -> Self {
         let mut settings = Settings::new();
         for text in overrides {
             settings.override_flag(text).unwrap();
@@ -37,7 +41,7 @@ impl World {
         let (disk, clock) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)));
         let partition = topic_on(&disk, &[&[]]).topics().by_name("t").unwrap().partition(0).cloned().unwrap();
         let shared = Arc::new(Shared { live, clock: Arc::<SimClock>::clone(&clock), alarm: Alarm::default() });
-        let shard = Shard::<Groups>::new(partition, shared, Arc::new(|_, never| match never {}));
+        let shard = Shard::new(partition, shared, perform);
         load(&shard);
         Self { disk, clock, shard }
     }
@@ -59,6 +63,41 @@ impl World {
         self.clock.advance(Duration::from_millis(ms));
         self.shard.fire()
     }
+}
+
+impl World<Groups> {
+    fn new(overrides: &[&str]) -> Self {
+        Self::with(overrides, Arc::new(|_, never| match never {}))
+    }
+
+    fn join(&self, group: &str) -> Answer<Reply> {
+        let request = JoinGroupRequest {
+            group_id: group.into(),
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 3_000,
+            protocol_type: "p".into(),
+            protocols: vec![JoinGroupRequestProtocol { name: "n".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let join =
+            Join { request, client_id: "c", client_host: "/", requires_member_id: false, skips_assignment: false };
+        self.shard.request(Request::Join(join))
+    }
+
+    /// A leader assigns `a` to everybody.
+    fn sync(&self, joined: &JoinGroupResponse<'_>) -> Answer<Reply> {
+        let assignments = joined.members.iter().map(|member| SyncGroupRequestAssignment {
+            member_id: member.member_id.clone(),
+            assignment: b"a"[..].into(),
+        });
+        self.shard.request(Request::Sync(SyncGroupRequest {
+            group_id: "g".into(),
+            generation_id: joined.generation_id,
+            member_id: joined.member_id.clone(),
+            assignments: assignments.collect(),
+            ..Default::default()
+        }))
+    }
 
     fn commit(&self, topic_id: Uuid, committed_offset: i64) -> Answer<Reply> {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
@@ -78,13 +117,17 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl<E: CoordinatorEngine> Drop for World<E> {
     fn drop(&mut self) {
         self.disk.release(StepKind::Sync);
     }
 }
 
-fn get(answer: Answer<Reply>) -> Result<Reply, ErrorCode> {
+fn waits<R>(answer: &Answer<R>) -> bool {
+    matches!(answer, Answer::Later(answer) if answer.is_empty())
+}
+
+fn get<R>(answer: Answer<R>) -> Result<R, ErrorCode> {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(answer.get())
 }
 
@@ -140,6 +183,26 @@ fn each_request_waits_for_a_stalled_sync_until_its_own_commit_timeout() {
     assert_eq!([early, read].map(get), [Err(ErrorCode::COORDINATOR_NOT_AVAILABLE), Err(ErrorCode::NOT_COORDINATOR)]);
     assert_eq!((get(late).err(), world.offset()), (None, Ok(Some(6))));
     assert_eq!(world.advance(0), Some(600_000), "only the expiry is left");
+}
+
+#[test]
+fn a_follower_that_waits_already_times_out_with_its_leader_and_the_assignment_counts_later() {
+    let world = World::new(&["offsets.commit.timeout.ms=700", "group.initial.rebalance.delay.ms=3000"]);
+    let joins = [world.join("g"), world.join("g")];
+    world.advance(3_000);
+    let [Ok(Reply::Join(leader)), Ok(Reply::Join(follower))] = joins.map(get) else { panic!("other answers") };
+    let (follows, stranger) = (world.sync(&follower), world.join("other"));
+    world.advance(1_000);
+    world.stall();
+    let leads = world.sync(&leader);
+    world.advance(699);
+    assert_eq!([&leads, &follows, &stranger].map(waits), [true; 3]);
+    world.advance(1);
+    assert_eq!([&leads, &follows, &stranger].map(waits), [false, false, true]);
+    assert_eq!([leads, follows].map(|answer| get(answer).err()), [Some(ErrorCode::COORDINATOR_NOT_AVAILABLE); 2]);
+    world.disk.release(StepKind::Sync);
+    let Ok(Reply::Sync(synced)) = get(world.sync(&follower)) else { panic!("another answer") };
+    assert_eq!((synced.error_code, &synced.assignment[..]), (0, &b"a"[..]));
 }
 
 #[test]

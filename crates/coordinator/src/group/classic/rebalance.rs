@@ -205,6 +205,11 @@ impl ClassicGroup {
         }
     }
 
+    /// The SyncGroup requests of the followers that wait.
+    pub(in crate::group) fn waiting_followers(&self) -> impl Iterator<Item = Ticket> {
+        self.members.values().filter(|member| !self.is_leader(&member.id)).filter_map(|member| member.sync)
+    }
+
     /// Answers a member's SyncGroup, if it waits.
     pub(in crate::group) fn answer_sync(
         &mut self,
