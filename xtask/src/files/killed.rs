@@ -30,18 +30,21 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Kills it; gives the number of checks.
 pub(super) fn storms(options: &Options) -> Result<usize> {
+    let given = std::env::var("MILENA_SEED").ok().and_then(|seed| seed.parse().ok());
+    let seed = given.unwrap_or(super::now()?.cast_unsigned());
     let dir = tempfile::Builder::new().prefix("milena-killed-").tempdir()?;
-    let checked = storm(options, dir.path(), None)
-        .map_err(|error| error.context(format!("the folder is {}", dir.keep().display())))?;
+    let checked = storm(options, dir.path(), None, seed)
+        .map_err(|error| error.context(format!("MILENA_SEED={seed}, the folder is {}", dir.keep().display())))?;
     let Some(disk) = SmallDisk::mount()? else {
         println!("          killed: no disk of its own can be mounted here, so that none is full");
         return Ok(checked);
     };
-    let full = storm(options, &disk.path(), Some(&disk)).context("on a disk that is full at times")?;
+    let full = storm(options, &disk.path(), Some(&disk), seed)
+        .with_context(|| format!("MILENA_SEED={seed}, on a disk that is full at times"))?;
     Ok(checked + full)
 }
 
-fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>) -> Result<usize> {
+fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) -> Result<usize> {
     let binary = super::binary(options)?;
     let dirs = [dir.join("data"), dir.join("data-b")];
     let mut options: Options =
@@ -56,7 +59,6 @@ fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>) -> Result<usi
     ] {
         options = options.set(key, value);
     }
-    let seed = super::now()?.cast_unsigned();
     let mut random = fastrand::Rng::with_seed(seed);
     let mut server = options.start()?;
     let mut partitions = create(&mut server.client()?, small.is_some())?;
