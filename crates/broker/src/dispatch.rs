@@ -80,7 +80,7 @@ impl Dispatch {
 /// Answers when `answer` is there; later requests of the connection wait.
 pub fn later(answer: impl Future<Output = Result<Reply, Refusal>> + 'static, replies: &mut Replies<'_>) {
     let reply = async move { answer.await.unwrap_or_else(|refusal| Reply::close(refusal.to_string())) };
-    replies.later(Box::pin(reply), Pipelining::Hold);
+    replies.later(reply, Pipelining::Hold);
 }
 
 /// Has one of `threads` answer a request that looks at files, takes many locks or is long.

@@ -2,9 +2,11 @@
 //! changed. Sessions keep resolved partitions. How a session is read is `handlers::fetch`'s business.
 
 use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use milena_net::spare;
 use milena_protocol::{ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -69,16 +71,42 @@ pub enum TopicKey {
     /// By its id.
     Id(Uuid),
     /// By its name.
-    Name(String),
+    Name(TopicName),
+}
+
+/// A topic of which only the name counts; that of one which exists need not be copied.
+#[derive(Clone, Debug, Eq)]
+pub struct TopicName(pub Arc<TopicIdentity>);
+
+impl From<&str> for TopicName {
+    fn from(name: &str) -> Self {
+        Self(Arc::new(TopicIdentity { name: name.to_owned(), id: Uuid::ZERO }))
+    }
+}
+
+impl PartialEq for TopicName {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.name == other.0.name
+    }
+}
+
+impl Hash for TopicName {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.name.hash(state);
+    }
 }
 
 /// The partitions of a fetch, in the order in which they are served.
 #[derive(Default)]
 pub struct FetchPartitions {
     slots: Vec<Slot>,
-    /// Places of the slots, by topic and partition: a topic's name is kept, and looked for, once for all its partitions.
-    /// Clients choose the keys, so the maps have seeds of their own.
-    places: HashMap<TopicKey, Places>,
+    /// A topic's name is kept, and looked for, once for all its partitions. Clients choose the keys, so the maps have seeds of
+    /// their own.
+    topics: HashMap<TopicKey, FetchedTopic>,
+    /// Number of the topic that was added last.
+    last_topic: u64,
+    /// Places of the slots.
+    places: HashMap<SlotKey, usize>,
     /// Slots that are in no place any more.
     forgotten: usize,
     /// Counts the requests that went on with the session.
@@ -86,22 +114,46 @@ pub struct FetchPartitions {
 }
 
 impl FetchPartitions {
+    /// None yet, in the memory of an earlier fetch. Not for a session, which would keep more room than it needs.
+    pub fn reused() -> Arc<Mutex<Self>> {
+        spare::take().unwrap_or_default()
+    }
+
+    /// Lets go of the partitions and keeps their memory for [`Self::reused`], unless somebody else has them too.
+    pub fn recycle(mut partitions: Arc<Mutex<Self>>) {
+        let Some(Self { slots, topics, places, .. }) = Arc::get_mut(&mut partitions).map(Mutex::get_mut) else {
+            return;
+        };
+        slots.clear();
+        topics.clear();
+        places.clear();
+        let bytes = size_of::<Self>()
+            + slots.capacity() * size_of::<Slot>()
+            + topics.capacity() * size_of::<(TopicKey, FetchedTopic)>()
+            + places.capacity() * size_of::<(SlotKey, usize)>();
+        spare::keep(partitions, bytes);
+    }
+
     /// The partitions of a topic, to add some or to change those that are there.
     pub fn topic(&mut self, key: TopicKey) -> TopicSlots<'_> {
-        TopicSlots { slots: &mut self.slots, places: self.places.entry(key).or_default() }
+        let topic = self.topics.entry(key).or_insert_with(|| {
+            self.last_topic += 1;
+            FetchedTopic { number: self.last_topic, slots: 0 }
+        });
+        TopicSlots { topic, slots: &mut self.slots, places: &mut self.places }
     }
 
     /// Takes partitions out.
     pub fn forget(&mut self, topics: impl IntoIterator<Item = (TopicKey, impl IntoIterator<Item = i32>)>) {
         for (key, partitions) in topics {
-            let Some(places) = self.places.get_mut(&key) else { continue };
-            for at in partitions.into_iter().filter_map(|index| places.remove(index)) {
+            let Some(topic) = self.topics.get_mut(&key) else { continue };
+            for at in partitions.into_iter().filter_map(|index| self.places.remove(&(topic.number, index))) {
                 self.slots[at].forgotten = true;
                 self.forgotten += 1;
+                topic.slots -= 1;
             }
-            places.others.shrink_to(2 * places.others.len());
-            if places.is_empty() {
-                self.places.remove(&key);
+            if topic.slots == 0 {
+                self.topics.remove(&key);
             }
         }
         self.drop_forgotten();
@@ -150,7 +202,7 @@ impl FetchPartitions {
     }
 
     fn place_anew(&mut self, new_place: &[usize]) {
-        for at in self.places.values_mut().flat_map(|places| places.values_mut()) {
+        for at in self.places.values_mut() {
             *at = new_place[*at];
         }
     }
@@ -171,52 +223,34 @@ impl FetchPartitions {
         self.place_anew(&new_place);
         self.slots.retain(|slot| !slot.forgotten);
         self.slots.shrink_to(2 * kept);
+        self.places.shrink_to(2 * kept);
     }
 }
 
-/// Places of one topic's slots, by partition. The first one takes no memory of its own: many topics have no other.
-#[derive(Default)]
-struct Places {
-    first: Option<(i32, usize)>,
-    others: HashMap<i32, usize>,
+/// A topic of which partitions are fetched.
+struct FetchedTopic {
+    /// Stands for it in a [`SlotKey`].
+    number: u64,
+    /// How many slots it has.
+    slots: usize,
 }
 
-impl Places {
-    fn get_or_insert_with(&mut self, index: i32, new: impl FnOnce() -> usize) -> usize {
-        match self.first {
-            Some((first, at)) if first == index => at,
-            None if self.others.is_empty() => self.first.insert((index, new())).1,
-            _ => *self.others.entry(index).or_insert_with(new),
-        }
-    }
-
-    fn remove(&mut self, index: i32) -> Option<usize> {
-        match self.first.take_if(|(first, _)| *first == index) {
-            Some((_, at)) => Some(at),
-            None => self.others.remove(&index),
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.first.is_none() && self.others.is_empty()
-    }
-
-    fn values_mut(&mut self) -> impl Iterator<Item = &mut usize> {
-        self.first.iter_mut().map(|(_, at)| at).chain(self.others.values_mut())
-    }
-}
+/// The number of a topic, and a partition of it.
+type SlotKey = (u64, i32);
 
 /// The partitions of one topic that are fetched.
 pub struct TopicSlots<'p> {
+    topic: &'p mut FetchedTopic,
     slots: &'p mut Vec<Slot>,
-    places: &'p mut Places,
+    places: &'p mut HashMap<SlotKey, usize>,
 }
 
 impl TopicSlots<'_> {
     /// Adds a partition, or returns the one that is there.
     pub fn entry(&mut self, index: i32, new: impl FnOnce() -> Slot) -> &mut Slot {
         let slots = &mut *self.slots;
-        let at = self.places.get_or_insert_with(index, || {
+        let at = *self.places.entry((self.topic.number, index)).or_insert_with(|| {
+            self.topic.slots += 1;
             slots.push(new());
             slots.len() - 1
         });

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
+use milena_net::spare;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
@@ -13,18 +14,25 @@ use crate::partition::Partition;
 /// A place among the waiters of several partitions; given up when dropped.
 pub struct Waiting {
     notify: Arc<Notify>,
-    places: Vec<(Arc<Partition>, u64)>,
+    places: Vec<Place>,
 }
+
+/// A partition, and the ticket among its waiters.
+type Place = (Arc<Partition>, u64);
+
+/// The memory of a [`Waiting`] that is over: not notified, no places.
+#[derive(Default)]
+struct SpareWaiting(Arc<Notify>, Vec<Place>);
 
 impl Waiting {
     /// Waits for these. What has happened before is not told: look at them after this.
     pub fn join(partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
-        let notify = Arc::new(Notify::new());
+        let SpareWaiting(notify, mut places) = spare::take().unwrap_or_default();
         let join = |partition: Arc<Partition>| {
             let ticket = partition.waiters().join(&notify);
             (partition, ticket)
         };
-        let places = partitions.map(join).collect();
+        places.extend(partitions.map(join));
         Self { notify, places }
     }
 
@@ -36,8 +44,14 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        for (partition, ticket) in &self.places {
-            partition.waiters().leave(*ticket);
+        for (partition, ticket) in self.places.drain(..) {
+            partition.waiters().leave(ticket);
+        }
+        if let Some(notify) = Arc::get_mut(&mut self.notify) {
+            // A wake-up that came too late is not for the next one.
+            *notify = Notify::new();
+            let bytes = size_of::<Notify>() + self.places.capacity() * size_of::<Place>();
+            spare::keep(SpareWaiting(Arc::clone(&self.notify), std::mem::take(&mut self.places)), bytes);
         }
     }
 }

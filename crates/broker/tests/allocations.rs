@@ -4,6 +4,7 @@
 
 mod allocations {
     pub mod growth;
+    pub mod waiting;
 }
 mod common;
 
@@ -64,14 +65,7 @@ impl Line {
     /// Sends all requests in one write and reads `answers` answers; the bytes of the last one.
     fn turn(&mut self, requests: &[u8], answers: usize) -> &[u8] {
         self.stream.write_all(requests).unwrap();
-        let mut len = 0;
-        for _ in 0..answers {
-            let mut prefix = [0; 4];
-            self.stream.read_exact(&mut prefix).unwrap();
-            len = u32::from_be_bytes(prefix) as usize;
-            self.stream.read_exact(&mut self.reply[..len]).unwrap();
-        }
-        &self.reply[..len]
+        receive(&mut self.stream, answers, &mut self.reply)
     }
 
     /// Demands that a turn with `answers` answers costs no more than so many allocations, and no bytes to speak of.
@@ -88,20 +82,37 @@ impl Line {
         most: usize,
     ) {
         assert_eq!(requests.len(), ALL_TURNS);
-        let mut turns = |count| requests.by_ref().take(count).for_each(|requests| _ = self.turn(requests, answers));
-        turns(WARM_UP);
-        let rounds = (0..ROUNDS).map(|_| {
-            let region = Region::new(MEMORY);
-            turns(TURNS);
-            let used = region.change();
-            (used.allocations + used.reallocations, used.bytes_allocated)
-        });
-        let (allocations, bytes) = rounds.min().unwrap();
-        println!("{what}: {} allocations, {} bytes", allocations / TURNS, bytes / TURNS);
-        assert!(allocations / TURNS <= most, "{what}: {} allocations a turn, not {most}", allocations / TURNS);
-        // Index entries, and threads in the background, take a little now and then.
-        assert!(bytes / TURNS <= MOST_BYTES * most.max(1), "{what}: {} bytes a turn", bytes / TURNS);
+        turns_cost(what, most, || _ = self.turn(requests.next().unwrap(), answers));
     }
+}
+
+/// Takes [`ALL_TURNS`] turns, and demands that one costs no more than so many allocations, and no bytes to speak of.
+fn turns_cost(what: &str, most: usize, mut turn: impl FnMut()) {
+    let mut turns = |count| (0..count).for_each(|_| turn());
+    turns(WARM_UP);
+    let rounds = (0..ROUNDS).map(|_| {
+        let region = Region::new(MEMORY);
+        turns(TURNS);
+        let used = region.change();
+        (used.allocations + used.reallocations, used.bytes_allocated)
+    });
+    let (allocations, bytes) = rounds.min().unwrap();
+    println!("{what}: {} allocations, {} bytes", allocations / TURNS, bytes / TURNS);
+    assert!(allocations / TURNS <= most, "{what}: {} allocations a turn, not {most}", allocations / TURNS);
+    // Index entries, and threads in the background, take a little now and then.
+    assert!(bytes / TURNS <= MOST_BYTES * most.max(1), "{what}: {} bytes a turn", bytes / TURNS);
+}
+
+/// Reads `answers` answers; the bytes of the last one.
+fn receive<'r>(stream: &mut TcpStream, answers: usize, reply: &'r mut [u8]) -> &'r [u8] {
+    let mut len = 0;
+    for _ in 0..answers {
+        let mut prefix = [0; 4];
+        stream.read_exact(&mut prefix).unwrap();
+        len = u32::from_be_bytes(prefix) as usize;
+        stream.read_exact(&mut reply[..len]).unwrap();
+    }
+    &reply[..len]
 }
 
 fn request(api: &str, version: i16, body: &Value) -> Vec<u8> {
@@ -116,12 +127,18 @@ fn produce(partitions: i32, batch: &[u8]) -> Vec<u8> {
 }
 
 /// A Fetch request for the first `partitions` partitions, each from `offset` on, that does not wait. `session` is its id and epoch.
-fn fetch(partitions: i32, offset: i64, (id, epoch): (i32, i32)) -> Vec<u8> {
+fn fetch(partitions: i32, offset: i64, session: (i32, i32)) -> Vec<u8> {
+    waiting_fetch(partitions, offset, session, 0, 0)
+}
+
+/// The same, which waits for so long or for so many bytes.
+fn waiting_fetch(partitions: i32, offset: i64, (id, epoch): (i32, i32), wait_ms: i32, bytes: usize) -> Vec<u8> {
     let wanted: Vec<_> = (0..partitions)
         .map(|index| json!({"partition": index, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}))
         .collect();
     let topics = if wanted.is_empty() { json!([]) } else { json!([{"topic": "t", "partitions": wanted}]) };
-    let limits = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 16 << 20, "sessionId": id, "sessionEpoch": epoch});
+    let limits =
+        json!({"maxWaitMs": wait_ms, "minBytes": bytes, "maxBytes": 16 << 20, "sessionId": id, "sessionEpoch": epoch});
     let mut body = limits;
     body["topics"] = topics;
     request("Fetch", 12, &body)
@@ -147,11 +164,11 @@ fn a_produce_request_allocates_nothing() {
 }
 
 #[test]
-fn a_fetch_allocates_a_few_times_and_never_for_long_records() {
+fn a_fetch_that_is_answered_at_once_allocates_nothing() {
     let mut line = Line::new();
     line.turn(&produce(9, &batch(1, 100, Codec::None)), 1);
-    line.costs("a small fetch", &fetch(1, 0, NO_SESSION), 1, 4);
-    line.costs("a fetch of 9 partitions", &fetch(9, 0, NO_SESSION), 1, 9);
+    line.costs("a small fetch", &fetch(1, 0, NO_SESSION), 1, 0);
+    line.costs("a fetch of 9 partitions", &fetch(9, 0, NO_SESSION), 1, 0);
     for (what, offset, most) in [("nothing new", 1, 0), ("9 small batches", 0, 0)] {
         let began = wire::response("Fetch", 12, line.turn(&fetch(9, offset, (0, 0)), 1)).unwrap();
         let session = began.body["sessionId"].as_i64().unwrap() as i32;
@@ -160,7 +177,7 @@ fn a_fetch_allocates_a_few_times_and_never_for_long_records() {
         line.series_costs(&what, polls.iter().map(Vec::as_slice), 1, most);
     }
     line.turn(&produce(1, &batch(9, 100_000, Codec::None)), 1);
-    line.costs("a fetch of 900 kB", &fetch(1, 0, NO_SESSION), 1, 4);
+    line.costs("a fetch of 900 kB", &fetch(1, 0, NO_SESSION), 1, 0);
 }
 
 #[test]

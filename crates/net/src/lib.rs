@@ -11,6 +11,8 @@ mod connection;
 mod error;
 /// The complete frames at the front of a receive buffer.
 mod frames;
+/// The boxes of later replies.
+mod later;
 /// How many connections there may be, and how much memory half-received frames and unsent replies may take.
 mod limits;
 /// Bytes and file ranges on their way out.
@@ -29,6 +31,8 @@ mod replies;
 mod server;
 /// The contract between this crate and the broker.
 mod service;
+/// What a thread keeps of one request for the next.
+pub mod spare;
 /// The socket of one connection.
 mod stream;
 /// Bringing ranges of files into the page cache before they are sent.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use crate::frames::PREFIX_BYTES;
+use crate::spare;
 
 /// To whom a file belongs that is sent from.
 pub trait FileOwner: Send + Sync + fmt::Debug {
@@ -47,8 +48,6 @@ pub(crate) struct PlacedRange {
 
 /// File ranges that are sent and still kept.
 const MAX_SENT_RANGES: usize = 64;
-/// Room for file ranges that is kept when all are sent.
-const MAX_IDLE_RANGES: usize = 16;
 
 /// A part of an [`Outgoing`] that one system call sends.
 #[derive(Debug)]
@@ -125,6 +124,9 @@ impl Outgoing {
             self.bytes.len()
         );
         if range.len > 0 {
+            if self.ranges.capacity() == 0 {
+                self.ranges = spare::take().unwrap_or_default();
+            }
             self.file_bytes += range.len;
             self.ranges.push(PlacedRange { at, range });
         }
@@ -181,8 +183,9 @@ impl Outgoing {
         }
         let shift = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
-        self.ranges.extend(other.ranges.into_iter().map(|placed| PlacedRange { at: placed.at + shift, ..placed }));
-        self.file_bytes += other.file_bytes;
+        for placed in other.ranges {
+            self.file_at(placed.at + shift, placed.range);
+        }
     }
 
     /// Appends a frame of its own, see [`Self::new`].
@@ -242,7 +245,10 @@ impl Outgoing {
         (self.sent, self.ranges_sent) = (0, 0);
         self.bytes.clear();
         self.ranges.clear();
-        self.ranges.shrink_to(MAX_IDLE_RANGES);
+        let room = self.ranges.capacity() * size_of::<PlacedRange>();
+        if room > 0 {
+            spare::keep(std::mem::take(&mut self.ranges), room);
+        }
     }
 }
 

@@ -3,12 +3,14 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use crate::later::{self, LaterReply};
 use crate::outgoing::{Outgoing, TooLong};
-use crate::replies::{Content, LocalBoxFuture, Pipelining, Reply, ReplyLimits};
+use crate::replies::{Content, Pipelining, Reply, ReplyLimits};
 
 /// File ranges in one connection's output from which on its next frames wait.
 const MAX_UNSENT_RANGES: usize = 1024;
@@ -26,11 +28,11 @@ struct Slot {
 
 enum SlotState {
     /// Not polled yet.
-    Fresh(LocalBoxFuture<'static, Reply>),
+    Fresh(Pin<Box<dyn LaterReply>>),
     /// Polled with the task's waker, for it was the first.
-    First(LocalBoxFuture<'static, Reply>),
+    First(Pin<Box<dyn LaterReply>>),
     /// Polled with a waker of its own, for others were before it.
-    Behind(LocalBoxFuture<'static, Reply>, Arc<SlotWaker>),
+    Behind(Pin<Box<dyn LaterReply>>, Arc<SlotWaker>),
     /// Resolved.
     Done(Reply),
 }
@@ -101,7 +103,7 @@ impl ReplyQueue {
     }
 
     /// Takes a later reply.
-    pub(crate) fn push(&mut self, reply: LocalBoxFuture<'static, Reply>, pipelining: Pipelining) {
+    pub(crate) fn push(&mut self, reply: Pin<Box<dyn LaterReply>>, pipelining: Pipelining) {
         let holds = pipelining == Pipelining::Hold;
         self.held += usize::from(holds);
         self.fresh += 1;
@@ -113,7 +115,7 @@ impl ReplyQueue {
         self.shut = true;
         match self.slots.back_mut() {
             // Comes behind the last later reply.
-            Some(_) => self.push(Box::pin(std::future::ready(Reply::close(reason))), Pipelining::Hold),
+            Some(_) => self.push(later::future(std::future::ready(Reply::close(reason))), Pipelining::Hold),
             None => self.close_as(Closing { reason, now: false }),
         }
     }
@@ -190,7 +192,7 @@ impl ReplyQueue {
                 self.held -= usize::from(std::mem::take(&mut slot.holds));
             }
             self.shut |= reply.close.is_some();
-            slot.state = SlotState::Done(reply);
+            slot.state.resolve(reply);
         }
         while let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front()
             && let Some(Slot { state: SlotState::Done(reply), after, holds }) = self.slots.pop_front()
@@ -208,9 +210,9 @@ impl ReplyQueue {
         let sealed = match reply.content {
             Content::Nothing => Ok(()),
             Content::Frame(frame) => self.out.append_frame(frame),
-            Content::Write(write) => {
+            Content::Write(writer) => {
                 let mark = self.out.begin();
-                if let Err(reason) = write(&mut self.out) {
+                if let Err(reason) = writer.write(&mut self.out) {
                     self.out.abandon(mark);
                     return self.close_as(Closing { reason: reason.into(), now: false });
                 }
@@ -237,6 +239,13 @@ impl Slot {
 }
 
 impl SlotState {
+    /// Puts the reply in the place of its future.
+    fn resolve(&mut self, reply: Reply) {
+        if let Self::First(future) | Self::Behind(future, _) = std::mem::replace(self, Self::Done(reply)) {
+            future.recycle();
+        }
+    }
+
     /// Polls what may have woken; the reply, when it has just come.
     fn poll(&mut self, first: bool, cx: &mut Context<'_>) -> Option<Reply> {
         if let Self::Fresh(_) = self

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::Outgoing;
 use crate::frames::Gate;
+use crate::later::{self, WriteReply};
 use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::ReplyQueue;
@@ -25,12 +26,10 @@ pub enum Pipelining {
     Continue,
 }
 
-type WriteReply = Box<dyn FnOnce(&mut Outgoing) -> Result<(), String>>;
-
 pub(crate) enum Content {
     Nothing,
     Frame(Outgoing),
-    Write(WriteReply),
+    Write(Box<dyn WriteReply>),
 }
 
 /// The outcome of a later reply.
@@ -48,7 +47,7 @@ impl Reply {
     /// A frame that is written straight into the connection's buffer, when its turn has come. After an error there is no
     /// frame, and the connection is closed for that reason.
     pub fn write(write: impl FnOnce(&mut Outgoing) -> Result<(), String> + 'static) -> Self {
-        Self { content: Content::Write(Box::new(write)), close: None }
+        Self { content: Content::Write(later::writer(write)), close: None }
     }
 
     /// The request has no answer, as a Produce with acks=0.
@@ -162,8 +161,8 @@ impl<'a> Replies<'a> {
 
     /// A reply that is there when `reply` resolves. It is polled by the connection's task, first right after this
     /// call of the service; replies to later frames wait behind it. It is dropped when the connection ends.
-    pub fn later(&mut self, reply: LocalBoxFuture<'static, Reply>, pipelining: Pipelining) {
-        self.queue.push(reply, pipelining);
+    pub fn later(&mut self, reply: impl Future<Output = Reply> + 'static, pipelining: Pipelining) {
+        self.queue.push(later::future(reply), pipelining);
         self.given();
     }
 

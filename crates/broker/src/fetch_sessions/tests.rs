@@ -59,7 +59,7 @@ fn the_first_partition_can_be_forgotten_and_come_back() {
 fn nothing_is_kept_of_a_topic_without_partitions() {
     let mut partitions = partitions(2);
     partitions.forget([(key(), [0, 1]), (TopicKey::Id(Uuid::ZERO), [0, 1])]);
-    assert!(partitions.is_empty() && partitions.places.is_empty());
+    assert!(partitions.is_empty() && partitions.places.is_empty() && partitions.topics.is_empty());
 }
 
 #[test]
@@ -117,5 +117,15 @@ fn a_session_that_has_had_its_time_makes_room_for_a_larger_one() {
 fn no_room_is_kept_for_many_that_were_forgotten() {
     let mut partitions = partitions(1000);
     partitions.forget([(key(), 2..1000)]);
-    assert!(partitions.slots.capacity() < 10 && partitions.places[&key()].others.capacity() < 10);
+    assert!(partitions.slots.capacity() < 10 && partitions.places.capacity() < 10);
+}
+
+#[test]
+fn recycled_partitions_keep_their_room_and_nothing_else() {
+    let mut partitions = partitions(3);
+    let topic = Arc::downgrade(&partitions.slots()[0].topic);
+    FetchPartitions::recycle(Arc::new(Mutex::new(partitions)));
+    assert_eq!(topic.strong_count(), 0);
+    let reused = Arc::into_inner(FetchPartitions::reused()).unwrap().into_inner();
+    assert!(reused.is_empty() && reused.topics.is_empty() && reused.places.is_empty() && reused.slots.capacity() >= 3);
 }

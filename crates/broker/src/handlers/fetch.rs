@@ -39,7 +39,9 @@ pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_
     }
     let mut read = read::read(&fetch, read::Reach::Memory);
     if read.answers(&fetch) {
-        return replies.try_ready(|out| reply::answer(&fetch, &mut read, &services.fetch_sessions, out));
+        replies.try_ready(|out| reply::answer(&fetch, &mut read, &services.fetch_sessions, out))?;
+        fetch.recycle();
+        return Ok(());
     }
     dispatch::later(wait::answer_later(fetch, Arc::clone(services)), replies);
     Ok(())

@@ -104,7 +104,7 @@ impl Lab {
                 }
             }
         };
-        replies.later(Box::pin(reply), pipelining);
+        replies.later(reply, pipelining);
     }
 
     /// Answers later, and counts the frame's bytes until then.
@@ -119,7 +119,7 @@ impl Lab {
             out.bytes.extend_from_slice(b"released");
             Reply::frame(out)
         };
-        replies.later(Box::pin(reply), Pipelining::Hold);
+        replies.later(reply, Pipelining::Hold);
     }
 
     fn file(&self, out: &mut Outgoing, cold: bool) {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::{ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 
-use crate::fetch_sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey};
+use crate::fetch_sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
 use crate::partition::{Isolation, TopicIdentity};
-use crate::replicas::Topics;
+use crate::replicas::{HostedTopic, Topics};
 use crate::request::{Call, Refusal};
 use crate::services::Services;
 
@@ -60,6 +60,13 @@ impl Fetch {
     pub(super) fn isolation(&self) -> Isolation {
         if self.isolation == 0 { Isolation::Uncommitted } else { Isolation::Committed }
     }
+
+    /// It is answered: one without a session leaves its memory to the next.
+    pub(super) fn recycle(self) {
+        if self.session == SessionUse::None {
+            FetchPartitions::recycle(self.partitions);
+        }
+    }
 }
 
 /// How a request uses a session.
@@ -79,6 +86,9 @@ pub(super) enum SessionUse {
     /// Asks for one that can't be had: nothing but this error is answered.
     Refused(ErrorCode),
 }
+
+/// A topic of a request, and what is here of it.
+type Wanted<'r> = (&'r FetchTopic<'r>, Option<&'r Arc<HostedTopic>>);
 
 /// Reads a request and opens its session.
 ///
@@ -115,15 +125,18 @@ fn open_session(
     sessions: &FetchSessions,
 ) -> (Arc<Mutex<FetchPartitions>>, SessionUse) {
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
-    let unknown: usize = request.topics.iter().map(|topic| unknown_bytes(topic, by_id, topics)).sum();
+    let find = |topic: &FetchTopic<'_>| if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.topic) };
+    let named = request.topics.iter().filter(|topic| !topic.partitions.is_empty());
+    let wanted = reused!(Wanted<'static>).with(named.map(|topic| (topic, find(topic))));
+    let unknown: usize = wanted.iter().copied().map(unknown_bytes).sum();
     let may_be_kept = unknown <= MOST_UNKNOWN_BYTES;
     if !may_be_kept {
         request.max_wait_ms = 0;
     }
     let full = |session| {
-        let mut partitions = FetchPartitions::default();
-        add(&mut partitions, &request.topics, by_id, topics);
-        (Arc::new(Mutex::new(partitions)), session)
+        let partitions = if session == SessionUse::None { FetchPartitions::reused() } else { Arc::default() };
+        add(&mut partitions.lock(), &wanted, by_id);
+        (partitions, session)
     };
     if version < FIRST_SESSION_VERSION {
         return full(SessionUse::None);
@@ -140,7 +153,7 @@ fn open_session(
             sessions.end(id);
             (Arc::default(), SessionUse::Refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
         }
-        Ok(partitions) => match go_on(&partitions, request, by_id, topics, sessions) {
+        Ok(partitions) => match go_on(&partitions, request, &wanted, by_id, topics, sessions) {
             Some(session) => (partitions, session),
             None => full(SessionUse::None),
         },
@@ -149,8 +162,7 @@ fn open_session(
 }
 
 /// Memory that those partitions of a request's topic would take which are not served, at most.
-fn unknown_bytes(wanted: &FetchTopic<'_>, by_id: bool, topics: &Topics) -> usize {
-    let found = if by_id { topics.by_id(wanted.topic_id) } else { topics.by_name(&wanted.topic) };
+fn unknown_bytes((wanted, found): Wanted<'_>) -> usize {
     let is_unknown = |it: &&FetchPartition| found.is_none_or(|topic| topic.served(it.partition).is_err());
     wanted.partitions.iter().filter(is_unknown).count() * (size_of::<Slot>() + wanted.topic.len())
 }
@@ -167,13 +179,14 @@ fn kept_unknown_bytes(partitions: &Mutex<FetchPartitions>) -> usize {
 fn go_on(
     partitions: &Mutex<FetchPartitions>,
     request: &FetchRequest<'_>,
+    wanted: &[Wanted<'_>],
     by_id: bool,
     topics: &Topics,
     sessions: &FetchSessions,
 ) -> Option<SessionUse> {
     let mut partitions = partitions.lock();
     let size = partitions.slots().len();
-    add(&mut partitions, &request.topics, by_id, topics);
+    add(&mut partitions, wanted, by_id);
     let forgotten = request.forgotten_topics_data.iter();
     partitions
         .forget(forgotten.map(|topic| (key(topic.topic_id, &topic.topic, by_id), topic.partitions.iter().copied())));
@@ -191,18 +204,18 @@ fn go_on(
 }
 
 fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {
-    if by_id { TopicKey::Id(id) } else { TopicKey::Name(name.to_owned()) }
+    if by_id { TopicKey::Id(id) } else { TopicKey::Name(name.into()) }
 }
 
 /// Adds what a request names, or updates what is there.
-fn add(partitions: &mut FetchPartitions, wanted: &[FetchTopic<'_>], by_id: bool, topics: &Topics) {
-    for topic in wanted.iter().filter(|topic| !topic.partitions.is_empty()) {
-        let found = if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.topic) };
+fn add(partitions: &mut FetchPartitions, wanted: &[Wanted<'_>], by_id: bool) {
+    for &(topic, found) in wanted {
         let identity = match found {
             Some(found) => Arc::clone(&found.identity),
             None => Arc::new(TopicIdentity { name: topic.topic.to_string(), id: topic.topic_id }),
         };
-        let mut slots = partitions.topic(key(topic.topic_id, &topic.topic, by_id));
+        let key = if by_id { TopicKey::Id(topic.topic_id) } else { TopicKey::Name(TopicName(Arc::clone(&identity))) };
+        let mut slots = partitions.topic(key);
         for partition in &topic.partitions {
             let index = partition.partition;
             let slot = slots.entry(index, || {

@@ -14,26 +14,34 @@ use crate::request::Refusal;
 use crate::services::Services;
 
 /// Answers when enough has come, at the latest after the fetch's longest wait.
-pub(super) async fn answer_later(fetch: Fetch, services: Arc<Services>) -> Result<Reply, Refusal> {
+pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> Result<Reply, Refusal> {
     let deadline = Instant::now() + fetch.max_wait;
     let waiting = {
         let mut partitions = fetch.partitions.lock();
         Waiting::join(partitions.slots().iter().filter_map(|slot| slot.place.as_ref().ok()).cloned())
     };
-    let fetch = Arc::new(fetch);
     let mut is_late = false;
     loop {
         let mut read = read(&fetch, Reach::Memory);
-        if read.wants_disk {
-            let (fetch, its_services) = (Arc::clone(&fetch), Arc::clone(&services));
-            let answered = services.readers.ask(move || answer_from_disk(&fetch, &its_services, is_late));
-            if let Some(answer) = answered.await.ok_or(Refusal::GivenUp)?? {
+        let wants_disk = read.wants_disk;
+        if !wants_disk && (is_late || read.answers(&fetch)) {
+            return Ok(Reply::write(move |out| {
+                let answered = reply::answer(&fetch, &mut read, &services.fetch_sessions, out);
+                fetch.recycle();
+                answered.map_err(|refusal| refusal.to_string())
+            }));
+        }
+        // Its memory serves other fetches while this one waits.
+        drop(read);
+        if wants_disk {
+            let its_services = Arc::clone(&services);
+            let asked = services.readers.ask(move || (answer_from_disk(&fetch, &its_services, is_late), fetch));
+            let answered;
+            (answered, fetch) = asked.await.ok_or(Refusal::GivenUp)?;
+            if let Some(answer) = answered? {
+                fetch.recycle();
                 return Ok(Reply::frame(answer));
             }
-        } else if is_late || read.answers(&fetch) {
-            return Ok(Reply::write(move |out| {
-                reply::answer(&fetch, &mut read, &services.fetch_sessions, out).map_err(|refusal| refusal.to_string())
-            }));
         }
         is_late = timeout_at(deadline, waiting.changed()).await.is_err();
     }

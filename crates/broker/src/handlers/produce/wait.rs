@@ -62,7 +62,7 @@ fn answer_each(plan: Plan, pipelining: Pipelining, replies: &mut Replies<'_>) ->
     let (requests, claim) = (plan.requests.len(), Rc::new(replies.claim(plan.size())));
     let plan = Arc::new(Mutex::new(plan));
     for request in 0..requests {
-        replies.later(Box::pin(answer(Arc::clone(&plan), request, Rc::clone(&claim))), pipelining);
+        replies.later(answer(Arc::clone(&plan), request, Rc::clone(&claim)), pipelining);
     }
     plan
 }

@@ -1,0 +1,53 @@
+//! The future and the writer of a later reply, in boxes that are used again. A box holds an `Option`, so that it can be
+//! emptied and become a [`spare`] for the next one of the same type.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use crate::{Outgoing, Reply, spare};
+
+/// The future of a reply.
+pub(crate) trait LaterReply {
+    /// As [`Future::poll`].
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply>;
+
+    /// Drops the future and keeps its box.
+    fn recycle(self: Pin<Box<Self>>);
+}
+
+pub(crate) fn future<F: Future<Output = Reply> + 'static>(reply: F) -> Pin<Box<dyn LaterReply>> {
+    let mut boxed: Pin<Box<Option<F>>> = spare::take().unwrap_or_else(|| Box::pin(None));
+    boxed.set(Some(reply));
+    boxed
+}
+
+impl<F: Future<Output = Reply> + 'static> LaterReply for Option<F> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply> {
+        self.as_pin_mut().expect("only a spare box is empty").poll(cx)
+    }
+
+    fn recycle(mut self: Pin<Box<Self>>) {
+        self.set(None);
+        spare::keep(self, size_of::<Self>());
+    }
+}
+
+/// What writes a reply when its turn has come.
+pub(crate) trait WriteReply {
+    /// Writes, and keeps the box.
+    fn write(self: Box<Self>, out: &mut Outgoing) -> Result<(), String>;
+}
+
+pub(crate) fn writer<W: FnOnce(&mut Outgoing) -> Result<(), String> + 'static>(write: W) -> Box<dyn WriteReply> {
+    let mut boxed: Box<Option<W>> = spare::take().unwrap_or_default();
+    *boxed = Some(write);
+    boxed
+}
+
+impl<W: FnOnce(&mut Outgoing) -> Result<(), String> + 'static> WriteReply for Option<W> {
+    fn write(mut self: Box<Self>, out: &mut Outgoing) -> Result<(), String> {
+        let write = Option::take(&mut self).expect("only a spare box is empty");
+        spare::keep(self, size_of::<Self>());
+        write(out)
+    }
+}

@@ -1,0 +1,70 @@
+//! What a thread keeps of a request that is over, so that the next one need not allocate it. Spares are found by their type,
+//! which may be one without a name, as a future's. They are the thread's: a silent connection has none.
+
+use std::any::Any;
+use std::cell::RefCell;
+
+/// Most bytes of one spare.
+const MAX_SPARE_BYTES: usize = 128 << 10;
+/// Most bytes of a thread's spares of one type.
+const MAX_SHELF_BYTES: usize = 1 << 20;
+
+thread_local! {
+    /// A [`Shelf`] for each of the few types.
+    static SHELVES: RefCell<Vec<Box<dyn Any>>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Shelf<T> {
+    /// Each with its bytes.
+    spares: Vec<(T, usize)>,
+    bytes: usize,
+}
+
+/// The `T` that this thread kept last, if it has one.
+pub fn take<T: 'static>() -> Option<T> {
+    with_shelf(|shelf| {
+        let (spare, bytes) = shelf.spares.pop()?;
+        shelf.bytes -= bytes;
+        Some(spare)
+    })
+}
+
+/// Keeps `spare`, which has `bytes` on the heap, unless that is too much. Empty it first: what it refers to may live as long as
+/// the thread.
+pub fn keep<T: 'static>(spare: T, bytes: usize) {
+    let bytes = bytes + size_of::<(T, usize)>();
+    with_shelf(|shelf| {
+        if bytes <= MAX_SPARE_BYTES && shelf.bytes + bytes <= MAX_SHELF_BYTES {
+            shelf.bytes += bytes;
+            shelf.spares.push((spare, bytes));
+        }
+    });
+}
+
+fn with_shelf<T: 'static, R>(work: impl FnOnce(&mut Shelf<T>) -> R) -> R {
+    SHELVES.with_borrow_mut(|shelves| {
+        if let Some(shelf) = shelves.iter_mut().find_map(|shelf| shelf.downcast_mut()) {
+            return work(shelf);
+        }
+        let mut shelf = Shelf { spares: Vec::new(), bytes: 0 };
+        let result = work(&mut shelf);
+        shelves.push(Box::new(shelf));
+        result
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spares_come_back_by_their_type_as_far_as_there_is_room() {
+        keep('x', 0);
+        keep('y', MAX_SPARE_BYTES);
+        for _ in 0..2 {
+            (0..100_u8).for_each(|number| keep(number, MAX_SHELF_BYTES / 10));
+            assert_eq!(std::iter::from_fn(take).collect::<Vec<u8>>(), [8, 7, 6, 5, 4, 3, 2, 1, 0]);
+        }
+        assert_eq!([take(), take()], [Some('x'), None]);
+    }
+}
