@@ -252,6 +252,8 @@ impl Host for AtWork<'_> {
         }
         let rate = self.shared.live.config.load().log_cleaner_io_max_bytes_per_second();
         let wait = self.shared.budget.lock().charge(bytes, rate, self.shared.storage.monotonic());
+        // A reactor on the same processor waits for one piece of the work, not for the end of a time slice.
+        std::thread::yield_now();
         self.shared.wait(wait)
     }
 

@@ -3,6 +3,7 @@
 //! business.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -18,6 +19,10 @@ use crate::vital;
 /// Flushes partitions on threads of its own.
 pub struct Flusher {
     threads: ThreadPool,
+    /// Few, for finished segments. Partitions that fill evenly roll together, and a sync of a whole segment keeps a processor busy:
+    /// many at once would take the reactors' time, and the threads from those who wait for an acknowledgement.
+    unhurried: ThreadPool,
+    stopping: AtomicBool,
     clock: Arc<dyn Clock>,
     /// Partitions that have records which `flush.ms` will make due.
     watched: Mutex<Vec<Arc<Partition>>>,
@@ -26,7 +31,8 @@ pub struct Flusher {
 impl Flusher {
     /// One that has a thread when there is something to flush.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { threads: ThreadPool::new("flusher", 1), clock, watched: Mutex::default() }
+        let (threads, unhurried) = (ThreadPool::new("flusher", 1), ThreadPool::new("roll-flusher", 1));
+        Self { threads, unhurried, stopping: AtomicBool::new(false), clock, watched: Mutex::default() }
     }
 
     /// The wall clock, ms since 1970.
@@ -39,12 +45,25 @@ impl Flusher {
         self.threads.set_most(most);
     }
 
+    /// Flushes the finished segments of up to this many partitions at once.
+    pub fn set_unhurried_threads(&self, most: usize) {
+        self.unhurried.set_most(most);
+    }
+
     /// Queues a partition. The queue has each at most once.
     pub(crate) fn queue(&self, partition: Arc<Partition>) {
-        self.threads.run(move || {
-            // After a panic the partition would never be queued again, and its producers would wait for ever.
-            let _watch = vital::Watch::new(partition.directory().failures(), "flusher");
-            partition.flush_now();
+        self.threads.run(move || flush(&partition));
+    }
+
+    /// Queues a partition for a flush that nobody waits for. Until its turn comes it may be [queued](Self::queue) as well.
+    pub(crate) fn queue_unhurried(self: &Arc<Self>, partition: Arc<Partition>) {
+        let flusher = Arc::clone(self);
+        self.unhurried.run(move || {
+            if !partition.take_unhurried_turn() {
+                return;
+            }
+            // A stop does wait.
+            if flusher.stopping.load(Ordering::Relaxed) { flusher.queue(partition) } else { flush(&partition) }
         });
     }
 
@@ -89,9 +108,17 @@ impl Flusher {
 
     /// Flushes what is queued, and nothing more.
     pub fn stop(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
+        self.unhurried.stop();
         self.threads.stop();
         self.watched.lock().clear();
     }
+}
+
+fn flush(partition: &Arc<Partition>) {
+    // After a panic the partition would never be queued again, and its producers would wait for ever.
+    let _watch = vital::Watch::new(partition.directory().failures(), "flusher");
+    partition.flush_now();
 }
 
 /// The thread that looks after `flush.ms`.

@@ -60,7 +60,7 @@ impl<R> Answer<R> {
             let answer = self.get().await;
             frame(|out| write(&header, answer, out)).unwrap_or_else(|refusal| Reply::close(refusal.to_string()))
         };
-        replies.later(Box::pin(reply), Pipelining::Hold);
+        replies.later(reply, Pipelining::Hold);
         Ok(())
     }
 }

@@ -22,6 +22,8 @@ const AGAIN: u8 = 3;
 #[derive(Default)]
 pub(super) struct Flushes {
     turn: AtomicU8,
+    /// In the queue of the flushes that nobody waits for.
+    unhurried: AtomicBool,
     /// The next flush takes the segment along that is written to.
     whole: AtomicBool,
     /// Records below it are acknowledged and shown once they are durable. Changes under the log's lock only.
@@ -99,14 +101,21 @@ impl Partition {
     /// Has the log flushed.
     fn flush_soon(self: &Arc<Self>) {
         self.flushes.whole.store(true, Ordering::Release);
-        self.flush_finished_soon();
+        if self.flushes.ask() {
+            self.flusher.queue(Arc::clone(self));
+        }
     }
 
     /// Has the segments flushed that are no longer written to, and the names of all. Whoever rolls the log by hand calls this.
     pub fn flush_finished_soon(self: &Arc<Self>) {
-        if self.flushes.ask() {
-            self.flusher.queue(Arc::clone(self));
+        if !self.flushes.unhurried.swap(true, Ordering::AcqRel) {
+            self.flusher.queue_unhurried(Arc::clone(self));
         }
+    }
+
+    /// Leaves the unhurried queue. True when the caller has to flush, false when another flush will do it.
+    pub(crate) fn take_unhurried_turn(&self) -> bool {
+        self.flushes.unhurried.swap(false, Ordering::AcqRel) && self.flushes.ask()
     }
 
     /// Has `flush.ms` looked after.

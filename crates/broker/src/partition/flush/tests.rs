@@ -214,6 +214,26 @@ fn a_roll_is_flushed_without_anyone_waiting() {
 }
 
 #[test]
+fn rolls_are_flushed_one_by_one_and_whoever_waits_for_a_flush_passes_them() {
+    let world = World::new(0);
+    world.flusher.set_threads(2);
+    let settings = [("segment.bytes", "1048576"), ("flush.messages", "3")];
+    let partitions = [0, 1, 2].map(|index| world.partition(index, &settings));
+    world.disk.hold(StepKind::Sync);
+    for partition in partitions.iter().flat_map(|partition| [partition; 2]) {
+        partition.append_as_leader(&mut [&mut batch(1, 700_000)], &[], 0).unwrap();
+    }
+    let end = append(&partitions[2]);
+    world.until_held(2);
+    let begun = partitions.each_ref().map(|partition| !partition.log().wants_flush());
+    world.disk.release(StepKind::Sync);
+    assert_eq!(begun, [true, false, true]);
+    assert_eq!(outcome(&partitions[2], end), Ok(()));
+    world.flusher.stop();
+    assert_eq!(partitions.map(|partition| partition.log().flushed_to()), [1, 1, 3]);
+}
+
+#[test]
 fn a_partition_that_goes_during_a_flush_answers_at_once_and_is_no_failure() {
     let world = World::new(0);
     let partition = world.partition(0, &[("flush.messages", "1")]);
