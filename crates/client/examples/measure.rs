@@ -1,12 +1,15 @@
 //! What the client costs, beside the same programs on top of librdkafka and of the Java client: `bench/clients/README.md` says what each
 //! command does, and `cargo xtask bench --clients` runs all of them.
 
+use std::collections::VecDeque;
 use std::error::Error;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use milena_client::{Client, Delivery, OffsetReset, Producer, Record, TopicPartition};
 use rustix::time::{ClockId, clock_gettime};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 const BLOCK: usize = 1 << 20;
@@ -88,37 +91,43 @@ async fn consume(bootstrap: &str, topic: &str, count: usize, warm_up: usize, set
 async fn pace(producer: &Producer, topic: &str, rate: u32, seconds: u32, size: usize) -> Outcome<f64> {
     let count = (rate * seconds) as usize;
     let values = Values::new();
-    let (sender, receiver) = mpsc::channel(count);
-    let heard = tokio::spawn(hear(receiver, count));
+    let mut under_way: VecDeque<(Instant, Delivery)> = VecDeque::new();
+    let mut latencies = Vec::with_capacity(count);
     let begun = Instant::now();
     for number in 0..count {
         let due = begun + Duration::from_secs(1) / rate * number as u32;
-        if Instant::now() < due {
-            sleep_until(due).await;
+        // As `rd_kafka_poll` does: waits until acknowledgements come or the time is up, and takes all that have come.
+        while Instant::now() < due {
+            tokio::select! {
+                biased;
+                heard = hear(&mut under_way, &mut latencies) => heard?,
+                () = sleep_until(due) => {}
+            }
         }
-        let sent = Instant::now();
-        let delivery = producer.send(&Record::to(topic).value(values.get(number, size))).await?;
-        sender.send((sent, delivery)).await?;
+        under_way.push_back((Instant::now(), producer.send(&Record::to(topic).value(values.get(number, size))).await?));
     }
-    let mut latencies = heard.await??;
+    while !under_way.is_empty() {
+        hear(&mut under_way, &mut latencies).await?;
+    }
     let later = &mut latencies[count / 2..];
     later.sort_unstable();
     Ok(later[later.len() * 99 / 100].as_nanos() as f64 / 1000.0)
 }
 
-/// Acknowledgements in the order of their records, which is that of one partition.
-async fn hear(
-    mut receiver: mpsc::Receiver<(Instant, Delivery)>,
-    count: usize,
-) -> Result<Vec<Duration>, milena_client::Error> {
-    let mut latencies = Vec::with_capacity(count);
-    while latencies.len() < count
-        && let Some((sent, delivery)) = receiver.recv().await
-    {
-        delivery.await?;
-        latencies.push(sent.elapsed());
-    }
-    Ok(latencies)
+/// Takes the acknowledgements that have come, at least one. They come in the order of their records, which are of one partition.
+async fn hear(under_way: &mut VecDeque<(Instant, Delivery)>, latencies: &mut Vec<Duration>) -> Outcome<()> {
+    poll_fn(|cx| {
+        let mut heard = Poll::Pending;
+        while let Some((sent, delivery)) = under_way.front_mut()
+            && Pin::new(delivery).poll(cx)?.is_ready()
+        {
+            latencies.push(sent.elapsed());
+            under_way.pop_front();
+            heard = Poll::Ready(Ok(()));
+        }
+        heard
+    })
+    .await
 }
 
 /// Values of records: pieces of one block of letters.

@@ -138,7 +138,7 @@ impl Accumulator {
         let delivery = Delivery::new(Arc::clone(&batch.completion), index, timestamp);
         let added = batch.builder.uncompressed_size() - before;
         let now_full = topic.ratio * batch.builder.uncompressed_size() as f32 >= self.config.batch_size as f32;
-        let linger_ends = batch.begun + self.config.linger;
+        let linger_ends = batch.begun + self.config.ready_after();
         let number = batch.number;
         if sticky {
             topic.sticky.added(added, self.config.batch_size, now_full || full);
@@ -276,12 +276,12 @@ impl Accumulator {
             };
             let size = first.builder.uncompressed_size();
             let full = queue.batches.len() > 1 || topic.ratio * size as f32 >= self.config.batch_size as f32;
-            let linger_ends = first.begun + self.config.linger;
+            let linger_ends = first.begun + self.config.ready_after();
             if full || starved || first.number < flush_before || linger_ends <= now {
                 if may_take(key, &topic.topic, size) {
                     ready.batches.extend(queue.batches.pop_front());
                     if let Some(next) = queue.batches.front() {
-                        ready.sooner(next.begun + self.config.linger);
+                        ready.sooner(next.begun + self.config.ready_after());
                     }
                 }
             } else {

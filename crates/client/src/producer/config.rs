@@ -55,6 +55,17 @@ pub(super) struct ProducerConfig {
     pub(super) transaction_timeout: Duration,
 }
 
+/// Tokio rounds a deadline up to a millisecond, and its wait for it once more.
+const TIMER_LATENESS: Duration = Duration::from_millis(2);
+
+impl ProducerConfig {
+    /// The age from which a batch that is not full is sent. `linger.ms` is an upper bound, so the timer is set earlier by what it
+    /// may be late; a short linger keeps its half.
+    pub(super) fn ready_after(&self) -> Duration {
+        self.linger.saturating_sub(TIMER_LATENESS).max(self.linger / 2)
+    }
+}
+
 /// Builds a [`Producer`]. Each common setting has a method; all have Kafka's name for [`set`](Self::set) and
 /// [`properties`](Self::properties), and Kafka's default.
 ///
@@ -62,7 +73,7 @@ pub(super) struct ProducerConfig {
 /// |---|---|---|
 /// | `acks` | `all` | which answer a record waits for: `all`, `1`, `0` |
 /// | `enable.idempotence` | `true` | a record that is sent again is not written again |
-/// | `linger.ms` | 5 | how long a batch waits for more records |
+/// | `linger.ms` | 5 | how long a batch waits for more records at most |
 /// | `batch.size` | 16384 | bytes of a batch, as they are sent |
 /// | `buffer.memory` | 33554432 | bytes of records that wait, beyond which [`Producer::send`] waits |
 /// | `max.block.ms` | 60000 | how long it waits, for memory and for the topic to be known |
@@ -118,7 +129,7 @@ impl ProducerBuilder {
         self
     }
 
-    /// How long a batch waits for more records.
+    /// How long a batch waits for more records at most. It may leave up to 2 ms sooner, which is how exact timers are.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.config.linger = linger;

@@ -388,6 +388,19 @@ async fn a_broker_that_wants_to_hear_nothing_for_a_while_gets_no_batches() {
     assert!(came.windows(2).all(|pair| pair[1] - pair[0] >= Duration::from_secs(3)), "{came:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_batch_leaves_so_soon_that_a_late_timer_does_not_lengthen_its_linger() {
+    for (linger, waits) in [(0, 0), (2, 1), (5, 3), (100, 98)] {
+        let broker = FakeBroker::new(1, 0, usize::MAX);
+        let producer = client(&broker).producer().linger(Duration::from_millis(linger)).build().unwrap();
+        let record = Record::to(TOPIC).partition(0).value("1");
+        producer.send(&record).await.unwrap().await.unwrap();
+        let sent = Instant::now();
+        producer.send(&record).await.unwrap().await.unwrap();
+        assert_eq!(broker.0.lock().came[1] - sent, Duration::from_millis(waits), "linger.ms={linger}");
+    }
+}
+
 /// Chooses what it was made with.
 #[derive(Debug)]
 struct Always(Option<i32>);
