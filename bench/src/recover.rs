@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,12 @@ pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
     let topic = admin.find_topic(&args.topic, None)?;
     let ends = admin.end_offsets(versions.fetch, &topic, &[])?;
     drop(admin);
-    let bytes = log_bytes(&args.data_dir, &args.topic)?;
+    // A killed process leaves the page cache as it is. What stood there must not depend on which server ran last.
+    rustix::fs::sync();
+    read_logs(&args.data_dir, &args.topic)?;
+    let reading = Instant::now();
+    let bytes = read_logs(&args.data_dir, &args.topic)?;
+    let read_ms = reading.elapsed().as_secs_f64() * 1e3;
 
     let mut command = same_command(pid)?;
     kill(pid)?;
@@ -62,7 +68,7 @@ pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
         client: Sample::take(me)?.since(&before),
     };
     let records = ends.iter().sum::<i64>() as u64;
-    Ok(report::recover(target, (child.id(), ready_ms, served_ms), (records, bytes), &measured))
+    Ok(report::recover(target, child.id(), [read_ms, ready_ms, served_ms], (records, bytes), &measured))
 }
 
 /// What starts the process `pid` again: its program, arguments, environment, folder, output and CPUs.
@@ -110,9 +116,9 @@ fn is_zombie(pid: Pid) -> Result<bool> {
     Ok(status.lines().any(|line| line.starts_with("State:") && line.contains('Z')))
 }
 
-/// Bytes of the batches of a topic.
-fn log_bytes(data_dir: &Path, topic: &str) -> Result<u64> {
-    let mut bytes = 0;
+/// Reads the batches of a topic; how many bytes they are.
+fn read_logs(data_dir: &Path, topic: &str) -> Result<u64> {
+    let (mut bytes, mut buffer) = (0, vec![0; 256 << 10]);
     for partition in fs::read_dir(data_dir).with_context(|| format!("reading {}", data_dir.display()))? {
         let partition = partition?;
         let name = partition.file_name();
@@ -123,7 +129,10 @@ fn log_bytes(data_dir: &Path, topic: &str) -> Result<u64> {
         for file in fs::read_dir(partition.path())? {
             let file = file?;
             if file.path().extension().is_some_and(|suffix| suffix == "log") {
-                bytes += file.metadata()?.len();
+                let mut file = File::open(file.path())?;
+                while let read @ 1.. = file.read(&mut buffer)? {
+                    bytes += read as u64;
+                }
             }
         }
     }

@@ -27,7 +27,7 @@ const JVM: &[&str] = &[
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Compares Milena's client, librdkafka and the Java client against Milena, instead of servers
-    #[arg(long, conflicts_with_all = ["servers", "fill_scale", "no_warm", "out"])]
+    #[arg(long, conflicts_with_all = ["servers", "fill_scale", "no_warm", "out", "compare"])]
     clients: bool,
     /// Cells of bench/cells.toml, or those of `--clients`, with commas between them; all without it
     #[arg(long)]
@@ -60,6 +60,9 @@ pub(crate) struct Args {
     /// CPU of the load
     #[arg(long, default_value_t = 1)]
     client_cpu: usize,
+    /// Further options of `bench/compare.py run`, such as `--profile milena`
+    #[arg(last = true)]
+    compare: Vec<String>,
 }
 
 /// What a server with a `+` behind its name does more often than others.
@@ -137,7 +140,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     compare.args(["--rounds", &args.rounds.to_string(), "--server-cpu", &args.server_cpu.to_string()]);
     compare.args(["--client-cpu", &args.client_cpu.to_string(), "--out"]).arg(&args.out);
-    compare.args(["--fill-scale", &args.fill_scale.to_string()]);
+    compare.args(["--fill-scale", &args.fill_scale.to_string()]).args(&args.compare);
     if let Some(cells) = &args.cells {
         compare.args(["--only", cells]);
     }

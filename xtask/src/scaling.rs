@@ -1,5 +1,6 @@
 //! `cargo xtask scaling`: what a request costs when one reactor serves one load, and when more serve as many. What reactors share
-//! (locks, cache lines, wake-ups of one another) shows in the difference.
+//! (locks, cache lines, wake-ups of one another) shows in the difference, together with what a fuller machine costs;
+//! as many servers of one reactor each, which share nothing but the machine, tell the two apart.
 
 use std::num::NonZero;
 use std::path::Path;
@@ -37,29 +38,37 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result<()> {
     let repository = cache::repository();
     let (kbench, milena) = (build(&repository, "kbench")?, build(&repository, "milena")?);
-    println!("| load | reactors | µs/request | reactors | µs/request | ratio |\n|---|--:|--:|--:|--:|--:|");
+    println!(
+        "| load | µs/request, one reactor | {0} reactors | {0} servers | reactors / one | reactors / servers |",
+        args.reactors
+    );
+    println!("|---|--:|--:|--:|--:|--:|");
     for (name, arguments) in LOADS {
+        let cost = |servers, reactors| cost(servers, reactors, arguments, &kbench, &milena);
         let mut rounds = Vec::new();
         for _ in 0..args.rounds.get() {
-            let one = cost(1, arguments, &kbench, &milena)?;
-            let all = cost(args.reactors, arguments, &kbench, &milena)?;
-            rounds.push((all / one, one, all));
+            let (one, together, apart) = (cost(1, 1)?, cost(1, args.reactors)?, cost(args.reactors, 1)?);
+            rounds.push([one, together, apart, together / one, together / apart]);
         }
-        rounds.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let (ratio, one, all) = rounds[rounds.len() / 2];
-        println!("| {name} | 1 | {one:.2} | {} | {all:.2} | {ratio:.2} |", args.reactors);
+        let medians: [String; 5] = std::array::from_fn(|column| {
+            rounds.sort_by(|a, b| a[column].total_cmp(&b[column]));
+            format!("{:.2}", rounds[rounds.len() / 2][column])
+        });
+        println!("| {name} | {} |", medians.join(" | "));
     }
     Ok(())
 }
 
-/// The server's CPU time for each request, µs, of a server with so many reactors under as many loads at once. Nothing is pinned.
-fn cost(reactors: usize, arguments: &str, kbench: &Path, milena: &Path) -> Result<f64> {
+/// CPU time for each request, µs, of so many servers with so many reactors each, under one load for each reactor. Nothing is pinned.
+fn cost(servers: usize, reactors: usize, arguments: &str, kbench: &Path, milena: &Path) -> Result<f64> {
     let options = Options::new(Kind::Milena(milena.to_owned())).production(0, &[]);
-    let server = options.set("num.network.threads", &reactors.to_string()).start()?;
-    let arguments = format!("{arguments} --warmup 2");
-    let loads = (0..reactors).map(|_| load(kbench, &arguments, &server)).collect::<Result<Vec<_>>>()?;
+    let options = options.set("num.network.threads", &reactors.to_string());
+    let servers = (0..servers).map(|_| options.clone().start()).collect::<Result<Vec<_>, _>>()?;
+    let arguments = format!("{arguments} --warmup 1 --duration 2");
+    let targets = servers.iter().flat_map(|server| std::iter::repeat_n(server, reactors));
+    let loads = targets.map(|server| load(kbench, &arguments, server)).collect::<Result<Vec<_>>>()?;
     let runs = loads.into_iter().map(figures).collect::<Result<Vec<_>>>()?;
     let sum = |field: &str| runs.iter().filter_map(|run| run[field].as_f64()).sum::<f64>();
-    // Each load counts its own requests, and the CPUs that the whole server keeps busy in about the same seconds.
-    Ok(sum("server_cores") / runs.len() as f64 / sum("requests_per_s") * 1e6)
+    // Each load counts its own requests, and the CPUs that its whole server keeps busy in about the same seconds.
+    Ok(sum("server_cores") / reactors as f64 / sum("requests_per_s") * 1e6)
 }
