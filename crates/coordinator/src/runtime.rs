@@ -176,6 +176,11 @@ impl<E: Engine> Runtime<E> {
         std::mem::take(&mut self.outbox.replies)
     }
 
+    /// Drops the answers that wait for a commit, but those that are still `wanted`.
+    pub fn retain_replies(&mut self, wanted: impl Fn(Ticket) -> bool) {
+        self.uncommitted.retain(|(_, then)| !matches!(then, Then::Reply(ticket, _) if !wanted(*ticket)));
+    }
+
     /// Earlier requests that have begun to wait for a commit up to the [`end_offset`](Self::end_offset).
     pub fn take_awaiting(&mut self) -> Vec<Ticket> {
         std::mem::take(&mut self.outbox.awaiting)

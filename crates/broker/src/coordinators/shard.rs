@@ -1,6 +1,7 @@
 //! One engine with its partition. Requests, timers and commits take turns under one lock; who has to wait for an answer
 //! waits outside of it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use milena_coordinator::{Input, Now, Runtime, Ticket};
@@ -89,8 +90,8 @@ enum State<E: CoordinatorEngine> {
 struct Active<E: CoordinatorEngine> {
     runtime: Runtime<E>,
     waiting: FxHashMap<Ticket, Waiter<E::Reply>>,
-    /// Of those who wait behind records that are not committed.
-    deadlines: Vec<Deadline>,
+    /// When which request times out, in ticks, unless the log is committed up to this offset.
+    deadlines: BTreeMap<(i64, Ticket), i64>,
     tickets: u64,
 }
 
@@ -98,27 +99,30 @@ struct Active<E: CoordinatorEngine> {
 struct Waiter<R> {
     answer: oneshot::Sender<Result<R, ErrorCode>>,
     timeout: CommitTimeout,
-}
-
-/// A request times out unless the log is committed up to `end_offset` by `ticks_ms`.
-struct Deadline {
-    ticket: Ticket,
-    end_offset: i64,
-    ticks_ms: i64,
+    /// The last one that it was given, in ticks.
+    deadline: Option<i64>,
 }
 
 impl<E: CoordinatorEngine> Active<E> {
     /// Sends away who has waited too long for a commit, and says when to come again. The engine is not told: the records are
     /// in the log, and count when they are committed.
     fn time_out(&mut self, ticks_ms: i64, high_watermark: i64) -> Option<i64> {
-        self.deadlines.retain(|deadline| deadline.end_offset > high_watermark);
-        for due in self.deadlines.extract_if(.., |deadline| deadline.ticks_ms <= ticks_ms) {
-            if let Some(waiter) = self.waiting.remove(&due.ticket) {
+        let waited = self.waiting.len();
+        while let Some(first) = self.deadlines.first_entry()
+            && (first.key().0 <= ticks_ms || *first.get() <= high_watermark)
+        {
+            let ((_, ticket), end_offset) = first.remove_entry();
+            if end_offset > high_watermark
+                && let Some(waiter) = self.waiting.remove(&ticket)
+            {
                 // The asker may have gone away with its connection.
                 let _ = waiter.answer.send(Err(waiter.timeout.error));
             }
         }
-        self.deadlines.iter().map(|deadline| deadline.ticks_ms).min()
+        if self.waiting.len() < waited {
+            self.runtime.retain_replies(|ticket| self.waiting.contains_key(&ticket));
+        }
+        self.deadlines.keys().next().map(|(ticks_ms, _)| *ticks_ms)
     }
 }
 
@@ -140,7 +144,8 @@ impl<E: CoordinatorEngine> Shard<E> {
         let State::Loading(deleted) = &mut *state else { return };
         let deleted = std::mem::take(deleted);
         let runtime = self.with_input(finish);
-        let mut active = Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: Vec::new(), tickets: 0 });
+        let mut active =
+            Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: BTreeMap::new(), tickets: 0 });
         self.partition.add_listener(Arc::new(ShardListener(self.weak())));
         // Before any request, which may be about a new topic with the name of a deleted one.
         let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
@@ -219,7 +224,7 @@ impl<E: CoordinatorEngine> Shard<E> {
     /// The answer that comes for a ticket.
     fn wait(&self, active: &mut Active<E>, ticket: Ticket, timeout: CommitTimeout) -> Answer<E::Reply> {
         let (answer, receive) = oneshot::channel();
-        active.waiting.insert(ticket, Waiter { answer, timeout });
+        active.waiting.insert(ticket, Waiter { answer, timeout, deadline: None });
         self.set_deadline(active, ticket);
         Answer::Later(receive)
     }
@@ -228,10 +233,11 @@ impl<E: CoordinatorEngine> Shard<E> {
     fn set_deadline(&self, active: &mut Active<E>, ticket: Ticket) {
         let end_offset = active.runtime.end_offset();
         if end_offset > self.partition.high_watermark()
-            && let Some(waiter) = active.waiting.get(&ticket)
+            && let Some(waiter) = active.waiting.get_mut(&ticket)
         {
             let ticks_ms = self.shared.ticks_ms().saturating_add(waiter.timeout.ms.into());
-            active.deadlines.push(Deadline { ticket, end_offset, ticks_ms });
+            waiter.deadline = Some(ticks_ms);
+            active.deadlines.insert((ticks_ms, ticket), end_offset);
             self.shared.alarm.ring(ticks_ms);
         }
     }
@@ -314,6 +320,9 @@ impl<E: CoordinatorEngine> Shard<E> {
             {
                 // The asker may have gone away with its connection.
                 let _ = waiter.answer.send(Ok(reply));
+                if let Some(ticks_ms) = waiter.deadline {
+                    active.deadlines.remove(&(ticks_ms, ticket));
+                }
             }
         }
         if let Some(at) = runtime.next_deadline() {

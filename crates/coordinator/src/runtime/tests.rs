@@ -85,6 +85,21 @@ fn answers_wait_for_what_they_rest_on_to_be_committed() {
 }
 
 #[test]
+fn an_answer_that_nobody_wants_is_not_kept_until_the_commit() {
+    let mut bench = bench();
+    bench.log.commits = false;
+    let tickets = [Request::Write(1), Request::Read, Request::Read].map(|request| bench.send(request));
+    bench.runtime.retain_replies(|ticket| ticket == tickets[2]);
+    bench.log.commits = true;
+    bench.drive();
+    assert_eq!(
+        tickets.map(|ticket| bench.reply(ticket)),
+        [Some(Ok(1)), None, Some(Ok(1))],
+        "a write is settled all the same"
+    );
+}
+
+#[test]
 fn a_write_that_fails_changes_nothing_and_is_told_in_the_coordinators_words() {
     let mut bench = bench();
     bench.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
