@@ -23,7 +23,7 @@ def recorder(pid: int, samples: str) -> tuple[str, ...]:
 def read(samples: str) -> dict[str, int]:
     """Per cent of the time by what it was spent on, the most first."""
     script = ["perf", "script", "--no-inline", "-F", "comm,ip,sym", "-i", samples]
-    text = subprocess.run(script, capture_output=True, text=True).stdout
+    text = subprocess.run(script, stdout=subprocess.PIPE, text=True, check=True).stdout
     stacks = (sample.strip().partition("\n") for sample in text.split("\n\n"))
     counts = Counter(kind(stack) for thread, _, stack in stacks if stack and not thread.startswith(UNCOUNTED))
     return {name: round(100 * count / counts.total()) for name, count in counts.most_common()}

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps one Milena under mixed load for long, and prints what it holds: none of it may grow.
+"""Keeps one Milena under mixed load for long, and prints what it holds, so that growth shows.
 
 A producer and its consumers stay all the time, on a topic that is rolled, compacted and cut. Beside them others come and go.
 """
@@ -53,10 +53,13 @@ def soak(kbench: Path, pid: int, seconds: int) -> None:
     print("| minute | MiB | open files | threads |\n|--:|--:|--:|--:|")
     begun = time.monotonic()
     stays = subprocess.Popen(load(f"{STAYS} --duration {seconds}"), stdout=subprocess.DEVNULL)
-    while stays.poll() is None:
-        for line in COME_AND_GO:
-            subprocess.run(load(line), stdout=subprocess.DEVNULL, check=True)
-        print(f"| {(time.monotonic() - begun) / 60:.0f} | {held(pid)} |", flush=True)
+    try:
+        while stays.poll() is None:
+            for line in COME_AND_GO:
+                subprocess.run(load(line), stdout=subprocess.DEVNULL, check=True)
+            print(f"| {(time.monotonic() - begun) / 60:.0f} | {held(pid)} |", flush=True)
+    finally:
+        stays.kill()
     if stays.returncode != 0:
         raise SystemExit("the load that stays has failed")
 

@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Kills it; gives the number of checks.
 pub(super) fn storms(options: &Options) -> Result<usize> {
-    let given = std::env::var("MILENA_SEED").ok().and_then(|seed| seed.parse().ok());
+    let given = std::env::var("MILENA_SEED").ok().map(|seed| seed.parse()).transpose().context("MILENA_SEED")?;
     let seed = given.unwrap_or(super::now()?.cast_unsigned());
     let dir = tempfile::Builder::new().prefix("milena-killed-").tempdir()?;
     let checked = storm(options, dir.path(), None, seed)
