@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use milena_log::{Checkpoint, CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, Host};
 use parking_lot::{Condvar, Mutex};
@@ -27,6 +27,8 @@ use choice::{Choices, Chosen};
 const GLANCE: Duration = Duration::from_secs(1);
 /// Looking for a log without a pause would keep a core busy.
 const LEAST_BACKOFF: Duration = Duration::from_millis(10);
+/// A cleaner gives its processor away this often, so that a reactor which shares it does not wait for the end of a time slice.
+const TURN: Duration = Duration::from_millis(1);
 
 /// The threads, as many as `log.cleaner.threads` says at the moment.
 pub struct LogCleaner(Arc<Shared>);
@@ -194,7 +196,7 @@ impl Shared {
             max_record_bytes: settings.records.max_record_bytes,
         };
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
-        let mut at_work = AtWork { shared: self, partition, number };
+        let mut at_work = AtWork { shared: self, partition, number, turn_begun: Instant::now() };
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut at_work)?;
         partition.set_cleaned_to(Some(cleaned.end));
         self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
@@ -241,6 +243,7 @@ struct AtWork<'c> {
     shared: &'c Arc<Shared>,
     partition: &'c Arc<Partition>,
     number: usize,
+    turn_begun: Instant,
 }
 
 impl Host for AtWork<'_> {
@@ -252,8 +255,10 @@ impl Host for AtWork<'_> {
         }
         let rate = self.shared.live.config.load().log_cleaner_io_max_bytes_per_second();
         let wait = self.shared.budget.lock().charge(bytes, rate, self.shared.storage.monotonic());
-        // A reactor on the same processor waits for one piece of the work, not for the end of a time slice.
-        std::thread::yield_now();
+        if self.turn_begun.elapsed() >= TURN {
+            std::thread::yield_now();
+            self.turn_begun = Instant::now();
+        }
         self.shared.wait(wait)
     }
 

@@ -115,18 +115,21 @@ pub struct FetchPartitions {
 
 impl FetchPartitions {
     /// None yet, in the memory of an earlier fetch. Not for a session, which would keep more room than it needs.
-    pub fn reused() -> Arc<Mutex<Self>> {
+    pub fn recycled() -> Arc<Mutex<Self>> {
         spare::take().unwrap_or_default()
     }
 
-    /// Lets go of the partitions and keeps their memory for [`Self::reused`], unless somebody else has them too.
+    /// Lets go of the partitions and keeps their memory for [`Self::recycled`], unless somebody else has them too.
     pub fn recycle(mut partitions: Arc<Mutex<Self>>) {
-        let Some(Self { slots, topics, places, .. }) = Arc::get_mut(&mut partitions).map(Mutex::get_mut) else {
+        let Some(Self { slots, topics, last_topic, places, forgotten, request }) =
+            Arc::get_mut(&mut partitions).map(Mutex::get_mut)
+        else {
             return;
         };
         slots.clear();
         topics.clear();
         places.clear();
+        (*last_topic, *forgotten, *request) = (0, 0, 0);
         let bytes = size_of::<Self>()
             + slots.capacity() * size_of::<Slot>()
             + topics.capacity() * size_of::<(TopicKey, FetchedTopic)>()

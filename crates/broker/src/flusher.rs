@@ -3,13 +3,14 @@
 //! business.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use milena_io::Clock;
+use milena_protocol::Uuid;
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 
 use crate::partition::Partition;
 use crate::storage::Failures;
@@ -19,10 +20,9 @@ use crate::vital;
 /// Flushes partitions on threads of its own.
 pub struct Flusher {
     threads: ThreadPool,
-    /// Few, for finished segments. Partitions that fill evenly roll together, and a sync of a whole segment keeps a processor busy:
-    /// many at once would take the reactors' time, and the threads from those who wait for an acknowledgement.
-    unhurried: ThreadPool,
-    stopping: AtomicBool,
+    /// One thread for each log directory, by its id; `None` once a stop has begun. Partitions that fill evenly roll together, and the
+    /// sync of a whole segment keeps a processor busy: many at once would take the reactors' time.
+    roll_threads: Mutex<Option<FxHashMap<Uuid, ThreadPool>>>,
     clock: Arc<dyn Clock>,
     /// Partitions that have records which `flush.ms` will make due.
     watched: Mutex<Vec<Arc<Partition>>>,
@@ -31,8 +31,8 @@ pub struct Flusher {
 impl Flusher {
     /// One that has a thread when there is something to flush.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let (threads, unhurried) = (ThreadPool::new("flusher", 1), ThreadPool::new("roll-flusher", 1));
-        Self { threads, unhurried, stopping: AtomicBool::new(false), clock, watched: Mutex::default() }
+        let roll_threads = Mutex::new(Some(FxHashMap::default()));
+        Self { threads: ThreadPool::new("flusher", 1), roll_threads, clock, watched: Mutex::default() }
     }
 
     /// The wall clock, ms since 1970.
@@ -45,25 +45,27 @@ impl Flusher {
         self.threads.set_most(most);
     }
 
-    /// Flushes the finished segments of up to this many partitions at once.
-    pub fn set_unhurried_threads(&self, most: usize) {
-        self.unhurried.set_most(most);
-    }
-
     /// Queues a partition. The queue has each at most once.
     pub(crate) fn queue(&self, partition: Arc<Partition>) {
         self.threads.run(move || flush(&partition));
     }
 
-    /// Queues a partition for a flush that nobody waits for. Until its turn comes it may be [queued](Self::queue) as well.
-    pub(crate) fn queue_unhurried(self: &Arc<Self>, partition: Arc<Partition>) {
-        let flusher = Arc::clone(self);
-        self.unhurried.run(move || {
-            if !partition.take_unhurried_turn() {
-                return;
+    /// Queues a partition for the flush after a roll, which nobody waits for. Until its turn comes it may be
+    /// [queued](Self::queue) as well.
+    pub(crate) fn queue_roll(self: &Arc<Self>, partition: Arc<Partition>) {
+        let thread = match &mut *self.roll_threads.lock() {
+            Some(threads) => {
+                threads.entry(partition.directory().id).or_insert_with(|| ThreadPool::new("flusher", 1)).clone()
             }
-            // A stop does wait.
-            if flusher.stopping.load(Ordering::Relaxed) { flusher.queue(partition) } else { flush(&partition) }
+            None => return,
+        };
+        let flusher = Arc::clone(self);
+        thread.run(move || {
+            if partition.take_roll_turn() {
+                // A stop does wait, so it has all threads.
+                let stopping = flusher.roll_threads.lock().is_none();
+                if stopping { flusher.queue(partition) } else { flush(&partition) }
+            }
         });
     }
 
@@ -108,8 +110,8 @@ impl Flusher {
 
     /// Flushes what is queued, and nothing more.
     pub fn stop(&self) {
-        self.stopping.store(true, Ordering::Relaxed);
-        self.unhurried.stop();
+        let roll_threads = self.roll_threads.lock().take().unwrap_or_default();
+        roll_threads.values().for_each(ThreadPool::stop);
         self.threads.stop();
         self.watched.lock().clear();
     }

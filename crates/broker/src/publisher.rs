@@ -83,7 +83,6 @@ impl Publisher {
     pub fn set_io_threads(&self, config: &BrokerConfig) {
         let most = usize::try_from(config.num_io_threads()).unwrap_or(1);
         self.storage.flusher().set_threads(most);
-        self.storage.flusher().set_unhurried_threads(self.storage.directories().len());
         self.readers.set_most(most);
         let movers = config.value("num.replica.alter.log.dirs.threads").text().and_then(|text| text.parse().ok());
         let movers = movers.unwrap_or(self.storage.directories().len());

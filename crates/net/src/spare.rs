@@ -1,5 +1,6 @@
 //! What a thread keeps of a request that is over, so that the next one need not allocate it. Spares are found by their type,
 //! which may be one without a name, as a future's. They are the thread's: a silent connection has none.
+//! (Lists that borrow from a request are not `'static`; they have `milena_protocol`'s `reuse`.)
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -30,7 +31,7 @@ pub fn take<T: 'static>() -> Option<T> {
 }
 
 /// Keeps `spare`, which has `bytes` on the heap, unless that is too much. Empty it first: what it refers to may live as long as
-/// the thread.
+/// the thread. Its `Drop` must not come back here.
 pub fn keep<T: 'static>(spare: T, bytes: usize) {
     let bytes = bytes + size_of::<(T, usize)>();
     with_shelf(|shelf| {

@@ -126,6 +126,6 @@ fn recycled_partitions_keep_their_room_and_nothing_else() {
     let topic = Arc::downgrade(&partitions.slots()[0].topic);
     FetchPartitions::recycle(Arc::new(Mutex::new(partitions)));
     assert_eq!(topic.strong_count(), 0);
-    let reused = Arc::into_inner(FetchPartitions::reused()).unwrap().into_inner();
+    let reused = Arc::into_inner(FetchPartitions::recycled()).unwrap().into_inner();
     assert!(reused.is_empty() && reused.topics.is_empty() && reused.places.is_empty() && reused.slots.capacity() >= 3);
 }

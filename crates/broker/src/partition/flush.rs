@@ -22,8 +22,8 @@ const AGAIN: u8 = 3;
 #[derive(Default)]
 pub(super) struct Flushes {
     turn: AtomicU8,
-    /// In the queue of the flushes that nobody waits for.
-    unhurried: AtomicBool,
+    /// In the queue of rolls.
+    roll_queued: AtomicBool,
     /// The next flush takes the segment along that is written to.
     whole: AtomicBool,
     /// Records below it are acknowledged and shown once they are durable. Changes under the log's lock only.
@@ -108,14 +108,14 @@ impl Partition {
 
     /// Has the segments flushed that are no longer written to, and the names of all. Whoever rolls the log by hand calls this.
     pub fn flush_finished_soon(self: &Arc<Self>) {
-        if !self.flushes.unhurried.swap(true, Ordering::AcqRel) {
-            self.flusher.queue_unhurried(Arc::clone(self));
+        if !self.flushes.roll_queued.swap(true, Ordering::AcqRel) {
+            self.flusher.queue_roll(Arc::clone(self));
         }
     }
 
-    /// Leaves the unhurried queue. True when the caller has to flush, false when another flush will do it.
-    pub(crate) fn take_unhurried_turn(&self) -> bool {
-        self.flushes.unhurried.swap(false, Ordering::AcqRel) && self.flushes.ask()
+    /// Leaves the queue of rolls. True when the caller has to flush, false when another flush will do it.
+    pub(crate) fn take_roll_turn(&self) -> bool {
+        self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.ask()
     }
 
     /// Has `flush.ms` looked after.

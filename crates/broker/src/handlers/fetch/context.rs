@@ -134,7 +134,7 @@ fn open_session(
         request.max_wait_ms = 0;
     }
     let full = |session| {
-        let partitions = if session == SessionUse::None { FetchPartitions::reused() } else { Arc::default() };
+        let partitions = if session == SessionUse::None { FetchPartitions::recycled() } else { Arc::default() };
         add(&mut partitions.lock(), &wanted, by_id);
         (partitions, session)
     };
