@@ -14,32 +14,34 @@ use tokio::time::{Instant, sleep_until};
 
 const BLOCK: usize = 1 << 20;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 type Settings<'a> = Vec<(&'a str, &'a str)>;
 
 fn main() -> Outcome<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // As a task: to wake the future of `block_on` itself takes a system call.
+    println!("{:.1}", runtime.block_on(runtime.spawn(measure()))??);
+    Ok(())
+}
+
+async fn measure() -> Outcome<f64> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (settings, plain): (Vec<_>, Vec<_>) = arguments.iter().map(String::as_str).partition(|text| text.contains('='));
     let settings = settings.into_iter().filter_map(|setting| setting.split_once('=')).collect();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(async {
-        match *plain {
-            ["produce", bootstrap, topic, count, warm_up, size] => {
-                let producer = producer(bootstrap, settings)?;
-                produce(&producer, topic, count.parse()?, warm_up.parse()?, size.parse()?).await
-            }
-            ["consume", bootstrap, topic, count, warm_up] => {
-                consume(bootstrap, topic, count.parse()?, warm_up.parse()?, settings).await
-            }
-            ["pace", bootstrap, topic, rate, seconds, size] => {
-                let producer = producer(bootstrap, settings)?;
-                pace(&producer, topic, rate.parse()?, seconds.parse()?, size.parse()?).await
-            }
-            _ => Err("bench/clients/README.md has the arguments".into()),
+    match *plain {
+        ["produce", bootstrap, topic, count, warm_up, size] => {
+            let producer = producer(bootstrap, settings)?;
+            produce(&producer, topic, count.parse()?, warm_up.parse()?, size.parse()?).await
         }
-    })?;
-    println!("{result:.1}");
-    Ok(())
+        ["consume", bootstrap, topic, count, warm_up] => {
+            consume(bootstrap, topic, count.parse()?, warm_up.parse()?, settings).await
+        }
+        ["pace", bootstrap, topic, rate, seconds, size] => {
+            let producer = producer(bootstrap, settings)?;
+            pace(&producer, topic, rate.parse()?, seconds.parse()?, size.parse()?).await
+        }
+        _ => Err("bench/clients/README.md has the arguments".into()),
+    }
 }
 
 fn producer(bootstrap: &str, settings: Settings<'_>) -> Outcome<Producer> {

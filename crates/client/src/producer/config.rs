@@ -73,7 +73,7 @@ impl ProducerConfig {
 /// |---|---|---|
 /// | `acks` | `all` | which answer a record waits for: `all`, `1`, `0` |
 /// | `enable.idempotence` | `true` | a record that is sent again is not written again |
-/// | `linger.ms` | 5 | how long a batch waits for more records at most |
+/// | `linger.ms` | 5 | how long a batch waits for more records, or up to 2 ms less |
 /// | `batch.size` | 16384 | bytes of a batch, as they are sent |
 /// | `buffer.memory` | 33554432 | bytes of records that wait, beyond which [`Producer::send`] waits |
 /// | `max.block.ms` | 60000 | how long it waits, for memory and for the topic to be known |
@@ -129,7 +129,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// How long a batch waits for more records at most. It may leave up to 2 ms sooner, which is how exact timers are.
+    /// How long a batch waits for more records. Timers are up to 2 ms late, so it is ready 2 ms before; of a linger below 4 ms, which
+    /// may be exceeded, after the half.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.config.linger = linger;

@@ -389,7 +389,7 @@ async fn a_broker_that_wants_to_hear_nothing_for_a_while_gets_no_batches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_leaves_so_soon_that_a_late_timer_does_not_lengthen_its_linger() {
+async fn a_batch_is_ready_two_milliseconds_before_its_linger_ends_but_not_before_the_half() {
     for (linger, waits) in [(0, 0), (2, 1), (5, 3), (100, 98)] {
         let broker = FakeBroker::new(1, 0, usize::MAX);
         let producer = client(&broker).producer().linger(Duration::from_millis(linger)).build().unwrap();
