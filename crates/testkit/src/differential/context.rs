@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::normalise::{Names, error};
 use crate::batch::{Batch, Record, Stored};
 use crate::client::{Event, RawClient};
-use crate::server::Server;
+use crate::server::{Kind, Server};
 use crate::wire;
 
 /// A case asks for an API that the server does not advertise.
@@ -63,6 +63,8 @@ pub(super) struct Context<'a> {
     pub(super) facts: &'a Facts,
     pub(super) names: Names,
     client: Option<RawClient>,
+    /// Topics that [`Self::catch_up`] has made.
+    later_topics: usize,
 }
 
 impl<'a> Context<'a> {
@@ -79,12 +81,17 @@ impl<'a> Context<'a> {
             node: facts.node,
             ..Names::default()
         };
-        Self { server, facts, names, client: None }
+        Self { server, facts, names, client: None, later_topics: 0 }
     }
 
     /// The case's own topic (or group, ...) of this short name.
     pub(super) fn name(&self, short: &str) -> String {
         format!("{}-{short}", self.names.prefix)
+    }
+
+    /// Whether the server is Apache Kafka.
+    pub(super) fn is_oracle(&self) -> bool {
+        matches!(self.server.kind(), Kind::Kafka(_))
     }
 
     pub(super) fn t0(&self) -> i64 {
@@ -227,7 +234,18 @@ impl<'a> Context<'a> {
         if reply["responses"][0]["errorCode"] != 0 {
             bail!("topic {name} was not deleted: {reply}");
         }
-        self.wait_gone(name)
+        self.wait_gone(name)?;
+        self.catch_up()
+    }
+
+    /// Waits until the changes of metadata so far count everywhere in the broker. Apache Kafka answers before that, and has
+    /// followed them when it leads a topic that was made later. Milena promises it with its answer, and gets no time.
+    pub(super) fn catch_up(&mut self) -> Result<()> {
+        if self.is_oracle() {
+            self.later_topics += 1;
+            self.create(&format!("later{}", self.later_topics), 1, &[])?;
+        }
+        Ok(())
     }
 
     /// Waits until the metadata does not know the topic.

@@ -4,7 +4,7 @@
 //!
 //! In a body, `$id:TOPIC` is the topic's id, `$version` the version that is asked, and `$batch:N`, `$badcrc` and `$large`
 //! are batches. `$pid:ID` and `$epoch:ID` are what the producer of a transactional id was last told to be; `$epoch:ID^-1` is
-//! one less.
+//! one less. An entry with `readsChanges` is asked when the brokers have followed what the entries before it changed.
 
 mod producers;
 
@@ -125,7 +125,12 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
         let text = |key: &str| entry[key].as_str().with_context(|| format!("{key} in {line}"));
         let (id, api) = (text("id")?, text("api")?);
         for version in versions(api, entry["versions"].as_str())? {
-            ask(format!("{id}.v{version}"), &mut |side| side.ask(api, version, &entry["body"]))?;
+            ask(format!("{id}.v{version}"), &mut |side| {
+                if entry["readsChanges"] == true {
+                    side.create(&format!("before-{id}-{version}"), 1, &json!([]))?;
+                }
+                side.ask(api, version, &entry["body"])
+            })?;
         }
     }
     // A version that is not final: nobody offers it.
@@ -184,17 +189,9 @@ impl<'a> Side<'a> {
             Names { cluster: facts.cluster, host: facts.host, port: facts.port, node: facts.node, ..Names::default() };
         let mut side = Self { server, names, producers: Producers::default(), client: server.client()? };
         let keep = json!([{"name": "retention.ms", "value": "-1"}]);
-        for (name, partitions, configs) in [
-            ("alpha", 2, keep.clone()),
-            ("beta", 1, json!([{"name": "cleanup.policy", "value": "compact"}])),
-            ("empty", 1, keep),
-        ] {
-            let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
-            let reply = side.client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
-            let id = reply["topics"][0]["topicId"].as_str().with_context(|| format!("{reply}"))?;
-            side.names.topics.insert(id.to_owned(), name.to_owned());
-        }
-        side.wait_led()?;
+        side.create("alpha", 2, &keep)?;
+        side.create("beta", 1, &json!([{"name": "cleanup.policy", "value": "compact"}]))?;
+        side.create("empty", 1, &keep)?;
         side.wait_for_producer_ids()?;
         side.wait_for_groups()?;
         producers::wait_for_coordinator(&mut side.client)?;
@@ -240,22 +237,21 @@ impl<'a> Side<'a> {
         anyhow::bail!("groups have no coordinator")
     }
 
-    fn wait_led(&mut self) -> Result<()> {
-        let question = |name: &str, partition: i32| {
-            let partitions = json!([{"partitionIndex": partition, "timestamp": -1}]);
-            json!({"name": name, "partitions": partitions})
-        };
-        let topics = json!([question("alpha", 0), question("alpha", 1), question("beta", 0), question("empty", 0)]);
-        let body = json!({"replicaId": -1, "topics": topics});
+    /// Creates a topic and waits until the broker leads it, by when it has followed all earlier changes of metadata.
+    fn create(&mut self, name: &str, partitions: i32, configs: &Value) -> Result<()> {
+        let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
+        let reply = self.client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
+        self.remember(&reply);
+        let questions: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
+        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": questions}]});
         for _ in 0..500 {
-            let reply = self.client.call("ListOffsets", 7, &body)?;
-            let mut topics = reply["topics"].as_array().into_iter().flatten();
-            if topics.all(|t| t["partitions"][0]["errorCode"] == 0) {
+            let offsets = self.client.call("ListOffsets", 7, &body)?;
+            if offsets["topics"][0]["partitions"].as_array().into_iter().flatten().all(|p| p["errorCode"] == 0) {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        anyhow::bail!("the topics have no leaders")
+        anyhow::bail!("topic {name} has no leader: {reply}")
     }
 
     /// The answer to a request in comparable form, or what came instead.

@@ -41,8 +41,6 @@ struct Steps<'c, 's> {
     sent: Vec<Vec<u8>>,
     /// The append times that were answered.
     times: Vec<i64>,
-    /// How many topics were made to see that a change is followed.
-    later: usize,
 }
 
 /// Runs a case that is data.
@@ -62,7 +60,7 @@ pub(super) fn run(cx: &mut Context<'_>, case: &Value) -> Result<Value> {
         // Whether another case has used a coordinator already must not matter.
         cx.transactional(&cx.name(id))?;
     }
-    let mut steps = Steps { cx, sent: Vec::new(), times: Vec::new(), later: 0 };
+    let mut steps = Steps { cx, sent: Vec::new(), times: Vec::new() };
     all.iter().map(|step| steps.step(step).with_context(|| step.to_string())).collect()
 }
 
@@ -247,14 +245,12 @@ impl Steps<'_, '_> {
         Ok(self.cx.names.normal(&json!({"errorCode": code})))
     }
 
-    /// Waits until a change of configuration counts. A broker shows it when it begins to follow the metadata that has it,
-    /// and has followed it when it leads a topic that was made later.
+    /// Waits until a change of configuration shows, and counts.
     fn followed(&mut self, topic: &str, key: &Value, value: &Value) -> Result<()> {
         let resource = json!({"resourceType": 2, "resourceName": topic, "configurationKeys": [key]});
         let body = json!({"resources": [resource]});
         let shown = |answer: &Value| answer["results"][0]["configs"][0]["value"] == *value;
         self.cx.until(|cx| cx.call("DescribeConfigs", 4, body.clone()), shown)?;
-        self.later += 1;
-        self.cx.create(&format!("later{}", self.later), 1, &[]).map(drop)
+        self.cx.catch_up()
     }
 }

@@ -50,8 +50,7 @@ fn describe(cx: &mut Context<'_>, v: i16, kind: i64, name: &str, keys: &Value, m
 
 /// The value and the source of a topic's key.
 fn value(cx: &mut Context<'_>, topic: &str, key: &str) -> Result<Value> {
-    // A broker may answer from the metadata of a moment ago.
-    std::thread::sleep(Duration::from_millis(80));
+    cx.catch_up()?;
     let all = describe(cx, 4, TOPIC, topic, &json!([key]), &json!({}))?;
     Ok(json!([all["configs"][0]["value"], all["configs"][0]["configSource"]]))
 }
@@ -285,7 +284,7 @@ fn list(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 
 /// Two records in old segments, and a third in the active one; the old ones are past their time.
 fn retention(cx: &mut Context<'_>) -> Result<Value> {
-    let topic = cx.create("t", 1, &[("retention.ms", "10000"), ("segment.bytes", "1048576")])?;
+    let topic = cx.create("t", 1, &[("retention.ms", "600000"), ("segment.bytes", "1048576")])?;
     let big = "x".repeat(900_000);
     let (old, now) = (cx.t0() - 10_000_000, cx.t0() + 60_000);
     for stamp in [old, old, now] {
@@ -293,7 +292,8 @@ fn retention(cx: &mut Context<'_>) -> Result<Value> {
     }
     let mut start = cx.list_offset(&topic, 0, -2)?["offset"].take();
     for _ in 0..30 {
-        if start != 0 {
+        // A check between two of the records takes the first one alone.
+        if start.as_i64() >= Some(2) {
             break;
         }
         std::thread::sleep(Duration::from_millis(500));

@@ -93,8 +93,8 @@ fn evicts(cx: &mut Context<'_>) -> Result<Value> {
     let hasty = |number| Joining { rebalance_ms: 2000, ..Joining::consumer(5, number) };
     let mut first = Member::alone(cx, hasty(1))?;
     first.assign(&["a1"])?;
-    let (mut second, _) = second(cx, &mut first, hasty(2))?;
     let since = Instant::now();
+    let (mut second, _) = second(cx, &mut first, hasty(2))?;
     let joined = second.joined()?;
     let waited = since.elapsed().as_millis();
     let old = first.heartbeat(3)?;
@@ -106,8 +106,8 @@ fn evicts(cx: &mut Context<'_>) -> Result<Value> {
 
 fn session_expiry(cx: &mut Context<'_>) -> Result<Value> {
     let mut member = Member::alone(cx, Joining { session_ms: 6000, ..Joining::consumer(5, 1) })?;
-    member.assign(&["a1"])?;
     let since = Instant::now();
+    member.assign(&["a1"])?;
     let mut state = Value::Null;
     while state != "Empty" && since.elapsed() < Duration::from_secs(12) {
         std::thread::sleep(Duration::from_millis(50));

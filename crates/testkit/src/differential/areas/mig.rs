@@ -13,6 +13,8 @@ use crate::wire;
 
 /// Longer than the interval between two assignments.
 const INTERVAL: Duration = Duration::from_millis(1100);
+/// An interval between two assignments for which no server is too slow.
+const LONG_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     match id {
@@ -273,8 +275,10 @@ fn join(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 /// assignment that follows.
 fn begin_epoch(cx: &mut Context<'_>, consumer: &mut Consumer, what: &str) -> Result<()> {
     consumer.body = json!({"subscribedTopicNames": [consumer.topic, cx.create("u", 1, &[])?]});
+    assign_every(cx, LONG_INTERVAL)?;
     consumer.beat()?;
     if what != "rebalance" {
+        assign_every(cx, INTERVAL / 2)?;
         std::thread::sleep(INTERVAL);
     }
     if what == "rebalance-assigned" {
@@ -404,7 +408,7 @@ fn drop_topic(cx: &mut Context<'_>) -> Result<Value> {
     let mut consumer = Consumer::new(cx, 1)?;
     let (topic, other) = (consumer.topic.clone(), cx.create("u", 1, &[])?);
     consumer.body["subscribedTopicNames"] = json!([topic, other]);
-    assign_seldom(cx)?;
+    assign_every(cx, LONG_INTERVAL)?;
     consumer.beat()?;
     // Within the interval between two assignments.
     consumer.body = json!({"subscribedTopicNames": [topic]});
@@ -412,13 +416,12 @@ fn drop_topic(cx: &mut Context<'_>) -> Result<Value> {
     Ok(cx.names.normal(&dropped))
 }
 
-/// Makes the interval between two assignments of the case's group so long that no server is too slow for it.
-fn assign_seldom(cx: &mut Context<'_>) -> Result<()> {
-    let (group, name, longest) = (cx.name("g"), "consumer.assignment.interval.ms", "15000");
-    let config = json!({"name": name, "configOperation": 0, "value": longest});
-    let resource = json!({"resourceType": 32, "resourceName": group, "configs": [config]});
-    cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource]}))?;
-    let asked = json!({"resources": [{"resourceType": 32, "resourceName": group, "configurationKeys": [name]}]});
-    let is_set = |told: &Value| told["results"][0]["configs"][0]["value"] == longest;
-    cx.until(|cx| cx.call("DescribeConfigs", 4, asked.clone()), is_set).map(drop)
+/// Sets the interval between two assignments of the case's group.
+fn assign_every(cx: &mut Context<'_>, interval: Duration) -> Result<()> {
+    let value = interval.as_millis().to_string();
+    let config = json!({"name": "consumer.assignment.interval.ms", "configOperation": 0, "value": value});
+    let resource = json!({"resourceType": 32, "resourceName": cx.name("g"), "configs": [config]});
+    let reply = cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource]}))?;
+    anyhow::ensure!(reply["responses"][0]["errorCode"] == 0, "the interval was not set: {reply}");
+    cx.catch_up()
 }

@@ -1,5 +1,7 @@
 //! CreateTopics, DeleteTopics, CreatePartitions.
 
+use std::time::{Duration, Instant};
+
 use anyhow::Result;
 use serde_json::{Map, Value, json};
 
@@ -95,10 +97,7 @@ fn versioned(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> 
 fn create_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let name = cx.name("t");
     if let Some(timeout) = what.strip_prefix("timeout").and_then(number) {
-        let body = json!({"topics": [topic(&name, 1, 1)], "timeoutMs": timeout});
-        let mut reply = cx.ask("CreateTopics", 5, body)?["topics"][0].take();
-        remove(&mut reply, &["configs", "topicConfigErrorCode"]);
-        return Ok(Some(reply));
+        return create_within(cx, &name, timeout).map(Some);
     }
     Ok(Some(match what {
         "twice-in-request" => create(cx, 7, json!([topic(&name, 1, 1), topic(&name, 1, 1)]), false)?,
@@ -113,6 +112,21 @@ fn create_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         }
         _ => return Ok(None),
     }))
+}
+
+/// Apache Kafka drops, undone, a change that its controller comes to after its time. Whether it does so within a few milliseconds
+/// is the scheduler's decision, so it is asked until it was in time. Milena's first answer counts.
+fn create_within(cx: &mut Context<'_>, name: &str, timeout_ms: i64) -> Result<Value> {
+    let races = timeout_ms > 0 && cx.is_oracle();
+    let until = Instant::now() + Duration::from_secs(30);
+    loop {
+        let body = json!({"topics": [topic(name, 1, 1)], "timeoutMs": timeout_ms});
+        let mut reply = cx.ask("CreateTopics", 5, body)?["topics"][0].take();
+        if !races || reply["errorCode"] != "REQUEST_TIMED_OUT(7)" || Instant::now() > until {
+            remove(&mut reply, &["configs", "topicConfigErrorCode"]);
+            return Ok(reply);
+        }
+    }
 }
 
 fn remove(object: &mut Value, keys: &[&str]) {
