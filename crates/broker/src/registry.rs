@@ -4,9 +4,10 @@
 pub mod markdown;
 
 use std::ops::RangeInclusive;
+use std::pin::Pin;
 use std::sync::Arc;
 
-use milena_net::{LocalBoxFuture, Outgoing, Replies, Reply};
+use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
 
 use crate::decided::{Decide, Refuse};
@@ -29,6 +30,9 @@ pub struct Api {
     pub handler: Handler,
 }
 
+/// What a handler that waits answers with. It stays on its reactor.
+pub type LaterReply = Pin<Box<dyn Future<Output = Result<Reply, Refusal>>>>;
+
 /// How an API is served.
 #[derive(Clone, Copy)]
 pub enum Handler {
@@ -37,7 +41,7 @@ pub enum Handler {
     /// Decided by the controller, and answered when its records are durable; later requests of the connection wait.
     Decided(Decide, Refuse),
     /// Waits for something: owns a copy of the frame; later requests of the connection wait.
-    Later(fn(OwnedRequest, Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>>),
+    Later(fn(OwnedRequest, Arc<Services>) -> LaterReply),
     /// Consecutive Produce requests of one wake-up, taken together.
     Produce,
     /// Answers at once or later, as it turns out.

@@ -43,6 +43,6 @@ pub use error::NetError;
 pub use frames::Frames;
 pub use limits::{Claim, Connections};
 pub use outgoing::{FileOwner, FileRange, Outgoing};
-pub use replies::{LocalBoxFuture, Pipelining, Replies, Reply};
+pub use replies::{Pipelining, Replies, Reply};
 pub use server::{BoundServer, Server};
 pub use service::{Peer, Service};

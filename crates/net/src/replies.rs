@@ -3,8 +3,6 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use crate::Outgoing;
@@ -13,9 +11,6 @@ use crate::later::{self, WriteReply};
 use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::ReplyQueue;
-
-/// A boxed future that stays on its thread.
-pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Whether frames behind a later reply are served before it is there. Replies leave in order either way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

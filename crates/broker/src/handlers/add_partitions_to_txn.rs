@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use milena_coordinator::transaction::{Producer, Reply as TransactionReply, Request};
 use milena_metadata::Image;
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::AddPartitionsToTxnRequest;
 use milena_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use milena_protocol::messages::add_partitions_to_txn_response::{
@@ -17,9 +16,9 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use super::end_txn::{FIRST_FENCED_VERSION, fenced};
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
+use crate::registry::{Api, Handler, LaterReply};
 use crate::replicas::is_internal;
-use crate::request::{OwnedRequest, Refusal, Turns};
+use crate::request::{OwnedRequest, Turns};
 use crate::services::Services;
 
 /// The registry's line.
@@ -38,7 +37,7 @@ struct Asked<'r> {
     topics: &'r [AddPartitionsToTxnTopic<'r>],
 }
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: AddPartitionsToTxnRequest<'_> = call.request()?;

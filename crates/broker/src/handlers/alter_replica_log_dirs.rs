@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use milena_controller::Records;
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::AlterReplicaLogDirsRequest;
 use milena_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
@@ -13,15 +12,15 @@ use milena_protocol::messages::alter_replica_log_dirs_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::OwnedRequest;
 use crate::services::Services;
 use crate::storage::Move;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::ALTER_REPLICA_LOG_DIRS, 1..=2, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let moves: Arc<[Move]> = asked(&call.request()?).into();

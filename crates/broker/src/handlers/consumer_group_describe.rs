@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use milena_coordinator::group::{Reply as GroupReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use milena_protocol::messages::consumer_group_describe_response::{
     Assignment, ConsumerGroupDescribeResponse, DescribedGroup, Member, TopicPartitions,
@@ -12,14 +11,14 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use crate::authorized_operations;
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal, Room, Turns};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::{OwnedRequest, Room, Turns};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::CONSUMER_GROUP_DESCRIBE, 0..=1, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: ConsumerGroupDescribeRequest<'_> = call.request()?;

@@ -4,20 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_coordinator::group::{Reply as GroupReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal, Turns};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::{OwnedRequest, Turns};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DELETE_GROUPS, 0..=3, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: DeleteGroupsRequest<'_> = call.request()?;

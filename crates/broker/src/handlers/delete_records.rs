@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use milena_log::LogError;
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -14,9 +13,9 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
 use crate::partition::Partition;
-use crate::registry::{Api, Handler};
+use crate::registry::{Api, Handler, LaterReply};
 use crate::replicas::{Topics, is_internal};
-use crate::request::{OwnedRequest, Refusal};
+use crate::request::OwnedRequest;
 use crate::services::Services;
 
 /// The registry's line.
@@ -25,7 +24,7 @@ pub const API: Api = Api::new(ApiKey::DELETE_RECORDS, 0..=2, Handler::Later(hand
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: DeleteRecordsRequest<'_> = call.request()?;

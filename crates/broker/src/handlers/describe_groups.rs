@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use milena_controller::ApiError;
 use milena_coordinator::group::{Reply as GroupReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::describe_groups_response::{
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
@@ -14,8 +13,8 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use crate::authorized_operations;
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal, Room, Turns};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::{OwnedRequest, Room, Turns};
 use crate::services::Services;
 
 /// The registry's line.
@@ -26,7 +25,7 @@ const FIRST_NOT_FOUND_VERSION: i16 = 6;
 /// State of a group that does not exist.
 const DEAD: &str = "Dead";
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: DescribeGroupsRequest<'_> = call.request()?;

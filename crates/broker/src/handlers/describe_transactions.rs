@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use milena_coordinator::transaction::{Reply as TransactionReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::DescribeTransactionsRequest;
 use milena_protocol::messages::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
@@ -11,14 +10,14 @@ use milena_protocol::messages::describe_transactions_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal, Room, Turns};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::{OwnedRequest, Room, Turns};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: DescribeTransactionsRequest<'_> = call.request()?;

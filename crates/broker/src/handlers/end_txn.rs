@@ -4,13 +4,12 @@
 use std::sync::Arc;
 
 use milena_coordinator::transaction::{End, Producer, Reply as TransactionReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::OwnedRequest;
 use crate::services::Services;
 
 /// The registry's line.
@@ -23,7 +22,7 @@ const FIRST_EPOCH_BUMP_VERSION: i16 = 5;
 /// Version of transactions that such clients speak.
 const EPOCH_BUMP: i16 = 2;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: EndTxnRequest<'_> = call.request()?;

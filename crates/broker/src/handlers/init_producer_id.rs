@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use milena_coordinator::transaction::{Init, Producer, Reply as TransactionReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::end_txn::fenced;
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::OwnedRequest;
 use crate::services::Services;
 
 /// The registry's line.
@@ -20,7 +19,7 @@ pub const API: Api = Api::new(ApiKey::INIT_PRODUCER_ID, 0..=5, Handler::Later(ha
 /// First version that tells a fenced producer so.
 const FIRST_FENCED_VERSION: i16 = 4;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: InitProducerIdRequest<'_> = call.request()?;

@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_coordinator::group::{ListFilter, Reply as GroupReply, Request};
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::OwnedRequest;
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::LIST_GROUPS, 0..=5, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: ListGroupsRequest<'_> = call.request()?;

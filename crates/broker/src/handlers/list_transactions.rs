@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, Request, State};
 use milena_coordinator::whole_match;
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::OwnedRequest;
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::LIST_TRANSACTIONS, 0..=2, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: ListTransactionsRequest<'_> = call.request()?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use milena_coordinator::group::{FetchedGroup, FetchedOffset, Reply as GroupReply, Request};
 use milena_metadata::Image;
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -16,7 +15,7 @@ use milena_protocol::messages::offset_fetch_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler};
+use crate::registry::{Api, Handler, LaterReply};
 use crate::request::{OwnedRequest, Refusal, Room, Turns};
 use crate::services::Services;
 
@@ -30,7 +29,7 @@ const FIRST_GROUPS_VERSION: i16 = 8;
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let version = call.header.version;

@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use milena_log::Marker;
-use milena_net::{LocalBoxFuture, Reply};
 use milena_protocol::messages::WriteTxnMarkersRequest;
 use milena_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use milena_protocol::messages::write_txn_markers_response::{
@@ -16,8 +15,8 @@ use milena_records::EndTransaction;
 use crate::dispatch::frame;
 use crate::partition::Partition;
 use crate::purgatory::Waiting;
-use crate::registry::{Api, Handler};
-use crate::request::{OwnedRequest, Refusal, Turns};
+use crate::registry::{Api, Handler, LaterReply};
+use crate::request::{OwnedRequest, Turns};
 use crate::services::Services;
 
 /// The id, and the epoch, of no producer.
@@ -29,7 +28,7 @@ const NO_VERSION: i8 = -1;
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::WRITE_TXN_MARKERS, 1..=2, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LocalBoxFuture<'static, Result<Reply, Refusal>> {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
     Box::pin(async move {
         let call = request.call();
         let asked: WriteTxnMarkersRequest<'_> = call.request()?;
