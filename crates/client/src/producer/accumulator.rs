@@ -138,14 +138,13 @@ impl Accumulator {
         let delivery = Delivery::new(Arc::clone(&batch.completion), index, timestamp);
         let added = batch.builder.uncompressed_size() - before;
         let now_full = topic.ratio * batch.builder.uncompressed_size() as f32 >= self.config.batch_size as f32;
-        let linger_ends = batch.begun + self.config.ready_after();
-        let number = batch.number;
+        let (number, since) = (batch.number, batch.begun);
         if sticky {
             topic.sticky.added(added, self.config.batch_size, now_full || full);
         }
         state.used += added;
         let at_once = now_full || full || state.starved || number < state.flush_before;
-        let wake = (begun || at_once) && state.wakes_sender(if at_once { None } else { Some(linger_ends) });
+        let wake = (begun || at_once) && state.wakes_sender((!at_once).then(|| since + self.config.ready_after()));
         drop(guard);
         if wake {
             self.work.notify_one();
