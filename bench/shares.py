@@ -4,8 +4,6 @@ import re
 import subprocess
 from collections import Counter
 
-# Threads that make and delete a run's topic, outside its window.
-UNCOUNTED = ("controller", "maintenance")
 SYSTEM_CALL = re.compile(r"__(?:x64|arm64)_sys_([a-z_]+)")
 # Kinds of work outside the kernel, by the function that was running.
 WORK = {
@@ -17,15 +15,16 @@ WORK = {
 
 def recorder(pid: int, samples: str) -> tuple[str, ...]:
     """What stands before a command, so that a process is sampled into a file while it runs."""
-    return ("perf", "record", "--quiet", "--no-buildid", "--no-bpf-event", "-g", "-F", "1999", "-p", str(pid), "-o", samples, "--")
+    options = "--quiet --no-buildid --no-bpf-event --clockid monotonic -g -F 1999"
+    return ("perf", "record", *options.split(), "-p", str(pid), "-o", samples, "--")
 
 
-def read(samples: str) -> dict[str, int]:
-    """Per cent of the time by what it was spent on, the most first."""
-    script = ["perf", "script", "--no-inline", "-F", "comm,ip,sym", "-i", samples]
+def read(samples: str, begun_s: float, window_s: float) -> dict[str, int]:
+    """Per cent of the time within a window by what it was spent on, the most first."""
+    script = ["perf", "script", "--no-inline", "-F", "comm,ip,sym", "-i", samples, "--time", f"{begun_s:.6f},{begun_s + window_s:.6f}"]
     text = subprocess.run(script, stdout=subprocess.PIPE, text=True, check=True).stdout
     stacks = (sample.strip().partition("\n") for sample in text.split("\n\n"))
-    counts = Counter(kind(stack) for thread, _, stack in stacks if stack and not thread.startswith(UNCOUNTED))
+    counts = Counter(kind(stack) for _thread, _, stack in stacks if stack)
     return {name: round(100 * count / counts.total()) for name, count in counts.most_common()}
 
 

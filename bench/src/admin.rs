@@ -10,8 +10,8 @@ use crate::messages::{self, Coordinated, Resource, TOPIC_ID_VERSION, Topic, api}
 use crate::producer::Identity;
 use crate::wire::Reader;
 
-/// How long a server may take over one administrative step.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a server may take over one administrative step: Apache Kafka may need over a minute for 9,900 partitions.
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// The Produce and Fetch versions of a run.
 #[derive(Clone, Copy, Debug)]

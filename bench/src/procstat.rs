@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Instant;
 
 use anyhow::{Context, Result};
+use rustix::time::{ClockId, clock_gettime};
 
 /// One look at a process.
 pub(crate) struct Sample {
-    taken: Instant,
+    /// By the machine's monotonic clock, in s.
+    taken_s: f64,
     /// By thread id: name, run time in ns, context switches.
     threads: BTreeMap<u32, Thread>,
     /// Time that all CPUs spent on anything but idling, in clock ticks of 10 ms.
@@ -25,6 +26,8 @@ struct Thread {
 
 /// What a process used between two looks.
 pub(crate) struct Usage {
+    /// Beginning of the window by the machine's monotonic clock, in s.
+    pub begun_s: f64,
     /// Length of the window, in s.
     pub wall_s: f64,
     /// CPU time of all threads, in s.
@@ -66,7 +69,8 @@ impl Sample {
             }
         }
         let (machine_busy, machine_stolen) = machine_ticks()?;
-        Ok(Self { taken: Instant::now(), threads, machine_busy, machine_stolen })
+        let now = clock_gettime(ClockId::Monotonic);
+        Ok(Self { taken_s: now.tv_sec as f64 + now.tv_nsec as f64 / 1e9, threads, machine_busy, machine_stolen })
     }
 
     /// CPU time of the threads alive now since each began, in s.
@@ -90,7 +94,8 @@ impl Sample {
         let mut by_name: Vec<_> = by_name.into_iter().map(|(name, cpu)| (name.to_owned(), cpu)).collect();
         by_name.sort_by(|a, b| b.1.total_cmp(&a.1));
         Usage {
-            wall_s: (self.taken - earlier.taken).as_secs_f64(),
+            begun_s: earlier.taken_s,
+            wall_s: self.taken_s - earlier.taken_s,
             cpu_s: cpu_ns as f64 / 1e9,
             switches,
             by_name,
@@ -156,6 +161,8 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
 
     #[test]

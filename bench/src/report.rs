@@ -119,6 +119,7 @@ fn common(target: &Target, measured: &Measured, work: &Work) -> Map<String, Valu
     let mut out = Map::new();
     put(&mut out, "server", json!(target.server));
     put(&mut out, "cell", json!(target.cell));
+    put(&mut out, "begun_s", json!(client.begun_s));
     put(&mut out, "window_s", round(wall));
     put(&mut out, "records", json!(work.records));
     put(&mut out, "requests", json!(work.requests));

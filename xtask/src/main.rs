@@ -6,6 +6,7 @@ mod differential;
 mod files;
 mod memory;
 mod oracle;
+mod rounds;
 mod scaling;
 mod target;
 mod test;

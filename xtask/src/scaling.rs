@@ -10,6 +10,7 @@ use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 
 use crate::bench::{build, figures, load};
+use crate::rounds::{median, range};
 
 /// Loads, as kbench's arguments.
 const LOADS: &[(&str, &str)] = &[
@@ -30,7 +31,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 2)]
     reactors: usize,
     /// Rounds; the medians are printed
-    #[arg(long, default_value = "3")]
+    #[arg(long, default_value = "5")]
     rounds: NonZero<usize>,
 }
 
@@ -50,11 +51,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             let (one, together, apart) = (cost(1, 1)?, cost(1, args.reactors)?, cost(args.reactors, 1)?);
             rounds.push([one, together, apart, together / one, together / apart]);
         }
-        let medians: [String; 5] = std::array::from_fn(|column| {
-            rounds.sort_by(|a, b| a[column].total_cmp(&b[column]));
-            format!("{:.2}", rounds[rounds.len() / 2][column])
-        });
-        println!("| {name} | {} |", medians.join(" | "));
+        let column = |at: usize| rounds.iter().map(move |round| round[at]);
+        let costs = [0, 1, 2].map(|at| format!("{:.2}", median(column(at))));
+        println!("| {name} | {} | {} | {} |", costs.join(" | "), range(column(3)), range(column(4)));
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use milena_testkit::{cache, oracle};
 use serde_json::json;
 
 use super::{Args, milena, release};
+use crate::rounds::{median, range};
 use crate::tools;
 
 /// A client's name, and its program with what comes before the command.
@@ -161,21 +162,4 @@ fn delete(server: &Server, topic: &str) -> Result<()> {
 
 fn succeeded(answer: &serde_json::Value) -> Result<()> {
     if answer["errorCode"] == 0 { Ok(()) } else { bail!("refused: {answer}") }
-}
-
-fn sorted(figures: impl Iterator<Item = f64>) -> Vec<f64> {
-    let mut figures: Vec<f64> = figures.collect();
-    figures.sort_by(f64::total_cmp);
-    figures
-}
-
-fn median(figures: impl Iterator<Item = f64>) -> f64 {
-    let figures = sorted(figures);
-    figures[figures.len() / 2]
-}
-
-/// The median, and between what it lies.
-fn range(figures: impl Iterator<Item = f64>) -> String {
-    let figures = sorted(figures);
-    format!("{:.2} ({:.2} to {:.2})", figures[figures.len() / 2], figures[0], figures[figures.len() - 1])
 }
