@@ -31,7 +31,7 @@ pub struct Api {
 }
 
 /// What a handler that waits answers with. It stays on its reactor.
-pub type LaterReply = Pin<Box<dyn Future<Output = Result<Reply, Refusal>>>>;
+pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, Refusal>>>>;
 
 /// How an API is served.
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ pub enum Handler {
     /// Decided by the controller, and answered when its records are durable; later requests of the connection wait.
     Decided(Decide, Refuse),
     /// Waits for something: owns a copy of the frame; later requests of the connection wait.
-    Later(fn(OwnedRequest, Arc<Services>) -> LaterReply),
+    Later(fn(OwnedRequest, Arc<Services>) -> HandlerFuture),
     /// Consecutive Produce requests of one wake-up, taken together.
     Produce,
     /// Answers at once or later, as it turns out.

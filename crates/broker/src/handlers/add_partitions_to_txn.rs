@@ -16,7 +16,7 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use super::end_txn::{FIRST_FENCED_VERSION, fenced};
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::replicas::is_internal;
 use crate::request::{OwnedRequest, Turns};
 use crate::services::Services;
@@ -37,7 +37,7 @@ struct Asked<'r> {
     topics: &'r [AddPartitionsToTxnTopic<'r>],
 }
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: AddPartitionsToTxnRequest<'_> = call.request()?;

@@ -11,14 +11,14 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use crate::authorized_operations;
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, Room, Turns};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::CONSUMER_GROUP_DESCRIBE, 0..=1, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: ConsumerGroupDescribeRequest<'_> = call.request()?;

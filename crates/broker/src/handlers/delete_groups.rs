@@ -9,14 +9,14 @@ use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, De
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, Turns};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DELETE_GROUPS, 0..=3, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: DeleteGroupsRequest<'_> = call.request()?;

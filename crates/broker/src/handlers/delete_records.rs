@@ -13,7 +13,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
 use crate::partition::Partition;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::replicas::{Topics, is_internal};
 use crate::request::OwnedRequest;
 use crate::services::Services;
@@ -24,7 +24,7 @@ pub const API: Api = Api::new(ApiKey::DELETE_RECORDS, 0..=2, Handler::Later(hand
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: DeleteRecordsRequest<'_> = call.request()?;

@@ -13,7 +13,7 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use crate::authorized_operations;
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, Room, Turns};
 use crate::services::Services;
 
@@ -25,7 +25,7 @@ const FIRST_NOT_FOUND_VERSION: i16 = 6;
 /// State of a group that does not exist.
 const DEAD: &str = "Dead";
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: DescribeGroupsRequest<'_> = call.request()?;

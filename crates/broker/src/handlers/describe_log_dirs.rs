@@ -17,7 +17,7 @@ use rustc_hash::FxHashSet;
 
 use crate::dispatch;
 use crate::partition::Partition;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::replicas::Topics;
 use crate::request::{Call, OwnedRequest, Refusal};
 use crate::services::Services;
@@ -26,7 +26,7 @@ use crate::services::Services;
 pub const API: Api = Api::new(ApiKey::DESCRIBE_LOG_DIRS, 1..=5, Handler::Later(serve));
 
 /// A file system may take its time to say how large it is, and the lock of each partition is taken.
-fn serve(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn serve(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(dispatch::hand_over(&services.readers, request, &services, handle))
 }
 

@@ -10,14 +10,14 @@ use milena_protocol::messages::describe_transactions_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, Room, Turns};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: DescribeTransactionsRequest<'_> = call.request()?;

@@ -8,7 +8,7 @@ use milena_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
@@ -22,7 +22,7 @@ const FIRST_EPOCH_BUMP_VERSION: i16 = 5;
 /// Version of transactions that such clients speak.
 const EPOCH_BUMP: i16 = 2;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: EndTxnRequest<'_> = call.request()?;

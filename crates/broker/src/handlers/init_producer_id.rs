@@ -9,7 +9,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use super::end_txn::fenced;
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
@@ -19,7 +19,7 @@ pub const API: Api = Api::new(ApiKey::INIT_PRODUCER_ID, 0..=5, Handler::Later(ha
 /// First version that tells a fenced producer so.
 const FIRST_FENCED_VERSION: i16 = 4;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: InitProducerIdRequest<'_> = call.request()?;

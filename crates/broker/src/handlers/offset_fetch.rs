@@ -15,7 +15,7 @@ use milena_protocol::messages::offset_fetch_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, Refusal, Room, Turns};
 use crate::services::Services;
 
@@ -29,7 +29,7 @@ const FIRST_GROUPS_VERSION: i16 = 8;
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let version = call.header.version;

@@ -15,7 +15,7 @@ use milena_records::EndTransaction;
 use crate::dispatch::frame;
 use crate::partition::Partition;
 use crate::purgatory::Waiting;
-use crate::registry::{Api, Handler, LaterReply};
+use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, Turns};
 use crate::services::Services;
 
@@ -28,7 +28,7 @@ const NO_VERSION: i8 = -1;
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::WRITE_TXN_MARKERS, 1..=2, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, services: Arc<Services>) -> LaterReply {
+fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: WriteTxnMarkersRequest<'_> = call.request()?;
