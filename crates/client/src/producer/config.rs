@@ -82,7 +82,7 @@ impl ProducerConfig {
 /// | `compression.gzip.level`, `compression.lz4.level`, `compression.zstd.level` | -1, 9, 3 | how hard |
 /// | `retries` | 2147483647 | how often a batch is tried again, within the next |
 /// | `delivery.timeout.ms` | 120000 | how long a record may take until its fate is known |
-/// | `max.in.flight.requests.per.connection` | 5 | requests that wait for answers of one broker |
+/// | `max.in.flight.requests.per.connection` | 5 | requests that wait for answers of one broker; with idempotence the first batch of a partition is answered before its second leaves |
 /// | `partitioner.class` | | `RoundRobinPartitioner`, with or without its package, or as [`partitioner`](Self::partitioner) says; without it keys decide |
 /// | `partitioner.ignore.keys` | `false` | whether keys have no say in the partition |
 /// | `partitioner.adaptive.partitioning.enable` | `true` | whether partitions that are behind get fewer records |

@@ -300,7 +300,7 @@ impl Sender {
         let Some(identity) = self.identity else { return false };
         let partition = self.partitions.entry(key).or_default();
         if !partition.is_idle() {
-            return partition.sequences.are_sound(identity);
+            return partition.sequences.allow_pipelining(identity);
         }
         // A transactional producer has its new epoch when the transaction is aborted.
         if partition.settle(identity) || self.transactional.is_some() {

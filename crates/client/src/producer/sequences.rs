@@ -31,6 +31,8 @@ pub(super) struct Sequences {
     repair: Repair,
     /// A batch was given up that the broker may have or not.
     in_doubt: bool,
+    /// The broker has a batch of this producer id. Until then it takes any sequence, also one that has overtaken the first.
+    is_known: bool,
 }
 
 impl Sequences {
@@ -50,6 +52,7 @@ impl Sequences {
     pub(super) fn written(&mut self, next: i32) {
         self.expected = next;
         self.in_doubt = false;
+        self.is_known = true;
     }
 
     /// The broker has refused a batch for good.
@@ -74,9 +77,14 @@ impl Sequences {
         self.repair == Repair::NewEpoch || self.in_doubt && (is_idle || self.repair == Repair::Renumber)
     }
 
-    /// Whether batches may go on as `current` while others are on their way.
+    /// Whether batches may go on as `current`.
     pub(super) fn are_sound(&self, current: Identity) -> bool {
         self.identity == Some(current) && self.repair == Repair::Nothing
+    }
+
+    /// Whether they may while others are on their way: the broker would refuse those that follow one that it refuses.
+    pub(super) fn allow_pipelining(&self, current: Identity) -> bool {
+        self.is_known && self.are_sound(current)
     }
 
     /// Whether batches that wait must be numbered anew before they are sent again. Nothing of the partition is on its way.
@@ -87,6 +95,7 @@ impl Sequences {
     /// Goes on as `current`. What comes first is numbered by [`assign`](Self::assign) again.
     pub(super) fn restart(&mut self, current: Identity) {
         if self.identity != Some(current) {
+            self.is_known &= self.identity.is_some_and(|identity| identity.id == current.id);
             self.identity = Some(current);
             self.expected = 0;
         }

@@ -59,7 +59,8 @@ impl Log {
         if let Some(known) = self.batches.iter().find(|known| (known.0, known.1) == (first, next)) {
             return Ok(known.2);
         }
-        if first != self.batches.back().map_or(0, |last| last.1) {
+        // A producer that the partition has never heard of may begin anywhere.
+        if !self.values.is_empty() && first != self.batches.back().map_or(0, |last| last.1) {
             return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
         }
         self.epoch = batch.producer_epoch();
