@@ -8,6 +8,9 @@ use milena_client::protocol::messages::CreateTopicsRequest;
 use milena_client::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_client::{Client, ClientBuilder, Error, Target, check};
 
+/// Keeps records that say that they are old.
+pub const KEPT: (&str, &str) = ("retention.ms", "-1");
+
 /// A broker for one test; another process's if there is one to test against.
 pub struct Cluster {
     bootstrap: String,

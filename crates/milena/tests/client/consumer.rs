@@ -9,11 +9,10 @@ use milena_client::{
     Client, Compression, Consumer, Error, IsolationLevel, OffsetReset, Producer, Record, SeekTo, TopicPartition,
 };
 
-use crate::common::{Cluster, create_topic, eventually, unique};
+use crate::common::{Cluster, KEPT, create_topic, eventually, unique};
+use crate::read::{read_all, read_committed};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Keeps records that say that they are old.
-const KEPT: (&str, &str) = ("retention.ms", "-1");
 
 fn at(topic: &str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic, partition)
@@ -261,6 +260,8 @@ async fn records_of_aborted_and_open_transactions_are_not_received_by_those_who_
             transaction.abort().await.unwrap();
         }
     }
+    // Markers are written after the end of a transaction is answered; this waits for them.
+    read_committed(&client, &topic, 0).await;
     let producer = client.producer().transactional_id(unique("id")).build().unwrap();
     let open = producer.begin().await.unwrap();
     open.send(&Record::to(&topic).partition(0).value("50")).await.unwrap().await.unwrap();
@@ -325,6 +326,8 @@ async fn a_topic_that_is_created_anew_is_read_from_its_beginning() {
     let anew = NewTopic { partitions: Some(1), ..NewTopic::named(&topic) };
     // It is gone a moment after it was deleted.
     eventually(async || admin.create_topics(vec![anew.clone()], false).await?.remove(0).1).await;
+    // The broker serves the old one until it has followed the controller, as it has when it leads a later topic.
+    read_all(&client, &create_topic(&client, 1, &[]).await, 0).await;
     let producer = client.producer().build().unwrap();
     produce(&producer, &topic, 100..105).await;
     assert_eq!(values(&mut consumer, 5).await, (100..105).collect::<Vec<_>>());

@@ -6,7 +6,7 @@ use milena::testing::Broker;
 use milena_client::protocol::ErrorCode;
 use milena_client::{Acks, Client, Compression, Delivery, Error, Producer, Record};
 
-use crate::common::{Cluster, create_topic, unique};
+use crate::common::{Cluster, KEPT, create_topic, unique};
 use crate::read::{Read, read_all};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ async fn assert_numbers(client: &Client, topic: &str, count: usize) {
 async fn a_record_is_read_back_as_it_was_sent() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let topic = create_topic(&client, 1, &[]).await;
+    let topic = create_topic(&client, 1, &[KEPT]).await;
     let producer = client.producer().build().unwrap();
     let record = Record::to(&topic).key("k").value("v").timestamp(1_700_000_000_000);
     let headers = [("first", Some(&b"1"[..])), ("second", None)];
@@ -80,6 +80,8 @@ async fn every_kind_of_acks_gets_records_written() {
     let client = cluster.client();
     for acks in [Acks::None, Acks::Leader, Acks::All] {
         let topic = create_topic(&client, 1, &[]).await;
+        // Without acks, what comes before the leader is ready is lost.
+        assert!(read_all(&client, &topic, 0).await.is_empty());
         let producer = client.producer().acks(acks).build().unwrap();
         let sent = send_numbers(&producer, &topic, 0..100).await;
         producer.close(PATIENCE).await;
@@ -209,9 +211,12 @@ async fn a_topic_or_partition_that_does_not_exist_is_told_in_time() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
-    let producer = client.producer().max_block(Duration::from_millis(300)).build().unwrap();
-    let error = producer.send(&Record::to(&topic).partition(1)).await.unwrap_err();
+    // With the topic known, no answer has to come within the time.
+    read_all(&client, &topic, 0).await;
+    let hasty = client.producer().max_block(Duration::from_millis(300)).build().unwrap();
+    let error = hasty.send(&Record::to(&topic).partition(1)).await.unwrap_err();
     assert!(matches!(&error, Error::Timeout { last: Some(_), .. }), "{error}");
+    let producer = client.producer().build().unwrap();
     let error = producer.send(&Record::to("not a topic")).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::INVALID_TOPIC_EXCEPTION), "{error}");
 }
@@ -269,4 +274,28 @@ async fn nothing_is_lost_or_doubled_when_the_broker_goes_and_comes_back() {
         delivery.await.unwrap();
     }
     assert_numbers(&client, &topic, 3000).await;
+}
+
+#[tokio::test]
+async fn a_higher_level_of_compression_takes_fewer_bytes() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let admin = client.admin();
+    let value: String =
+        (0..5000).map(|number| format!("order {} of shop {};", number * number % 997, number % 13)).collect();
+    let stored = async |codec: &str, level: &str| {
+        let topic = create_topic(&client, 1, &[]).await;
+        let settings = [("compression.type", codec), (&format!("compression.{codec}.level"), level)];
+        let producer = client.producer().properties(settings).unwrap().build().unwrap();
+        producer.send(&Record::to(&topic).value(&value)).await.unwrap().await.unwrap();
+        producer.close(PATIENCE).await;
+        let brokers: Vec<i32> =
+            admin.describe_cluster().await.unwrap().brokers.iter().map(|broker| broker.id).collect();
+        let dirs = admin.describe_log_dirs(&brokers).await.unwrap().into_iter().flat_map(|(_, dirs)| dirs.unwrap());
+        dirs.flat_map(|dir| dir.replicas).find(|(partition, _)| *partition.topic == topic).unwrap().1.size
+    };
+    for (codec, high) in [("gzip", "9"), ("lz4", "17"), ("zstd", "19")] {
+        let (low, high) = (stored(codec, "1").await, stored(codec, high).await);
+        assert!(high < low, "{codec}: {high} bytes, and {low} at level 1");
+    }
 }
