@@ -8,13 +8,16 @@ use milena_net::spare;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use crate::partition::Partition;
+use crate::request::Turns;
 
 /// A place among the waiters of several partitions; given up when dropped.
 pub struct Waiting {
     notify: Arc<Notify>,
     places: Vec<Place>,
+    turns: Turns,
 }
 
 /// A partition, and the ticket among its waiters.
@@ -33,12 +36,19 @@ impl Waiting {
             (partition, ticket)
         };
         places.extend(partitions.map(join));
-        Self { notify, places }
+        Self { notify, places, turns: Turns::default() }
     }
 
     /// Comes back when one of them may have changed.
     pub async fn changed(&self) {
         self.notify.notified().await;
+    }
+
+    /// Whether that is so before the deadline. Partitions that change during every look at them put off neither the deadline nor
+    /// the other connections of the reactor.
+    pub async fn changed_before(&mut self, deadline: Instant) -> bool {
+        self.turns.part().await;
+        Instant::now() < deadline && timeout_at(deadline, self.changed()).await.is_ok()
     }
 }
 
@@ -99,5 +109,25 @@ impl Waiters {
         for notify in self.waiting.lock().by_ticket.values() {
             notify.notify_one();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn news_without_a_pause_leaves_time_to_others_and_ends_at_the_deadline() {
+        let mut waiting = Waiting::join(std::iter::empty());
+        let other = tokio::spawn(async {});
+        for _ in 0..1000 {
+            waiting.notify.notify_one();
+            assert!(waiting.changed_before(Instant::now() + Duration::from_secs(3600)).await);
+        }
+        assert!(other.is_finished());
+        waiting.notify.notify_one();
+        assert!(!waiting.changed_before(Instant::now()).await);
     }
 }

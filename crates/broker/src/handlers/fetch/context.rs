@@ -101,13 +101,14 @@ pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Refusa
         open_session(&mut request, version, &services.replicas.topics(), &services.fetch_sessions);
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
+    let max_bytes = request.max_bytes.min(services.config().fetch_max_bytes()).min(MOST_BYTES);
     let fetch = Fetch {
         version,
         node_id: services.node.id,
         correlation_id: call.header.correlation_id,
         max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
-        min_bytes: i64::from(request.min_bytes),
-        max_bytes: i64::from(request.max_bytes.min(services.config().fetch_max_bytes()).min(MOST_BYTES)),
+        min_bytes: i64::from(request.min_bytes.min(max_bytes)),
+        max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
         replica,
         partitions,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use milena_net::{Outgoing, Reply};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::context::Fetch;
 use super::read::{Reach, read};
@@ -16,7 +16,7 @@ use crate::services::Services;
 /// Answers when enough has come, at the latest after the fetch's longest wait.
 pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> Result<Reply, Refusal> {
     let deadline = Instant::now() + fetch.max_wait;
-    let waiting = {
+    let mut waiting = {
         let mut partitions = fetch.partitions.lock();
         Waiting::join(partitions.slots().iter().filter_map(|slot| slot.place.as_ref().ok()).cloned())
     };
@@ -43,7 +43,7 @@ pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> R
                 return Ok(Reply::frame(answer));
             }
         }
-        is_late = timeout_at(deadline, waiting.changed()).await.is_err();
+        is_late = !waiting.changed_before(deadline).await;
     }
 }
 
