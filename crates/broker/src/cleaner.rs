@@ -23,7 +23,7 @@ use crate::storage::Storage;
 use budget::Budget;
 use choice::{Choices, Chosen};
 
-/// While there is no log to clean, the settings are looked at this often.
+/// While there is no log to clean, or no budget for it, the settings are looked at this often.
 const GLANCE: Duration = Duration::from_secs(1);
 /// Looking for a log without a pause would keep a core busy.
 const LEAST_BACKOFF: Duration = Duration::from_millis(10);
@@ -124,13 +124,12 @@ impl Shared {
         goes_on && !threads.stopping
     }
 
-    /// Waits; false when the broker is stopping.
-    fn wait(&self, duration: Duration) -> bool {
+    /// Waits, but not beyond the beginning of a stop.
+    fn wait(&self, duration: Duration) {
         let mut threads = self.threads.lock();
-        if !threads.stopping && !duration.is_zero() {
+        if !threads.stopping {
             self.stop.wait_for(&mut threads, duration);
         }
-        !threads.stopping
     }
 
     fn run(self: Arc<Self>, number: usize) {
@@ -247,19 +246,24 @@ struct AtWork<'c> {
 }
 
 impl Host for AtWork<'_> {
-    fn go_on(&mut self, bytes: u64) -> bool {
-        let partition = self.partition;
-        let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_moving();
-        if must_stop || !partition.settings().log.compact || !self.shared.goes_on(self.number) {
-            return false;
-        }
-        let rate = self.shared.live.config.load().log_cleaner_io_max_bytes_per_second();
-        let wait = self.shared.budget.lock().charge(bytes, rate, self.shared.storage.monotonic());
+    fn go_on(&mut self, mut bytes: u64) -> bool {
         if self.turn_begun.elapsed() >= TURN {
             std::thread::yield_now();
             self.turn_begun = Instant::now();
         }
-        self.shared.wait(wait)
+        let (partition, shared) = (self.partition, self.shared);
+        loop {
+            let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_moving();
+            if must_stop || !partition.settings().log.compact || !shared.goes_on(self.number) {
+                return false;
+            }
+            let rate = shared.live.config.load().log_cleaner_io_max_bytes_per_second();
+            let wait = shared.budget.lock().charge(std::mem::take(&mut bytes), rate, shared.storage.monotonic());
+            if wait.is_zero() {
+                return true;
+            }
+            shared.wait(wait.min(GLANCE));
+        }
     }
 
     fn high_watermark(&self) -> i64 {

@@ -10,13 +10,18 @@ const AHEAD: Duration = Duration::from_millis(300);
 pub(super) struct Budget {
     /// When everything that was charged is paid off, on the monotonic clock.
     paid_at: Duration,
+    /// At which it was charged, bytes a second.
+    rate: f64,
 }
 
 impl Budget {
-    /// Charges bytes at `rate` (bytes a second); returns how long to wait now.
+    /// Charges bytes at `rate` (bytes a second); returns how long to wait now. What was charged at another rate is forgotten.
     pub(super) fn charge(&mut self, bytes: u64, rate: f64, now: Duration) -> Duration {
+        if rate.to_bits() != self.rate.to_bits() {
+            *self = Self { paid_at: now, rate };
+        }
         let seconds = bytes as f64 / rate;
-        // What would take longer than a day is waited for in pieces.
+        // A rate of 0 would make it endless.
         let cost = if seconds > 0.0 { Duration::from_secs_f64(seconds.min(86_400.0)) } else { Duration::ZERO };
         self.paid_at = self.paid_at.max(now) + cost;
         let ahead = self.paid_at - now;

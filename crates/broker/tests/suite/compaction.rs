@@ -192,3 +192,16 @@ fn without_the_cleaner_nothing_is_cleaned_and_a_damaged_log_is_left_to_be_read()
     assert_eq!(Stored::split(&fetch_all(&mut client, "damaged", 0)).unwrap().len(), 5);
     assert!(!cleaner_checkpoint(&node).contains("damaged"));
 }
+
+#[test]
+fn a_cleaner_without_a_budget_gets_nowhere_and_goes_on_when_it_is_given_one() {
+    let node = Node::start_with(&[QUICK, &["log.cleaner.io.max.bytes.per.second=0.001"]].concat());
+    let mut client = node.client();
+    create_topic(&mut client, "t", 1, &SMALL);
+    fill(&mut client, "t");
+    // Many backoffs; however long it is, the budget is not enough for one batch.
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(records(&mut client, "t").len(), 9);
+    alter(&mut client, 4, "", "log.cleaner.io.max.bytes.per.second", "1000000000");
+    settles(&mut client, "t", CLEAN);
+}
