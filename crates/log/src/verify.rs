@@ -6,6 +6,7 @@ mod cursor;
 mod directory;
 mod segment;
 
+use std::collections::HashSet;
 use std::ops::AddAssign;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -107,7 +108,8 @@ pub fn verify_partition(
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
-    let mut partition = Partition { home: &home, condition, report, names: &names, epochs: None };
+    let in_transaction = HashSet::new();
+    let mut partition = Partition { home: &home, condition, report, names: &names, epochs: None, in_transaction };
     partition.epochs = partition.read_epochs();
     partition.small_files(&bases, only);
     let mut verified = Verified { partitions: 1, ..Verified::default() };
@@ -140,6 +142,8 @@ struct Partition<'v> {
     names: &'v [String],
     /// `None` where there is no file that can be understood.
     epochs: Option<EpochCache>,
+    /// Producers of whose transaction the walk has seen records, and no marker yet.
+    in_transaction: HashSet<i64>,
 }
 
 impl Partition<'_> {

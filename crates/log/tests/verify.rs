@@ -257,10 +257,22 @@ fn aborted_transactions_that_are_none_are_found_and_made_anew() {
         assert_eq!(rebuilt(&disk).changed, [TXN_INDEX], "{damaged:?}");
         assert_eq!(file(&disk, TXN_INDEX), bytes, "{damaged:?}");
     }
-    let disk = with_transactions();
-    disk.remove_file(&dir().join(TXN_INDEX)).unwrap();
-    rebuilt(&disk);
-    assert_eq!(file(&disk, TXN_INDEX), bytes);
+}
+
+#[test]
+fn an_abort_that_its_index_lacks_is_found_and_entered_again() {
+    let (missing, emptied) = (with_transactions(), with_transactions());
+    missing.remove_file(&dir().join(TXN_INDEX)).unwrap();
+    write_file(&emptied, TXN_INDEX, &[]);
+    for disk in [missing, emptied] {
+        let problems = checked(&disk, Condition::Stopped).problems;
+        assert!(
+            matches!(&problems[..], [one] if one.starts_with(TXN_INDEX) && one.contains("producer 7")),
+            "{problems:?}"
+        );
+        rebuilt(&disk);
+        assert_eq!(file(&disk, TXN_INDEX), file(&with_transactions(), TXN_INDEX));
+    }
 }
 
 #[test]

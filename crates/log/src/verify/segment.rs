@@ -145,6 +145,7 @@ impl Partition<'_> {
                     match misplaced(walk, &batch, behind, next) {
                         Some(what) => self.misplaced_batch(path, walk, &batch, is_last, &what),
                         None => {
+                            self.transaction(walk, &batch, &mut window, is_last).context("reading", path)?;
                             self.aborted_entries(walk, &batch, &mut window, is_last).context("reading", path)?;
                             self.batch(path, walk, &batch, is_last);
                         }
@@ -177,6 +178,8 @@ impl Partition<'_> {
         is_last: bool,
         reason: String,
     ) -> Result<Option<u64>> {
+        // It may have been a marker.
+        self.in_transaction.clear();
         let torn = is_last && is_torn(file, walk.position, size).context("reading", path)?;
         let behind = size - walk.position;
         let mut bytes = [0; BATCH_OVERHEAD];
@@ -274,6 +277,31 @@ impl Partition<'_> {
             }
             cursor.advance();
         }
+    }
+
+    /// The marker that aborts records must have an entry, or readers take them for committed ones.
+    fn transaction(
+        &mut self,
+        walk: &Walk,
+        batch: &Header,
+        window: &mut Window<'_>,
+        is_last: bool,
+    ) -> std::io::Result<()> {
+        if batch.is_transactional() && !batch.is_control() && batch.count > 0 {
+            self.in_transaction.insert(batch.producer_id);
+        }
+        let Some(end) = end_transaction(window, batch)? else { return Ok(()) };
+        let aborts_records = self.in_transaction.remove(&batch.producer_id) && !end.committed;
+        let entry = walk.aborted.as_ref().and_then(Cursor::peek);
+        // The index of the last segment is complete only after a stop.
+        let is_complete = !is_last || self.condition == Condition::Stopped;
+        if aborts_records && is_complete && entry.is_none_or(|entry| entry.last_offset > batch.last_offset) {
+            let (producer, offset) = (batch.producer_id, batch.last_offset);
+            let what =
+                format!("lacks the abort of producer {producer} at offset {offset}: its records count as committed");
+            self.problem(&self.home.segment_file(walk.base, TXN_INDEX), None, what);
+        }
+        Ok(())
     }
 
     /// Entries up to and with this batch: each ends with the marker of an abort.
