@@ -13,6 +13,7 @@ mod failing;
 mod hanging;
 mod hops;
 mod killed;
+mod many;
 mod order;
 mod tools;
 
@@ -33,13 +34,15 @@ use clients::Tools;
 
 const TOPIC: &str = "left-behind";
 const PARTITIONS: i32 = 3;
+/// How long a broker that answers may need until it leads its partitions.
+const LEADS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Options of `cargo xtask files`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     server: crate::target::Target,
-    /// Only these parts, with commas between them: left, dump, hops, compacted, tools, faces, faces-kafka, damaged, broken, failing, killed, order
+    /// Only these parts, with commas between them: left, dump, hops, compacted, tools, faces, faces-kafka, damaged, broken, failing, killed, order, many
     #[arg(long)]
     only: Option<String>,
 }
@@ -50,7 +53,7 @@ type Part = fn(&Options, &Path) -> Result<usize>;
 /// Parts that run at the same time.
 const PARTS_AT_ONCE: usize = 2;
 
-const PARTS: [(&str, Part); 12] = [
+const PARTS: [(&str, Part); 13] = [
     ("left", left),
     ("dump", dumps),
     ("hops", hops),
@@ -63,6 +66,7 @@ const PARTS: [(&str, Part); 12] = [
     ("failing", |options, _| failing::disks(options)),
     ("killed", |options, _| killed::storms(options)),
     ("order", |options, _| order::of_calls(options)),
+    ("many", |options, _| many::starts(options)),
 ];
 
 /// Runs the check and says how much it covered.
@@ -248,7 +252,8 @@ fn produce(client: &mut RawClient, partition: i32, batch: &[u8]) -> Result<i64> 
     let records = milena_testkit::wire::base64(batch);
     let topic = json!({"name": TOPIC, "partitionData": [{"index": partition, "records": records}]});
     let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]});
-    for _ in 0..200 {
+    let until = Instant::now() + LEADS_WITHIN;
+    while Instant::now() < until {
         let reply = client.call("Produce", 9, &body)?;
         let answer = &reply["responses"][0]["partitionResponses"][0];
         match answer["errorCode"].as_i64() {

@@ -62,7 +62,7 @@ impl Flusher {
         let flusher = Arc::clone(self);
         thread.run(move || {
             if partition.take_roll_turn() {
-                // A stop does wait, so it has all threads.
+                // A stop waits for these flushes, so it spreads them over all threads.
                 let stopping = flusher.roll_threads.lock().is_none();
                 if stopping { flusher.queue(partition) } else { flush(&partition) }
             }

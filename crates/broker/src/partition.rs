@@ -219,9 +219,13 @@ impl Partition {
         self.note_error(&LogError::Io { operation: "reading", path, source });
     }
 
-    /// To be told of every error of its log: one of the disk takes the directory offline.
+    /// To be told of every error of its log: one of the disk takes the directory offline. That the files of a deleted
+    /// partition are gone is none.
     pub fn note_error(&self, error: &LogError) {
-        self.directory().note_error(error);
+        let is_missing = matches!(error, LogError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
+        if !(is_missing && self.is_retired()) {
+            self.directory().note_error(error);
+        }
     }
 
     fn check_online(&self) -> Result<(), LogError> {

@@ -63,7 +63,7 @@ mod tests {
     use milena_records::BatchBuilder;
 
     use super::*;
-    use crate::partition::TopicIdentity;
+    use crate::partition::{Isolation, TopicIdentity};
     use crate::settings::PartitionSettings;
     use crate::storage::New;
     use crate::test_image::id;
@@ -160,5 +160,17 @@ mod tests {
         world.clock.advance(DAY);
         world.storage.delete_due();
         assert!(world.disk.list(Path::new("/data")).unwrap().iter().all(|entry| !entry.is_dir));
+    }
+
+    #[test]
+    fn a_read_that_comes_too_late_for_a_deleted_partition_does_not_fail_its_directory() {
+        let world = World::new(&[]);
+        world.partition.retire();
+        world.storage.delete_later(&world.partition);
+        world.clock.advance(DAY);
+        world.storage.delete_due();
+        let late = world.partition.read(0, 1000, true, Isolation::Uncommitted);
+        assert!(matches!(late, Err(LogError::Io { .. })), "its files are closed and gone");
+        assert!(!world.partition.directory().is_offline());
     }
 }

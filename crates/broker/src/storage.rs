@@ -16,8 +16,8 @@ mod placing;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_io::{Clock, Disk};
@@ -39,6 +39,9 @@ pub use directory::{Directory, Fatal};
 pub use moving::Move;
 pub use open::{OpenReport, Opened, Wanted};
 pub use placing::{EVERY_DIRECTORY, New};
+
+/// More new partitions than this are synced with their whole file system: two syncs for each would take seconds.
+const MOST_SYNCED_APART: usize = 100;
 
 /// All log directories.
 pub struct Storage {
@@ -70,8 +73,10 @@ struct Deletion {
 
 /// What waits for its deletion under its last name.
 enum Deleted {
-    /// The directory of a deleted partition.
-    Partition(PathBuf),
+    /// The directory of a deleted partition, which may live on: in the session of a consumer that has gone, for one.
+    Partition(PathBuf, Weak<Partition>),
+    /// The directory of a log that is no partition's.
+    Directory(PathBuf),
     /// A file of a removed segment.
     File(PathBuf),
 }
@@ -145,7 +150,7 @@ impl Storage {
     }
 
     /// Moves a retired partition's directory out of the way; its files go after `file.delete.delay.ms`.
-    pub fn delete_later(&self, partition: &Partition) {
+    pub fn delete_later(&self, partition: &Arc<Partition>) {
         // What fails is found at the next start, which deletes it: its topic is gone.
         let _ = self.drop_future(partition);
         let mut log = partition.log();
@@ -155,11 +160,12 @@ impl Storage {
         }
         if let Err(error) = log.rename_for_deletion(fastrand::u128(..)) {
             tracing::error!(%partition, %error, "a deleted partition's directory can't be moved away");
-            partition.note_error(&error);
+            partition.directory().note_error(&error);
             return;
         }
         partition.directory().partitions.fetch_sub(1, Ordering::Relaxed);
-        self.queue_deletions([Deleted::Partition(log.dir().to_owned())], partition.settings().file_delete_delay_ms);
+        let deleted = Deleted::Partition(log.dir().to_owned(), Arc::downgrade(partition));
+        self.queue_deletions([deleted], partition.settings().file_delete_delay_ms);
     }
 
     /// Queues what is removed after `delay_ms` (`file.delete.delay.ms`).
@@ -177,6 +183,14 @@ impl Storage {
     pub fn sync_created(&self) {
         let created = std::mem::take(&mut *self.created.lock());
         if created.is_empty() {
+            return;
+        }
+        if created.len() > MOST_SYNCED_APART {
+            for directory in self.online() {
+                if let Err(error) = directory.files.sync_file_system() {
+                    self.sync_failed(directory.path(), &error);
+                }
+            }
             return;
         }
         for path in created {
@@ -224,12 +238,18 @@ impl Storage {
         let now_ms = self.clock.now_ms();
         let due: Vec<Deletion> = self.deletions.lock().extract_if(.., |deletion| deletion.due_ms <= now_ms).collect();
         for deletion in due {
-            let (Deleted::Partition(path) | Deleted::File(path)) = &deletion.what;
+            let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
             let removed = match &deletion.what {
-                Deleted::Partition(path) => self.disk.remove_dir_all(path),
+                Deleted::Partition(path, _) | Deleted::Directory(path) => self.disk.remove_dir_all(path),
                 Deleted::File(path) => self.disk.remove_file(path),
             };
+            // Only now can nobody open them again.
+            if let Deleted::Partition(_, partition) = &deletion.what
+                && let Some(partition) = partition.upgrade()
+            {
+                partition.log().release_files();
+            }
             match removed {
                 // A segment's file has gone with its partition.
                 Err(source) if source.kind() != std::io::ErrorKind::NotFound => {

@@ -273,9 +273,12 @@ impl LogDirectory {
         result
     }
 
-    /// Through the lock's open file, which hears of every write back that has failed since the start: syncing a log whose pages were lost
-    /// before succeeds.
-    fn sync_file_system(&self) -> Result<()> {
+    /// Makes all files and names of its file system durable. Through the lock's open file, which hears of every write back that has failed
+    /// since the start: syncing a log whose pages were lost before succeeds.
+    ///
+    /// # Errors
+    /// [`LogError::Io`]; each failure is told once.
+    pub fn sync_file_system(&self) -> Result<()> {
         let synced = match &*self.lock.lock() {
             Some(lock) => lock.sync_file_system(),
             None => self.disk.sync_file_system(&self.path),

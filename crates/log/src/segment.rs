@@ -124,6 +124,17 @@ impl Segment {
         self.file = OnceLock::new();
     }
 
+    /// The same for the index files.
+    pub(crate) fn release_indexes(&mut self) {
+        if let Some(indexes) = self.indexes.get_mut() {
+            indexes.offsets.release();
+            indexes.times.release();
+        }
+        if let Some(aborted) = &mut self.aborted {
+            aborted.release();
+        }
+    }
+
     /// Both indexes, loaded at the first use.
     pub(crate) fn indexes(&self, home: &Home) -> Result<&Indexes> {
         if let Some(indexes) = self.indexes.get() {
@@ -174,15 +185,6 @@ impl Segment {
         self.aborted = None;
         self.indexes_synced = false;
         remove_if_there(home, &home.segment_file(self.base_offset, TXN_INDEX))
-    }
-
-    /// Completes the file of the transaction index.
-    pub(crate) fn finish_aborted(&mut self, home: &Home) -> Result<()> {
-        let Some(aborted) = &mut self.aborted else { return Ok(()) };
-        aborted.write_out(home)?;
-        aborted.trim(home)?;
-        aborted.release();
-        Ok(())
     }
 
     /// Puts rebuilt indexes in place of whatever was loaded.
@@ -399,9 +401,11 @@ impl Segment {
         indexes.write_out(home)?;
         indexes.offsets.trim(home)?;
         indexes.times.trim(home)?;
-        indexes.offsets.release();
-        indexes.times.release();
-        self.finish_aborted(home)?;
+        if let Some(aborted) = &mut self.aborted {
+            aborted.write_out(home)?;
+            aborted.trim(home)?;
+        }
+        self.release_indexes();
         let Some(Tail { reserved, length, .. }) = self.tail else { return Ok(false) };
         let shortened = length > self.size;
         if shortened {

@@ -200,7 +200,7 @@ impl Storage {
                 Ok(Some((left, path))) => {
                     tracing::info!(%partition, from = %left.path().display(), to = %future.directory.path().display(), "a partition has moved");
                     left.partitions.fetch_sub(1, Ordering::Relaxed);
-                    self.queue_deletions([Deleted::Partition(path)], partition.settings().file_delete_delay_ms);
+                    self.queue_deletions([Deleted::Directory(path)], partition.settings().file_delete_delay_ms);
                 }
                 Ok(None) => self.mover.queue(partition),
                 Err(error) => {

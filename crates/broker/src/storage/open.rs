@@ -154,7 +154,7 @@ impl Storage {
 
     /// Has a partition's directory removed soon.
     pub(super) fn delete_soon(&self, path: PathBuf) {
-        self.queue_deletions([Deleted::Partition(path)], 0);
+        self.queue_deletions([Deleted::Directory(path)], 0);
     }
 
     /// Where a directory's partitions are. Those that wait for their deletion are queued for it.

@@ -156,6 +156,17 @@ fn a_checkpoint_or_a_sync_that_fails_takes_its_directory_offline() {
 }
 
 #[test]
+fn many_new_partitions_are_made_durable_by_one_sync_for_each_directory() {
+    let node = Node::new();
+    let made: Vec<PathBuf> = (0..200).map(|index| node.create("u", index).unwrap().log().dir().to_owned()).collect();
+    let before = node.disk.steps();
+    node.storage.sync_created();
+    assert_eq!(node.disk.steps() - before, 3);
+    node.disk.restart();
+    assert!(made.iter().all(|dir| milena_log::read_topic_id(&node.disk, dir).unwrap().is_some()));
+}
+
+#[test]
 fn a_full_disk_takes_nothing_offline_and_appends_succeed_when_there_is_space() {
     let node = Node::new();
     node.fail(FaultKind::NoSpace, StepKind::Write, "/b/");

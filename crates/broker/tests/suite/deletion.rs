@@ -7,7 +7,7 @@ use milena_testkit::client::RawClient;
 use serde_json::{Value, json};
 
 use crate::common::child::Process;
-use crate::common::requests::{create_topic, fetch, produce};
+use crate::common::requests::{create_topic, delete_topic, fetch, fetch_request, produce};
 use crate::common::{Node, TempDir, format_directory};
 
 /// Long before the limit of any test's topic.
@@ -106,4 +106,27 @@ fn a_limit_that_is_set_while_a_topic_is_in_use_takes_effect() {
     set(&mut client, "cleanup.policy", "");
     produce_six(&mut client);
     assert_eq!((delete_records(&mut client, 7)["lowWatermark"].as_i64(), offset(&mut client, -1)), (Some(7), 12));
+}
+
+#[test]
+fn the_session_of_a_consumer_that_has_gone_keeps_no_file_of_a_deleted_topic_open() {
+    let node = Node::start();
+    let mut client = node.client();
+    let id = create_topic(&mut client, "t", 1, &[("retention.ms", "-1"), ("file.delete.delay.ms", "0")]);
+    produce_six(&mut client);
+    let mut opening = fetch_request("t", &id, 0, 0);
+    opening["sessionEpoch"] = 0.into();
+    assert_ne!(node.client().call("Fetch", 12, &opening).unwrap()["sessionId"], 0);
+    let partition = node.data_dir().canonicalize().unwrap().join("t-0").display().to_string();
+    let is_open = || {
+        let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten().flat_map(|fd| fd.path().read_link());
+        open.any(|file| file.to_string_lossy().starts_with(&partition))
+    };
+    assert!(is_open());
+    delete_topic(&mut client, "t");
+    let patience = Instant::now() + Duration::from_secs(60);
+    while is_open() {
+        assert!(Instant::now() < patience, "the disk does not get its space back");
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }

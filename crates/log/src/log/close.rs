@@ -153,6 +153,14 @@ impl Log {
         Ok(())
     }
 
+    /// Lets go of all files until they are needed again. A removed file keeps its space for as long as it is open.
+    pub fn release_files(&mut self) {
+        for segment in &mut self.segments {
+            segment.release();
+            segment.release_indexes();
+        }
+    }
+
     /// The directory's name.
     pub(super) fn dir_name(&self) -> Result<PartitionDirName> {
         let name = self.home.dir.file_name().and_then(|name| name.to_str()).and_then(PartitionDirName::parse);

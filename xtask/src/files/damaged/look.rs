@@ -1,10 +1,14 @@
 //! What a running server makes of a partition, in a line.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use milena_testkit::batch::Stored;
 use milena_testkit::client::RawClient;
 use milena_testkit::wire;
 use serde_json::{Value, json};
+
+use crate::files::LEADS_WITHIN;
 
 /// Records of a batch.
 pub(super) const RECORDS: i64 = 3;
@@ -36,11 +40,9 @@ pub(super) fn at(client: &mut RawClient, sound: &Sound) -> Result<String> {
 
 /// Waits until the broker leads the partition, if it ever does: it answers a moment before.
 fn led(client: &mut RawClient, topic: &str) -> Result<()> {
-    for _ in 0..1000 {
-        if offset(client, topic, -1)? != "error 6" {
-            break;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
+    let until = Instant::now() + LEADS_WITHIN;
+    while offset(client, topic, -1)? == "error 6" && Instant::now() < until {
+        std::thread::sleep(Duration::from_millis(10));
     }
     Ok(())
 }

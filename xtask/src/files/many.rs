@@ -1,0 +1,60 @@
+//! Starts with ten thousand partitions: after a stop nothing is read, after a kill the logs are checked on several threads.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use milena_testkit::batch::Batch;
+use milena_testkit::server::{Options, Server};
+
+use super::{LEADS_WITHIN, TOPIC, create, now, produce};
+
+const TOPICS: i32 = 50;
+/// Of each topic; those of one get records.
+const PARTITIONS: i32 = 200;
+
+/// Gives the number of checks.
+pub(super) fn starts(options: &Options) -> Result<usize> {
+    let mut server = options.clone().set("num.recovery.threads.per.data.dir", "4").start()?;
+    let mut client = server.client()?;
+    for name in (1..TOPICS).map(|number| format!("empty-{number}")).chain([TOPIC.to_owned()]) {
+        create(&mut client, &name, PARTITIONS)?;
+    }
+    append(&server, 0)?;
+    server.stop()?;
+    let told = start(&mut server)?;
+    ensure!(told == "10000 partitions, stopped in order last time; 0 checked, 0 bytes cut", "{told}");
+    append(&server, 1)?;
+    server.kill()?;
+    let told = start(&mut server)?;
+    ensure!(told.starts_with("10000 partitions, not stopped in order") && told.ends_with(" 0 bytes cut"), "{told}");
+    let recovered =
+        server.log().lines().filter(|line| line.contains("/10000 completed") && line.contains(TOPIC)).count();
+    ensure!(recovered == PARTITIONS as usize, "{recovered} logs with records are told to be recovered");
+    append(&server, 2)?;
+    Ok(3)
+}
+
+/// One record for each partition of the topic, which must get this offset.
+fn append(server: &Server, expected: i64) -> Result<()> {
+    let (mut client, batch) = (server.client()?, Batch::of(1, now()?).build());
+    for partition in 0..PARTITIONS {
+        let offset = produce(&mut client, partition, &batch)?;
+        ensure!(offset == expected, "partition {partition} goes on at {offset}, not at {expected}");
+    }
+    Ok(())
+}
+
+/// Starts it again, and gives what it says that it has found, which comes a moment after its first answer.
+fn start(server: &mut Server) -> Result<String> {
+    let before = server.log().len();
+    server.start()?;
+    let until = Instant::now() + LEADS_WITHIN;
+    while Instant::now() < until {
+        let log = server.log();
+        if let Some(line) = log[before..].split_inclusive('\n').find(|line| line.ends_with(" bytes cut\n")) {
+            return Ok(line.trim_start_matches("milena: ").trim_end().to_owned());
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    bail!("the start does not tell of its partitions")
+}
