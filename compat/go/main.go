@@ -266,8 +266,8 @@ func until(holds func() bool, what string) {
 	}
 }
 
-func hold(bootstrap string) {
-	m := join(bootstrap, "classic")
+func hold(bootstrap, protocol string) {
+	m := join(bootstrap, protocol)
 	until(func() bool { owned, _ := m.state(); return len(owned) == partitions }, "no assignment")
 	fmt.Println("holding")
 	select {}
@@ -312,7 +312,7 @@ func main() {
 	case "produce":
 		produce(ctx, os.Args[2], base)
 	case "hold":
-		hold(os.Args[2])
+		hold(os.Args[2], os.Args[4])
 	case "group":
 		number, err := strconv.ParseInt(os.Args[4], 10, 64)
 		must(err)

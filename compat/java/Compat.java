@@ -48,7 +48,7 @@ public class Compat {
             admin(bootstrap, base);
             autoCreated(bootstrap, base);
         } else if (args[0].equals("hold")) {
-            hold(bootstrap);
+            hold(bootstrap, args[3]);
         } else if (args[0].equals("group")) {
             group(bootstrap, Integer.parseInt(args[3]), args[4]);
         } else {
@@ -253,8 +253,8 @@ public class Compat {
         }
     }
 
-    static void hold(String bootstrap) {
-        var member = new Member(bootstrap, "classic");
+    static void hold(String bootstrap, String protocol) {
+        var member = new Member(bootstrap, protocol);
         pollUntil(List.of(member), () -> member.owned().size() == PARTITIONS, "no assignment");
         System.out.println("holding");
         while (true) member.poll();

@@ -90,7 +90,7 @@ def verify(bootstrap, base, writers):
 class Member:
     """A consumer in the group of this program, and the first offset that it saw of each partition."""
 
-    def __init__(self, bootstrap, protocol="classic"):
+    def __init__(self, bootstrap, protocol):
         own = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 300} if protocol == "classic" else {}
         self.consumer = Consumer({
             "bootstrap.servers": bootstrap,
@@ -125,8 +125,8 @@ def poll_until(members, holds, what):
             member.poll()
 
 
-def hold(bootstrap):
-    member = Member(bootstrap)
+def hold(bootstrap, protocol):
+    member = Member(bootstrap, protocol)
     poll_until([member], lambda: len(member.owned()) == PARTITIONS, "no assignment")
     print("holding", flush=True)
     while True:
@@ -164,7 +164,7 @@ if __name__ == "__main__":
     if phase == "produce":
         produce(bootstrap, base)
     elif phase == "hold":
-        hold(bootstrap)
+        hold(bootstrap, sys.argv[4])
     elif phase == "group":
         group(bootstrap, int(sys.argv[4]), sys.argv[5])
     else:

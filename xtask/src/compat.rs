@@ -17,6 +17,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Options, Server};
 use milena_testkit::{cache, oracle};
+use serde_json::json;
 
 use crate::tools;
 
@@ -50,8 +51,11 @@ pub(crate) struct Missing {
 const NAMES: [&str; 5] = ["java", "python", "go", "node", "kcat"];
 /// Those that know the consumer protocol of groups.
 const CONSUMER_PROTOCOL: [&str; 3] = ["java", "python", "go"];
+/// The session timeout of a member that is killed, ms.
+const SESSION_MS: &str = "6000";
 /// The coordinator tells members how often to be heard of, and they hear of changes then.
-const PATIENCE: [(&str, &str); 3] = [
+const PATIENCE: [(&str, &str); 4] = [
+    ("group.consumer.min.session.timeout.ms", SESSION_MS),
     ("group.consumer.min.heartbeat.interval.ms", "200"),
     ("group.consumer.heartbeat.interval.ms", "200"),
     ("group.consumer.assignment.interval.ms", "100"),
@@ -126,7 +130,7 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     let base = (now - 3_600_000).to_string();
     at_once(&clients, |client| phase(client, server, &["produce"], &base, &[]))?;
     read_all(&clients, server, &base)?;
-    at_once(clients.iter().filter(|client| client.shared), |client| hold_and_die(client, server, &base))?;
+    shorten_sessions(server)?;
     take_turns(&clients, server, &base, "0")?;
     server.stop()?;
     server.start()?;
@@ -186,11 +190,29 @@ fn run_and_kill(client: &Client, usual: &str, own: &str, server: &mut Server) ->
     if status.success() { Ok(()) } else { bail!("{} {own}: {status}", client.name) }
 }
 
-/// Every client takes its group through a turn.
+/// With the consumer protocol the session timeout is the group's, not the member's.
+fn shorten_sessions(server: &Server) -> Result<()> {
+    let configs = json!([{"name": "consumer.session.timeout.ms", "configOperation": 0, "value": SESSION_MS}]);
+    for name in CONSUMER_PROTOCOL {
+        let group = json!({"resourceType": 32, "resourceName": format!("{name}-group-consumer"), "configs": configs});
+        let answer = server.client()?.call("IncrementalAlterConfigs", 1, &json!({"resources": [group]}))?;
+        if answer["responses"][0]["errorCode"] != 0 {
+            bail!("the session timeout of {name}: {answer}");
+        }
+    }
+    Ok(())
+}
+
+/// Every client takes its group through a turn; in the first it takes over from a member that was killed.
 fn take_turns(clients: &[Client], server: &Server, base: &str, turn: &str) -> Result<()> {
-    let with = |protocol| move |client: &Client| phase(client, server, &["group"], base, &[turn, protocol]);
-    at_once(clients, with("classic"))?;
-    at_once(clients.iter().filter(|client| CONSUMER_PROTOCOL.contains(&client.name)), with("consumer"))
+    let take = |client: &Client, protocol| {
+        if turn == "0" && client.shared {
+            hold_and_die(client, server, base, protocol)?;
+        }
+        phase(client, server, &["group"], base, &[turn, protocol])
+    };
+    at_once(clients, |client| take(client, "classic"))?;
+    at_once(clients.iter().filter(|client| CONSUMER_PROTOCOL.contains(&client.name)), |client| take(client, "consumer"))
 }
 
 /// What clients mostly wait in is done at once.
@@ -207,9 +229,9 @@ fn at_once<'c>(
 }
 
 /// Starts the only member of the client's group, and kills it once it has its partitions.
-fn hold_and_die(client: &Client, server: &Server, base: &str) -> Result<()> {
+fn hold_and_die(client: &Client, server: &Server, base: &str, protocol: &str) -> Result<()> {
     let mut command = command(client, server, &["hold"], base);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut child = command.arg(protocol).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut said = String::new();
     let stdout = child.stdout.take().context("its output is piped")?;
     BufReader::new(stdout).read_line(&mut said)?;

@@ -12,7 +12,10 @@ use crate::common::requests::{create_topic, fetch_all, produce};
 
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
+const INVALID_TRANSACTION_TIMEOUT: i64 = 50;
 const GROUP_ID_NOT_FOUND: i64 = 69;
+const GROUP_MAX_SIZE_REACHED: i64 = 81;
+const UNSUPPORTED_ASSIGNOR: i64 = 112;
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
@@ -40,9 +43,13 @@ fn set(client: &mut RawClient, kind: i8, resource: &str, name: &str, value: &str
 }
 
 fn join_as_consumer(client: &mut RawClient, group: &str) -> Value {
+    join_with(client, group, "m", None)
+}
+
+fn join_with(client: &mut RawClient, group: &str, member: &str, assignor: Option<&str>) -> Value {
     let body = json!({
-        "groupId": group, "memberId": "m", "memberEpoch": 0, "rebalanceTimeoutMs": 600_000,
-        "subscribedTopicNames": ["t"], "topicPartitions": [],
+        "groupId": group, "memberId": member, "memberEpoch": 0, "rebalanceTimeoutMs": 600_000,
+        "subscribedTopicNames": ["t"], "topicPartitions": [], "serverAssignor": assignor,
     });
     client.call("ConsumerGroupHeartbeat", 1, &body).unwrap()
 }
@@ -87,6 +94,44 @@ fn the_migration_policy_says_which_way_a_group_with_members_changes_its_protocol
         client.call("ConsumerGroupHeartbeat", 1, &json!({"groupId": "g", "memberId": "m", "memberEpoch": -1})).unwrap();
         assert_eq!(client.call("ListGroups", 5, &json!({})).unwrap()["groups"][0]["groupType"], at_last, "{policy}");
     }
+}
+
+#[test]
+fn groups_of_each_protocol_have_their_own_largest_size() {
+    let (_node, mut client) =
+        start(&["group.max.size=1", "group.consumer.max.size=2", "group.initial.rebalance.delay.ms=0"]);
+    let join = json!({
+        "groupId": "classic", "sessionTimeoutMs": 600_000, "rebalanceTimeoutMs": 600_000, "memberId": "",
+        "protocolType": "other", "protocols": [{"name": "p", "metadata": ""}],
+    });
+    let classic = [(); 2].map(|()| client.call("JoinGroup", 3, &join).unwrap()["errorCode"].clone());
+    assert_eq!(classic, [0, GROUP_MAX_SIZE_REACHED]);
+    let consumer = ["a", "b", "c"].map(|member| join_with(&mut client, "g", member, None)["errorCode"].clone());
+    assert_eq!(consumer, [0, 0, GROUP_MAX_SIZE_REACHED]);
+}
+
+#[test]
+fn only_the_assignors_of_the_broker_are_offered_and_the_first_is_the_default() {
+    for (assignors, error) in [("range", UNSUPPORTED_ASSIGNOR), ("range,uniform", 0)] {
+        let (_node, mut client) = start(&[&format!("group.consumer.assignors={assignors}")]);
+        assert_eq!(join_with(&mut client, "other", "m", Some("uniform"))["errorCode"], error, "{assignors}");
+        join_as_consumer(&mut client, "g");
+        let answer = client.call("ConsumerGroupDescribe", 1, &json!({"groupIds": ["g"]})).unwrap();
+        assert_eq!(answer["groups"][0]["assignorName"], "range", "{assignors}");
+    }
+}
+
+#[test]
+fn a_transaction_may_take_as_long_as_the_broker_says_and_no_longer() {
+    let (_node, mut client) = start(&["transaction.max.timeout.ms=1234", "transaction.state.log.num.partitions=1"]);
+    let find = json!({"keyType": 1, "key": "x"});
+    until("a coordinator", || client.call("FindCoordinator", 3, &find).unwrap()["errorCode"] == 0);
+    let mut init = |timeout_ms: i32| {
+        let body = json!({"transactionalId": "x", "transactionTimeoutMs": timeout_ms});
+        client.call("InitProducerId", 2, &body).unwrap()["errorCode"].clone()
+    };
+    assert_eq!(init(1235), INVALID_TRANSACTION_TIMEOUT);
+    until("a producer id", || init(1234) == 0);
 }
 
 #[test]

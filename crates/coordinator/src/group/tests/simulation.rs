@@ -15,6 +15,9 @@ use crate::group::Migration;
 const MEMBERS: usize = 3;
 const PARTITIONS: usize = 7;
 const SESSION_MS: i64 = 45_000;
+const RUNS: u64 = 12;
+/// Steps of a run that is repeated for each of them.
+const SHORT: usize = 60;
 
 /// A request on its way.
 struct Flight {
@@ -264,34 +267,49 @@ const EAGER: Kind = Kind::Classic { eager: true };
 const COOPERATIVE: Kind = Kind::Classic { eager: false };
 const BOTH_WAYS: Migration = Migration { upgrades: true, downgrades: true };
 
-/// The seeds that each mix is run with.
-fn seeds() -> impl Iterator<Item = u64> {
+/// The seeds that a mix is run with, `count` in each round.
+fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let seeds = match std::env::var("MILENA_SEED") {
         Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
-        Err(_) => (0..12 * milena_testkit::rounds()).collect(),
+        Err(_) => (0..count * milena_testkit::rounds()).collect(),
     };
     seeds.into_iter().inspect(|seed| println!("MILENA_SEED={seed}"))
 }
 
 #[test]
 fn members_of_the_consumer_protocol_share_and_commit() {
-    seeds().for_each(|seed| simulate(seed, &[CONSUMER], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER], BOTH_WAYS));
 }
 
 #[test]
 fn members_of_the_classic_protocol_share_and_commit() {
-    seeds().for_each(|seed| simulate(seed, &[EAGER], BOTH_WAYS));
-    seeds().for_each(|seed| simulate(seed, &[COOPERATIVE], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[EAGER], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[COOPERATIVE], BOTH_WAYS));
 }
 
 #[test]
 fn members_of_both_protocols_share_and_commit() {
-    seeds().for_each(|seed| simulate(seed, &[CONSUMER, EAGER], BOTH_WAYS));
-    seeds().for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, EAGER], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE], BOTH_WAYS));
 }
 
 #[test]
 fn a_group_that_can_not_go_back_goes_on() {
     let upgrades = Migration { upgrades: true, downgrades: false };
-    seeds().for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE, COOPERATIVE], upgrades));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE, COOPERATIVE], upgrades));
+}
+
+#[test]
+fn the_coordinator_may_die_at_every_step() {
+    let mixes = [&[CONSUMER][..], &[EAGER], &[CONSUMER, COOPERATIVE]];
+    for seed in seeds(3) {
+        for step in 0..SHORT {
+            println!("MILENA_SEED={seed}, restart at step {step}");
+            let mut world = World::new(seed, mixes[seed as usize % mixes.len()], BOTH_WAYS);
+            (0..step).for_each(|_| world.step());
+            world.restart();
+            (step..SHORT).for_each(|_| world.step());
+            world.settle();
+        }
+    }
 }

@@ -21,6 +21,8 @@ use super::*;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 10_000;
 const RUNS: u64 = 40;
+/// Steps of a run that is repeated for each of them.
+const SHORT: usize = 300;
 /// Of a hundred requests or answers, so many are lost, and so many doubled.
 const LOST: u32 = 8;
 const DOUBLED: u32 = 8;
@@ -191,14 +193,18 @@ impl World {
     }
 }
 
+/// The seeds to run, `count` in each round.
+fn seeds(count: u64) -> Vec<u64> {
+    match std::env::var("MILENA_SEED") {
+        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
+        Err(_) => (0..count * milena_testkit::rounds()).collect(),
+    }
+}
+
 #[test]
 fn no_transaction_is_torn_lost_or_open_for_ever() {
-    let seeds = match std::env::var("MILENA_SEED") {
-        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
-        Err(_) => (0..RUNS * milena_testkit::rounds()).collect(),
-    };
     let (mut committed, mut aborted) = (0, 0);
-    for seed in seeds {
+    for seed in seeds(RUNS) {
         println!("MILENA_SEED={seed}");
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
@@ -208,4 +214,20 @@ fn no_transaction_is_torn_lost_or_open_for_ever() {
         aborted += world.promised.values().filter(|committed| !**committed).count();
     }
     assert!(committed > 0 && aborted > 0, "{committed} committed and {aborted} aborted transactions are too few");
+}
+
+#[test]
+fn the_process_may_die_at_every_step() {
+    for seed in seeds(4) {
+        for step in 0..SHORT {
+            println!("MILENA_SEED={seed}, restart at step {step}");
+            let mut world = World::new(seed);
+            (0..step).for_each(|_| world.step());
+            world.restart();
+            // Producers are slow to ask again for what was lost, so the run goes on beyond its end.
+            (step..2 * SHORT).for_each(|_| world.step());
+            world.heal();
+            world.check();
+        }
+    }
 }
