@@ -45,6 +45,8 @@ public class Transactions {
         produce(bootstrap);
         copier.join();
         if (failure[0] != null) throw new IllegalStateException("the copier has failed", failure[0]);
+        // Markers are written behind the answer to a commit; a successor begins when they are there.
+        producer(bootstrap, "java-copier").close();
         fenced(bootstrap);
         for (String name : List.of(SOURCE, TARGET)) check(bootstrap, name);
         System.out.println("java transactions: " + expected() + " records once in each topic");

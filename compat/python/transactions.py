@@ -138,6 +138,8 @@ def main():
     thread.join()
     if failures:
         raise failures[0]
+    # Markers are written behind the answer to a commit; a successor begins when they are there.
+    producer(bootstrap, "python-copier")
     for topic in (SOURCE, TARGET):
         check(bootstrap, topic)
     print(f"python transactions: {EXPECTED} records once in each topic")

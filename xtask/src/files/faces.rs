@@ -76,6 +76,8 @@ fn compare_on(
         ("payloads", "one|two||three|"),
         ("producer.properties", "acks=all\ncompression.type=lz4\n"),
         ("reader.properties", "parse.key=true\nkey.separator=\\:\n"),
+        ("consumer.properties", "client.id=filed\nauto.offset.reset=earliest\n"),
+        ("group.properties", "consumer.session.timeout.ms=50000\n"),
         ("offsets.csv", "lines,0,1\nlines,1,1\n"),
         ("elect.json", r#"{"partitions":[{"topic":"lines","partition":0}]}"#),
         ("topics.json", r#"{"version":1,"topics":[{"topic":"lines"}]}"#),
@@ -107,7 +109,7 @@ fn compare_on(
             command.arg(name).args(run.arguments(&other, dir.path())).stdin(run.input(dir.path())?);
             Ok((theirs, run.without_difference(ran(&mut command)?, &other)))
         };
-        let (mut theirs, mut ours) = ask()?;
+        let (mut theirs, mut ours) = run.in_time(&mut ask)?;
         // What was changed is seen by Kafka's broker a moment later.
         let looks = if matches!(options.kind(), Kind::Kafka(_)) && run.only_asks() { LOOKS } else { 0 };
         for _ in 0..looks {

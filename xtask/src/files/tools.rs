@@ -17,6 +17,9 @@ use super::hanging;
 /// compare.
 const RUNS: &str = include_str!("../../data/tools.txt");
 
+/// How often a consumer whose time was up before its first record came is run again.
+const AGAIN: u32 = 5;
+
 /// Runs all of them against both; gives the number of runs.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let dir = tempfile::Builder::new().prefix("milena-tools-").tempdir()?;
@@ -44,8 +47,10 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let mut differing = Vec::new();
     [&ours, &kafka].into_iter().try_for_each(hanging::leave)?;
     for run in &runs {
-        let ours = run.ask(&mut tools, &ours, dir.path())?;
-        let mut theirs = run.ask(&mut tools, &kafka, dir.path())?;
+        let (ours, mut theirs) = run.in_time(|| {
+            let ours = run.ask(&mut tools, &ours, dir.path())?;
+            Ok((ours, run.ask(&mut tools, &kafka, dir.path())?))
+        })?;
         // What was changed is seen by Kafka's broker a moment later.
         for _ in 0..50 {
             if !run.only_asks() || run.alike(&theirs, &ours) {
@@ -89,6 +94,19 @@ impl Run {
     pub(super) fn only_asks(&self) -> bool {
         self.tool == "GetOffsetShell"
             || ["--describe", "--list", "describe"].iter().any(|word| self.args.contains(word))
+    }
+
+    /// Both outcomes. A consumer of one partition commits nothing, and ends by the clock: it is run again while only
+    /// one of the two has got to its records.
+    pub(super) fn in_time(&self, mut both: impl FnMut() -> Result<(Ran, Ran)>) -> Result<(Ran, Ran)> {
+        let is_timed = self.args.contains("--timeout-ms") && self.args.contains("--partition");
+        for _ in 0..AGAIN {
+            let (one, other) = both()?;
+            if !is_timed || one.out.is_empty() == other.out.is_empty() {
+                return Ok((one, other));
+            }
+        }
+        both()
     }
 
     /// The arguments for a server.

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use milena_testkit::client::RawClient;
 use milena_testkit::server::{Kind, Options};
@@ -137,6 +137,8 @@ impl Stand {
                 std::thread::sleep(Duration::from_millis(10));
             }
         }
+        let groups: Vec<_> = keys_of_all_partitions().map(|id| json!({"groupId": id, "topics": []})).collect();
+        wait_until_loaded(&mut self.client, ("OffsetFetch", 8), &json!({"groups": groups}), "groups");
     }
 
     /// All exchanges of an API.
@@ -180,6 +182,26 @@ fn wait_until_led(client: &mut RawClient, partition: i32) {
     let asked = json!([{"partitionIndex": partition, "timestamp": -1}]);
     let body = json!({"replicaId": -1, "topics": [{"name": "t", "partitions": asked}]});
     while client.call("ListOffsets", 7, &body).unwrap()["topics"][0]["partitions"][0]["errorCode"] != 0 {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// A key in each of the 50 partitions of a coordinator's topic: the hash of one character is its code.
+fn keys_of_all_partitions() -> impl Iterator<Item = String> {
+    ('A'..='z').take(50).map(String::from)
+}
+
+/// The partitions of a coordinator are loaded one by one: asks until no entry of the answer's `list` waits for that.
+fn wait_until_loaded(client: &mut RawClient, (api, version): (&str, i16), body: &Value, list: &str) {
+    let until = Instant::now() + Duration::from_secs(60);
+    loop {
+        let answer = client.call(api, version, body).unwrap();
+        // Loading, not available, not coordinator.
+        let waits = |one: &Value| matches!(one["errorCode"].as_i64(), Some(14..=16));
+        if !answer[list].as_array().unwrap().iter().any(waits) {
+            return;
+        }
+        assert!(Instant::now() < until, "{api}: {answer}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -28,6 +28,13 @@ impl std::error::Error for NotServed {}
 /// How long a test waits before it says that nothing comes.
 pub(super) const SILENCE: Duration = Duration::from_millis(1500);
 
+/// Tries of something that a server is sure to get done: a moment apart, for a minute.
+pub(super) fn tries() -> impl Iterator<Item = ()> {
+    let until = Instant::now() + Duration::from_secs(60);
+    let later = move || (Instant::now() < until).then(|| std::thread::sleep(Duration::from_millis(10)));
+    std::iter::once(()).chain(std::iter::from_fn(later))
+}
+
 /// What stays the same from case to case on one server.
 #[derive(Debug, Clone)]
 pub(super) struct Facts {
@@ -189,13 +196,12 @@ impl<'a> Context<'a> {
     pub(super) fn wait_led(&mut self, name: &str, partitions: i32) -> Result<()> {
         let questions: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
         let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": questions}]});
-        for _ in 0..500 {
+        for () in tries() {
             let reply = self.call("ListOffsets", 7, body.clone())?;
             let answers = reply["topics"][0]["partitions"].as_array().map_or(&[][..], Vec::as_slice);
             if answers.iter().all(|p| p["errorCode"] == 0) {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(10));
         }
         bail!("topic {name} has no leader")
     }
@@ -250,11 +256,10 @@ impl<'a> Context<'a> {
 
     /// Waits until the metadata does not know the topic.
     pub(super) fn wait_gone(&mut self, name: &str) -> Result<()> {
-        for _ in 0..500 {
+        for () in tries() {
             if self.metadata(name)?["errorCode"] == 3 {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(10));
         }
         bail!("topic {name} stays")
     }

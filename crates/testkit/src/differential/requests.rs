@@ -4,7 +4,8 @@
 //!
 //! In a body, `$id:TOPIC` is the topic's id, `$version` the version that is asked, and `$batch:N`, `$badcrc` and `$large`
 //! are batches. `$pid:ID` and `$epoch:ID` are what the producer of a transactional id was last told to be; `$epoch:ID^-1` is
-//! one less. An entry with `readsChanges` is asked when the brokers have followed what the entries before it changed.
+//! one less. An entry with `readsChanges` is asked when Apache Kafka has followed what the entries before it changed, for
+//! which it gets one topic more: entries that list all topics come before.
 
 mod producers;
 
@@ -14,12 +15,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::context::{Facts, SILENCE};
+use super::context::{Facts, SILENCE, tries};
 use super::differences::{self, Difference};
 use super::normalise::Names;
 use crate::batch::{Batch, Record};
 use crate::client::{Event, RawClient};
-use crate::server::Server;
+use crate::server::{Kind, Server};
 use crate::wire;
 use producers::Producers;
 
@@ -126,7 +127,7 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
         let (id, api) = (text("id")?, text("api")?);
         for version in versions(api, entry["versions"].as_str())? {
             ask(format!("{id}.v{version}"), &mut |side| {
-                if entry["readsChanges"] == true {
+                if entry["readsChanges"] == true && matches!(side.server.kind(), Kind::Kafka(_)) {
                     side.create(&format!("before-{id}-{version}"), 1, &json!([]))?;
                 }
                 side.ask(api, version, &entry["body"])
@@ -135,11 +136,12 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
     }
     // A version that is not final: nobody offers it.
     let unfinished = wire::request("InitProducerId", 6, 5, Some("x"), &json!({"transactionalId": "x"}))?;
-    ask("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished)))?;
+    ask("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), false))?;
     for api in MALFORMED {
+        let may_be_silent = matches!(api, "Produce" | "AddPartitionsToTxn");
         for version in versions(api, None)? {
             for (what, bytes) in malformed(api, version)? {
-                ask(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes))?;
+                ask(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes, may_be_silent))?;
             }
         }
     }
@@ -206,11 +208,10 @@ impl<'a> Side<'a> {
     /// A broker may have to fetch its first block of ids.
     fn wait_for_producer_ids(&mut self) -> Result<()> {
         let body = json!({"transactionalId": null, "transactionTimeoutMs": 1000});
-        for _ in 0..500 {
+        for () in tries() {
             if self.client.call("InitProducerId", 4, &body)?["errorCode"] == 0 {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(10));
         }
         anyhow::bail!("no producer id is given out")
     }
@@ -224,7 +225,7 @@ impl<'a> Side<'a> {
         let commit = json!({"groupId": "grp", "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics});
         let groups: Vec<_> =
             ["none", "new", "other", ""].iter().map(|id| json!({"groupId": id, "topics": []})).collect();
-        for _ in 0..500 {
+        for () in tries() {
             let found = self.client.call("FindCoordinator", 4, &find)?;
             let committed = self.client.call("OffsetCommit", 8, &commit)?;
             let fetched = self.client.call("OffsetFetch", 8, &json!({"groups": groups}))?;
@@ -232,7 +233,6 @@ impl<'a> Side<'a> {
             if all.iter().filter_map(|all| all.as_array()).flatten().all(|one| one["errorCode"] == 0) {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(10));
         }
         anyhow::bail!("groups have no coordinator")
     }
@@ -241,17 +241,17 @@ impl<'a> Side<'a> {
     fn create(&mut self, name: &str, partitions: i32, configs: &Value) -> Result<()> {
         let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
         let reply = self.client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
+        anyhow::ensure!(reply["topics"][0]["errorCode"] == 0, "topic {name} was not created: {reply}");
         self.remember(&reply);
         let questions: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
         let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": questions}]});
-        for _ in 0..500 {
+        for () in tries() {
             let offsets = self.client.call("ListOffsets", 7, &body)?;
             if offsets["topics"][0]["partitions"].as_array().into_iter().flatten().all(|p| p["errorCode"] == 0) {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(10));
         }
-        anyhow::bail!("topic {name} has no leader: {reply}")
+        anyhow::bail!("topic {name} has no leader")
     }
 
     /// The answer to a request in comparable form, or what came instead.
@@ -310,11 +310,11 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Whether bytes are answered or the connection is closed.
-    fn after(&mut self, bytes: &[u8]) -> Result<Value> {
+    /// Whether bytes are answered or the connection is closed. Where silence is no outcome, a pause is not taken for it.
+    fn after(&mut self, bytes: &[u8], may_be_silent: bool) -> Result<Value> {
         let mut client = self.server.client()?;
         client.send_bytes(bytes)?;
-        Ok(match client.next_event(SILENCE / 3)? {
+        Ok(match client.next_event(if may_be_silent { SILENCE / 3 } else { client.patience })? {
             Event::Frame(_) => "reply",
             Event::Closed => "closed",
             Event::Silent => "silent",

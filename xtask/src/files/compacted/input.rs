@@ -227,6 +227,12 @@ impl Producer {
         let body =
             json!({"transactionalId": id, "producerId": self.id, "producerEpoch": self.epoch, "committed": committed});
         call(client, "EndTxn", 3, &body, |reply| reply["errorCode"].clone())?;
+        // The marker is written behind the answer: until then it is as with CONCURRENT_TRANSACTIONS.
+        let error = |reply: &Value| {
+            let state = reply["transactionStates"][0]["transactionState"].as_str().unwrap_or_default();
+            Value::from(if state.starts_with("Complete") { 0 } else { 51 })
+        };
+        call(client, "DescribeTransactions", 0, &json!({"transactionalIds": [id]}), error)?;
         self.in_transaction = false;
         Ok(())
     }

@@ -39,6 +39,9 @@ pub struct Stage<'a> {
 pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i64, i16)) {
     let id = format!("tx{version}");
     patiently(client, "FindCoordinator", 3, &json!({"key": id, "keyType": 1}));
+    let ids: Vec<_> = super::keys_of_all_partitions().collect();
+    let all = json!({"transactionalIds": ids});
+    super::wait_until_loaded(client, ("DescribeTransactions", 0), &all, "transactionStates");
     let body = json!({"transactionalId": id, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
     patiently(client, "InitProducerId", 4, &body);
     let given = patiently(client, "InitProducerId", 4, &body);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::members::{CLIENT, Joining, Member, leave_body};
 use super::off;
 use crate::client::RawClient;
-use crate::differential::context::{Context, version};
+use crate::differential::context::{Context, tries, version};
 use crate::differential::normalise::error;
 use crate::wire;
 
@@ -120,13 +120,12 @@ impl Consumer {
 
     /// The first assignment that is not empty.
     fn assigned(&mut self) -> Result<Value> {
-        for _ in 0..200 {
+        for () in tries() {
             let reply = self.beat()?;
             if reply["assignment"]["topicPartitions"].as_array().is_some_and(|all| !all.is_empty()) {
                 return Ok(reply["assignment"].clone());
             }
             self.body = json!({});
-            std::thread::sleep(Duration::from_millis(50));
         }
         anyhow::bail!("no assignment comes")
     }

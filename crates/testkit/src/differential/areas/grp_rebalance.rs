@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use serde_json::{Value, json};
 
 use super::members::{Joining, Member, describe};
-use crate::differential::context::Context;
+use crate::differential::context::{Context, tries};
 use crate::differential::normalise::error;
 use crate::wire;
 
@@ -29,12 +29,11 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 fn second(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<(Member, Value)> {
     let mut second = Member::new(cx, joining)?;
     second.ask_with_id()?;
-    for _ in 0..500 {
+    for () in tries() {
         let heard = first.heartbeat(3)?;
         if heard["errorCode"] == REBALANCE_IN_PROGRESS {
             return Ok((second, heard));
         }
-        std::thread::sleep(Duration::from_millis(10));
     }
     bail!("the first member is not told to join again")
 }

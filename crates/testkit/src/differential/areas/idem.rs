@@ -9,7 +9,7 @@ use super::seed::producer_id;
 use super::stored::{answer, records};
 use crate::batch::{Batch, Codec, Record};
 use crate::client::Event;
-use crate::differential::context::{Context, SILENCE, number, produce_body, version};
+use crate::differential::context::{Context, number, produce_body, version};
 use crate::differential::normalise::error;
 
 /// An id that no broker of a test has given out.
@@ -182,7 +182,7 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
             let body = produce_body(topic, 0, 0, &batch(cx, producer, (0, 5, 1)).build());
             let mut client = cx.connect()?;
             client.send("Produce", 9, &body)?;
-            match client.next_event(SILENCE)? {
+            match client.next_event(client.patience)? {
                 Event::Closed => "closed".into(),
                 Event::Silent => "silent".into(),
                 Event::Frame(_) => "reply".into(),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::stored::{answer, reply_and_batches};
 use crate::batch::{Batch, Codec, Record};
-use crate::differential::context::{Context, version};
+use crate::differential::context::{Context, tries, version};
 use crate::differential::normalise::error;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -77,12 +77,11 @@ fn altered(cx: &mut Context<'_>, sent: &[u8]) -> Result<Value> {
     let resource = json!({"resourceType": 2, "resourceName": topic, "configs": [config]});
     cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource], "validateOnly": false}))?;
     let mut after = before.clone();
-    for _ in 0..200 {
+    for () in tries() {
         after = code(&answer(cx, 9, &topic, sent)?);
         if after != before {
             break;
         }
-        std::thread::sleep(std::time::Duration::from_millis(10));
     }
     Ok(json!([before, after]))
 }

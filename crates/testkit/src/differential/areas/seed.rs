@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::stored::{answer, records, reply_and_batches, reply_batches_and_records};
 use crate::batch::{Batch, Codec, Record, Stored, crc};
 use crate::client::Event;
-use crate::differential::context::{Context, SILENCE, fetch_body, produce_body};
+use crate::differential::context::{Context, SILENCE, fetch_body, produce_body, tries};
 use crate::differential::normalise::error;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -70,12 +70,11 @@ fn hello(from: i64, count: i64) -> Vec<Record> {
 /// A new producer id; a server that has just started may not have one yet.
 pub(super) fn producer_id(cx: &mut Context<'_>) -> Result<i64> {
     let body = json!({"transactionalId": null, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
-    for _ in 0..200 {
+    for () in tries() {
         let given = cx.call("InitProducerId", 4, body.clone())?;
         if given["errorCode"] == 0 {
             return given["producerId"].as_i64().context("no producer id");
         }
-        std::thread::sleep(std::time::Duration::from_millis(20));
     }
     bail!("no producer id is given out")
 }
