@@ -69,6 +69,12 @@ impl Connection {
         Ok(Self { builder, properties, waits: true })
     }
 
+    /// With this limit for each call, whatever the settings say.
+    #[must_use]
+    pub fn within(self, timeout: Duration) -> Self {
+        Self { builder: self.builder.default_api_timeout(timeout), ..self }
+    }
+
     /// What was set.
     pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
         pairs(&self.properties)

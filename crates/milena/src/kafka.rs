@@ -267,22 +267,16 @@ fn now_ms() -> i64 {
 /// Asks the cluster that `--bootstrap-server`, or `--bootstrap-controller`, and `--command-config` name.
 fn ask<T>(options: &Options, work: impl AsyncFnOnce(&Admin) -> Result<T, Ended>) -> Result<T, Ended> {
     let file = options.value("command-config")?.or(options.value("admin.config")?);
-    ask_with(options, file, work)
+    connect::run(&connection(options, file)?, work)
 }
 
-/// As [`ask`], with the settings in this file.
-fn ask_with<T>(
-    options: &Options,
-    file: Option<&str>,
-    work: impl AsyncFnOnce(&Admin) -> Result<T, Ended>,
-) -> Result<T, Ended> {
+/// How to reach the cluster that the options name, with the settings in this file.
+fn connection(options: &Options, file: Option<&str>) -> Result<Connection, Ended> {
     let bootstrap = match options.value("bootstrap-controller")? {
         Some(controllers) => ("bootstrap.controllers", controllers),
         None => ("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default()),
     };
-    let file = file.map(Path::new);
-    let connection = Connection::of_tool(bootstrap, file).map_err(|error| java::config(&error))?;
-    connect::run(&connection, work)
+    Ok(Connection::of_tool(bootstrap, file.map(Path::new)).map_err(|error| java::config(&error))?)
 }
 
 #[cfg(test)]

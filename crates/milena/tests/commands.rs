@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use milena_testkit::server::{Kind, Options, Server};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Longer than anything takes that happens at all.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -429,4 +429,64 @@ fn what_finds_no_room_on_standard_output_is_an_error() {
         assert!(String::from_utf8_lossy(&output.stderr).contains("No space left on device"), "{line}: {output:?}");
     }
     assert_eq!(group(&server, "g"), (0.into(), 0));
+}
+
+#[test]
+fn the_timeout_of_consumer_groups_wins_over_the_file() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "default.api.timeout.ms=3600000").expect("room");
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
+    tool.args("kafka-consumer-groups --bootstrap-server localhost:1 --list --timeout 1 --command-config".split(' '));
+    let mut tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("built");
+    if !eventually(|| tool.try_wait().expect("a child").is_some()) {
+        tool.kill().expect("it runs");
+    }
+    let output = tool.wait_with_output().expect("it ends");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("TimeoutException"), "{output:?}");
+}
+
+#[test]
+fn a_transaction_whose_producer_is_gone_is_aborted_by_its_start_offset() {
+    let server = server();
+    topic(&server, "t", 1, "");
+    let line = "produce t -X transactional.id=i -X transaction.timeout.ms=900000";
+    let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("built");
+    producer.stdin.as_ref().expect("a pipe").write_all(b"half\n").expect("it reads");
+    assert!(eventually(|| end_offset(&server) == 1));
+    producer.kill().and_then(|()| producer.wait()).expect("it runs");
+    produce(&server, "t", "behind\n");
+    assert_eq!(command(&server, "txn abort t:0 --start-offset 1").output().expect("built").status.code(), Some(1));
+    assert!(run(&server, "txn abort t:0 --start-offset 0").ends_with(" on t:0 aborted\n"));
+    assert_eq!(run(&server, "consume t --from beginning -e --committed"), "behind\n");
+}
+
+#[test]
+fn the_cluster_tells_its_log_directories_and_apis() {
+    let server = server();
+    topic(&server, "t", 1, "one\n");
+    let first = |line: &str| serde_json::from_str::<Value>(&run(&server, line)).expect("JSON")[0].take();
+    let replica = json!({ "topic": "t", "partition": 0, "bytes": 71, "lag": 0, "future": false });
+    assert_eq!(first("cluster log-dirs -o json")["replicas"], json!([replica]));
+    assert_eq!(first("cluster api-versions -o json"), json!({ "key": 0, "api": "Produce", "min": 0, "max": 13 }));
+}
+
+#[test]
+fn headings_are_bold_on_a_terminal_unless_no_color_is_set() {
+    let server = server();
+    for (no_color, begins) in [("", "^[[1mFEATURE"), ("1", "FEATURE")] {
+        // The master of a pseudoterminal is a terminal too, and gets the echo of what is written to it.
+        let terminal = std::fs::File::options().read(true).write(true).open("/dev/ptmx").expect("Linux has it");
+        let mut features = command(&server, "cluster features");
+        features.env("NO_COLOR", no_color).stdout(terminal.try_clone().expect("a descriptor"));
+        assert!(features.status().expect("built").success());
+        let heading = BufReader::new(terminal).lines().next().expect("a line").expect("text");
+        assert!(heading.starts_with(begins), "{heading}");
+    }
+}
+
+#[test]
+fn a_shell_is_told_the_commands_and_their_options() {
+    let output = Command::new(env!("CARGO_BIN_EXE_milena")).args(["completion", "bash"]).output().expect("built");
+    let script = String::from_utf8(output.stdout).expect("text");
+    assert!(["complete -F _milena", "delete-offsets", "--headers-delimiter"].iter().all(|part| script.contains(part)));
 }

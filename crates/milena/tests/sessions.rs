@@ -1,7 +1,7 @@
 //! The terminal sessions of `docs/cli.md`, run from top to bottom against a broker: what the page shows is what a person
 //! sees. `UPDATE_SESSIONS=1 cargo test -p milena --test sessions` writes the page's output anew; look at the difference.
 
-use std::io::{Seek, Write};
+use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,7 +13,8 @@ use milena_testkit::server::{Kind, Options, Server};
 use serde_json::json;
 
 /// What the sessions read.
-const INPUTS: [(&str, &str); 5] = [
+const INPUTS: [(&str, &str); 6] = [
+    ("headed.txt", "trace=abc,step=2|paid\n"),
     ("placed.json", r#"{"value":"far","partition":7}"#),
     ("lines.txt", "one\ntwo\nthree\n"),
     ("keyed.txt", "apples:3\npears:5\n"),
@@ -27,7 +28,7 @@ fn page() -> PathBuf {
 
 /// A word as a shell hands it on.
 fn unquoted(word: &str) -> &str {
-    assert!(word.starts_with('\'') || !word.contains(['\\', '[', '*']), "a shell would change {word}");
+    assert!(word.starts_with('\'') || !word.contains(['\\', '[', '*', '|']), "a shell would change {word}");
     word.trim_matches('\'')
 }
 
@@ -38,13 +39,12 @@ fn run(server: &Server, line: &str) -> String {
     let (line, input) = line.split_once(" < ").map_or((&*line, None), |(line, name)| (line, Some(name)));
     let words: Vec<&str> = line.split_whitespace().map(unquoted).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
-    let content = |name: &str| {
-        let (_, content) = INPUTS.iter().find(|(file, _)| *file == name).expect("an input of that name");
-        let mut file = tempfile::tempfile().expect("a file");
-        file.write_all(content.as_bytes()).and_then(|()| file.rewind()).expect("room in the file");
-        file
-    };
-    command.stdin(input.map_or(Stdio::null(), |name| content(name).into()));
+    let dir = tempfile::tempdir().expect("a folder");
+    for (name, content) in INPUTS {
+        std::fs::write(dir.path().join(name), content).expect("room in the folder");
+    }
+    let open = |name| File::open(dir.path().join(name)).expect("an input of that name").into();
+    command.current_dir(&dir).stdin(input.map_or(Stdio::null(), open));
     // By the name that it is called by, as through a link.
     command.arg0(words[0]).args(&words[1..]).env("MILENA_BOOTSTRAP_SERVERS", server.addr().to_string());
     let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -95,6 +95,12 @@ fn plain(text: &str) -> String {
     out
 }
 
+/// The words of a measurement without its progress, rates and times: of a row only the first number, the records.
+fn unmeasured(text: &str) -> Vec<&str> {
+    let words = text.lines().filter(|line| !line.ends_with("/s")).flat_map(|line| line.split_whitespace().enumerate());
+    words.map(|(place, word)| if place > 0 && word.parse::<f64>().is_ok() { "N" } else { word }).collect()
+}
+
 /// Records that the sessions look at.
 fn prepare(server: &Server) {
     let mut client = server.client().expect("a connection");
@@ -131,8 +137,9 @@ fn the_page_shows_what_a_person_sees() {
             shown += &format!("{line}\n");
         }
         let got = run(&server, command);
-        // What differs in ids only stays as it is.
-        seen += if plain(&got) == plain(&shown) { &shown } else { &got };
+        // What differs only in ids, or in what was measured, stays as it is.
+        let measured_alike = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown);
+        seen += if measured_alike || plain(&got) == plain(&shown) { &shown } else { &got };
     }
     if std::env::var_os("UPDATE_SESSIONS").is_some() {
         std::fs::write(page(), &seen).expect("the page can be written");

@@ -8,7 +8,8 @@ use milena_client::admin::{BrokerDescription, Endpoints};
 
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, api_versions, ask_with};
+use super::{Ended, Thrown, api_versions, connection};
+use crate::connect;
 use crate::output::{print, print_error};
 
 const SERVER: Flag =
@@ -61,7 +62,7 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
     let controllers = options.has("bootstrap-controller");
     let id: i32 = options.number("id")?.unwrap_or_default();
     let file = options.value("command-config")?.or(options.value("config")?);
-    ask_with(options, file, async |admin| match command {
+    connect::run(&connection(options, file)?, async |admin| match command {
         "cluster-id" => {
             print(&format!("Cluster ID: {}\n", admin.describe_cluster().await?.id));
             Ok(())

@@ -6,13 +6,15 @@ mod reset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use milena_client::admin::{GroupListing, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
 use super::options::{Flag, Misuse, Options};
-use super::{Ended, Thrown, ask, end, java, need, read, refuse};
+use super::{Ended, Thrown, connection, end, java, need, read, refuse};
+use crate::connect;
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, \
@@ -41,7 +43,7 @@ const FLAGS: &[Flag] = &[
     Flag::switch("reset-offsets", "Reset offsets of consumer group."),
     Flag::value("shift-by", "Reset offsets shifting current offset by 'n', where 'n' can be positive or negative."),
     Flag::maybe("state", "With --describe, the state of the group; with --list, only groups in these states."),
-    Flag::value("timeout", "The timeout in milliseconds."),
+    Flag::value("timeout", "How long each call to the cluster may take, milliseconds. (default: 30000)"),
     Flag::switch("to-current", "Reset offsets to current offset."),
     Flag::value("to-datetime", "Reset offsets to offset from datetime. Format: 'YYYY-MM-DDThh:mm:ss.sss'"),
     Flag::switch("to-earliest", "Reset offsets to earliest offset."),
@@ -76,8 +78,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     };
     // What makes no sense is wrong usage; what goes wrong otherwise ends well, in words.
     end(execute(&options), FLAGS, |thrown| {
-        let is_misuse = thrown.class == java::ILLEGAL_ARGUMENT || thrown.class.starts_with(java::OPTIONS);
-        if is_misuse {
+        if thrown.class == java::ILLEGAL_ARGUMENT {
             print_error(&format!("{}\n{}", thrown.message, super::options::usage(FLAGS)));
             return 1;
         }
@@ -93,7 +94,10 @@ fn execute(options: &Options) -> Result<(), Ended> {
         print(&java::validate_regex(regex));
         return Ok(());
     }
-    ask(options, async |admin| match ACTIONS.iter().find(|action| options.has(action)) {
+    let timeout: i64 = options.number("timeout")?.unwrap_or(30_000);
+    let timeout = Duration::from_millis(timeout.max(0).unsigned_abs());
+    let connection = connection(options, options.value("command-config")?)?.within(timeout);
+    connect::run(&connection, async |admin| match ACTIONS.iter().find(|action| options.has(action)) {
         Some(&"list") => list(admin, options).await,
         Some(&"describe") => describe::run(admin, options).await,
         Some(&"delete") => delete(admin, options).await,

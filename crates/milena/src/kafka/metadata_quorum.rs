@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use milena_client::Admin;
 use milena_client::admin::{QuorumDescription, QuorumReplica, VoterEndpoint};
+use milena_client::{Admin, Error};
 use milena_config::properties;
-use milena_protocol::Uuid;
+use milena_protocol::{ErrorCode, Uuid};
 
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
@@ -55,6 +55,7 @@ const COMMANDS: &[Command] = &[
             Flag::value("controller-id", "The id of the controller to remove.").short("i"),
             Flag::value("controller-directory-id", "The directory ID of the controller to remove.").short("d"),
             DRY_RUN,
+            Flag::switch("unregister", "Also unregister the controller after removing it from the voter set."),
         ],
         required: &["controller-id", "controller-directory-id"],
     },
@@ -278,14 +279,39 @@ fn remove(options: &Options) -> Result<(), Ended> {
     let text = options.value("controller-directory-id")?.unwrap_or_default();
     let directory_id: Uuid =
         text.parse().map_err(|error| terse(format!("Failed to parse --controller-directory-id: {error}")))?;
+    let unregister = options.has("unregister");
     let done = if options.has("dry-run") {
-        "DRY RUN of removing "
+        "DRY RUN of removing"
     } else {
-        ask(options, async |admin: &Admin| Ok(admin.remove_raft_voter(id, directory_id).await?))?;
-        "Removed "
+        ask(options, async |admin: &Admin| match admin.remove_raft_voter(id, directory_id).await {
+            Err(error) if unregister && is_no_voter(&error) => Err(still_registered("remove KRaft voter", id, &error)),
+            other => Ok(other?),
+        })?;
+        "Removed"
     };
-    print(&format!("{done}KRaft controller {id} with directory id {directory_id}\n"));
+    print(&format!("{done} KRaft controller {id} with directory id {directory_id}\n"));
+    if unregister && options.has("dry-run") {
+        print(&format!("DRY RUN of unregistering KRaft controller {id}\n"));
+    } else if unregister {
+        let failed = |error| still_registered("unregister controller", id, &error);
+        ask(options, async |admin: &Admin| admin.unregister_controller(id).await.map_err(failed))?;
+        print(&format!("Unregistered KRaft controller {id}\n"));
+    }
     Ok(())
+}
+
+/// Whether the controller is not among the voters, or the voters can't be changed at all.
+fn is_no_voter(error: &Error) -> bool {
+    matches!(error, Error::UnsupportedVersion { .. })
+        || matches!(error.code(), Some(ErrorCode::UNSUPPORTED_VERSION | ErrorCode::VOTER_NOT_FOUND))
+}
+
+fn still_registered(tried: &str, id: i32, error: &Error) -> Ended {
+    terse(format!(
+        "Failed to {tried} {id}: {}. To unregister the controller from the cluster, run `kafka-cluster.sh \
+         unregister-controller --id {id}`.",
+        java::thrown(error).message
+    ))
 }
 
 #[cfg(test)]

@@ -236,7 +236,8 @@ impl<'r> Run<'r> {
 
     fn summarize(&self) {
         let (sent, acked) = (self.sent.get(), self.acked.get());
-        let avg_throughput = 1000.0 * acked as f64 / self.start.elapsed().as_millis() as f64;
+        // JSON has no number for a rate in no time.
+        let avg_throughput = 1000.0 * acked as f64 / self.start.elapsed().as_millis().max(1) as f64;
         tell("tool_data", Data { sent, acked, target_throughput: self.throughput, avg_throughput });
     }
 }
