@@ -405,16 +405,18 @@ fn map_batch(round: &mut Round<'_>, bench: &mut Workbench, batch: &Batch<'_>) ->
     } else if round.transactions.batch(batch) {
         round.stats.map_messages_read += u64::try_from(batch.count()).unwrap_or(0);
     } else {
-        for record in batch.records(&mut bench.decompressor)? {
-            let record = record?;
-            let offset = record.offset(batch);
-            if let Some(key) = record.key
-                && offset >= from
-                && !round.map.put(key, offset)
-            {
-                return Ok(false);
+        let mut records = batch.records(&mut bench.decompressor)?;
+        while let Some(run) = round.map.next_run(&mut records)? {
+            for (record, key) in run {
+                let offset = record.offset(batch);
+                if let Some(key) = key
+                    && offset >= from
+                    && !round.map.put(key, offset)
+                {
+                    return Ok(false);
+                }
+                round.stats.map_messages_read += 1;
             }
-            round.stats.map_messages_read += 1;
         }
     }
     if batch.last_offset() >= from {

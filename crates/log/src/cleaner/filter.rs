@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use milena_records::{Batch, BatchBuilder, BatchMut, Compression, Compressor, ControlType, Decompressor, Record};
 
-use super::offset_map::OffsetMap;
+use super::offset_map::{Key, OffsetMap};
 use super::transactions::Transactions;
 use super::{BatchFault, Stats};
 
@@ -96,12 +96,14 @@ impl Rules<'_> {
         let records = batch.records(&mut bench.decompressor)?;
         let (mut kept, mut tombstones) = (0, false);
         bench.stays.clear();
-        for record in records.clone() {
-            let record = record?;
-            let stays = !discard && (control || self.stays(batch, &record, stats));
-            bench.stays.push(stays);
-            kept += usize::from(stays);
-            tombstones |= stays && record.value.is_none();
+        let mut unjudged = records.clone();
+        while let Some(run) = self.map.next_run(&mut unjudged)? {
+            for (record, key) in run {
+                let stays = !discard && (control || self.stays(batch, &record, key, stats));
+                bench.stays.push(stays);
+                kept += usize::from(stays);
+                tombstones |= stays && record.value.is_none();
+            }
         }
         stats.messages_read += bench.stays.len() as u64;
         stats.messages_written += kept as u64;
@@ -133,12 +135,12 @@ impl Rules<'_> {
         Ok(Kept::Rewritten(start..start + size))
     }
 
-    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, stats: &mut Stats) -> bool {
+    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, key: Option<Key>, stats: &mut Stats) -> bool {
         let offset = record.offset(batch);
         if offset > self.map.latest_offset() {
             return true;
         }
-        let Some(key) = record.key else {
+        let Some(key) = key else {
             stats.invalid_messages += 1;
             return false;
         };

@@ -1,7 +1,10 @@
 //! Which offset a key was written at last: the map that a cleaning is made with. Open addressing over a table of fixed size; of the keys
 //! only their hashes are kept.
 
+use milena_records::{Record, Records};
 use siphasher::sip128::{Hash128, SipHasher13};
+
+use super::BatchFault;
 
 /// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory holds as many keys.
 const ENTRY: usize = 24;
@@ -11,6 +14,15 @@ const MOST_MEMORY: u64 = i32::MAX as u64;
 const FIRST: usize = 1024;
 /// Of a table that is being replaced, so many entries are given back at once.
 const GIVE_BACK: usize = 64 << 10;
+/// Records whose slots are loaded together.
+const RUN: usize = 32;
+
+/// A key as the map knows it: both halves of its hash.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Key([u64; 2]);
+
+/// Records that follow one another, each with its key.
+pub(super) type Run<'r> = Vec<(Record<'r>, Option<Key>)>;
 
 /// Keys and the last offset of each. It grows with the keys, so that few of them, however often they are written, stay within the processor's
 /// caches.
@@ -46,14 +58,33 @@ impl OffsetMap {
         }
     }
 
-    fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
+    fn key(&self, key: &[u8]) -> Key {
         let Hash128 { h1, h2 } = self.hasher.hash(key);
-        (self.slot_of([h1, h2]), [h1, h2])
+        Key([h1, h2])
     }
 
-    /// The slot that has this hash, or the empty one where it belongs.
-    fn slot_of(&self, [h1, h2]: [u64; 2]) -> usize {
-        let mut at = ((u128::from(h1) * self.slots.len() as u128) >> 64) as usize;
+    /// The next records; `None` behind the last. Their slots are read in one loop, so that the processor waits for memory once for all of them
+    /// and not once for each.
+    pub(super) fn next_run<'r>(&self, records: &mut Records<'r>) -> Result<Option<Run<'r>>, BatchFault> {
+        let mut run = Vec::with_capacity(RUN);
+        for record in records.take(RUN) {
+            let record = record?;
+            let key = record.key.map(|key| self.key(key));
+            run.push((record, key));
+        }
+        let keys = run.iter().filter_map(|(_, key)| *key);
+        std::hint::black_box(keys.flat_map(|key| self.slots[self.first_slot(key)]).fold(0, |all, word| all ^ word));
+        Ok((!run.is_empty()).then_some(run))
+    }
+
+    /// Where the search for a key begins.
+    fn first_slot(&self, Key([h1, _]): Key) -> usize {
+        ((u128::from(h1) * self.slots.len() as u128) >> 64) as usize
+    }
+
+    /// The slot that has this key, or the empty one where it belongs.
+    fn slot_of(&self, key @ Key([h1, h2]): Key) -> usize {
+        let mut at = self.first_slot(key);
         while self.slots[at][2] != 0 && (self.slots[at][0], self.slots[at][1]) != (h1, h2) {
             at += 1;
             if at == self.slots.len() {
@@ -64,7 +95,7 @@ impl OffsetMap {
     }
 
     /// Notes that `key` stands at `offset`; false, and nothing is noted, when the map is full.
-    pub(super) fn put(&mut self, key: &[u8], offset: i64) -> bool {
+    pub(super) fn put(&mut self, key @ Key([h1, h2]): Key, offset: i64) -> bool {
         // Kafka does not take a key that it has either: which batch is the first that does not fit must not depend on the keys in it.
         if self.keys >= self.most_keys {
             return false;
@@ -72,7 +103,7 @@ impl OffsetMap {
         if self.keys >= self.slots.len() / 4 * 3 && self.slots.len() < self.most_slots {
             self.grow();
         }
-        let (at, [h1, h2]) = self.find(key);
+        let at = self.slot_of(key);
         self.keys += usize::from(self.slots[at][2] == 0);
         self.slots[at] = [h1, h2, offset.cast_unsigned() + 1];
         true
@@ -84,7 +115,7 @@ impl OffsetMap {
         let mut old = std::mem::replace(&mut self.slots, vec![[0; 3]; len]);
         while let Some(slot) = old.pop() {
             if slot[2] != 0 {
-                let at = self.slot_of([slot[0], slot[1]]);
+                let at = self.slot_of(Key([slot[0], slot[1]]));
                 self.slots[at] = slot;
             }
             // Both are filled from the end on: together they take hardly more memory than the new one.
@@ -95,9 +126,8 @@ impl OffsetMap {
     }
 
     /// The last offset of `key`; `None` when it is not there.
-    pub(super) fn get(&self, key: &[u8]) -> Option<i64> {
-        let (at, _) = self.find(key);
-        self.slots[at][2].checked_sub(1).map(u64::cast_signed)
+    pub(super) fn get(&self, key: Key) -> Option<i64> {
+        self.slots[self.slot_of(key)][2].checked_sub(1).map(u64::cast_signed)
     }
 
     /// The map covers everything up to this offset; it is -1 at first and never goes back.
@@ -124,28 +154,28 @@ mod tests {
     fn the_last_offset_of_each_key_is_found_and_others_are_not() {
         let mut map = OffsetMap::new(1 << 20, 0.9);
         for offset in 0..10_000i64 {
-            assert!(map.put(format!("key-{}", offset % 3000).as_bytes(), offset));
+            assert!(map.put(map.key(format!("key-{}", offset % 3000).as_bytes()), offset));
         }
         for key in 0..3000i64 {
             let last = (0..10_000).rev().find(|offset| offset % 3000 == key);
-            assert_eq!(map.get(format!("key-{key}").as_bytes()), last);
+            assert_eq!(map.get(map.key(format!("key-{key}").as_bytes())), last);
         }
-        assert_eq!((map.get(b""), map.get(b"key-3000")), (None, None));
+        assert_eq!((map.get(map.key(b"")), map.get(map.key(b"key-3000"))), (None, None));
     }
 
     #[test]
     fn a_full_map_takes_as_many_keys_as_kafkas_and_says_so() {
         let mut map = OffsetMap::new(2400, 0.9);
-        let taken = (0..1000i64).take_while(|key| map.put(&key.to_be_bytes(), *key)).count();
+        let taken = (0..1000i64).take_while(|key| map.put(map.key(&key.to_be_bytes()), *key)).count();
         assert_eq!((taken, map.utilization()), (90, 1.0));
-        assert!(!map.put(&0i64.to_be_bytes(), 5000));
-        assert_eq!(map.get(&0i64.to_be_bytes()), Some(0));
+        assert!(!map.put(map.key(&0i64.to_be_bytes()), 5000));
+        assert_eq!(map.get(map.key(&0i64.to_be_bytes())), Some(0));
         for (memory, factor) in [(0, 0.9), (24, 0.9), (48, 5.0)] {
             let mut map = OffsetMap::new(memory, factor);
             for key in 0..10i64 {
-                map.put(&key.to_be_bytes(), key);
+                map.put(map.key(&key.to_be_bytes()), key);
             }
-            assert_eq!(map.get(b"other"), None, "{memory} bytes");
+            assert_eq!(map.get(map.key(b"other")), None, "{memory} bytes");
         }
     }
 
@@ -153,16 +183,16 @@ mod tests {
     fn it_grows_with_its_keys_and_not_with_their_records() {
         let mut map = OffsetMap::new(128 << 20, 0.9);
         for offset in 0..100_000i64 {
-            assert!(map.put(&(offset % 700).to_be_bytes(), offset));
+            assert!(map.put(map.key(&(offset % 700).to_be_bytes()), offset));
         }
         assert_eq!(map.slots.len(), FIRST);
         for offset in 0..300_000i64 {
-            assert!(map.put(&offset.to_be_bytes(), offset));
+            assert!(map.put(map.key(&offset.to_be_bytes()), offset));
         }
         assert_eq!(map.slots.len(), 512 << 10);
-        assert!((0..300_000i64).all(|offset| map.get(&offset.to_be_bytes()) == Some(offset)));
+        assert!((0..300_000i64).all(|offset| map.get(map.key(&offset.to_be_bytes())) == Some(offset)));
         let mut map = OffsetMap::new(24 * 5000, 0.9);
-        assert_eq!((0..).take_while(|key: &i64| map.put(&key.to_be_bytes(), *key)).count(), 4500);
+        assert_eq!((0..).take_while(|key: &i64| map.put(map.key(&key.to_be_bytes()), *key)).count(), 4500);
         assert_eq!(map.slots.len(), 5000);
     }
 }
