@@ -122,10 +122,11 @@ impl ZstdCompressor {
             self.0 = Some((level, context));
         }
         let (_, context) = self.0.as_mut().expect("made above if it was not there");
-        let at = out.len();
-        out.resize(at + zstd_safe::compress_bound(input.len()), 0);
-        let length = context.compress2(&mut out[at..], input).map_err(|_| failed)?;
-        out.truncate(at + length);
-        Ok(())
+        // Reserved and not filled: most of it is never touched.
+        out.reserve(zstd_safe::compress_bound(input.len()));
+        let at = out.len() as u64;
+        let mut behind = std::io::Cursor::new(out);
+        behind.set_position(at);
+        context.compress2(&mut behind, input).map(drop).map_err(|_| failed)
     }
 }
