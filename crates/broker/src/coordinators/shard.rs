@@ -236,9 +236,7 @@ impl<E: CoordinatorEngine> Shard<E> {
             && let Some(waiter) = active.waiting.get_mut(&ticket)
         {
             let ticks_ms = self.shared.ticks_ms().saturating_add(waiter.timeout.ms.into());
-            if let Some(earlier) = waiter.deadline.replace(ticks_ms) {
-                active.deadlines.remove(&(earlier, ticket));
-            }
+            waiter.deadline = Some(ticks_ms);
             active.deadlines.insert((ticks_ms, ticket), end_offset);
             self.shared.alarm.ring(ticks_ms);
         }
