@@ -246,23 +246,25 @@ struct AtWork<'c> {
 }
 
 impl Host for AtWork<'_> {
-    fn go_on(&mut self, mut bytes: u64) -> bool {
+    fn go_on(&mut self, bytes: u64) -> bool {
         if self.turn_begun.elapsed() >= TURN {
             std::thread::yield_now();
             self.turn_begun = Instant::now();
         }
         let (partition, shared) = (self.partition, self.shared);
+        let rate = || shared.live.config.load().log_cleaner_io_max_bytes_per_second();
+        let (charged_at, now) = (rate(), shared.storage.monotonic());
+        let until = now + shared.budget.lock().charge(bytes, charged_at, now);
         loop {
             let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_moving();
             if must_stop || !partition.settings().log.compact || !shared.goes_on(self.number) {
                 return false;
             }
-            let rate = shared.live.config.load().log_cleaner_io_max_bytes_per_second();
-            let wait = shared.budget.lock().charge(std::mem::take(&mut bytes), rate, shared.storage.monotonic());
-            if wait.is_zero() {
+            let left = until.saturating_sub(shared.storage.monotonic());
+            if left.is_zero() || rate().to_bits() != charged_at.to_bits() {
                 return true;
             }
-            shared.wait(wait.min(GLANCE));
+            shared.wait(left.min(GLANCE));
         }
     }
 

@@ -186,7 +186,8 @@ impl Storage {
             return;
         }
         if created.len() > MOST_SYNCED_APART {
-            for directory in self.online() {
+            let has_new = |directory: &&Arc<Directory>| created.iter().any(|new| new.starts_with(directory.path()));
+            for directory in self.online().filter(has_new) {
                 if let Err(error) = directory.files.sync_file_system() {
                     self.sync_failed(directory.path(), &error);
                 }

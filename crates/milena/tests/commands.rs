@@ -437,12 +437,14 @@ fn the_timeout_of_consumer_groups_wins_over_the_file() {
     std::fs::write(&file, "default.api.timeout.ms=3600000").expect("room");
     let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
     tool.args("kafka-consumer-groups --bootstrap-server localhost:1 --list --timeout 1 --command-config".split(' '));
+    let begun = Instant::now();
     let mut tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("built");
     if !eventually(|| tool.try_wait().expect("a child").is_some()) {
         tool.kill().expect("it runs");
     }
     let output = tool.wait_with_output().expect("it ends");
     assert!(String::from_utf8_lossy(&output.stdout).contains("TimeoutException"), "{output:?}");
+    assert!(begun.elapsed() < Duration::from_secs(30), "it has waited as long as without the flag");
 }
 
 #[test]

@@ -77,7 +77,9 @@ fn read(file: &File, position: u64, len: u64) {
     for at in (position..end).step_by(STRIDE as usize) {
         let _ = rustix::fs::fadvise(file, at, std::num::NonZero::new(STRIDE.min(end - at)), Advice::WillNeed);
         // Making the pages of a whole range takes milliseconds, which a reactor on the same processor would wait for.
-        std::thread::yield_now();
+        if (at - position + STRIDE).is_multiple_of(PROBED) {
+            std::thread::yield_now();
+        }
     }
     // What can't be read is found out again by who sends it.
     let _ = probes(position, len).try_for_each(|at| file.read_exact_at(&mut [0], at));

@@ -18,3 +18,15 @@ pub mod wire;
 pub fn rounds() -> u64 {
     std::env::var("MILENA_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(1)
 }
+
+/// The seeds of a simulation, `count` in each round, or that of `MILENA_SEED`; each is printed when it is taken.
+///
+/// # Panics
+/// When `MILENA_SEED` is no number.
+pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
+    let seeds = match std::env::var("MILENA_SEED") {
+        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
+        Err(_) => (0..count * rounds()).collect(),
+    };
+    seeds.into_iter().inspect(|seed| println!("MILENA_SEED={seed}"))
+}

@@ -1,4 +1,4 @@
-//! Starts with ten thousand partitions: after a stop nothing is read, after a kill the logs are checked on several threads.
+//! Starts with ten thousand partitions: after a stop nothing is read, after a kill each log with records is checked and told of.
 
 use std::time::{Duration, Instant};
 

@@ -156,12 +156,14 @@ fn a_checkpoint_or_a_sync_that_fails_takes_its_directory_offline() {
 }
 
 #[test]
-fn many_new_partitions_are_made_durable_by_one_sync_for_each_directory() {
+fn many_new_partitions_are_made_durable_by_one_sync_for_each_directory_that_has_some() {
     let node = Node::new();
+    node.storage.sync_created();
+    node.storage.directories()[0].partitions.store(1000, Ordering::Relaxed);
     let made: Vec<PathBuf> = (0..200).map(|index| node.create("u", index).unwrap().log().dir().to_owned()).collect();
     let before = node.disk.steps();
     node.storage.sync_created();
-    assert_eq!(node.disk.steps() - before, 3);
+    assert_eq!(node.disk.steps() - before, 2);
     node.disk.restart();
     assert!(made.iter().all(|dir| milena_log::read_topic_id(&node.disk, dir).unwrap().is_some()));
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use milena_records::{Batch, BatchBuilder, BatchMut, Compression, Compressor, ControlType, Decompressor, Record};
 
-use super::offset_map::{Key, OffsetMap};
+use super::offset_map::{KeyHash, OffsetMap};
 use super::transactions::Transactions;
 use super::{BatchFault, Stats};
 
@@ -135,7 +135,7 @@ impl Rules<'_> {
         Ok(Kept::Rewritten(start..start + size))
     }
 
-    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, key: Option<Key>, stats: &mut Stats) -> bool {
+    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, key: Option<KeyHash>, stats: &mut Stats) -> bool {
         let offset = record.offset(batch);
         if offset > self.map.latest_offset() {
             return true;

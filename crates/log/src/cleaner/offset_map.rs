@@ -19,10 +19,10 @@ const RUN: usize = 32;
 
 /// A key as the map knows it: both halves of its hash.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Key([u64; 2]);
+pub(super) struct KeyHash([u64; 2]);
 
 /// Records that follow one another, each with its key.
-pub(super) type Run<'r> = Vec<(Record<'r>, Option<Key>)>;
+pub(super) type Run<'r> = Vec<(Record<'r>, Option<KeyHash>)>;
 
 /// Keys and the last offset of each. It grows with the keys, so that few of them, however often they are written, stay within the processor's
 /// caches.
@@ -58,32 +58,33 @@ impl OffsetMap {
         }
     }
 
-    fn key(&self, key: &[u8]) -> Key {
+    fn hash(&self, key: &[u8]) -> KeyHash {
         let Hash128 { h1, h2 } = self.hasher.hash(key);
-        Key([h1, h2])
+        KeyHash([h1, h2])
     }
 
     /// The next records; `None` behind the last. Their slots are read in one loop, so that the processor waits for memory once for all of them
     /// and not once for each.
     pub(super) fn next_run<'r>(&self, records: &mut Records<'r>) -> Result<Option<Run<'r>>, BatchFault> {
+        let Some(first) = records.next() else { return Ok(None) };
         let mut run = Vec::with_capacity(RUN);
-        for record in records.take(RUN) {
+        for record in std::iter::once(first).chain(records).take(RUN) {
             let record = record?;
-            let key = record.key.map(|key| self.key(key));
+            let key = record.key.map(|key| self.hash(key));
             run.push((record, key));
         }
         let keys = run.iter().filter_map(|(_, key)| *key);
         std::hint::black_box(keys.flat_map(|key| self.slots[self.first_slot(key)]).fold(0, |all, word| all ^ word));
-        Ok((!run.is_empty()).then_some(run))
+        Ok(Some(run))
     }
 
     /// Where the search for a key begins.
-    fn first_slot(&self, Key([h1, _]): Key) -> usize {
+    fn first_slot(&self, KeyHash([h1, _]): KeyHash) -> usize {
         ((u128::from(h1) * self.slots.len() as u128) >> 64) as usize
     }
 
     /// The slot that has this key, or the empty one where it belongs.
-    fn slot_of(&self, key @ Key([h1, h2]): Key) -> usize {
+    fn slot_of(&self, key @ KeyHash([h1, h2]): KeyHash) -> usize {
         let mut at = self.first_slot(key);
         while self.slots[at][2] != 0 && (self.slots[at][0], self.slots[at][1]) != (h1, h2) {
             at += 1;
@@ -95,7 +96,7 @@ impl OffsetMap {
     }
 
     /// Notes that `key` stands at `offset`; false, and nothing is noted, when the map is full.
-    pub(super) fn put(&mut self, key @ Key([h1, h2]): Key, offset: i64) -> bool {
+    pub(super) fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: i64) -> bool {
         // Kafka does not take a key that it has either: which batch is the first that does not fit must not depend on the keys in it.
         if self.keys >= self.most_keys {
             return false;
@@ -115,7 +116,7 @@ impl OffsetMap {
         let mut old = std::mem::replace(&mut self.slots, vec![[0; 3]; len]);
         while let Some(slot) = old.pop() {
             if slot[2] != 0 {
-                let at = self.slot_of(Key([slot[0], slot[1]]));
+                let at = self.slot_of(KeyHash([slot[0], slot[1]]));
                 self.slots[at] = slot;
             }
             // Both are filled from the end on: together they take hardly more memory than the new one.
@@ -126,7 +127,7 @@ impl OffsetMap {
     }
 
     /// The last offset of `key`; `None` when it is not there.
-    pub(super) fn get(&self, key: Key) -> Option<i64> {
+    pub(super) fn get(&self, key: KeyHash) -> Option<i64> {
         self.slots[self.slot_of(key)][2].checked_sub(1).map(u64::cast_signed)
     }
 
@@ -154,28 +155,28 @@ mod tests {
     fn the_last_offset_of_each_key_is_found_and_others_are_not() {
         let mut map = OffsetMap::new(1 << 20, 0.9);
         for offset in 0..10_000i64 {
-            assert!(map.put(map.key(format!("key-{}", offset % 3000).as_bytes()), offset));
+            assert!(map.put(map.hash(format!("key-{}", offset % 3000).as_bytes()), offset));
         }
         for key in 0..3000i64 {
             let last = (0..10_000).rev().find(|offset| offset % 3000 == key);
-            assert_eq!(map.get(map.key(format!("key-{key}").as_bytes())), last);
+            assert_eq!(map.get(map.hash(format!("key-{key}").as_bytes())), last);
         }
-        assert_eq!((map.get(map.key(b"")), map.get(map.key(b"key-3000"))), (None, None));
+        assert_eq!((map.get(map.hash(b"")), map.get(map.hash(b"key-3000"))), (None, None));
     }
 
     #[test]
     fn a_full_map_takes_as_many_keys_as_kafkas_and_says_so() {
         let mut map = OffsetMap::new(2400, 0.9);
-        let taken = (0..1000i64).take_while(|key| map.put(map.key(&key.to_be_bytes()), *key)).count();
+        let taken = (0..1000i64).take_while(|key| map.put(map.hash(&key.to_be_bytes()), *key)).count();
         assert_eq!((taken, map.utilization()), (90, 1.0));
-        assert!(!map.put(map.key(&0i64.to_be_bytes()), 5000));
-        assert_eq!(map.get(map.key(&0i64.to_be_bytes())), Some(0));
+        assert!(!map.put(map.hash(&0i64.to_be_bytes()), 5000));
+        assert_eq!(map.get(map.hash(&0i64.to_be_bytes())), Some(0));
         for (memory, factor) in [(0, 0.9), (24, 0.9), (48, 5.0)] {
             let mut map = OffsetMap::new(memory, factor);
             for key in 0..10i64 {
-                map.put(map.key(&key.to_be_bytes()), key);
+                map.put(map.hash(&key.to_be_bytes()), key);
             }
-            assert_eq!(map.get(map.key(b"other")), None, "{memory} bytes");
+            assert_eq!(map.get(map.hash(b"other")), None, "{memory} bytes");
         }
     }
 
@@ -183,16 +184,16 @@ mod tests {
     fn it_grows_with_its_keys_and_not_with_their_records() {
         let mut map = OffsetMap::new(128 << 20, 0.9);
         for offset in 0..100_000i64 {
-            assert!(map.put(map.key(&(offset % 700).to_be_bytes()), offset));
+            assert!(map.put(map.hash(&(offset % 700).to_be_bytes()), offset));
         }
         assert_eq!(map.slots.len(), FIRST);
         for offset in 0..300_000i64 {
-            assert!(map.put(map.key(&offset.to_be_bytes()), offset));
+            assert!(map.put(map.hash(&offset.to_be_bytes()), offset));
         }
         assert_eq!(map.slots.len(), 512 << 10);
-        assert!((0..300_000i64).all(|offset| map.get(map.key(&offset.to_be_bytes())) == Some(offset)));
+        assert!((0..300_000i64).all(|offset| map.get(map.hash(&offset.to_be_bytes())) == Some(offset)));
         let mut map = OffsetMap::new(24 * 5000, 0.9);
-        assert_eq!((0..).take_while(|key: &i64| map.put(map.key(&key.to_be_bytes()), *key)).count(), 4500);
+        assert_eq!((0..).take_while(|key: &i64| map.put(map.hash(&key.to_be_bytes()), *key)).count(), 4500);
         assert_eq!(map.slots.len(), 5000);
     }
 }

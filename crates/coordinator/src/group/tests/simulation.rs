@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 
 use client::{Call, Client, Kind};
 
+use milena_testkit::seeds;
+
 use super::consumers::over;
 use super::*;
 use crate::group::Migration;
@@ -266,15 +268,6 @@ const CONSUMER: Kind = Kind::Consumer;
 const EAGER: Kind = Kind::Classic { eager: true };
 const COOPERATIVE: Kind = Kind::Classic { eager: false };
 const BOTH_WAYS: Migration = Migration { upgrades: true, downgrades: true };
-
-/// The seeds that a mix is run with, `count` in each round.
-fn seeds(count: u64) -> impl Iterator<Item = u64> {
-    let seeds = match std::env::var("MILENA_SEED") {
-        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
-        Err(_) => (0..count * milena_testkit::rounds()).collect(),
-    };
-    seeds.into_iter().inspect(|seed| println!("MILENA_SEED={seed}"))
-}
 
 #[test]
 fn members_of_the_consumer_protocol_share_and_commit() {

@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::{Answer, Ask, Client, Request};
 use server::Server;
 
+use milena_testkit::seeds;
+
 use super::*;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
@@ -193,19 +195,10 @@ impl World {
     }
 }
 
-/// The seeds to run, `count` in each round.
-fn seeds(count: u64) -> Vec<u64> {
-    match std::env::var("MILENA_SEED") {
-        Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],
-        Err(_) => (0..count * milena_testkit::rounds()).collect(),
-    }
-}
-
 #[test]
 fn no_transaction_is_torn_lost_or_open_for_ever() {
     let (mut committed, mut aborted) = (0, 0);
     for seed in seeds(RUNS) {
-        println!("MILENA_SEED={seed}");
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
         world.heal();
