@@ -1,6 +1,6 @@
 //! Records that were sent and whose end is waited for.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -16,12 +16,14 @@ pub type Outcome = Result<RecordMetadata, Error>;
 #[derive(Debug)]
 pub struct Deliveries<T> {
     partitions: RefCell<Vec<VecDeque<(Delivery, T)>>>,
+    /// Some were added since the last look, and would wake nobody.
+    has_new: Cell<bool>,
 }
 
 impl<T> Deliveries<T> {
     /// None yet.
     pub fn new() -> Self {
-        Self { partitions: RefCell::default() }
+        Self { partitions: RefCell::default(), has_new: Cell::new(false) }
     }
 
     /// One more.
@@ -32,6 +34,7 @@ impl<T> Deliveries<T> {
             partitions.resize_with(partition + 1, VecDeque::new);
         }
         partitions[partition].push_back((delivery, of));
+        self.has_new.set(true);
     }
 
     /// Does `work`, which sends; what arrives meanwhile is handed to `arrived`.
@@ -39,7 +42,11 @@ impl<T> Deliveries<T> {
         let mut work = pin!(work);
         poll_fn(|cx| {
             let _ = self.poll(cx, arrived);
-            work.as_mut().poll(cx)
+            let done = work.as_mut().poll(cx);
+            if self.has_new.take() {
+                cx.waker().wake_by_ref();
+            }
+            done
         })
         .await
     }

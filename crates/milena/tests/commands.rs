@@ -492,3 +492,17 @@ fn a_shell_is_told_the_commands_and_their_options() {
     let script = String::from_utf8(output.stdout).expect("text");
     assert!(["complete -F _milena", "delete-offsets", "--headers-delimiter"].iter().all(|part| script.contains(part)));
 }
+
+#[test]
+fn an_acknowledgement_is_heard_while_the_next_record_is_not_due() {
+    let server = server();
+    topic(&server, "t", 1, "");
+    let told = tempfile::NamedTempFile::new().expect("a file");
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
+    tool.args("kafka-verifiable-producer --topic t --throughput 0 --bootstrap-server".split(' '));
+    let mut tool = tool.arg(server.addr().to_string()).stdout(told.reopen().expect("a file")).spawn().expect("built");
+    let is_heard = eventually(|| std::fs::read_to_string(&told).expect("text").contains("producer_send_success"));
+    tool.kill().expect("it runs");
+    tool.wait().expect("it ends");
+    assert!(is_heard);
+}

@@ -123,7 +123,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     };
     let connection = arguments.at.connection(properties.clone())?;
     run_client(&connection, async |client| {
-        let consumer = client.consumer().properties(connection.properties())?;
+        // Who only reads brings no deleted topic back.
+        let consumer = client.consumer().set("allow.auto.create.topics", "false")?;
+        let consumer = consumer.properties(connection.properties())?;
         let mut known = client.consumer();
         super::check_known(&properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
