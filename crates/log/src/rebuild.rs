@@ -9,7 +9,7 @@ use milena_io::{Disk, File, OpenMode};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::{Home, LOG, SNAPSHOT, segment_offset};
+use crate::names::{Home, LOG, SNAPSHOT, segment_name, segment_offset};
 use crate::producers::{ProducerBatch, Producers};
 use crate::recover::{Window, check_batch, end_transaction};
 use crate::scan::Header;
@@ -27,7 +27,7 @@ pub struct RebuiltIndex {
     pub changed: bool,
 }
 
-/// Where a segment can't be read on. Its indexes end there.
+/// Where a segment can't be read on. Its indexes stay, for they may lead to sound batches behind; missing ones are made up to there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable {
     /// The `.log` file.
@@ -54,10 +54,8 @@ pub trait RebuildReport {
 /// [`LogError::Io`](crate::LogError::Io); every file then has its old content or its new one.
 pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: &mut dyn RebuildReport) -> Result<()> {
     let home = Home { disk: Arc::clone(disk), dir: dir.to_owned() };
-    let mut bases: Vec<i64> = Vec::new();
-    for entry in disk.list(dir).context("listing", dir)? {
-        bases.extend(segment_offset(&entry.name, LOG));
-    }
+    let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
+    let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     // Which transactions are open at the beginning of a segment; not known behind a place that can't be read.
     let mut producers = Some(bases.first().map_or(Ok(Producers::default()), |first| producers_at(&home, *first))?);
@@ -65,8 +63,13 @@ pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: 
         let path = home.segment_file(base, LOG);
         let file = disk.open(&path, OpenMode::Read).context("opening", &path)?;
         let contents = Contents::read(&*file, &path, base, interval, &mut producers, report)?;
-        replace::<OffsetEntry>(&home, base, &contents.offsets, report)?;
-        replace::<TimeEntry>(&home, base, &contents.times, report)?;
+        let stays = |suffix| contents.is_partial && names.contains(&segment_name(base, suffix));
+        if !stays(OffsetEntry::SUFFIX) {
+            replace::<OffsetEntry>(&home, base, &contents.offsets, report)?;
+        }
+        if !stays(TimeEntry::SUFFIX) {
+            replace::<TimeEntry>(&home, base, &contents.times, report)?;
+        }
         if producers.is_some() {
             replace_aborted(&home, base, &contents.aborted, report)?;
         }
@@ -117,6 +120,8 @@ struct Contents {
     offsets: Vec<u8>,
     times: Vec<u8>,
     aborted: Vec<AbortedTxn>,
+    /// The segment can't be read to its end.
+    is_partial: bool,
 }
 
 impl Contents {
@@ -139,7 +144,7 @@ impl Contents {
                     Ok(batch) => batch,
                     Err(reason) => {
                         report.unreadable(Unreadable { path: path.to_owned(), position, reason });
-                        *producers = None;
+                        (*producers, contents.is_partial) = (None, true);
                         break;
                     }
                 };

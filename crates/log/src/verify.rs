@@ -15,9 +15,12 @@ use milena_io::Disk;
 
 pub use directory::{verify_directory, verify_snapshot};
 
+use crate::directory::{Checkpoint, LogDirectory};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{CLEANED, DELETED, EPOCHS, Home, LOG, SNAPSHOT, SWAP, offset_before, segment_offset};
+use crate::names::{
+    CLEANED, DELETED, EPOCHS, Home, LOG, PartitionDirName, SNAPSHOT, SWAP, offset_before, segment_offset,
+};
 use crate::partition_metadata::read_topic_id;
 use crate::snapshot;
 use crate::text::{read_file, read_text};
@@ -126,6 +129,9 @@ pub fn verify_partition(
                 format!("begins at offset {base}, where the segment before ends at {end}"),
             );
         }
+        if only.is_none() && base > end {
+            partition.gap(end, base);
+        }
         let is_last = at + 1 == bases.len();
         let checked = partition.segment(base, bases.get(at + 1).copied(), is_last);
         end = checked.next_offset.max(end);
@@ -153,6 +159,19 @@ impl Partition<'_> {
 
     fn problem(&mut self, path: &Path, position: Option<u64>, what: String) {
         self.found(path, position, true, what);
+    }
+
+    /// Offsets that are in neither of two segments. Compaction leaves such gaps, and its checkpoint may not tell of all.
+    fn gap(&mut self, from: i64, to: i64) {
+        let cleaned_to = || {
+            let name = PartitionDirName::parse(self.home.dir.file_name()?.to_str()?)?;
+            let directory = LogDirectory::unlocked(Arc::clone(&self.home.disk), self.home.dir.parent()?);
+            directory.read_checkpoint(Checkpoint::Cleaner).ok()?.get(&name.topic, name.partition)
+        };
+        if cleaned_to().is_none_or(|cleaned_to| from >= cleaned_to) {
+            let what = format!("the offsets {from} to {} before it are lost, unless the log was compacted", to - 1);
+            self.found(&self.home.segment_file(to, LOG), None, false, what);
+        }
     }
 
     /// A file that can't be read, or says what can't be. One that is gone meanwhile beside a running broker was deleted by it.

@@ -282,3 +282,48 @@ fn behind_what_cannot_be_read_the_aborted_transactions_stay_as_they_are() {
     assert_eq!(rebuilt(&disk).problems.len(), 1);
     assert_eq!(file(&disk, TXN_INDEX), file(&with_transactions(), TXN_INDEX));
 }
+
+#[test]
+fn a_damaged_segment_keeps_the_indexes_that_lead_behind_the_damage() {
+    let disk = closed();
+    with_byte(&disk, &format!("{FIRST}.log"), 161 * 3 + 100);
+    let heard = rebuilt(&disk);
+    assert_eq!((heard.problems.len(), heard.changed), (1, vec![]));
+    disk.remove_file(&dir().join(format!("{FIRST}.index"))).unwrap();
+    assert_eq!(rebuilt(&disk).changed, [format!("{FIRST}.index")]);
+}
+
+#[test]
+fn offsets_that_are_missing_between_segments_are_told() {
+    let disk = closed();
+    let name = format!("{FIRST}.log");
+    write_file(&disk, &name, &file(&disk, &name)[..161 * 24]);
+    let notes = checked(&disk, Condition::Stopped).notes;
+    assert!(
+        matches!(&notes[..], [one] if one.starts_with(SECOND) && one.contains("48 to 49 before it are lost")),
+        "{notes:?}"
+    );
+}
+
+#[test]
+fn a_partition_whose_directory_is_gone_is_told_by_its_recovery_point() {
+    let disk = closed();
+    let (root, shared): (_, Arc<dyn Disk>) = (dir().parent().unwrap().to_owned(), Arc::new(disk.clone()));
+    write_file(&disk, root.join("recovery-point-offset-checkpoint").to_str().unwrap(), b"0\n2\ngone 0 7\nempty 0 0\n");
+    let mut heard = Heard::default();
+    milena_log::verify_directory(&shared, &root, Condition::Stopped, &mut heard).unwrap();
+    let gone: Vec<_> = heard.problems.iter().filter(|problem| problem.ends_with("whose directory is gone")).collect();
+    assert!(matches!(gone[..], [one] if one.contains("offset 7 for gone-0")), "{:?}", heard.problems);
+}
+
+#[test]
+fn a_read_that_begins_at_a_batch_with_offsets_beyond_its_segment_is_refused() {
+    let disk = closed();
+    with_byte(&disk, &format!("{FIRST}.log"), 4);
+    let (log, _) = open(&disk, &small(), true, 0);
+    for _ in 0..2 {
+        let read = log.read(0, 1000, i64::MAX, true);
+        assert!(matches!(read, Err(milena_log::LogError::Corrupt { position: 0, .. })), "{read:?}");
+    }
+    assert!(log.read(30, 1000, i64::MAX, true).unwrap().is_some());
+}

@@ -182,6 +182,12 @@ impl Read<'_> {
     fn locate(&self, end: End, at: usize, offset: i64) -> Result<Option<(Start, i64)>> {
         let segment = &self.segments[at];
         let Some(header) = segment.locate(self.home, offset)? else { return Ok(None) };
+        // No checksum covers a base offset, and a consumer would go on from there.
+        let limit = self.end_of(at);
+        if matches!(end, End::First) && header.last_offset >= limit {
+            let reason = format!("last offset {} where the segment ends at {limit}", header.last_offset);
+            return Err(LogError::Corrupt { path: segment.path(self.home), position: header.position, reason });
+        }
         let start = Start { offset, segment: segment.base_offset, position: header.position, size: header.size };
         if let Some(recent) = self.recent {
             recent.found(end, start);
@@ -189,10 +195,15 @@ impl Read<'_> {
         Ok(Some((start, header.base_offset)))
     }
 
+    /// The offset behind the last one that segment number `at` can hold.
+    fn end_of(&self, at: usize) -> i64 {
+        self.segments.get(at + 1).map_or(self.log_end, |next| next.base_offset)
+    }
+
     /// Where reading segment number `at` must stop so that nothing at or after `end_offset` is read.
     fn end_position(&self, at: usize, end_offset: i64) -> Result<u64> {
         let segment = &self.segments[at];
-        if end_offset >= self.segments.get(at + 1).map_or(self.log_end, |next| next.base_offset) {
+        if end_offset >= self.end_of(at) {
             return Ok(segment.size);
         }
         let known = self.recent.and_then(|recent| recent.get(End::Last, end_offset));

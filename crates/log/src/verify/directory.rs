@@ -37,6 +37,7 @@ pub fn verify_directory(
             }
             continue;
         };
+        ends.entry((name.topic.clone(), name.partition)).or_insert(None);
         if name.kind == DirKind::Delete {
             let what = "waits for its deletion and was not looked at".to_owned();
             report.found(Finding { path, position: None, is_problem: false, what });
@@ -46,7 +47,7 @@ pub fn verify_directory(
             Ok((one, end)) => {
                 verified += one;
                 if name.kind == DirKind::Current {
-                    ends.insert((name.topic.clone(), name.partition), end);
+                    ends.insert((name.topic.clone(), name.partition), Some(end));
                 }
             }
             // A running broker deletes partitions.
@@ -72,12 +73,13 @@ fn problem(report: &mut dyn Report, path: &Path, error: &LogError) {
     report.found(Finding { path: path.to_owned(), position, is_problem: true, what });
 }
 
-/// No offset of a checkpoint is beyond the end of its log. Beside a running broker that can't be told: both move.
+/// No offset of a checkpoint is beyond the end of its log, and no log with records is gone. `ends` has an entry for each directory, with the
+/// log end of those that are in use and were read. Beside a running broker that can't be told: both move.
 fn checkpoint_fits(
     directory: &LogDirectory,
     checkpoint: Checkpoint,
     condition: Condition,
-    ends: &BTreeMap<(String, i32), i64>,
+    ends: &BTreeMap<(String, i32), Option<i64>>,
     report: &mut dyn Report,
 ) {
     let path = directory.path().join(checkpoint.file_name());
@@ -86,7 +88,18 @@ fn checkpoint_fits(
         Err(error) => return problem(report, &path, &error),
     };
     for (topic, partition, offset) in offsets.iter() {
-        let Some(&end) = ends.get(&(topic.to_owned(), partition)) else { continue };
+        let end = ends.get(&(topic.to_owned(), partition));
+        if end.is_none() && offset > 0 && checkpoint == Checkpoint::RecoveryPoint && condition != Condition::Running {
+            // After a crash the line may be that of a deleted topic.
+            let what = format!("has offset {offset} for {topic}-{partition}, whose directory is gone");
+            report.found(Finding {
+                path: path.clone(),
+                position: None,
+                is_problem: condition == Condition::Stopped,
+                what,
+            });
+        }
+        let Some(&Some(end)) = end else { continue };
         if offset > end && condition != Condition::Running {
             // A high watermark is not synced with its log, and a start takes the end where it is beyond.
             let is_problem = checkpoint != Checkpoint::HighWatermark;

@@ -19,7 +19,7 @@ Examples:
 The broker must be stopped: its lock on the directory is taken. Each file is replaced in one step, and only where its content
 changes; the .log files are only read. A start makes missing indexes anew by itself; this is for those that are there and wrong.
 
-Exit code: 0 when every segment was read to its end, 1 otherwise (its indexes then lead up to the damage), 4 when there is no
+Exit code: 0 when every segment was read to its end, 1 otherwise (a damaged one keeps the indexes it has), 4 when there is no
 such directory.";
 
 /// Arguments of `milena log rebuild-index`.
