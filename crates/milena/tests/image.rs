@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -20,6 +20,11 @@ use tempfile::TempDir;
 /// What test containers wait for.
 const READY: &str = "Transitioning from RECOVERY to RUNNING";
 
+/// Copies a program by another process: a file that this one has open while some thread forks can't be run (ETXTBSY).
+fn install(from: &Path, to: &Path) {
+    assert!(Command::new("install").args([from, to]).status().unwrap().success());
+}
+
 /// The image's folders.
 struct Image {
     root: TempDir,
@@ -33,7 +38,7 @@ impl Image {
             fs::create_dir_all(root.path().join(dir)).unwrap();
         }
         for name in ["run", "server.properties"] {
-            fs::copy(files.join(name), root.path().join("etc/kafka/docker").join(name)).unwrap();
+            install(&files.join(name), &root.path().join("etc/kafka/docker").join(name));
         }
         symlink(env!("CARGO_BIN_EXE_milena"), root.path().join("opt/kafka/bin/milena")).unwrap();
         Self { root }
@@ -147,8 +152,7 @@ async fn a_script_that_comes_later_sets_what_clients_are_told() {
         run.display()
     );
     fs::write(&written, text).unwrap();
-    fs::set_permissions(&written, fs::Permissions::from_mode(0o777)).unwrap();
-    fs::rename(&written, &script).unwrap();
+    install(&written, &script);
     let running = Running::start(&mut command);
     assert!(running.is_ready(), "{:?}", running.lines);
     assert_eq!(cluster_id(&running.address("PLAINTEXT")).await, "4L6g3nShT-eMCtK--X86sw");

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -31,8 +30,10 @@ pub(super) fn of_calls(options: &Options) -> Result<usize> {
     // The tracer is a grandchild: signals go to the process itself.
     let script =
         format!("#!/bin/sh\nexec strace -D -f -q -Y -y -o {} -e trace={CALLS} {binary} \"$@\"\n", trace.display());
-    fs::write(&wrapper, script)?;
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
+    let written = dir.path().join("script");
+    fs::write(&written, script)?;
+    // A file that this process has open while some thread forks can't be run (ETXTBSY); another process's copy can.
+    tools::run(std::process::Command::new("install").args([&written, &wrapper]))?;
     work(&wrapper, dir.path())?;
     let text = whole(&trace)?;
     let threads = by_thread(&text)?;

@@ -1,5 +1,7 @@
 //! What clients leave behind when they are gone: nothing. Bytes that live are counted, so an hour of load is as good as a minute.
 
+use std::time::{Duration, Instant};
+
 use milena_testkit::batch::{Batch, Codec};
 use milena_testkit::client::RawClient;
 use milena_testkit::wire;
@@ -96,6 +98,16 @@ fn live(node: &Node, number: usize) {
     delete_topic(&mut client, &topic);
 }
 
+/// Deleted partitions are kept in mind until the maintenance thread has removed their files.
+fn wait_for_deletions(node: &Node) {
+    let until = Instant::now() + Duration::from_secs(60);
+    let names = || std::fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().file_name());
+    while names().any(|name| name.to_string_lossy().starts_with("topic-")) {
+        assert!(Instant::now() < until, "the files of deleted topics stay");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 #[test]
 fn applications_that_come_and_go_leave_nothing_in_memory() {
     let _alone = alone();
@@ -113,6 +125,7 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
             live(&node, number);
             number += 1;
         }
+        wait_for_deletions(&node);
     };
     lives(WARM_UP);
     let region = Region::new(MEMORY);
