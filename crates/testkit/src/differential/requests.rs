@@ -4,8 +4,7 @@
 //!
 //! In a body, `$id:TOPIC` is the topic's id, `$version` the version that is asked, and `$batch:N`, `$badcrc` and `$large`
 //! are batches. `$pid:ID` and `$epoch:ID` are what the producer of a transactional id was last told to be; `$epoch:ID^-1` is
-//! one less. An entry with `readsChanges` is asked when Apache Kafka has followed what the entries before it changed, for
-//! which it gets one topic more: entries that list all topics come before.
+//! one less. An entry with `readsChanges` is asked when the brokers have followed what the entries before it changed.
 
 mod producers;
 
@@ -20,7 +19,7 @@ use super::differences::{self, Difference};
 use super::normalise::Names;
 use crate::batch::{Batch, Record};
 use crate::client::{Event, RawClient};
-use crate::server::{Kind, Server};
+use crate::server::Server;
 use crate::wire;
 use producers::Producers;
 
@@ -127,7 +126,7 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
         let (id, api) = (text("id")?, text("api")?);
         for version in versions(api, entry["versions"].as_str())? {
             ask(format!("{id}.v{version}"), &mut |side| {
-                if entry["readsChanges"] == true && matches!(side.server.kind(), Kind::Kafka(_)) {
+                if entry["readsChanges"] == true {
                     side.create(&format!("before-{id}-{version}"), 1, &json!([]))?;
                 }
                 side.ask(api, version, &entry["body"])
