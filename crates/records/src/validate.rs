@@ -2,6 +2,8 @@
 //! body is walked piece by piece while its bytes are in the processor's cache, and never held as a whole. Which finding is an error for
 //! which topic is the broker's decision.
 
+mod usual;
+
 use crate::compression::{Output, Stream};
 use crate::record_error::{RecordError, RecordFault};
 use crate::{Batch, CompressionError, Decompressor, varint};
@@ -9,21 +11,16 @@ use crate::{Batch, CompressionError, Decompressor, varint};
 /// What one walk has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalkSummary {
-    /// Records that are there, as many as the header says.
-    pub count: i32,
     /// Offset deltas are 0, 1, 2, and so on.
     pub offsets_sequential: bool,
     /// Smallest stamp, ms since 1970 (base timestamp plus delta, wrapping); -1 without records.
     pub min_timestamp: i64,
     /// Largest stamp, as above.
     pub max_timestamp: i64,
-    /// Offset delta of the first record with the largest stamp; -1 without records.
-    pub max_timestamp_offset_delta: i32,
-    /// Index of the first record without key.
-    pub first_null_key: Option<i32>,
-    /// Index of the first record whose length field is not that of its fields. Only in compressed batches, where Kafka stores
-    /// such a record; in others it is an error.
-    pub first_wrong_length: Option<i32>,
+    /// Every record has a key.
+    pub keyed: bool,
+    /// Every record's length field is that of its fields. Kafka stores a compressed batch where it is not; in others that is an error.
+    pub lengths_fit: bool,
     /// Bytes of all records, decompressed.
     pub records_size: u64,
 }
@@ -55,36 +52,18 @@ pub struct RecordShape {
 /// [`RecordError`] at the first record that cannot be read, at a missing one, at bytes behind the last one. Memory stays small
 /// whatever the body expands to; more than the decompressor's limit is an error, and so is a longer record than it allows.
 pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSummary, RecordError> {
-    let base_timestamp = batch.base_timestamp();
-    let mut summary = WalkSummary {
-        count: batch.count(),
+    let (min_timestamp, max_timestamp) = if batch.count() > 0 { (i64::MAX, i64::MIN) } else { (-1, -1) };
+    let summary = WalkSummary {
         offsets_sequential: true,
-        min_timestamp: -1,
-        max_timestamp: -1,
-        max_timestamp_offset_delta: -1,
-        first_null_key: None,
-        first_wrong_length: None,
+        min_timestamp,
+        max_timestamp,
+        keyed: true,
+        lengths_fit: true,
         records_size: 0,
     };
-    let visit = |record: &RecordShape| {
-        let timestamp = base_timestamp.wrapping_add(record.timestamp_delta);
-        if record.index == 0 || timestamp > summary.max_timestamp {
-            summary.max_timestamp = timestamp;
-            summary.max_timestamp_offset_delta = record.offset_delta;
-        }
-        if record.index == 0 || timestamp < summary.min_timestamp {
-            summary.min_timestamp = timestamp;
-        }
-        summary.offsets_sequential &= record.offset_delta == record.index;
-        if record.key_length.is_none() && summary.first_null_key.is_none() {
-            summary.first_null_key = Some(record.index);
-        }
-        if !record.length_fits && summary.first_wrong_length.is_none() {
-            summary.first_wrong_length = Some(record.index);
-        }
-    };
-    let records_size = walk_each(batch, decompressor, visit)?;
-    Ok(WalkSummary { records_size, ..summary })
+    let (records_size, summing) =
+        visit_all(batch, decompressor, Summing { base_timestamp: batch.base_timestamp(), summary })?;
+    Ok(WalkSummary { records_size, ..summing.summary })
 }
 
 /// Walks over all records of `batch` and shows each to `visit`; for lists of offenders. Returns the records' bytes, decompressed.
@@ -96,6 +75,40 @@ pub fn walk_each(
     decompressor: &mut Decompressor,
     visit: impl FnMut(&RecordShape),
 ) -> Result<u64, RecordError> {
+    visit_all(batch, decompressor, visit).map(|(records_size, _)| records_size)
+}
+
+/// Who is shown the records. It is handed on by value, and comes back.
+trait Visit {
+    fn record(&mut self, record: &RecordShape);
+}
+
+impl<F: FnMut(&RecordShape)> Visit for F {
+    fn record(&mut self, record: &RecordShape) {
+        self(record);
+    }
+}
+
+/// The summary of the records so far.
+struct Summing {
+    base_timestamp: i64,
+    summary: WalkSummary,
+}
+
+impl Visit for Summing {
+    #[inline]
+    fn record(&mut self, record: &RecordShape) {
+        let (summary, timestamp) = (&mut self.summary, self.base_timestamp.wrapping_add(record.timestamp_delta));
+        summary.min_timestamp = summary.min_timestamp.min(timestamp);
+        summary.max_timestamp = summary.max_timestamp.max(timestamp);
+        summary.offsets_sequential &= record.offset_delta == record.index;
+        summary.keyed &= record.key_length.is_some();
+        summary.lengths_fit &= record.length_fits;
+    }
+}
+
+/// Returns the records' bytes, decompressed.
+fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit: V) -> Result<(u64, V), RecordError> {
     let codec = batch.codec()?;
     let count = batch.checked_count()?;
     let max_size = decompressor.max_record_size();
@@ -105,63 +118,49 @@ pub fn walk_each(
     }
 }
 
-fn walk_plain(body: &[u8], count: i32, visit: impl FnMut(&RecordShape)) -> Result<u64, RecordError> {
-    let mut bytes = Whole { rest: body };
-    let mut index = 0;
-    walk_whole::<true>(&mut bytes, &mut index, count, i32::MAX, visit).map_err(|stop| stop.at(index))?;
-    match (index < count, bytes.rest.is_empty()) {
-        (true, _) => Err(RecordError::Missing { index, count }),
-        (false, false) => Err(RecordError::LeftOver { count }),
-        (false, true) => Ok(body.len() as u64),
+fn walk_plain<V: Visit>(body: &[u8], count: i32, mut visit: V) -> Result<(u64, V), RecordError> {
+    let (mut bytes, mut index) = (Whole { rest: body }, 0);
+    loop {
+        (bytes.rest, index, visit) = usual::walk(bytes.rest, index, count, i32::MAX, visit);
+        match (index < count, bytes.rest.is_empty()) {
+            (true, false) => {}
+            (true, true) => return Err(RecordError::Missing { index, count }),
+            (false, false) => return Err(RecordError::LeftOver { count }),
+            (false, true) => return Ok((body.len() as u64, visit)),
+        }
+        visit.record(&read_shape::<_, true>(&mut bytes, index, i32::MAX).map_err(|stop| stop.at(index))?);
+        index += 1;
     }
 }
 
 /// Most records lie whole within one piece and are read from it in one go; one that does not is read again byte by byte, with the next
 /// pieces taken as they are needed.
-fn walk_compressed(
+fn walk_compressed<V: Visit>(
     mut window: Window<'_>,
     count: i32,
     max_size: i32,
-    mut visit: impl FnMut(&RecordShape),
-) -> Result<u64, RecordError> {
+    mut visit: V,
+) -> Result<(u64, V), RecordError> {
     let mut index = 0;
     while index < count {
         if window.at_end()? {
             return Err(RecordError::Missing { index, count });
         }
         let mut piece = Whole { rest: &window.output.filled()[window.at..] };
-        let walked = walk_whole::<false>(&mut piece, &mut index, count, max_size, &mut visit);
+        (piece.rest, index, visit) = usual::walk(piece.rest, index, count, max_size, visit);
         window.at = window.output.filled().len() - piece.rest.len();
-        match walked {
-            Ok(()) => {}
-            Err(Stop::Fault(RecordFault::Truncated)) => {
-                let shape = read_shape::<_, false>(&mut window, index, max_size).map_err(|stop| stop.at(index))?;
-                visit(&shape);
-                index += 1;
-            }
-            Err(stop) => return Err(stop.at(index)),
+        if index == count || piece.rest.is_empty() {
+            continue;
         }
+        let mut shape = read_shape::<_, false>(&mut piece, index, max_size);
+        match shape {
+            Err(Stop::Fault(RecordFault::Truncated)) => shape = read_shape::<_, false>(&mut window, index, max_size),
+            _ => window.at = window.output.filled().len() - piece.rest.len(),
+        }
+        visit.record(&shape.map_err(|stop| stop.at(index))?);
+        index += 1;
     }
-    if window.at_end()? { Ok(window.mark()) } else { Err(RecordError::LeftOver { count }) }
-}
-
-/// Walks from record `index` on to record `count` or to the end of the bytes, and counts up `index`. At an error, the record to blame has
-/// not been taken from the bytes.
-fn walk_whole<const STRICT: bool>(
-    bytes: &mut Whole<'_>,
-    index: &mut i32,
-    count: i32,
-    max_size: i32,
-    mut visit: impl FnMut(&RecordShape),
-) -> Result<(), Stop> {
-    let mut ahead = Whole { rest: bytes.rest };
-    while *index < count && !ahead.rest.is_empty() {
-        let shape = read_shape::<_, STRICT>(&mut ahead, *index, max_size)?;
-        bytes.rest = ahead.rest;
-        visit(&shape);
-        *index += 1;
-    }
-    Ok(())
+    if window.at_end()? { Ok((window.mark(), visit)) } else { Err(RecordError::LeftOver { count }) }
 }
 
 /// Why a record could not be read.

@@ -104,8 +104,7 @@ fn a_length_field_that_does_not_fit_is_a_fault_but_only_a_finding_when_compresse
     for wrong in [good.len() as i32 - 1, good.len() as i32 + 3, 0] {
         let [plain, compressed] = second_is(record(wrong, &good));
         assert!(plain.0.is_err() && plain.1.is_err() && compressed.1.is_err());
-        let summary = compressed.0.unwrap();
-        assert_eq!((summary.count, summary.first_wrong_length), (3, Some(1)));
+        assert!(!compressed.0.unwrap().lengths_fit);
     }
     let mut longer = good.clone();
     longer.extend_from_slice(&[0; 4]);
@@ -129,14 +128,14 @@ fn a_count_that_is_not_the_number_of_records_is_an_error_however_large() {
             assert_eq!((walked, read), (Err(error), Err(error)), "{codec:?}");
         }
         let (walked, read) = walk_and_read(&batch_of(codec, 3, &records));
-        assert_eq!((walked.unwrap().count, read), (3, Ok(3)));
+        assert_eq!((walked.unwrap().lengths_fit, read), (true, Ok(3)));
     }
 }
 
 #[test]
-fn any_negative_length_is_a_null_and_the_first_null_key_is_told() {
+fn any_negative_length_is_a_null_and_a_null_key_is_told() {
     for (walked, read) in second_is(fitting(&fields(1, -2, -2, 0, &[]))) {
-        assert_eq!((walked.unwrap().first_null_key, read), (Some(1), Ok(3)));
+        assert_eq!((walked.unwrap().keyed, read), (false, Ok(3)));
     }
 }
 
@@ -148,13 +147,12 @@ fn offsets_and_stamps_are_summed_up() {
     }
     let bytes = builder.clone().build().unwrap();
     let summary = walk(&Batch::parse(&bytes).unwrap(), &mut Decompressor::new(1000)).unwrap();
-    assert_eq!((summary.offsets_sequential, summary.first_null_key), (true, None));
+    assert_eq!((summary.offsets_sequential, summary.keyed), (true, true));
     assert_eq!((summary.min_timestamp, summary.max_timestamp), (T0 - 7, T0 + 9));
-    assert_eq!(summary.max_timestamp_offset_delta, 1);
     builder.push_at(6, T0, None, None, &[]);
     let bytes = builder.build().unwrap();
     let summary = walk(&Batch::parse(&bytes).unwrap(), &mut Decompressor::new(1000)).unwrap();
-    assert_eq!((summary.offsets_sequential, summary.first_null_key), (false, Some(4)));
+    assert_eq!((summary.offsets_sequential, summary.keyed), (false, false));
 }
 
 #[test]
@@ -177,8 +175,8 @@ fn records_across_pieces_are_walked_like_any_other() {
             let batch = Batch::parse(&bytes).unwrap();
             let mut decompressor = Decompressor::new(size);
             let summary = walk(&batch, &mut decompressor).unwrap();
-            assert_eq!((i64::from(summary.count), summary.records_size), (count, size as u64), "{codec:?} {value}");
-            assert_eq!((summary.max_timestamp, summary.first_wrong_length), (batch.max_timestamp(), None));
+            assert_eq!(summary.records_size, size as u64, "{codec:?} {value}");
+            assert_eq!((summary.max_timestamp, summary.lengths_fit), (batch.max_timestamp(), true));
             let mut shapes = 0;
             walk_each(&batch, &mut decompressor, |shape| {
                 assert_eq!(
@@ -189,6 +187,7 @@ fn records_across_pieces_are_walked_like_any_other() {
                 shapes += 1;
             })
             .unwrap();
+            assert_eq!(i64::from(shapes), count);
             decompressor.set_limit(size - 1);
             let limit = CompressionError::LimitExceeded { limit: size - 1 };
             if codec != Compression::None {
@@ -206,7 +205,7 @@ fn a_bomb_is_walked_in_a_small_window() {
         let bytes = builder.build().unwrap();
         let batch = Batch::parse(&bytes).unwrap();
         let mut decompressor = Decompressor::new(usize::MAX);
-        assert_eq!(walk(&batch, &mut decompressor).unwrap().count, 1);
+        assert!(walk(&batch, &mut decompressor).unwrap().records_size > 64 << 20);
         assert!(decompressor.buffer_size() <= 256 << 10, "{codec:?} {}", decompressor.buffer_size());
         decompressor.set_max_record_size(1 << 20);
         let length = (64 << 20) + 9;
@@ -222,5 +221,43 @@ fn unknown_codecs_are_told() {
         bytes[22] = id;
         let error = RecordError::UnknownCodec(i16::from(id));
         assert_eq!(walk_and_read(&bytes), (Err(error), Err(error)));
+    }
+}
+
+/// Whether the quick walk takes the first record; if so, it has read it as the other one does.
+fn is_usual(bytes: &[u8], max_size: i32) -> bool {
+    let mut quick = None;
+    let (left, ..) = usual::walk(bytes, 0, 1, max_size, |shape: &RecordShape| quick = Some(*shape));
+    if quick.is_some() {
+        let mut other = Whole { rest: bytes };
+        assert_eq!((quick, left), (read_shape::<_, true>(&mut other, 0, max_size).ok(), other.rest));
+    }
+    quick.is_some()
+}
+
+#[test]
+fn the_quick_walk_agrees_with_the_other_whatever_byte_is_changed_and_wherever_the_bytes_end() {
+    let with_headers = fields(300, 3, 70, 2, &[0x02, b'h', 0x01, 0x00, 0x02, b'v']);
+    let mut early = vec![0];
+    write_varlong(&mut early, -1 << 40);
+    early.extend_from_slice(&fields(0, -1, 20, 0, &[])[2..]);
+    for sound in [fields(1, -1, 100, 0, &[]), fields(70_000, 64, -1, 0, &[]), with_headers, early] {
+        let sound = fitting(&sound);
+        assert!(is_usual(&sound, 150) && !is_usual(&sound, 20));
+        assert!((0..sound.len()).all(|end| !is_usual(&sound[..end], 150)));
+        for (at, byte) in (0..sound.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut bytes = [&sound[..], &[0; 200]].concat();
+            bytes[at] = byte;
+            is_usual(&bytes, 150);
+        }
+    }
+}
+
+#[test]
+fn the_quick_walk_leaves_records_of_a_mebibyte_to_the_other() {
+    for (value, expected) in [(8192, true), ((1 << 20) - 9, true), ((1 << 20) - 8, false)] {
+        let mut builder = BatchBuilder::new();
+        builder.push(T0, None, Some(&vec![7; value]), &[]);
+        assert_eq!(is_usual(Batch::parse(&builder.build().unwrap()).unwrap().body(), i32::MAX), expected, "{value}");
     }
 }

@@ -106,7 +106,7 @@ fn unzigzag32(value: u32) -> i32 {
     (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 
-fn unzigzag64(value: u64) -> i64 {
+pub(crate) fn unzigzag64(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 

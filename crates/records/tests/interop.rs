@@ -48,8 +48,8 @@ fn assert_holds_sample(batch: &Batch<'_>, expected: &[Expected], decompressor: &
     }
     assert_eq!(read, 100);
     let summary = validate::walk(batch, decompressor).unwrap();
-    assert_eq!((summary.count, summary.offsets_sequential, summary.first_wrong_length), (100, true, None));
-    assert_eq!((summary.max_timestamp, summary.first_null_key), (batch.max_timestamp(), Some(0)));
+    assert_eq!((batch.count(), summary.offsets_sequential, summary.lengths_fit), (100, true, true));
+    assert_eq!((summary.max_timestamp, summary.keyed), (batch.max_timestamp(), false));
     assert_eq!(summary.min_timestamp, expected.iter().map(|record| record.timestamp).min().unwrap());
 }
 

@@ -78,10 +78,9 @@ proptest! {
         }
         prop_assert_eq!(read as usize, sources.len());
         let summary = validate::walk(&batch, &mut decompressor).unwrap();
-        prop_assert!(summary.offsets_sequential && summary.first_wrong_length.is_none());
+        prop_assert!(summary.offsets_sequential && summary.lengths_fit);
         prop_assert_eq!(summary.max_timestamp, batch.max_timestamp());
-        let null_key = sources.iter().position(|source| source.key.is_none());
-        prop_assert_eq!(summary.first_null_key, null_key.map(|index| index as i32));
+        prop_assert_eq!(summary.keyed, sources.iter().all(|source| source.key.is_some()));
     }
 
     #[test]
@@ -119,10 +118,10 @@ fn read_hostile(batch: &Batch<'_>, decompressor: &mut Decompressor, limit: usize
     });
     match (walked, read) {
         (Ok(summary), Ok(bytes)) => {
-            assert_eq!(summary.first_wrong_length, None);
+            assert!(summary.lengths_fit);
             assert!(bytes <= limit.max(batch.size()));
         }
-        (Ok(summary), Err(_)) => assert!(summary.first_wrong_length.is_some(), "{read:?}"),
+        (Ok(summary), Err(_)) => assert!(!summary.lengths_fit, "{read:?}"),
         (Err(_), Ok(_)) => panic!("walked {walked:?}, read {read:?}"),
         (Err(_), Err(_)) => {}
     }

@@ -226,7 +226,7 @@ fn check(
         TimestampType::CreateTime => (summary.min_timestamp, summary.max_timestamp),
         TimestampType::LogAppendTime => (batch.max_timestamp(), batch.max_timestamp()),
     };
-    let keys_fit = !rules.keyed || summary.first_null_key.is_none();
+    let keys_fit = !rules.keyed || summary.keyed;
     let stamps_fit = match rules.timestamp_type {
         TimestampType::CreateTime => all_in_window(oldest, newest, rules, now) && !is_append_time(batch, newest, rules),
         TimestampType::LogAppendTime => batch.timestamp_type() == TimestampType::CreateTime,

@@ -1,0 +1,96 @@
+//! The quick way over records that are sound and whose numbers are short, as nearly all have. It blames nobody: it stops
+//! before any other record, and leaves that to the walk that knows every form and every fault.
+
+use super::{RecordShape, Visit};
+use crate::varint::unzigzag64;
+
+/// Most bytes of a length, a count or an offset delta here: they are below 2^20.
+const NUMBER: usize = 3;
+/// Most bytes of a timestamp delta here: 69 years either way.
+const STAMP: usize = 6;
+/// Bytes that hold all before the key: length, attributes, timestamp delta, offset delta and key length.
+const HEAD: usize = NUMBER + 1 + STAMP + 2 * NUMBER;
+
+/// Shows the usual records at the front of `rest` to `visit`, from record `index` up to record `count`. Returns what is left, and the index
+/// of its first record.
+///
+/// A function of its own that calls none: so all that it looks at stays in registers.
+#[inline(never)]
+pub(super) fn walk<'a, V: Visit>(
+    mut rest: &'a [u8],
+    mut index: i32,
+    count: i32,
+    max_size: i32,
+    mut visit: V,
+) -> (&'a [u8], i32, V) {
+    while index < count
+        && let Some((shape, after)) = record(rest, index, max_size)
+    {
+        visit.record(&shape);
+        (rest, index) = (after, index + 1);
+    }
+    (rest, index, visit)
+}
+
+/// The record at the front, and what is behind it. That follows from its length alone, so a processor goes on with the next record
+/// while it checks this one.
+#[inline(always)]
+fn record(bytes: &[u8], index: i32, max_size: i32) -> Option<(RecordShape, &[u8])> {
+    let head = bytes.first_chunk::<HEAD>()?;
+    let mut at = 0;
+    let length = number(head, &mut at)?.filter(|length| *length as i32 <= max_size)?;
+    let (record, after) = bytes.split_at_checked(at + length)?;
+    let attributes = head[at].cast_signed();
+    at += 1;
+    let timestamp_delta = unzigzag64(bits(head, &mut at, STAMP)?);
+    let offset_delta = number(head, &mut at)?? as i32;
+    let key_length = number(head, &mut at)?;
+    at += key_length.unwrap_or(0);
+    let value_length = field(record, &mut at)?;
+    let header_count = number(record, &mut at)?? as i32;
+    for _ in 0..header_count {
+        field(record, &mut at)??;
+        field(record, &mut at)?;
+    }
+    let length_fits = at == record.len();
+    let shape = RecordShape {
+        index,
+        attributes,
+        timestamp_delta,
+        offset_delta,
+        key_length,
+        value_length,
+        header_count,
+        length_fits,
+    };
+    length_fits.then_some((shape, after))
+}
+
+/// Passes over a field of bytes, even beyond the end; its length, `None` for a null.
+#[inline(always)]
+fn field(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
+    let length = number(bytes, at)?;
+    *at += length.unwrap_or(0);
+    Some(length)
+}
+
+/// Passes over a varint; its value, `None` for a negative one.
+#[inline(always)]
+fn number(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
+    bits(bytes, at, NUMBER).map(|bits| (bits & 1 == 0).then_some(bits as usize >> 1))
+}
+
+/// Passes over a varint of `most` bytes at most; its bits.
+#[inline(always)]
+fn bits(bytes: &[u8], at: &mut usize, most: usize) -> Option<u64> {
+    let mut bits = 0;
+    for place in 0..most {
+        let byte = *bytes.get(*at)?;
+        *at += 1;
+        bits |= u64::from(byte & 0x7f) << (7 * place);
+        if byte < 0x80 {
+            return Some(bits);
+        }
+    }
+    None
+}
