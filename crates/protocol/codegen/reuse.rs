@@ -57,7 +57,7 @@ fn keep_arrays(message: &Message, s: &Struct) -> String {
         let (field, inner, shelf) = (names::field(&field.name), keep_arrays(message, message.find(item)), shelf(item));
         format!(
             "if s.{field}.capacity() > 0 {{\nfor s in &mut s.{field} {{\n{inner}}}
-{shelf}.with(|shelf| shelf.keep(std::mem::take(&mut s.{field}), MOST_ARRAY_BYTES));\n}}\n"
+{shelf}.with(|shelf| shelf.keep(std::mem::take(&mut s.{field})));\n}}\n"
         )
     };
     arrays(s).map(keep).collect()

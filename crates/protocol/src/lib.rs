@@ -67,7 +67,7 @@ pub mod messages {
         pub(crate) use std::borrow::Cow;
 
         pub(crate) use crate::message::{Message, Wire, absent, need};
-        pub(crate) use crate::reuse::{MOST_ARRAY_BYTES, Shelf};
+        pub(crate) use crate::reuse::Shelf;
         pub(crate) use crate::{DecodeError, EncodeError, Reader, Records, Str, Structs, Uuid, Writer};
     }
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));

@@ -156,7 +156,9 @@ impl<'a> Reader<'a> {
         if len > MAX_STRING {
             return Err(DecodeError::StringTooLong(len));
         }
-        self.take(len).map(|bytes| Some(String::from_utf8_lossy(bytes)))
+        let bytes = self.take(len)?;
+        // The strict check is several times as quick as the one that mends.
+        Ok(Some(str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)))
     }
 
     /// A string.
@@ -296,9 +298,16 @@ impl<'a> Reader<'a> {
     /// A whole tagged section of which nothing is known.
     #[inline]
     pub(crate) fn skip_tags(&mut self, flexible: bool) -> Result<()> {
-        if !flexible {
-            return Ok(());
+        match self.rest {
+            _ if !flexible => {}
+            [0, rest @ ..] => self.rest = rest,
+            _ => self.skip_some_tags()?,
         }
+        Ok(())
+    }
+
+    #[cold]
+    fn skip_some_tags(&mut self) -> Result<()> {
         for _ in 0..self.tag_count()? {
             let (_, size) = self.tag()?;
             self.take(size as usize)?;

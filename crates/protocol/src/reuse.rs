@@ -9,9 +9,10 @@ use std::ops::{Deref, DerefMut};
 /// Most lists on a shelf.
 const MOST_LISTS: usize = 16;
 /// Most bytes of an array of a message that are kept.
-pub(crate) const MOST_ARRAY_BYTES: usize = 64 << 10;
+const MOST_ARRAY_BYTES: usize = 64 << 10;
 /// Most bytes of a [`Reused`] that are kept.
-const MOST_REUSED_BYTES: usize = 1 << 20;
+#[doc(hidden)]
+pub const MOST_REUSED_BYTES: usize = 1 << 20;
 
 /// Empty lists of one thread. `T` is their item with `'static` for each lifetime.
 #[derive(Debug)]
@@ -29,24 +30,33 @@ impl<T> Shelf<T> {
         self.0.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// Drops the items of a list and keeps its memory, unless that is more than `most` bytes.
+    /// Drops the items of a list and keeps its memory, unless that is much.
     #[inline]
-    pub fn keep<U>(&self, mut list: Vec<U>, most: usize) {
-        const { assert!(size_of::<T>() == size_of::<U>()) };
-        list.clear();
+    pub fn keep<U>(&self, list: Vec<U>) {
+        let Some(list) = emptied(list, MOST_ARRAY_BYTES) else { return };
         let mut lists = self.0.borrow_mut();
-        if lists.len() < MOST_LISTS && (1..=most).contains(&(list.capacity() * size_of::<U>())) {
-            // Collected in place: only the lifetime changes.
-            lists.push(list.into_iter().map(|_| unreachable!("the list is empty")).collect());
+        if lists.len() < MOST_LISTS {
+            lists.push(list);
         }
     }
 }
 
-/// A list that goes back to its shelf when it is dropped.
+/// The memory of a list, for items that differ in their lifetimes only; `None` when there is none, or more than `most` bytes.
+#[doc(hidden)]
+#[inline]
+pub fn emptied<U, T>(mut list: Vec<U>, most: usize) -> Option<Vec<T>> {
+    const { assert!(size_of::<T>() == size_of::<U>()) };
+    list.clear();
+    let is_worth_it = (1..=most).contains(&(list.capacity() * size_of::<U>()));
+    // Collected in place.
+    is_worth_it.then(|| list.into_iter().map(|_| unreachable!("the list is empty")).collect())
+}
+
+/// A list that goes back to the place where it was made when it is dropped.
 #[derive(Debug)]
 pub struct Reused<T> {
     list: Vec<T>,
-    keep: fn(Vec<T>, usize),
+    keep: fn(Vec<T>),
 }
 
 /// An empty [`Reused`] with the memory of the last one that this thread made at this place. Takes the type of the items, with
@@ -54,14 +64,18 @@ pub struct Reused<T> {
 #[macro_export]
 macro_rules! reused {
     ($item:ty) => {{
-        thread_local!(static SHELF: $crate::reuse::Shelf<$item> = const { $crate::reuse::Shelf::empty() });
-        $crate::reuse::Reused::new(SHELF.with(|shelf| shelf.take()), |list, most| SHELF.with(|shelf| shelf.keep(list, most)))
+        thread_local!(static KEPT: std::cell::Cell<Vec<$item>> = const { std::cell::Cell::new(Vec::new()) });
+        $crate::reuse::Reused::new(KEPT.take(), |list| {
+            if let Some(list) = $crate::reuse::emptied(list, $crate::reuse::MOST_REUSED_BYTES) {
+                KEPT.set(list);
+            }
+        })
     }};
 }
 
 impl<T> Reused<T> {
     #[doc(hidden)]
-    pub fn new(list: Vec<T>, keep: fn(Vec<T>, usize)) -> Self {
+    pub fn new(list: Vec<T>, keep: fn(Vec<T>)) -> Self {
         Self { list, keep }
     }
 
@@ -89,7 +103,7 @@ impl<T> DerefMut for Reused<T> {
 
 impl<T> Drop for Reused<T> {
     fn drop(&mut self) {
-        (self.keep)(std::mem::take(&mut self.list), MOST_REUSED_BYTES);
+        (self.keep)(std::mem::take(&mut self.list));
     }
 }
 
