@@ -1,12 +1,13 @@
 //! What follows when levels of features go up: the quorum's own records, and what older metadata could not say of this node.
 
 use milena_controller::Records;
-use milena_metadata::{KRAFT_VERSION, MetadataVersion};
+use milena_metadata::{Image, KRAFT_VERSION, MetadataVersion};
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::NoOpRecord;
 use milena_quorum::{BrokerRegistration, ControllerRegistration, MetadataLog, QuorumError};
 use milena_raft::VoterEndpoint;
 
+use crate::published::Published;
 use crate::publisher::Publisher;
 use crate::services::Voting;
 
@@ -41,6 +42,8 @@ pub fn raise_kraft_version(
     });
     log.raise_kraft_version(level, endpoints.collect(), now_ms)?;
     publisher.live.voting.store(Voting::of(log).into());
+    // The answers to ApiVersions that are kept with the image tell the level before.
+    publisher.live.image.store(Published::from(Image::clone(&publisher.live.image.load())).into());
     // In its place goes a record that says nothing: what the quorum has written comes into no image.
     records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(level) if level.name == KRAFT_VERSION));
     records.push(NoOpRecord {}.into());

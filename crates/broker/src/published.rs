@@ -2,10 +2,11 @@
 //! encoded at the first request and go with the image.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use milena_metadata::{Image, Topic};
-use milena_protocol::{EncodeError, Uuid};
+use milena_protocol::messages::ApiVersionsResponse;
+use milena_protocol::{EncodeError, Message, Uuid};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
@@ -17,6 +18,8 @@ const MAX_ENCODED_BYTES: usize = 8 << 20;
 pub struct Published {
     image: Image,
     encoded: Mutex<Encoded>,
+    /// The body of the answer to ApiVersions, by version.
+    api_versions: [OnceLock<Box<[u8]>>; ApiVersionsResponse::MAX_VERSION as usize + 1],
 }
 
 /// The partitions of topics as Metadata tells them, by version and topic.
@@ -58,11 +61,27 @@ impl Published {
         }
         Ok(bytes)
     }
+
+    /// The body of the answer to ApiVersions in a version that it has; `encode` says what it is.
+    ///
+    /// # Errors
+    /// Those of `encode`.
+    pub fn encoded_api_versions(
+        &self,
+        version: i16,
+        encode: impl FnOnce() -> Result<Box<[u8]>, EncodeError>,
+    ) -> Result<&[u8], EncodeError> {
+        let kept = &self.api_versions[version as usize];
+        match kept.get() {
+            Some(bytes) => Ok(bytes),
+            None => encode().map(|bytes| &**kept.get_or_init(|| bytes)),
+        }
+    }
 }
 
 impl From<Image> for Published {
     fn from(image: Image) -> Self {
-        Self { image, encoded: Mutex::default() }
+        Self { image, encoded: Mutex::default(), api_versions: Default::default() }
     }
 }
 

@@ -82,7 +82,13 @@ impl Line {
         most: usize,
     ) {
         assert_eq!(requests.len(), ALL_TURNS);
-        turns_cost(what, most, || _ = self.turn(requests.next().unwrap(), answers));
+        let mut last = (&[][..], 0);
+        turns_cost(what, most, || {
+            let request = requests.next().unwrap();
+            last = (request, self.turn(request, answers).len());
+        });
+        // A refusal is cheap.
+        wire::succeeded(last.0, &self.reply[..last.1]).unwrap();
     }
 }
 
@@ -164,6 +170,24 @@ fn a_produce_request_allocates_nothing() {
 }
 
 #[test]
+fn small_requests_of_many_connections_at_once_allocate_nothing() {
+    let mut line = Line::new();
+    let small = produce(1, &batch(1, 100, Codec::None));
+    let mut streams: Vec<_> = (0..64).map(|_| TcpStream::connect(line.stream.peer_addr().unwrap()).unwrap()).collect();
+    // While the reactor walks over these records the others come, and are served in one round.
+    let long = produce(1, &batch(5000, 1, Codec::None));
+    let mut len = 0;
+    turns_cost("small requests of 64 connections", 0, || {
+        line.stream.write_all(&long).unwrap();
+        streams.iter_mut().for_each(|stream| stream.write_all(&small).unwrap());
+        for stream in [&mut line.stream].into_iter().chain(&mut streams) {
+            len = receive(stream, 1, &mut line.reply).len();
+        }
+    });
+    wire::succeeded(&small, &line.reply[..len]).unwrap();
+}
+
+#[test]
 fn a_fetch_that_is_answered_at_once_allocates_nothing() {
     let mut line = Line::new();
     line.turn(&produce(9, &batch(1, 100, Codec::None)), 1);
@@ -183,7 +207,8 @@ fn a_fetch_that_is_answered_at_once_allocates_nothing() {
 #[test]
 fn a_request_without_records_allocates_a_few_times() {
     let mut line = Line::new();
-    line.costs("ApiVersions", &request("ApiVersions", 3, &json!({})), 1, 0);
+    let software = json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"});
+    line.costs("ApiVersions", &request("ApiVersions", 4, &software), 1, 0);
     let body = json!({"topics": [{"name": "t"}], "allowAutoTopicCreation": false});
     line.costs("Metadata", &request("Metadata", 12, &body), 1, 6);
 }

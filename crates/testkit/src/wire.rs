@@ -10,7 +10,7 @@ mod decode;
 mod encode;
 mod schema;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use serde_json::{Value, json};
 
@@ -90,6 +90,27 @@ pub fn response(api: &str, version: i16, frame: &[u8]) -> Result<Reply> {
         header["correlationId"].as_i64().and_then(|c| i32::try_from(c).ok()).context("no correlation id")?;
     let body = decode::message(&schema, version, &mut decoder).with_context(|| format!("{api} v{version} reply"))?;
     Ok(Reply { correlation, body, trailing: decoder.remaining() })
+}
+
+/// Demands that a reply frame (without its length) has no error code anywhere. `request` begins with its frame's length.
+///
+/// # Errors
+/// When it has one, or does not fit the schema.
+pub fn succeeded(request: &[u8], reply: &[u8]) -> Result<()> {
+    fn has_error(value: &Value) -> bool {
+        match value {
+            Value::Object(fields) => {
+                fields.iter().any(|(name, field)| (name == "errorCode" && field != 0) || has_error(field))
+            }
+            Value::Array(items) => items.iter().any(has_error),
+            _ => false,
+        }
+    }
+    let &[_, _, _, _, k0, k1, v0, v1] = request.first_chunk().context("no request")?;
+    let (_, api) = apis()?.into_iter().find(|(key, _)| *key == i16::from_be_bytes([k0, k1])).context("no such API")?;
+    let body = response(&api, i16::from_be_bytes([v0, v1]), reply)?.body;
+    ensure!(!has_error(&body), "{api} is refused: {body}");
+    Ok(())
 }
 
 /// `body` without the fields that the message does not have in this version, so that one body serves all versions.

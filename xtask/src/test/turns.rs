@@ -23,17 +23,19 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Sends the requests and reads the answers, so many times.
+    /// Sends the requests and reads the answers, so many times. A refusal is cheap, so the last answer must be none.
     pub(super) fn repeat(&self, stream: &mut TcpStream, times: u64) -> Result<()> {
+        let mut answer = Vec::new();
         for _ in 0..times {
             stream.write_all(&self.requests)?;
             for _ in 0..self.answers {
                 let mut prefix = [0; 4];
                 stream.read_exact(&mut prefix)?;
-                stream.read_exact(&mut vec![0; u32::from_be_bytes(prefix) as usize])?;
+                answer.resize(u32::from_be_bytes(prefix) as usize, 0);
+                stream.read_exact(&mut answer)?;
             }
         }
-        Ok(())
+        wire::succeeded(&self.requests, &answer)
     }
 
     /// A connection on which some turns are over.
@@ -48,9 +50,10 @@ impl Turn {
 /// All of them.
 pub(super) fn all() -> Result<Vec<Turn>> {
     let (small, long) = (batch(1, 100), batch(1, LONG));
+    let software = json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"});
     let turn = |name, requests, answers| Turn { name, requests, answers };
     Ok(vec![
-        turn("ApiVersions", request("ApiVersions", 3, &json!({}))?, 1),
+        turn("ApiVersions", request("ApiVersions", 4, &software)?, 1),
         turn("a small Produce request", produce(1, &small)?, 1),
         turn("64 small Produce requests at once", produce(1, &small)?.repeat(64), 64),
         turn("a Produce request for 10 partitions", produce(PARTITIONS, &small)?, 1),

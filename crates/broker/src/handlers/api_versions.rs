@@ -9,7 +9,7 @@ use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use milena_protocol::{ApiKey, ErrorCode};
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 
 use crate::registry::{APIS, Api, Handler};
 use crate::request::{Call, Header, Refusal, answer};
@@ -25,16 +25,22 @@ const FIRST_LEVEL_0_VERSION: i16 = 4;
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
     let request: ApiVersionsRequest<'_> = call.request()?;
-    match check(&request, call.header.version, &services.node) {
-        Ok(()) => {
-            let unstable = services.config().unstable_api_versions_enable();
-            call.answer(
-                out,
-                &response(call.header.version, &services.image(), services.live.voting.load().kraft_version, unstable),
-            )
-        }
-        Err(error) => call.answer(out, &ApiVersionsResponse { error_code: error.0, ..Default::default() }),
+    let version = call.header.version;
+    if let Err(error) = check(&request, version, &services.node) {
+        return call.answer(out, &ApiVersionsResponse { error_code: error.0, ..Default::default() });
     }
+    let image = services.image();
+    let body = image.encoded_api_versions(version, || {
+        let kraft_version = services.live.voting.load().kraft_version;
+        let unstable = services.config().unstable_api_versions_enable();
+        let mut writer = Writer::new();
+        response(version, &image, kraft_version, unstable).encode(&mut writer, version)?;
+        Ok(writer.into_bytes().into())
+    })?;
+    // In every version its header is the correlation id alone.
+    out.bytes.extend_from_slice(&call.header.correlation_id.to_be_bytes());
+    out.bytes.extend_from_slice(body);
+    Ok(())
 }
 
 /// Answers a version that is not served: in version 0, with the one API whose versions the client needs to ask again.
