@@ -14,8 +14,10 @@ use tokio::task::JoinHandle;
 
 /// Bytes that are looked for at once.
 const PROBED: u64 = 1 << 20;
-/// Distance between the bytes that are looked at, and bytes that are asked of the disk at once: what Linux reads ahead by itself,
-/// so pages come and go in such runs.
+/// Distance between the bytes that are looked at: the pages of a log come and go in their order, so in long runs. A shorter run
+/// that is missing can be overlooked; then the reactor waits for one read.
+const GAP: u64 = 512 << 10;
+/// Bytes that are asked of the disk at once: what Linux reads ahead by itself.
 const STRIDE: u64 = 128 << 10;
 /// Bytes that a thread brings in before sending goes on.
 const AHEAD: u64 = 4 << 20;
@@ -62,13 +64,13 @@ impl Warmth {
 fn is_cached(file: &File, position: u64, len: u64) -> bool {
     let mut byte = [0];
     let is_there = |at| preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT).is_ok();
-    probes(position, len).all(is_there)
+    probes(position, len, GAP).all(is_there)
 }
 
 /// The places that tell of a range.
-fn probes(position: u64, len: u64) -> impl Iterator<Item = u64> {
+fn probes(position: u64, len: u64, gap: u64) -> impl Iterator<Item = u64> {
     let last = position + len - 1;
-    (position..last).step_by(STRIDE as usize).chain([last])
+    (position..last).step_by(gap as usize).chain([last])
 }
 
 /// Brings a range into the page cache, without a copy: all of it is asked for before any of it is waited for.
@@ -82,7 +84,7 @@ fn read(file: &File, position: u64, len: u64) {
         }
     }
     // What can't be read is found out again by who sends it.
-    let _ = probes(position, len).try_for_each(|at| file.read_exact_at(&mut [0], at));
+    let _ = probes(position, len, STRIDE).try_for_each(|at| file.read_exact_at(&mut [0], at));
 }
 
 #[cfg(test)]
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_missing_inside_of_a_range_is_seen() {
+    fn a_run_of_pages_that_is_missing_inside_of_a_range_is_seen() {
         let file = cold_file();
         read(&file, 0, LEN);
         fadvise(&*file, 1 << 20, std::num::NonZero::new(1 << 20), Advice::DontNeed).unwrap();
