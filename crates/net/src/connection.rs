@@ -18,6 +18,7 @@ use crate::queue::ReplyQueue;
 use crate::reactor::{Accepted, Entry, Reactor, Verdict};
 use crate::received::Received;
 use crate::replies::{Replies, ReplyLimits};
+use crate::round::{BRIEF_BYTES, Place, Served};
 use crate::stream::Stream;
 use crate::warm::Warmth;
 use crate::{Peer, Service};
@@ -61,6 +62,7 @@ pub(crate) struct Connection<S: Service> {
     received: Received,
     queue: ReplyQueue,
     warmth: Warmth,
+    place: Place,
     /// The peer sends no more.
     eof: bool,
     entry: Rc<Entry>,
@@ -87,6 +89,7 @@ impl<S: Service> Connection<S> {
             received: Received::default(),
             queue: ReplyQueue::new(),
             warmth: Warmth::default(),
+            place: Place::default(),
             eof: false,
             entry,
             reactor,
@@ -108,12 +111,19 @@ impl<S: Service> Connection<S> {
         self.queue.poll(cx);
         let mut sent = 0;
         let mut buffer_was_full = false;
+        // More than these bytes are there only after a read.
+        let mut unserved = self.received.len();
         loop {
+            let received = self.received.len();
             self.serve();
             self.queue.poll_fresh(cx);
             if self.queue.closing().is_some_and(|closing| closing.now) {
                 return Poll::Ready(self.end());
             }
+            if received > unserved && self.place.puts_off(self.outcome(received)) {
+                return go_behind(cx);
+            }
+            unserved = self.received.len();
             let flushed = match self.flush(cx, &mut sent) {
                 Poll::Ready(Ok(())) => true,
                 Poll::Ready(Err(e)) => return Poll::Ready(End::Failed(e)),
@@ -138,6 +148,16 @@ impl<S: Service> Connection<S> {
                 Err(e) => return Poll::Ready(End::Failed(e)),
             }
         }
+    }
+
+    /// What has become of so many received bytes.
+    fn outcome(&self, received: usize) -> Served {
+        let out = &self.queue.out;
+        let is_answered = self.received.len() == 0 && !self.queue.has_outstanding();
+        if !is_answered || received > BRIEF_BYTES || out.len() > BRIEF_BYTES as u64 {
+            return Served::AtLength;
+        }
+        Served::Briefly { has_replies: !out.is_empty() }
     }
 
     /// Whether nothing more is read, ever.
@@ -248,9 +268,11 @@ impl<S: Service> Connection<S> {
         ready!(self.stream.poll_readable(cx))?;
         let mut pool = self.reactor.pool.borrow_mut();
         let room = self.received.room(&mut pool, self.reactor.shared.config.max_frame_bytes);
-        let count = match ready!(self.stream.poll_read(cx, room)) {
+        let count = match self.stream.try_read(room) {
             Ok(count) => count,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => return Poll::Ready(Ok(false)),
+            Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
+                return Poll::Ready(Ok(false));
+            }
             Err(e) => return Poll::Ready(Err(e)),
         };
         let was_full = count == room.len();
@@ -292,8 +314,11 @@ impl<S: Service> Connection<S> {
         if let Some(verdict) = self.entry.verdict() {
             return Poll::Ready(End::Swept(verdict));
         }
+        if self.place.steps_back() {
+            return go_behind(cx);
+        }
         if self.queue.out.bytes.capacity() == 0 {
-            self.queue.out.bytes = self.reactor.pool.borrow_mut().take_output();
+            self.queue.out.bytes = self.reactor.pool.borrow_mut().take_output(self.place.is_brief());
         }
         let end = self.turn(cx);
         self.settle();
@@ -342,6 +367,12 @@ impl<S: Service> Drop for Connection<S> {
             tracing::error!(peer = %self.peer.remote, "a panic after the connection's end: {}", message(&*panic));
         }
     }
+}
+
+/// Asks for another turn, after those of the connections that are known to be ready.
+fn go_behind(cx: &Context<'_>) -> Poll<End> {
+    cx.waker().wake_by_ref();
+    Poll::Pending
 }
 
 /// Asks for another turn, after the runtime has looked for what else is ready: a plain wake-up would come before that,

@@ -27,6 +27,8 @@ mod reactor;
 mod received;
 /// What a service answers with, at once or later.
 mod replies;
+/// The order in which a reactor's connections are served, and send.
+mod round;
 /// Starting and stopping.
 mod server;
 /// The contract between this crate and the broker.

@@ -1,12 +1,16 @@
 //! Buffers of one reactor that no connection holds now. They are whole-length vectors, so that reading into them needs
 //! no uninitialised memory.
 
+use crate::round::{BRIEF_BYTES, MOST_PUT_OFF};
+
 /// Bytes of the buffer that a wake-up reads into.
 pub(crate) const WAKE_BYTES: usize = 256 << 10;
 /// Longest buffer kept, in bytes.
 pub(crate) const MAX_KEPT_BYTES: usize = 4 << 20;
-/// Buffers kept of `WAKE_BYTES`; of those longer; of those for output.
+/// Buffers kept of `WAKE_BYTES`; of those longer; of those for long output.
 const MAX_KEPT: [usize; 3] = [16, 4, 4];
+/// Largest capacity of a buffer for brief output, in bytes: a vector grows by doubling.
+const MAX_BRIEF_OUTPUT_BYTES: usize = 2 * BRIEF_BYTES;
 /// Largest capacity of an output buffer that is kept, in bytes.
 const MAX_KEPT_OUTPUT_BYTES: usize = 1 << 20;
 
@@ -16,6 +20,7 @@ pub(crate) struct Pool {
     wake: Shelf,
     large: Shelf,
     output: Shelf,
+    brief_output: Shelf,
 }
 
 /// Free buffers of one kind, the one used last at the end.
@@ -67,16 +72,21 @@ impl Pool {
         }
     }
 
-    /// An empty buffer for output.
-    pub(crate) fn take_output(&mut self) -> Vec<u8> {
-        self.output.take(0).unwrap_or_default()
+    /// An empty buffer for output; where there is a choice, a short one for what is likely to be `brief`.
+    pub(crate) fn take_output(&mut self, brief: bool) -> Vec<u8> {
+        let (short, long) = (&mut self.brief_output, &mut self.output);
+        let (first, second) = if brief { (short, long) } else { (long, short) };
+        first.take(0).or_else(|| second.take(0)).unwrap_or_default()
     }
 
     /// Takes an output buffer back, emptied.
     pub(crate) fn put_output(&mut self, buffer: Vec<u8>) {
         debug_assert!(buffer.is_empty());
-        if buffer.capacity() > 0 && buffer.capacity() <= MAX_KEPT_OUTPUT_BYTES {
-            self.output.put(buffer, MAX_KEPT[2]);
+        match buffer.capacity() {
+            0 => {}
+            ..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MOST_PUT_OFF + 1),
+            ..=MAX_KEPT_OUTPUT_BYTES => self.output.put(buffer, MAX_KEPT[2]),
+            _ => {}
         }
     }
 
@@ -85,6 +95,7 @@ impl Pool {
         self.wake.trim(1);
         self.large.trim(0);
         self.output.trim(1);
+        self.brief_output.trim(1);
     }
 }
 

@@ -13,12 +13,11 @@ use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::accept;
 use crate::connection::Connection;
 use crate::limits::{Connections, Permit, ReceiveMemory};
 use crate::pool::Pool;
 use crate::server::Listener;
-use crate::{NetConfig, Peer, Service};
+use crate::{NetConfig, Peer, Service, accept, round};
 
 /// Most threads of one reactor that read what is to be sent from the disk.
 const MOST_READERS: usize = 4;
@@ -202,7 +201,7 @@ pub(crate) struct Seed<S> {
 pub(crate) fn runtime() -> std::io::Result<LocalRuntime> {
     let mut builder = Builder::new_current_thread();
     builder.enable_io().enable_time().thread_name("reader").max_blocking_threads(MOST_READERS);
-    builder.build_local(LocalOptions::default())
+    builder.on_thread_unpark(round::begin).build_local(LocalOptions::default())
 }
 
 /// Runs until the server stops; dropping the runtime afterwards ends what is left.

@@ -2,11 +2,10 @@
 
 use std::fs::File;
 use std::io;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use rustix::net::SendFlags;
-use tokio::io::{AsyncRead, Interest, ReadBuf};
+use rustix::net::{RecvFlags, SendFlags};
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 /// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn.
@@ -30,10 +29,15 @@ impl Stream {
     }
 
     /// Reads once; 0 is the peer's end. When less than `buffer` came, the next wait costs no system call.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut buffer = ReadBuf::new(buffer);
-        let read = Pin::new(&mut self.0).poll_read(cx, &mut buffer);
-        read.map_ok(|()| buffer.filled().len())
+    pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (room, mut short) = (buffer.len(), None);
+        let read = self.0.try_io(Interest::READABLE, || {
+            let (count, _) = rustix::net::recv(&self.0, buffer, RecvFlags::empty())?;
+            short = (1..room).contains(&count).then_some(count);
+            // This is how the runtime is told that nothing more is there.
+            if short.is_some() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(count) }
+        });
+        short.map_or(read, Ok)
     }
 
     /// Waits for room to send.

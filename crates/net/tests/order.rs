@@ -3,6 +3,7 @@
 mod common;
 
 use common::{Event, Running, config};
+use milena_net::NetConfig;
 
 fn served(frame: &[u8]) -> Event {
     Event::Served(frame.to_vec())
@@ -191,4 +192,52 @@ fn a_reply_that_is_written_in_its_turn_holds_until_then_and_leaves_nothing_when_
     assert_eq!((client.receive(), client.receive()), (b"l1".to_vec(), b"w2 holds".to_vec()));
     running.lab.open(b'3');
     client.assert_gone();
+}
+
+/// Has the only reactor find all that `send` sends in one round.
+fn in_one_round(running: &Running, send: impl FnOnce()) {
+    let mut busy = running.connect();
+    busy.send(&[b"B0"]);
+    running.lab.wait_for(&served(b"B0"), 1);
+    send();
+    running.lab.open(b'0');
+    assert_eq!(busy.receive(), b"B0");
+}
+
+#[test]
+fn a_brief_reply_does_not_wait_for_a_connection_that_is_known_for_long_turns() {
+    let running = Running::start(NetConfig { reactors: Some(1), ..config() });
+    let [mut first, mut brief, mut long] = [(); 3].map(|()| running.connect());
+    [&mut first, &mut brief].into_iter().for_each(|client| client.echo(b"r"));
+    long.echo(&[b'r'; 5000]);
+    in_one_round(&running, || {
+        first.send(&[b"r1"]);
+        brief.send(&[b"r2"]);
+        long.send(&[b"B1"]);
+    });
+    running.lab.wait_for(&served(b"B1"), 1);
+    // The kernel does not promise the order in which it tells of them.
+    if !running.lab.events().contains(&served(b"r2")) {
+        running.lab.open(b'1');
+    }
+    assert_eq!(brief.receive(), b"r2");
+    running.lab.open(b'1');
+    assert_eq!([first.receive(), long.receive()], [b"r1", b"B1"]);
+}
+
+#[test]
+fn replies_that_were_put_off_are_sent_before_their_connection_ends() {
+    let running = Running::start(NetConfig { reactors: Some(1), ..config() });
+    let mut clients = [(); 3].map(|()| running.connect());
+    clients.iter_mut().for_each(|client| client.echo(b"r"));
+    let [mut first, mut finishing, mut closed] = clients;
+    in_one_round(&running, || {
+        first.send(&[b"r0"]);
+        finishing.send(&[b"r1"]);
+        finishing.finish_sending();
+        closed.send(&[b"r2", b"c"]);
+    });
+    assert_eq!([finishing.receive(), closed.receive()], [b"r1", b"r2"]);
+    finishing.assert_finished();
+    closed.assert_finished();
 }

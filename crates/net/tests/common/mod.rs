@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use milena_net::{
     FileRange, Frames, ListenerConfig, NetConfig, Outgoing, Peer, Pipelining, Replies, Reply, Server, Service,
@@ -107,6 +107,15 @@ impl Lab {
         replies.later(reply, pipelining);
     }
 
+    /// Keeps the whole reactor waiting at a gate.
+    fn block(&self, frame: &[u8], replies: &mut Replies<'_>) {
+        let (gate, begun) = (self.gate(frame[1]), Instant::now());
+        while gate.forget_permits(1) == 0 && begun.elapsed() < 2 * PATIENCE {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        replies.ready(|out| out.bytes.extend_from_slice(frame));
+    }
+
     /// Answers later, and counts the frame's bytes until then.
     fn keep(&self, frame: &[u8], replies: &mut Replies<'_>) {
         let (events, gate) = (Arc::clone(&self.events), self.gate(frame[1]));
@@ -134,6 +143,7 @@ impl Lab {
     fn answer(&self, frame: &[u8], replies: &mut Replies<'_>) {
         match frame.first() {
             Some(b'l' | b'w' | b'h' | b'k' | b'N' | b'y') => self.later(frame, replies),
+            Some(b'B') => self.block(frame, replies),
             Some(b'n') => replies.none(),
             Some(b'c') => replies.close("asked to"),
             Some(b'C') => replies.close_now("asked to"),
