@@ -222,8 +222,7 @@ impl Partition {
     /// To be told of every error of its log: one of the disk takes the directory offline. That the files of a deleted
     /// partition are gone is none.
     pub fn note_error(&self, error: &LogError) {
-        let is_missing = matches!(error, LogError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
-        if !(is_missing && self.is_retired()) {
+        if !(error.is_not_found() && self.is_retired()) {
             self.directory().note_error(error);
         }
     }

@@ -196,7 +196,7 @@ impl Storage {
         }
         for path in created {
             match milena_log::sync_topic_id(&*self.disk, &path) {
-                Err(error) if !is_missing(&error) => self.sync_failed(&path, &error),
+                Err(error) if !error.is_not_found() => self.sync_failed(&path, &error),
                 // Synced, or deleted since.
                 _ => {}
             }
@@ -297,11 +297,6 @@ impl Storage {
         }
         self.metadata.map_or(Ok(()), |metadata| metadata.unlock())
     }
-}
-
-/// Whether a file or directory is not there.
-fn is_missing(error: &LogError) -> bool {
-    matches!(error, LogError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
 }
 
 #[cfg(test)]

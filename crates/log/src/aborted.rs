@@ -1,5 +1,7 @@
 //! The transaction index, `.txnindex`: the aborted transactions whose markers are in a segment. A segment without one has no file.
 
+use std::fmt;
+
 use crate::error::{IoContext, Result};
 use crate::index::{Index, IndexEntry};
 use crate::names::{Home, TXN_INDEX};
@@ -16,6 +18,14 @@ pub struct AbortedTxn {
     pub last_offset: i64,
     /// The last stable offset behind its marker.
     pub last_stable_offset: i64,
+}
+
+impl fmt::Display for AbortedTxn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { producer_id, first_offset, last_offset, last_stable_offset } = self;
+        write!(f, "the transaction of producer {producer_id} ")?;
+        write!(f, "(offsets {first_offset} to {last_offset}, last stable offset {last_stable_offset})")
+    }
 }
 
 const VERSION: i16 = 0;

@@ -117,6 +117,11 @@ impl LogError {
         matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
     }
 
+    /// A file or directory is not there.
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
     /// The disk does not do what it must: its log directory is to go offline.
     pub fn is_disk_failure(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if milena_io::is_disk_failure(source))

@@ -3,6 +3,7 @@
 //! New entries are kept in memory and reach the file in pieces of [`WRITE_OUT`]; what is in the file is read with `pread`, never mapped.
 //! An index is only a hint: whoever follows an entry checks the batch header that it points to.
 
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use milena_io::{File, FileExt, OpenMode};
@@ -20,7 +21,7 @@ const WINDOW: usize = 1536;
 const LONGEST: usize = 34;
 
 /// An index entry: its two numbers, and how the file holds them.
-pub(crate) trait IndexEntry: Copy + std::fmt::Debug + PartialEq {
+pub(crate) trait IndexEntry: Copy + fmt::Debug + fmt::Display + PartialEq {
     /// Bytes in the file.
     const SIZE: usize;
     /// Suffix of the file's name.
@@ -49,6 +50,18 @@ pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
     /// Last offset of the first batch with it.
     pub(crate) offset: i64,
+}
+
+impl fmt::Display for OffsetEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "offset {} at byte {}", self.offset, self.position)
+    }
+}
+
+impl fmt::Display for TimeEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "timestamp {} at offset {}", self.timestamp, self.offset)
+    }
 }
 
 impl IndexEntry for OffsetEntry {

@@ -15,6 +15,7 @@ use crate::names::Home;
 use crate::producers::{ProducerBatch, Producers};
 use crate::scan::Header;
 use crate::segment::{Indexes, Segment};
+use crate::text::counted;
 
 /// Bytes read at once.
 const BUFFER: usize = 256 << 10;
@@ -213,7 +214,8 @@ pub(crate) fn check_batch(
     end: u64,
 ) -> io::Result<std::result::Result<Header, String>> {
     let Some(bytes) = window.at(position, BATCH_OVERHEAD)?.first_chunk() else {
-        return Ok(Err(format!("{} bytes are left, less than a batch header", end - position)));
+        let left = counted(end - position, "byte is", "bytes are");
+        return Ok(Err(format!("{left} left, less than a batch header")));
     };
     let header = match Header::parse(bytes, position, end) {
         Ok(header) => header,

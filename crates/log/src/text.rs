@@ -103,7 +103,13 @@ pub(crate) fn parse_checkpoint<T>(path: &Path, text: &str, entry: impl Fn(&[&str
         entries.push(parsed);
     }
     if entries.len() != count {
-        return Err(bad(path, format!("{count} entries announced, {} found", entries.len())));
+        let announced = counted(count as u64, "entry", "entries");
+        return Err(bad(path, format!("{announced} announced, {} found", entries.len())));
     }
     Ok(entries)
+}
+
+/// A number with the words that fit it: `1 byte is`, `2 bytes are`.
+pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
 }

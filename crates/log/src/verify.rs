@@ -176,8 +176,7 @@ impl Partition<'_> {
 
     /// A file that can't be read, or says what can't be. One that is gone meanwhile beside a running broker was deleted by it.
     fn failed(&mut self, path: &Path, error: &LogError) {
-        let gone = matches!(error, LogError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
-        let deleted = gone && self.condition == Condition::Running;
+        let deleted = error.is_not_found() && self.condition == Condition::Running;
         let (position, what) = match error {
             LogError::BadFile { reason, .. } => (None, reason.clone()),
             LogError::Corrupt { position, reason, .. } => (Some(*position), reason.clone()),

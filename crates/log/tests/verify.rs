@@ -147,6 +147,23 @@ fn every_entry_of_an_index_that_is_not_true_is_found_at_its_byte() {
 }
 
 #[test]
+fn findings_are_plain_words() {
+    let (index, log, aborts) = (format!("{FIRST}.index"), format!("{FIRST}.log"), format!("{FIRST}.txnindex"));
+    let twice = [0u8, 0, 0, 3, 0, 0, 0, 161].repeat(2);
+    for (name, bytes, expected) in [
+        (index.as_str(), &twice[..], "offset 3 at byte 161 can't follow offset 3 at byte 161"),
+        (index.as_str(), &twice[..9], "1 byte is left behind the entries"),
+        (log.as_str(), &twice[..1], "1 byte is left, less than a batch header; 1 byte from here on"),
+        (aborts.as_str(), &[1u8; 34][..], "the transaction of producer -1 (offsets "),
+    ] {
+        let disk = closed();
+        write_file(&disk, name, bytes);
+        let problems = checked(&disk, Condition::Stopped).problems;
+        assert!(problems.iter().any(|problem| problem.contains(expected)), "{expected}: {problems:?}");
+    }
+}
+
+#[test]
 fn missing_files_cut_files_and_those_of_another_partition_are_found() {
     let damages: [fn(&SimDisk); 7] = [
         |disk| disk.remove_file(&dir().join(format!("{FIRST}.index"))).unwrap(),

@@ -96,11 +96,11 @@ fn advice_on_this_machine(error: &anyhow::Error) -> Option<String> {
         let advice = "Does a broker run already? --listen HOST:PORT, or listeners in the file, takes another address.";
         return Some(advice.to_owned());
     }
-    let locked = match error.downcast_ref() {
-        Some(LogError::Locked { dir }) => Some(&**dir),
-        _ => start.and_then(BrokerError::locked_dir),
-    };
-    locked.map(holder::advice)
+    if let Some(LogError::Locked { dir }) = error.downcast_ref() {
+        return Some(format!("{}.", holder::advice(dir)));
+    }
+    let dir = start.and_then(BrokerError::locked_dir)?;
+    Some(format!("{}, or take another directory (--data-dir).", holder::advice(dir)))
 }
 
 /// What can be done about an error.
@@ -195,8 +195,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let locked = || LogError::Locked { dir: dir.path().to_owned() };
         let advice = "\n  Most likely a broker runs on it: stop that one first";
-        assert!(text(&Any::from(locked())).contains(advice));
-        assert!(text(&Any::from(BrokerError::from(locked()))).contains(advice));
+        assert!(text(&Any::from(locked())).ends_with(&format!("{advice}.\n")));
+        let of_start = text(&Any::from(BrokerError::from(locked())));
+        assert!(of_start.ends_with(&format!("{advice}, or take another directory (--data-dir).\n")), "{of_start}");
         let lock = std::fs::File::create(dir.path().join(".lock")).unwrap();
         assert_eq!(holder::holder(dir.path()), None);
         drop(lock);

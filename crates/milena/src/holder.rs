@@ -11,14 +11,10 @@ pub fn holder(dir: &Path) -> Option<i32> {
     Some(held.pid.map_or(0, |pid| pid.as_raw_nonzero().get()))
 }
 
-/// What to do about a log directory that another process has.
+/// What to do about a log directory that another process has; a sentence without its full stop.
 pub fn advice(dir: &Path) -> String {
     match holder(dir) {
-        Some(pid) if pid > 0 => {
-            format!(
-                "Process {pid} has it, most likely a broker: stop that one first, or take another directory (--data-dir)."
-            )
-        }
-        _ => "Most likely a broker runs on it: stop that one first, or take another directory (--data-dir).".to_owned(),
+        Some(pid) if pid > 0 => format!("Process {pid} has it, most likely a broker: stop that one first"),
+        _ => "Most likely a broker runs on it: stop that one first".to_owned(),
     }
 }

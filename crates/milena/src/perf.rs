@@ -29,15 +29,12 @@ impl Pace {
         if self.per_second < 0.0 {
             return;
         }
-        match Duration::try_from_secs_f64(done as f64 / self.per_second) {
-            Ok(after) => {
-                let due = self.start + after;
-                if due > Instant::now() + SHORTEST_SLEEP {
-                    sleep_until(due).await;
-                }
-            }
-            // None a second.
-            Err(_) => std::future::pending().await,
+        let after = Duration::try_from_secs_f64(done as f64 / self.per_second).ok();
+        match after.and_then(|after| self.start.checked_add(after)) {
+            Some(due) if due > Instant::now() + SHORTEST_SLEEP => sleep_until(due).await,
+            Some(_) => {}
+            // None a second, or as good as none.
+            None => std::future::pending().await,
         }
     }
 }
@@ -157,6 +154,12 @@ mod tests {
         assert_eq!(start.elapsed(), Duration::from_millis(1500));
         Pace::new(-1.0).wait(u64::MAX).await;
         assert_eq!(start.elapsed(), Duration::from_millis(1500));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_due_beyond_the_end_of_the_clock_is_never_due() {
+        let pace = Pace::new(1e-19);
+        assert!(tokio::time::timeout(Duration::from_secs(60), pace.wait(1)).await.is_err());
     }
 
     #[test]

@@ -381,6 +381,12 @@ fn the_exit_code_tells_what_makes_no_sense_from_what_does_not_exist() {
                 "topic delete-records t",
                 "produce t -z none-such",
                 "produce t -a 2",
+                "perf produce t -s 99999999999999",
+                "perf produce t -r 0",
+                "perf produce t -r nan",
+                "perf produce t --keys 0",
+                "perf e2e t -s 99999999999999",
+                "perf e2e t --rate=-1",
                 "txn producers t",
                 "topic list --timeout -1",
             ][..],
@@ -406,6 +412,54 @@ fn the_exit_code_tells_what_makes_no_sense_from_what_does_not_exist() {
             );
         }
     }
+}
+
+#[test]
+fn a_json_line_that_is_no_record_is_refused_in_plain_words() {
+    let server = server();
+    topic(&server, "t", 1, "");
+    for (line, why) in [("[]", "not a JSON object"), (r#"{"timestamp":-5}"#, "timestamp: -5 is negative")] {
+        let mut producer = command(&server, "produce t --format json").stdin(Stdio::piped()).spawn().expect("built");
+        producer.stdin.take().expect("a pipe").write_all(line.as_bytes()).expect("it reads");
+        let output = producer.wait_with_output().expect("it ends");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("milena: line 1: {why}")), "{output:?}");
+    }
+    assert_eq!(end_offset(&server), 0);
+}
+
+#[test]
+fn a_consumer_does_not_create_the_topic_that_it_asks_for() {
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let server = options.set("auto.create.topics.enable", "true").start().expect("a broker");
+    topic(&server, "t", 1, "one\n");
+    assert_eq!(command(&server, "consume none -e").output().expect("built").status.code(), Some(4));
+    // A group waits for a topic that is missing; the record of the other one ends it.
+    assert_eq!(run(&server, "consume none t -g g --from beginning -c 1"), "one\n");
+    // This is refused where the topic exists.
+    run(&server, "topic create none");
+}
+
+#[test]
+fn a_check_of_files_counts_one_in_the_singular() {
+    let mut server = server();
+    topic(&server, "t", 1, "one\n");
+    server.stop().expect("it runs");
+    let partition = server.data_dir().join("t-0");
+    std::fs::write(partition.join("leader-epoch-checkpoint"), "0\n1\n").expect("room");
+    let output = command(&server, "log verify").arg(&partition).output().expect("built");
+    let told = String::from_utf8(output.stdout).expect("text");
+    for part in [": 1 entry announced, 0 found\n", "\n1 partition, 1 segment, 1 batch, ", "\n1 problem, 0 notes\n"] {
+        assert!(told.contains(part), "{part}: {told}");
+    }
+}
+
+#[test]
+fn indexes_are_not_rebuilt_until_the_broker_is_stopped() {
+    let server = server();
+    let output = command(&server, "log rebuild-index").arg(server.data_dir()).output().expect("built");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(output.stderr.ends_with(b": stop that one first.\n"), "{output:?}");
 }
 
 #[test]

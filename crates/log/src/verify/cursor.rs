@@ -6,6 +6,7 @@ use milena_io::{Disk, FileExt, OpenMode};
 
 use crate::error::{IoContext, Result};
 use crate::index::IndexEntry;
+use crate::text::counted;
 
 /// Most bytes of an index; `segment.index.bytes` is an int32.
 const LIMIT: u64 = i32::MAX as u64;
@@ -50,7 +51,8 @@ impl<E: IndexEntry> Cursor<E> {
         };
         let rest = bytes.len() % E::SIZE;
         let mut fault = (rest > 0).then(|| {
-            ((bytes.len() - rest) as u64, format!("{rest} bytes are left behind the entries of {} bytes", E::SIZE))
+            let left = counted(rest as u64, "byte is", "bytes are");
+            ((bytes.len() - rest) as u64, format!("{left} left behind the entries of {} bytes", E::SIZE))
         });
         // Behind the entries stands what was reserved for further ones.
         let used = without_zeros(&bytes).len().div_ceil(E::SIZE);
@@ -60,7 +62,7 @@ impl<E: IndexEntry> Cursor<E> {
             if let Some(last) = entries.last()
                 && !follows(last, &entry)
             {
-                fault = Some(((number * E::SIZE) as u64, format!("{entry:?} can't follow {last:?}")));
+                fault = Some(((number * E::SIZE) as u64, format!("{entry} can't follow {last}")));
                 break;
             }
             entries.push(entry);

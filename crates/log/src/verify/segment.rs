@@ -14,6 +14,7 @@ use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::names::{LOG, TXN_INDEX};
 use crate::recover::{Window, check_batch, end_transaction, peek_base_offset};
 use crate::scan::Header;
+use crate::text::counted;
 
 /// Bytes after which progress is told.
 const STEP: u64 = 4 << 20;
@@ -181,7 +182,7 @@ impl Partition<'_> {
         // It may have been a marker.
         self.in_transaction.clear();
         let torn = is_last && is_torn(file, walk.position, size).context("reading", path)?;
-        let behind = size - walk.position;
+        let behind = counted(size - walk.position, "byte", "bytes");
         let mut bytes = [0; BATCH_OVERHEAD];
         let read = file.read_at(&mut bytes, walk.position).context("reading", path)?;
         let header = (read == bytes.len()).then(|| Header::parse(&bytes, walk.position, size).ok()).flatten();
@@ -194,11 +195,11 @@ impl Partition<'_> {
             (Condition::Running, None) if torn => format!("the end is being written ({reason})"),
             (Condition::Crashed, None) if torn => {
                 let end = walk.next_offset;
-                format!("the end is torn ({reason}); the next start cuts {behind} bytes and goes on at offset {end}")
+                format!("the end is torn ({reason}); the next start cuts {behind} and goes on at offset {end}")
             }
             _ => {
                 let (offset, start) = (walk.next_offset, self.what_a_start_does(is_last));
-                format!("{reason}; {behind} bytes from here on, offset {offset} and later, can't be read; {start}")
+                format!("{reason}; {behind} from here on, offset {offset} and later, can't be read; {start}")
             }
         };
         self.found(path, Some(walk.position), !torn || self.condition == Condition::Stopped, what);
@@ -319,8 +320,8 @@ impl Partition<'_> {
                 is_abort && batch.producer_id == entry.producer_id && batch.last_offset == entry.last_offset;
             let what = match is_its_marker && entry.is_sound(walk.base - 1, i64::MAX) {
                 true => None,
-                false if is_its_marker => Some(format!("{entry:?} contradicts itself")),
-                false => Some(format!("{entry:?} ends with no marker of an abort")),
+                false if is_its_marker => Some(format!("{entry} contradicts itself")),
+                false => Some(format!("{entry} ends with no marker of an abort")),
             };
             if let Some(what) = what {
                 self.found(&cursor.path.clone(), Some(cursor.position()), !self.is_mended(is_last), what);
@@ -366,7 +367,7 @@ impl Partition<'_> {
         if let Some(cursor) = &walk.aborted
             && let Some(entry) = cursor.peek()
         {
-            let what = format!("{entry:?} is behind the end of the log");
+            let what = format!("{entry} is behind the end of the log");
             self.found(&cursor.path, Some(cursor.position()), !mended, what);
         }
         let Some(cursor) = &walk.times else { return };

@@ -8,7 +8,8 @@ use std::io::{IsTerminal, stderr};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
+use clap::builder::RangedU64ValueParser;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_io::{RealRng, Rng};
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::connect;
 use crate::output::{Output, Table, print_error};
-use crate::perf::Latencies;
+use crate::perf::{Latencies, Pace};
 
 /// How long there is nothing to read where no bar is shown.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -25,6 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const STOCK: usize = 1 << 20;
 /// How far the next payload begins behind the one before.
 const STRIDE: usize = 61;
+/// Most bytes of a payload, which is held in memory several times.
+const LARGEST: u64 = 1 << 30;
 
 /// Arguments of `milena perf`.
 #[derive(clap::Args)]
@@ -118,12 +121,19 @@ impl Progress {
     }
 }
 
-/// Refuses a pace at which nothing would ever be sent; without one it is as fast as possible.
-fn pace(rate: Option<f64>) -> Result<f64> {
-    match rate {
-        Some(rate) if rate.is_nan() || rate <= 0.0 => bail!("--rate: nothing would ever be sent"),
-        rate => Ok(rate.unwrap_or(-1.0)),
-    }
+/// Reads `--size`.
+fn size_parser() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::<usize>::new().range(0..=LARGEST)
+}
+
+/// Reads `--rate`, and refuses one at which nothing would ever be sent.
+fn parse_rate(text: &str) -> Result<f64, &'static str> {
+    text.parse::<f64>().ok().filter(|rate| *rate > 0.0).ok_or("must be a number above 0")
+}
+
+/// The pace of `--rate`, from now on; without one it is as fast as possible.
+fn pace(rate: Option<f64>) -> Pace {
+    Pace::new(rate.unwrap_or(-1.0))
 }
 
 /// Prints how many records there were, their rates, and latencies.

@@ -42,12 +42,20 @@ struct Line<'l> {
 /// # Errors
 /// What is wrong with it.
 pub fn read(line: &[u8]) -> Result<Draft<'_>, String> {
+    // Serde would take a list for the fields in their order.
+    if !line.trim_ascii_start().starts_with(b"{") {
+        return Err(r#"not a JSON object such as {"value": "text"}"#.to_owned());
+    }
     let line: Line<'_> = serde_json::from_slice(line).map_err(|error| {
         // It is one line, whose number the reader knows.
         let text = error.to_string();
         let what = text.rsplit_once(" at line ").map_or(&*text, |(what, _)| what);
         format!("column {}: {what}", error.column())
     })?;
+    // -1 is what `milena consume -J` prints for a record without a timestamp.
+    if let Some(timestamp) = line.timestamp.filter(|timestamp| *timestamp < -1) {
+        return Err(format!("timestamp: {timestamp} is negative; it counts milliseconds since 1970"));
+    }
     Ok(Draft {
         key: bytes("key", line.key, line.key_base64.as_deref())?,
         value: bytes("value", line.value, line.value_base64.as_deref())?,
@@ -151,6 +159,12 @@ mod tests {
         for bad in [r#"{"headers":1}"#, r#"{"headers":[1]}"#, r#"{"headers":[{"key":"a","x":1}]}"#] {
             assert!(read(bad.as_bytes()).unwrap_err().starts_with("headers: "), "{bad}");
         }
+    }
+
+    #[test]
+    fn the_only_negative_timestamp_is_that_of_a_record_without_one() {
+        assert_eq!(read(br#"{"timestamp":-1}"#).unwrap().timestamp, Some(-1));
+        assert!(read(br#" {"timestamp":-2}"#).unwrap_err().starts_with("timestamp: -2 is negative"));
     }
 
     #[test]

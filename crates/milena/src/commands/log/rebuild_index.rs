@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use milena_io::{Disk, RealDisk};
 use milena_log::{LogDirectory, PartitionDirName, RebuildReport, RebuiltIndex, Unreadable};
 
-use super::bar;
+use super::{bar, counted};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,10 +66,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let unlocked = lock.as_ref().map_or(Ok(()), LogDirectory::unlock);
     done.and(unlocked)?;
     let Teller { files, changed, unreadable, .. } = teller;
-    writeln!(
-        io::stdout(),
-        "{changed} of {files} index files were replaced; {unreadable} segments can't be read to their end"
-    )?;
+    let were = if changed == 1 { "was" } else { "were" };
+    let damaged = counted(unreadable, "segment can't be read to its end", "segments can't be read to their end");
+    writeln!(io::stdout(), "{changed} of {files} index files {were} replaced; {damaged}")?;
     Ok(if unreadable == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -94,7 +93,8 @@ impl RebuildReport for Teller {
         self.files += 1;
         if index.changed {
             self.changed += 1;
-            self.line(format_args!("replaced: {}, {} entries", index.path.display(), index.entries));
+            let entries = counted(index.entries as u64, "entry", "entries");
+            self.line(format_args!("replaced: {}, {entries}", index.path.display()));
         }
     }
 

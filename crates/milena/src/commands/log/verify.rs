@@ -12,7 +12,7 @@ use milena_io::{Disk, RealDisk};
 use milena_log::{Condition, Finding, PartitionDirName, Report, Verified};
 use serde_json::{Value, json};
 
-use super::bar;
+use super::{bar, counted};
 use crate::holder;
 
 const EXAMPLES: &str = "\
@@ -211,10 +211,11 @@ impl Teller {
         }
         let size = HumanBytes(bytes);
         let time = HumanDuration(began.elapsed());
-        self.line(format_args!(
-            "{partitions} partitions, {segments} segments, {batches} batches, {size} read in {time}"
-        ));
-        self.line(format_args!("{problems} problems, {notes} notes"));
+        let partitions = counted(partitions, "partition", "partitions");
+        let segments = counted(segments, "segment", "segments");
+        let batches = counted(batches, "batch", "batches");
+        self.line(format_args!("{partitions}, {segments}, {batches}, {size} read in {time}"));
+        self.line(format_args!("{}, {}", counted(problems, "problem", "problems"), counted(notes, "note", "notes")));
         Ok(())
     }
 }

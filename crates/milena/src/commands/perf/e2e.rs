@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use milena_client::Record;
 use tokio::time::Instant;
 
-use super::{Progress, Stock, pace, report};
+use super::{Progress, Stock, pace, parse_rate, report, size_parser};
 use crate::connect::{self, run_client};
 use crate::perf::{Latencies, Pace, RoundTrips};
 use crate::signal::Signal;
@@ -24,10 +24,10 @@ pub struct Arguments {
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 10_000)]
     records: u64,
     /// Bytes of each value
-    #[arg(long, short, value_name = "BYTES", default_value_t = 100)]
+    #[arg(long, short, value_name = "BYTES", default_value_t = 100, value_parser = size_parser())]
     size: usize,
     /// At most so many records a second; without it the next one is sent when the last has come back
-    #[arg(long, short, value_name = "PER SECOND")]
+    #[arg(long, short, value_name = "PER SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
     /// Which answer counts as written: all, 1, 0
     #[arg(long, short)]
@@ -45,7 +45,7 @@ struct Figures {
 
 /// Measures.
 pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
-    let (pace, patience) = (Pace::new(pace(arguments.rate)?), at.timeout()?);
+    let (pace, patience) = (pace(arguments.rate), at.timeout()?);
     let mut properties = vec![("linger.ms".to_owned(), "0".to_owned())];
     properties.extend(super::super::producer_properties(&arguments.property, &None, &arguments.acks)?);
     let connection = at.connection(properties.clone())?;

@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use milena_client::{Error, Producer, Record};
 use tokio::time::Instant;
 
-use super::{Progress, Stock, pace, report};
+use super::{Progress, Stock, pace, parse_rate, report, size_parser};
 use crate::connect::{self, run_client};
 use crate::deliveries::{Deliveries, Outcome};
-use crate::perf::{Latencies, Pace};
+use crate::perf::Latencies;
 use crate::signal::Signal;
 
 /// How long the end of a producer is waited for whose records have theirs.
@@ -26,13 +26,13 @@ pub struct Arguments {
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 1_000_000)]
     records: u64,
     /// Bytes of each value
-    #[arg(long, short, value_name = "BYTES", default_value_t = 100)]
+    #[arg(long, short, value_name = "BYTES", default_value_t = 100, value_parser = size_parser())]
     size: usize,
     /// At most so many records a second; without it as many as possible
-    #[arg(long, short, value_name = "PER SECOND")]
+    #[arg(long, short, value_name = "PER SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
     /// Gives records keys, of which there are so many
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     keys: Option<u64>,
     /// Compression: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', value_name = "CODEC")]
@@ -47,7 +47,6 @@ pub struct Arguments {
 
 /// Measures.
 pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
-    let rate = pace(arguments.rate)?;
     let properties = super::super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
     let connection = at.connection(properties.clone())?;
     run_client(&connection, async |client| {
@@ -56,7 +55,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         let producer = client.producer().max_block(at.timeout()?).properties(connection.properties())?.build()?;
         // What it takes to get to know the cluster is not measured.
         producer.partitions(&arguments.topic).await.with_context(|| format!("topic {}", arguments.topic))?;
-        let run = Run::new(arguments, rate, &producer);
+        let run = Run::new(arguments, &producer);
         let took = run.send_all().await?;
         producer.close(CLOSING).await;
         let figures = run.figures.into_inner();
@@ -85,15 +84,14 @@ struct Figures {
 struct Run<'r> {
     arguments: &'r Arguments,
     producer: &'r Producer,
-    rate: f64,
     figures: RefCell<Figures>,
 }
 
 impl<'r> Run<'r> {
-    fn new(arguments: &'r Arguments, rate: f64, producer: &'r Producer) -> Self {
+    fn new(arguments: &'r Arguments, producer: &'r Producer) -> Self {
         let progress = Progress::new(arguments.records);
         let figures = Figures { latencies: Latencies::new(), bytes: 0, progress, failed: None };
-        Self { arguments, producer, rate, figures: RefCell::new(figures) }
+        Self { arguments, producer, figures: RefCell::new(figures) }
     }
 
     /// Sends all records, until a signal says to stop, and waits for their ends; gives how long that took.
@@ -113,12 +111,12 @@ impl<'r> Run<'r> {
     }
 
     async fn send(&self, deliveries: &Deliveries<Instant>) -> Result<(), Error> {
-        let Arguments { topic, records, size, keys, .. } = self.arguments;
-        let pace = Pace::new(self.rate);
+        let Arguments { topic, records, size, rate, keys, .. } = self.arguments;
+        let pace = pace(*rate);
         let mut stock = Stock::new(*size);
         for number in 0..*records {
             let mut record = Record::to(topic).value(stock.next());
-            let key = keys.map(|keys| (number % keys.max(1)).to_be_bytes());
+            let key = keys.map(|keys| (number % keys).to_be_bytes());
             if let Some(key) = &key {
                 record = record.key(key);
             }
