@@ -16,13 +16,13 @@ const HEAD: usize = NUMBER + 1 + STAMP + 2 * NUMBER;
 ///
 /// A function of its own that calls none: so all that it looks at stays in registers.
 #[inline(never)]
-pub(super) fn walk<'a, V: Visit>(
-    mut rest: &'a [u8],
+pub(super) fn walk<V: Visit>(
+    mut rest: &[u8],
     mut index: i32,
     count: i32,
     max_size: i32,
     mut visit: V,
-) -> (&'a [u8], i32, V) {
+) -> (&[u8], i32, V) {
     while index < count
         && let Some((shape, after)) = record(rest, index, max_size)
     {
