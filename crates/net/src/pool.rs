@@ -83,9 +83,8 @@ impl Pool {
     pub(crate) fn put_output(&mut self, buffer: Vec<u8>) {
         debug_assert!(buffer.is_empty());
         match buffer.capacity() {
-            0 => {}
-            ..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MOST_PUT_OFF + 1),
-            ..=MAX_KEPT_OUTPUT_BYTES => self.output.put(buffer, MAX_KEPT[2]),
+            1..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MOST_PUT_OFF + 1),
+            bytes if bytes > 0 && bytes <= MAX_KEPT_OUTPUT_BYTES => self.output.put(buffer, MAX_KEPT[2]),
             _ => {}
         }
     }

@@ -15,7 +15,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::connection::Connection;
 use crate::limits::{Connections, Permit, ReceiveMemory};
-use crate::pool::Pool;
+use crate::pool::{Pool, WAKE_BYTES};
 use crate::server::Listener;
 use crate::{NetConfig, Peer, Service, accept, round};
 
@@ -139,7 +139,10 @@ impl Reactor {
         let waits = |entry: &Rc<Entry>| entry.waits_for_memory.get();
         // Those that wait themselves give up theirs only where others can't: most of the memory is held by such.
         let waiting_give = memory_is_wanted && self.shared.memory.is_held_by_waiting();
-        let may_give = |entry: &Rc<Entry>| holds(entry) && (waiting_give || !waits(entry));
+        // Those with a few bytes and no buffer stay while others hold more.
+        let most = entries.values().filter(|entry| waits(entry)).map(|entry| entry.claim.get()).max().unwrap_or(0);
+        let holds_much = |entry: &Rc<Entry>| entry.claim.get() >= most.min(WAKE_BYTES as u64);
+        let may_give = |entry: &Rc<Entry>| holds(entry) && (!waits(entry) || (waiting_give && holds_much(entry)));
         // A byte now and then is no progress: the one that holds its memory longest gives it up.
         let slowest = entries.values().filter(|entry| may_give(entry) && for_long(&entry.frame_began));
         let slowest = slowest.min_by_key(|entry| entry.frame_began.get());

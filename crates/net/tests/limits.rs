@@ -220,6 +220,30 @@ fn who_waits_for_memory_in_the_middle_of_a_frame_is_not_closed_for_that() {
 }
 
 #[test]
+fn of_connections_that_all_wait_for_memory_those_that_hold_next_to_nothing_stay() {
+    let stalled_frame_timeout = Duration::from_millis(500);
+    let limits = NetConfig { reactors: Some(1), max_receive_memory_bytes: 100_000, stalled_frame_timeout, ..config() };
+    let running = Running::start(limits);
+    let (short, long) = (framed(b"r1"), framed(&[1; 300_000]));
+    let mut others = [(); 3].map(|()| running.connect());
+    for other in &mut others {
+        other.send_raw(&[&short, &short[..3]].concat());
+        assert_eq!(other.receive(), b"r1");
+    }
+    // The reactor hears of the rest of their frames when memory is short, and before it sweeps again.
+    let mut holder = running.connect();
+    holder.send_raw(&[&framed(b"B0"), &long[..20_000]].concat());
+    running.lab.wait_for(&Event::Served(b"B0".to_vec()), 1);
+    others.iter_mut().for_each(|other| other.send_raw(&short[3..]));
+    // It learns that it has to wait when more of its frame comes.
+    holder.send_raw(&long[20_000..20_001]);
+    running.lab.open(b'0');
+    assert_eq!(holder.receive(), b"B0");
+    assert_eq!(others.map(|mut other| other.receive()), [b"r1"; 3]);
+    holder.assert_gone();
+}
+
+#[test]
 fn memory_of_requests_that_wait_counts_too() {
     let running = Running::start(NetConfig { max_receive_memory_bytes: 100_000, ..config() });
     let mut holder = running.connect();

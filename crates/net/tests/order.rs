@@ -63,7 +63,7 @@ fn frames_taken_before_the_first_answer_are_answered_in_order() {
 
 #[test]
 fn many_later_replies_wait_within_their_limit() {
-    let running = Running::start(milena_net::NetConfig { max_in_flight: 3, ..config() });
+    let running = Running::start(NetConfig { max_in_flight: 3, ..config() });
     let mut client = running.connect();
     client.send(&[b"l0", b"l1", b"l2", b"l3", b"r4"]);
     running.lab.wait_for(&served(b"l2"), 1);
@@ -180,7 +180,7 @@ fn a_service_that_leaves_frames_unanswered_loses_the_connection() {
 
 #[test]
 fn a_reply_that_is_written_in_its_turn_holds_until_then_and_leaves_nothing_when_it_fails() {
-    let running = Running::start(milena_net::NetConfig { reactors: Some(1), ..config() });
+    let running = Running::start(NetConfig { reactors: Some(1), ..config() });
     let mut client = running.connect();
     running.lab.open(b'2');
     client.send(&[b"l1", b"w2 holds", b"w3 fails"]);
