@@ -30,7 +30,7 @@ pub struct Arguments {
     #[arg(long, short, value_name = "PER SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
     /// Which answer counts as written: all, 1, 0
-    #[arg(long, short)]
+    #[arg(long, short, allow_negative_numbers = true)]
     acks: Option<String>,
     /// A setting of the producer or of the consumer by Kafka's name; can be given many times
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]

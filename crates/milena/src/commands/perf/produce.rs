@@ -38,7 +38,7 @@ pub struct Arguments {
     #[arg(long, short = 'z', value_name = "CODEC")]
     compression: Option<String>,
     /// Which answer counts as written: all, 1, 0
-    #[arg(long, short)]
+    #[arg(long, short, allow_negative_numbers = true)]
     acks: Option<String>,
     /// A setting of the producer by Kafka's name; can be given many times
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
