@@ -18,14 +18,14 @@ const TURNS: u64 = 200;
 fn most(turn: &str) -> u64 {
     match turn {
         "ApiVersions" => 4_500,
-        "a small Produce request" => 11_000,
-        "64 small Produce requests at once" => 360_000,
+        "a small Produce request" => 10_800,
+        "64 small Produce requests at once" => 330_000,
         "a Produce request for 10 partitions" => 47_000,
-        "a Produce request with 100 records" => 38_000,
+        "a Produce request with 100 records" => 32_000,
         // Most of them are the checksum's.
         "a Produce request with 100 kB" => 51_000,
-        "a fetch of small records" => 11_500,
-        "a fetch of 100 kB" => 12_000,
+        "a fetch of small records" => 10_500,
+        "a fetch of 100 kB" => 10_900,
         _ => 0,
     }
 }
