@@ -2,13 +2,11 @@
 //! reads what is not there, and the connection goes on when it is.
 
 use std::fs::File;
-use std::io::IoSliceMut;
-use std::os::unix::fs::FileExt;
+use std::io::{self, IoSliceMut};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use rustix::fs::Advice;
 use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::task::JoinHandle;
 
@@ -17,8 +15,6 @@ const PROBED: u64 = 1 << 20;
 /// Distance between the bytes that are looked at: the pages of a log come and go in their order, so in long runs. A shorter run
 /// that is missing can be overlooked; then the reactor waits for one read.
 const GAP: u64 = 512 << 10;
-/// Bytes that are asked of the disk at once: what Linux reads ahead by itself.
-const STRIDE: u64 = 128 << 10;
 /// Bytes that a thread brings in before sending goes on.
 const AHEAD: u64 = 4 << 20;
 
@@ -28,12 +24,12 @@ pub(crate) struct Warmth {
     /// Bytes from the place on where sending goes on that are in the page cache.
     warm: u64,
     /// A thread that makes so many bytes warm.
-    reading: Option<(JoinHandle<()>, u64)>,
+    reading: Option<(JoinHandle<io::Result<()>>, u64)>,
 }
 
 impl Warmth {
     /// How many of the next bytes can be sent without waiting for the disk, at least one; pending while a thread reads
-    /// them. A read that fails is no news: sending will fail too.
+    /// them. A read that fails is no news: sending finds out what is wrong with the file.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, file: &Arc<File>, position: u64, len: u64) -> Poll<u64> {
         if self.reading.is_none() && self.warm == 0 {
             let probed = len.min(PROBED);
@@ -64,43 +60,41 @@ impl Warmth {
 fn is_cached(file: &File, position: u64, len: u64) -> bool {
     let mut byte = [0];
     let is_there = |at| preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT).is_ok();
-    probes(position, len, GAP).all(is_there)
-}
-
-/// The places that tell of a range.
-fn probes(position: u64, len: u64, gap: u64) -> impl Iterator<Item = u64> {
     let last = position + len - 1;
-    (position..last).step_by(gap as usize).chain([last])
+    (position..last).step_by(GAP as usize).chain([last]).all(is_there)
 }
 
-/// Brings a range into the page cache, without a copy: all of it is asked for before any of it is waited for.
-fn read(file: &File, position: u64, len: u64) {
-    let end = position + len;
-    for at in (position..end).step_by(STRIDE as usize) {
-        let _ = rustix::fs::fadvise(file, at, std::num::NonZero::new(STRIDE.min(end - at)), Advice::WillNeed);
-        // Making the pages of a whole range takes milliseconds, which a reactor on the same processor would wait for.
-        if (at - position + STRIDE).is_multiple_of(PROBED) {
-            std::thread::yield_now();
+/// Brings a range into the page cache by sending it nowhere. That copies nothing, and is an ordinary read to Linux: it reads ahead, into
+/// large pages, which are cheaper to make and to send than those of `POSIX_FADV_WILLNEED`.
+fn read(file: &File, mut position: u64, len: u64) -> io::Result<()> {
+    let (nowhere, end) = (File::options().write(true).open("/dev/null")?, position + len);
+    while position < end {
+        let count = PROBED.min(end - position) as usize;
+        if rustix::fs::sendfile(&nowhere, file, Some(&mut position), count)? == 0 {
+            break;
         }
+        // A reactor on the same processor does not wait for the whole range.
+        std::thread::yield_now();
     }
-    // What can't be read is found out again by who sends it.
-    let _ = probes(position, len, STRIDE).try_for_each(|at| file.read_exact_at(&mut [0], at));
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::Write;
 
-    use rustix::fs::fadvise;
+    use rustix::fs::{Advice, fadvise};
 
     use super::*;
 
     const LEN: u64 = 3 << 20;
+    /// Bytes of the largest page of a file.
+    const PAGE: u64 = 2 << 20;
 
     /// A file on a disk that is written back and dropped from the page cache.
-    fn cold_file() -> Arc<File> {
+    fn cold_file(len: u64) -> Arc<File> {
         let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        file.write_all(&vec![7; LEN as usize]).unwrap();
+        file.write_all(&vec![7; len as usize]).unwrap();
         file.sync_all().unwrap();
         fadvise(&file, 0, None, Advice::DontNeed).unwrap();
         Arc::new(file)
@@ -109,7 +103,7 @@ mod tests {
     #[test]
     fn a_range_is_warm_once_a_thread_has_read_it() {
         let runtime = crate::reactor::runtime().unwrap();
-        let file = cold_file();
+        let file = cold_file(LEN);
         assert!(!is_cached(&file, 4097, LEN - 4097));
         let mut warmth = Warmth::default();
         runtime.block_on(async {
@@ -123,8 +117,8 @@ mod tests {
 
     #[test]
     fn what_is_in_the_page_cache_is_sent_at_once_a_probe_at_a_time() {
-        let file = cold_file();
-        read(&file, 0, LEN);
+        let file = cold_file(LEN);
+        read(&file, 0, LEN).unwrap();
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut warmth = Warmth::default();
         let mut position = 0;
@@ -140,11 +134,17 @@ mod tests {
 
     #[test]
     fn a_run_of_pages_that_is_missing_inside_of_a_range_is_seen() {
-        let file = cold_file();
-        read(&file, 0, LEN);
-        fadvise(&*file, 1 << 20, std::num::NonZero::new(1 << 20), Advice::DontNeed).unwrap();
-        assert!(is_cached(&file, 0, 1 << 20));
-        assert!(!is_cached(&file, 0, LEN));
-        assert!(!is_cached(&file, (1 << 20) - 4096, 8192));
+        for (position, len) in [(0, 3 * PAGE), (PAGE - 4096, 8192)] {
+            let file = cold_file(3 * PAGE);
+            read(&file, 0, 3 * PAGE).unwrap();
+            fadvise(&*file, PAGE, std::num::NonZero::new(PAGE), Advice::DontNeed).unwrap();
+            assert!(!is_cached(&file, position, len));
+            assert!(is_cached(&file, 0, PAGE) && is_cached(&file, 2 * PAGE, PAGE));
+        }
+    }
+
+    #[test]
+    fn reading_ends_with_the_file() {
+        read(&cold_file(4096), 0, LEN).unwrap();
     }
 }
