@@ -59,6 +59,7 @@ pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write
 pub use producers::{ProducerState, Unwritten, VerificationGuard, VerificationStart};
 pub use properties::MetaProperties;
 pub use rebuild::{RebuildReport, RebuiltIndex, Unreadable, rebuild_indexes};
+pub use text::counted;
 pub use text::{read_file, replace_file};
 pub use verify::{
     Condition, Finding, Report, Verified, log_bytes, verify_directory, verify_partition, verify_snapshot,

@@ -110,6 +110,6 @@ pub(crate) fn parse_checkpoint<T>(path: &Path, text: &str, entry: impl Fn(&[&str
 }
 
 /// A number with the words that fit it: `1 byte is`, `2 bytes are`.
-pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
+pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use milena_io::{Disk, RealDisk};
-use milena_log::{LogDirectory, PartitionDirName, RebuildReport, RebuiltIndex, Unreadable};
+use milena_log::{LogDirectory, PartitionDirName, RebuildReport, RebuiltIndex, Unreadable, counted};
 
-use super::{bar, counted};
+use super::bar;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -9,10 +9,10 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use indicatif::{HumanBytes, HumanDuration, ProgressBar};
 use milena_io::{Disk, RealDisk};
-use milena_log::{Condition, Finding, PartitionDirName, Report, Verified};
+use milena_log::{Condition, Finding, PartitionDirName, Report, Verified, counted};
 use serde_json::{Value, json};
 
-use super::{bar, counted};
+use super::bar;
 use crate::holder;
 
 const EXAMPLES: &str = "\
