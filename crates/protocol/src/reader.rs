@@ -157,7 +157,7 @@ impl<'a> Reader<'a> {
             return Err(DecodeError::StringTooLong(len));
         }
         let bytes = self.take(len)?;
-        // The strict check is several times as quick as the one that mends.
+        // The strict check takes fewer instructions than the one that mends.
         Ok(Some(str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)))
     }
 

@@ -14,7 +14,7 @@ const HEAD: usize = NUMBER + 1 + STAMP + 2 * NUMBER;
 /// Shows the usual records at the front of `rest` to `visit`, from record `index` up to record `count`. Returns what is left, and the index
 /// of its first record.
 ///
-/// A function of its own that calls none: so all that it looks at stays in registers.
+/// A function of its own that calls none: so most of what it looks at stays in registers. Made of `read_shape`, it takes twice as long.
 #[inline(never)]
 pub(super) fn walk<V: Visit>(
     mut rest: &[u8],
