@@ -1,4 +1,4 @@
-//! A segment's offset index, time index and transaction index: entries of fixed size, appended in order, found by binary search.
+//! A segment's offset index, time index and transaction index: entries of fixed size, appended in order, and searched for.
 //!
 //! New entries are kept in memory and reach the file in pieces of [`WRITE_OUT`]; what is in the file is read with `pread`, never mapped.
 //! An index is only a hint: whoever follows an entry checks the batch header that it points to.
@@ -15,8 +15,10 @@ use crate::scan::field;
 /// Entries kept in memory before they are written out together.
 pub(crate) const WRITE_OUT: usize = 512;
 
-/// Bytes of the file that a search reads at once; beyond that it reads single entries.
+/// Bytes of the file that a search reads at once.
 const WINDOW: usize = 1536;
+/// Reads that a search for an offset spends on guessing.
+const GUESSES: usize = 4;
 /// Bytes of the longest entry.
 const LONGEST: usize = 34;
 
@@ -241,26 +243,39 @@ impl<E: IndexEntry> Index<E> {
 
     /// How many entries at the beginning satisfy `before`, which none behind them does.
     fn partition_point(&self, home: &Home, before: impl Fn(&E) -> bool) -> Result<u64> {
+        Ok(self.search(home, None, before)?.0)
+    }
+
+    /// The same, and the last of these entries. If that one is known to be `near` an offset, the first reads go where it would be if offsets
+    /// were spread evenly; all others halve what is left.
+    fn search(&self, home: &Home, near: Option<i64>, before: impl Fn(&E) -> bool) -> Result<(u64, Option<E>)> {
         if self.pending.first().is_some_and(&before) {
-            return Ok(self.written + self.pending.partition_point(before) as u64);
+            let count = self.pending.partition_point(before);
+            return Ok((self.written + count as u64, self.pending[..count].last().copied()));
         }
         let (mut low, mut high) = (0, self.written);
-        while high - low > Self::WINDOW {
-            let middle = low + (high - low) / 2;
-            if before(&self.entry(home, middle)?) { low = middle + 1 } else { high = middle }
-        }
+        let (mut below, mut above) = (None, self.pending.first().copied().or(self.last));
+        let mut guesses = near.into_iter().cycle().take(GUESSES);
         let mut bytes = [0; WINDOW];
-        let bytes = &mut bytes[..(high - low) as usize * E::SIZE];
-        if !bytes.is_empty() {
-            self.read(home, bytes, low)?;
-        }
-        let first = low;
         while low < high {
-            let middle = low + (high - low) / 2;
-            let entry = E::decode(self.base_offset, &bytes[(middle - first) as usize * E::SIZE..]);
-            if before(&entry) { low = middle + 1 } else { high = middle }
+            let offset = |entry: Option<E>| entry.map_or(self.base_offset, |entry| entry.offset());
+            let share = guesses.next().map_or(0.5, |near| share(near, offset(below), offset(above)));
+            let count = (high - low).min(Self::WINDOW);
+            let middle = low + ((high - low) as f64 * share) as u64;
+            let first = middle.saturating_sub(count / 2).clamp(low, high - count);
+            self.read(home, &mut bytes[..count as usize * E::SIZE], first)?;
+            let (mut from, mut to) = (first, first + count);
+            while from < to {
+                let number = from.midpoint(to);
+                let entry = E::decode(self.base_offset, &bytes[(number - first) as usize * E::SIZE..]);
+                if before(&entry) {
+                    (from, low, below) = (number + 1, number + 1, Some(entry));
+                } else {
+                    (to, high, above) = (number, number, Some(entry));
+                }
+            }
         }
-        Ok(low)
+        Ok((low, below))
     }
 
     /// Hands over the entries from the first on that does not satisfy `before`, until `each` returns false. None behind that one satisfies
@@ -294,8 +309,12 @@ impl<E: IndexEntry> Index<E> {
 
     /// The last entry that satisfies `before`, which none behind it does.
     pub(crate) fn last_where(&self, home: &Home, before: impl Fn(&E) -> bool) -> Result<Option<E>> {
-        let count = self.partition_point(home, before)?;
-        count.checked_sub(1).map(|last| self.entry(home, last)).transpose()
+        Ok(self.search(home, None, before)?.1)
+    }
+
+    /// The last entry at or below `offset`.
+    pub(crate) fn floor(&self, home: &Home, offset: i64) -> Result<Option<E>> {
+        Ok(self.search(home, Some(offset), |entry| entry.offset() <= offset)?.1)
     }
 
     /// Drops the entries at and above `offset`, in the file too.
@@ -311,13 +330,69 @@ impl<E: IndexEntry> Index<E> {
     }
 }
 
+/// How far `offset` is on the way from `from` to `to`, from 0 to 1. A damaged index may give any numbers.
+fn share(offset: i64, from: i64, to: i64) -> f64 {
+    (offset.saturating_sub(from) as f64 / to.saturating_sub(from).max(1) as f64).clamp(0.0, 1.0)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::path::Path;
 
     use milena_io::{Disk, SimDisk};
 
     use super::*;
+
+    /// Entries that a search looks at in one read, at most.
+    const LOOKS_A_READ: usize = 8;
+
+    /// An index of these offsets, of which the last `pending` ones are in memory.
+    fn index_of(offsets: &[i64], pending: usize) -> (Home, Index<OffsetEntry>) {
+        let home = Home { disk: Arc::new(SimDisk::new(0)), dir: "/".into() };
+        let mut index = Index::new(0);
+        for (number, &offset) in offsets.iter().enumerate() {
+            index.push(OffsetEntry { offset, position: number as u64 });
+            if number + 1 + pending == offsets.len() {
+                index.write_out(&home).unwrap();
+            }
+        }
+        (home, index)
+    }
+
+    #[test]
+    fn an_offset_is_found_in_few_reads_however_offsets_are_spread() {
+        let even: Vec<i64> = (1..50_000).map(|number| number * 63).collect();
+        let growing = (1..40_000).map(|number| number * number).collect();
+        let jump = (1..50_000).chain([i64::from(i32::MAX)]).collect();
+        for (offsets, reads) in [(even, 1), (growing, GUESSES + 8), (jump, GUESSES + 9), (vec![5], 1), (vec![], 0)] {
+            for pending in [0, 3] {
+                let (home, index) = index_of(&offsets, pending);
+                let some = offsets.iter().step_by(47).chain(offsets.iter().rev().take(5));
+                for offset in some.flat_map(|offset| offset - 1..offset + 2).chain([i64::MIN, i64::MAX]) {
+                    let looks = Cell::new(0);
+                    let before = |entry: &OffsetEntry| {
+                        looks.set(looks.get() + 1);
+                        entry.offset <= offset
+                    };
+                    let (count, found) = index.search(&home, Some(offset), before).unwrap();
+                    let expected = &offsets[..offsets.partition_point(|other| *other <= offset)];
+                    assert_eq!(count, expected.len() as u64);
+                    assert_eq!(found.map(|entry| entry.offset), expected.last().copied());
+                    assert!(looks.get() <= 1 + reads * LOOKS_A_READ, "{} looks for {offset}", looks.get());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_search_among_entries_without_order_ends_at_or_below_its_offset() {
+        let offsets: Vec<i64> = (0..5000).map(|number| number * 7919 % 4999).collect();
+        let (home, index) = index_of(&offsets, 0);
+        for offset in -1..5001 {
+            assert!(index.floor(&home, offset).unwrap().is_none_or(|entry| entry.offset <= offset));
+        }
+    }
 
     #[test]
     fn a_read_makes_no_file_that_is_gone() {

@@ -267,7 +267,7 @@ impl Segment {
     /// The batch that an index entry leads to must be the one that the entry names; otherwise the index is not believed and the walk
     /// begins with the segment.
     pub(crate) fn locate(&self, home: &Home, offset: i64) -> Result<Option<Header>> {
-        let entry = self.indexes(home)?.offsets.last_where(home, |entry| entry.offset <= offset);
+        let entry = self.indexes(home)?.offsets.floor(home, offset);
         if let Ok(Some(entry)) = entry
             && entry.position < self.size
         {
