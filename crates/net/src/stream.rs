@@ -8,8 +8,9 @@ use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn.
-const MAX_SENDFILE_BYTES: u64 = 512 << 10;
+/// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn. Each call ends
+/// with a short packet; this is what a consumer asks of a partition by default.
+const MAX_SENDFILE_BYTES: u64 = 1 << 20;
 /// Unread bytes that are thrown away at the end of a connection.
 const MAX_DRAINED_BYTES: usize = 1 << 20;
 
