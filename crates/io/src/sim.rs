@@ -87,6 +87,7 @@ struct State {
     tree: Tree,
     rng: SimRng,
     steps: u64,
+    reads: u64,
     crash_at: Option<u64>,
     fail_at: Option<(u64, FaultKind)>,
     crashed: bool,
@@ -110,6 +111,7 @@ impl SimDisk {
             tree: Tree::new(),
             rng: SimRng::new(seed),
             steps: 0,
+            reads: 0,
             crash_at: None,
             fail_at: None,
             crashed: false,
@@ -132,6 +134,11 @@ impl SimDisk {
     /// Mutating calls so far.
     pub fn steps(&self) -> u64 {
         self.state.lock().steps
+    }
+
+    /// Reads of files so far.
+    pub fn reads(&self) -> u64 {
+        self.state.lock().reads
     }
 
     /// Power fails in the middle of the step of this number (the first step is 1); `None` takes it back.
@@ -488,6 +495,7 @@ impl File for SimFile {
             return Err(power_is_off());
         }
         state.fault(StepKind::Read, &self.path)?;
+        state.reads += 1;
         Ok(state.tree.content_mut(self.inode).read(buf, position))
     }
 

@@ -1,4 +1,4 @@
-//! A segment's offset index, time index and transaction index: entries of fixed size, appended in order, and searched for.
+//! A segment's offset index, time index and transaction index: entries of fixed size, appended in order.
 //!
 //! New entries are kept in memory and reach the file in pieces of [`WRITE_OUT`]; what is in the file is read with `pread`, never mapped.
 //! An index is only a hint: whoever follows an entry checks the batch header that it points to.
@@ -246,23 +246,24 @@ impl<E: IndexEntry> Index<E> {
         Ok(self.search(home, None, before)?.0)
     }
 
-    /// The same, and the last of these entries. If that one is known to be `near` an offset, the first reads go where it would be if offsets
-    /// were spread evenly; all others halve what is left.
+    /// The number of entries at the beginning that satisfy `before`, and the last of them. If that one is known to be `near` an offset, the
+    /// first reads go where it would be if offsets were spread evenly; all others halve what is left.
     fn search(&self, home: &Home, near: Option<i64>, before: impl Fn(&E) -> bool) -> Result<(u64, Option<E>)> {
         if self.pending.first().is_some_and(&before) {
             let count = self.pending.partition_point(before);
             return Ok((self.written + count as u64, self.pending[..count].last().copied()));
         }
         let (mut low, mut high) = (0, self.written);
+        // The entries around what is left; `above` serves the guesses only.
         let (mut below, mut above) = (None, self.pending.first().copied().or(self.last));
         let mut guesses = near.into_iter().cycle().take(GUESSES);
         let mut bytes = [0; WINDOW];
         while low < high {
             let offset = |entry: Option<E>| entry.map_or(self.base_offset, |entry| entry.offset());
-            let share = guesses.next().map_or(0.5, |near| share(near, offset(below), offset(above)));
+            let fraction = guesses.next().map_or(0.5, |near| share(near, offset(below), offset(above)));
             let count = (high - low).min(Self::WINDOW);
-            let middle = low + ((high - low) as f64 * share) as u64;
-            let first = middle.saturating_sub(count / 2).clamp(low, high - count);
+            let guess = low + ((high - low) as f64 * fraction) as u64;
+            let first = guess.saturating_sub(count / 2).clamp(low, high - count);
             self.read(home, &mut bytes[..count as usize * E::SIZE], first)?;
             let (mut from, mut to) = (first, first + count);
             while from < to {
@@ -337,22 +338,20 @@ fn share(offset: i64, from: i64, to: i64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
     use std::path::Path;
 
     use milena_io::{Disk, SimDisk};
 
     use super::*;
 
-    /// Entries that a search looks at in one read, at most.
-    const LOOKS_A_READ: usize = 8;
+    const BASE: i64 = 1 << 40;
 
-    /// An index of these offsets, of which the last `pending` ones are in memory.
-    fn index_of(offsets: &[i64], pending: usize) -> (Home, Index<OffsetEntry>) {
-        let home = Home { disk: Arc::new(SimDisk::new(0)), dir: "/".into() };
-        let mut index = Index::new(0);
-        for (number, &offset) in offsets.iter().enumerate() {
-            index.push(OffsetEntry { offset, position: number as u64 });
+    /// An index of these offsets behind [`BASE`], of which the last `pending` ones are in memory.
+    fn index_of(disk: &SimDisk, offsets: &[i64], pending: usize) -> (Home, Index<OffsetEntry>) {
+        let home = Home { disk: Arc::new(disk.clone()), dir: "/".into() };
+        let mut index = Index::new(BASE);
+        for (number, offset) in offsets.iter().enumerate() {
+            index.push(OffsetEntry { offset: BASE + offset, position: number as u64 });
             if number + 1 + pending == offsets.len() {
                 index.write_out(&home).unwrap();
             }
@@ -365,32 +364,32 @@ mod tests {
         let even: Vec<i64> = (1..50_000).map(|number| number * 63).collect();
         let growing = (1..40_000).map(|number| number * number).collect();
         let jump = (1..50_000).chain([i64::from(i32::MAX)]).collect();
-        for (offsets, reads) in [(even, 1), (growing, GUESSES + 8), (jump, GUESSES + 9), (vec![5], 1), (vec![], 0)] {
+        let halving = GUESSES as u64 + 9;
+        for (offsets, most) in [(even, 1), (growing, halving), (jump, halving), (vec![5], 1), (vec![], 0)] {
             for pending in [0, 3] {
-                let (home, index) = index_of(&offsets, pending);
+                let disk = SimDisk::new(0);
+                let (home, index) = index_of(&disk, &offsets, pending);
                 let some = offsets.iter().step_by(47).chain(offsets.iter().rev().take(5));
-                for offset in some.flat_map(|offset| offset - 1..offset + 2).chain([i64::MIN, i64::MAX]) {
-                    let looks = Cell::new(0);
-                    let before = |entry: &OffsetEntry| {
-                        looks.set(looks.get() + 1);
-                        entry.offset <= offset
-                    };
-                    let (count, found) = index.search(&home, Some(offset), before).unwrap();
-                    let expected = &offsets[..offsets.partition_point(|other| *other <= offset)];
-                    assert_eq!(count, expected.len() as u64);
-                    assert_eq!(found.map(|entry| entry.offset), expected.last().copied());
-                    assert!(looks.get() <= 1 + reads * LOOKS_A_READ, "{} looks for {offset}", looks.get());
+                for offset in some.flat_map(|offset| BASE + offset - 1..BASE + offset + 2).chain([i64::MIN, i64::MAX]) {
+                    let before = disk.reads();
+                    let found = index.floor(&home, offset).unwrap();
+                    let expected = offsets.partition_point(|other| BASE + other <= offset).checked_sub(1);
+                    assert_eq!(found.map(|entry| entry.position as usize), expected);
+                    assert!(disk.reads() - before <= most, "{} reads for {offset}", disk.reads() - before);
                 }
             }
         }
     }
 
     #[test]
-    fn a_search_among_entries_without_order_ends_at_or_below_its_offset() {
+    fn a_search_ends_among_entries_without_order() {
         let offsets: Vec<i64> = (0..5000).map(|number| number * 7919 % 4999).collect();
-        let (home, index) = index_of(&offsets, 0);
-        for offset in -1..5001 {
-            assert!(index.floor(&home, offset).unwrap().is_none_or(|entry| entry.offset <= offset));
+        let disk = SimDisk::new(0);
+        let (home, index) = index_of(&disk, &offsets, 0);
+        for offset in BASE - 1..BASE + 5001 {
+            let before = disk.reads();
+            index.floor(&home, offset).unwrap();
+            assert!(disk.reads() - before <= GUESSES as u64 + 5);
         }
     }
 
