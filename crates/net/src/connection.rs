@@ -24,7 +24,7 @@ use crate::warm::Warmth;
 use crate::{Peer, Service};
 
 /// Bytes sent in one turn, after which other connections have theirs.
-const MAX_SENT_PER_TURN: usize = 1 << 20;
+const MAX_SENT_PER_TURN: usize = 512 << 10;
 
 /// Why a connection ends.
 enum End {

@@ -9,7 +9,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 /// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn. Each call ends
-/// with a short packet; this is what a consumer asks of a partition by default.
+/// with a short packet, so this is no less than the default `max.partition.fetch.bytes`.
 const MAX_SENDFILE_BYTES: u64 = 1 << 20;
 /// Unread bytes that are thrown away at the end of a connection.
 const MAX_DRAINED_BYTES: usize = 1 << 20;
