@@ -143,8 +143,8 @@ impl Admin {
         }
     }
 
-    /// Sets one value of a configuration.
-    pub(crate) fn alter_config(&mut self, resource: Resource<'_>, key: &str, value: &str) -> Result<()> {
+    /// Sets one value of a configuration, or with `None` takes it back.
+    pub(crate) fn alter_config(&mut self, resource: Resource<'_>, key: &str, value: Option<&str>) -> Result<()> {
         let reply = self.call(messages::alter_config(resource, key, value))?;
         messages::check_code(messages::read_alter_config(self.open(&reply)?)?, "IncrementalAlterConfigs")
     }

@@ -21,6 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(100);
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
 /// The server looks for logs to clean this often.
 const BACKOFF_MS: &str = "250";
+const BACKOFF: &str = "log.cleaner.backoff.ms";
 /// A log with a dirty part of more than this is cleaned: none, and any.
 const NEVER: &str = "1";
 const ALWAYS: &str = "0";
@@ -30,7 +31,7 @@ const RATIO: &str = "min.cleanable.dirty.ratio";
 pub(crate) fn compact(target: &Target, args: &CompactArgs) -> Result<Value> {
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
-    admin.alter_config(Resource::Brokers, "log.cleaner.backoff.ms", BACKOFF_MS)?;
+    admin.alter_config(Resource::Brokers, BACKOFF, Some(BACKOFF_MS))?;
     let name = own_name("compact");
     let configs = [
         ("cleanup.policy", "compact"),
@@ -47,13 +48,15 @@ pub(crate) fn compact(target: &Target, args: &CompactArgs) -> Result<Value> {
     let me = std::process::id();
     let look = || target.pid.map(Sample::take).transpose();
     let (own_before, before) = (Sample::take(me)?, look()?);
-    admin.alter_config(Resource::Topic(&name), RATIO, ALWAYS)?;
+    admin.alter_config(Resource::Topic(&name), RATIO, Some(ALWAYS))?;
     let cleaned_to = wait_until_clean(&args.data_dir, &name)?;
     let (after, own_after) = (look()?, Sample::take(me)?);
 
     let left = bytes_below_last_segment(&log)?;
     ensure!(left < dirty, "nothing was cleaned: {left} of {dirty} bytes are left");
     admin.delete_topic(&name)?;
+    // Later runs are not to pay for a cleaner that looks so often.
+    admin.alter_config(Resource::Brokers, BACKOFF, None)?;
     let measured = Measured {
         server: after.zip(before).map(|(after, before)| after.since(&before)),
         memory: target.pid.map(procstat::memory).transpose()?,

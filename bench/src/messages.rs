@@ -165,8 +165,8 @@ pub(crate) fn read_create_topic(mut reader: Reader<'_>) -> Result<i16> {
     reader.i16()
 }
 
-/// IncrementalAlterConfigs 1: sets one value.
-pub(crate) fn alter_config(resource: Resource<'_>, key: &str, value: &str) -> Vec<u8> {
+/// IncrementalAlterConfigs 1: sets or deletes one value.
+pub(crate) fn alter_config(resource: Resource<'_>, key: &str, value: Option<&str>) -> Vec<u8> {
     let (kind, name) = match resource {
         Resource::Topic(name) => (2, name),
         Resource::Brokers => (4, ""),
@@ -177,8 +177,8 @@ pub(crate) fn alter_config(resource: Resource<'_>, key: &str, value: &str) -> Ve
         out.compact_str(name);
         out.compact_len(1);
         out.compact_str(key);
-        out.i8(0); // set
-        out.compact_str(value);
+        out.i8(i8::from(value.is_none())); // set, or delete
+        out.compact_str(value.unwrap_or_default());
         out.no_tags();
         out.no_tags();
         out.i8(0); // not only validated
