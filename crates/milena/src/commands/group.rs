@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, GroupDescription, OffsetSpec, TopicPartition};
+use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -185,10 +186,9 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
 }
 
 fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) {
-    let count = group.members.len();
-    let plural = if count == 1 { "" } else { "s" };
+    let count = counted(group.members.len() as u64, "member", "members");
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", {}", group.assignor) };
-    output.note(&format!("group {} ({}): {}, {count} member{plural}{assignor}", group.id, group.kind, group.state));
+    output.note(&format!("group {} ({}): {}, {count}{assignor}", group.id, group.kind, group.state));
     if !members {
         let behind: i64 = table.column("lag").filter_map(Value::as_i64).sum();
         output.note(&format!("  {behind} records behind"));

@@ -7,6 +7,7 @@ use milena_client::Admin;
 use milena_client::admin::{
     ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicPartition,
 };
+use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -199,9 +200,8 @@ fn partitions(topic: &TopicDescription) -> Table {
 }
 
 fn show(output: Output, topic: &TopicDescription, configs: &[ConfigEntry]) {
-    let count = topic.partitions.len();
-    let plural = if count == 1 { "" } else { "s" };
-    output.note(&format!("topic {} ({}): {count} partition{plural}", topic.name, topic.id));
+    let count = counted(topic.partitions.len() as u64, "partition", "partitions");
+    output.note(&format!("topic {} ({}): {count}", topic.name, topic.id));
     for entry in configs {
         output.note(&format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("(secret)")));
     }

@@ -10,6 +10,7 @@ use milena_client::admin::{
 };
 use milena_client::{Admin, Error};
 use milena_io::{Clock, RealClock};
+use milena_log::counted;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -37,7 +38,7 @@ pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
     };
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
     let controller = cluster.controller.map_or_else(|| "none known".to_owned(), |id| id.to_string());
-    let count = if brokers.len() == 1 { "1 broker".to_owned() } else { format!("{} brokers", brokers.len()) };
+    let count = counted(brokers.len() as u64, "broker", "brokers");
     findings.good("cluster", format!("{}: {count}, controller {controller}", cluster.id));
     if !fenced.is_empty() {
         let ids = names(fenced.iter().map(|broker| broker.id));

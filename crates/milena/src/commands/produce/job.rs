@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_client::{Error, Producer, Topic};
+use milena_log::counted;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -240,8 +241,7 @@ impl<'j> Job<'j> {
 
 impl Tally {
     fn report(&self, output: Output, topic: &str) {
-        let plural = if self.written == 1 { "" } else { "s" };
-        output.note(&format!("{} record{plural} written to {topic}", self.written));
+        output.note(&format!("{} written to {topic}", counted(self.written, "record", "records")));
         if output.is_table() {
             return;
         }
