@@ -303,6 +303,27 @@ fn measurements_tell_records_and_times() {
 }
 
 #[test]
+fn a_measurement_that_fails_at_its_first_record_tells_no_figures() {
+    let server = server();
+    run(&server, "topic create t -c max.message.bytes=100");
+    for line in ["perf produce t -n 1", "perf e2e t -n 1"] {
+        let output = command(&server, line).output().expect("built");
+        assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("MESSAGE_TOO_LARGE"), "{output:?}");
+    }
+}
+
+#[test]
+fn acks_may_be_given_as_minus_one() {
+    let server = server();
+    topic(&server, "t", 1, "");
+    produce(&server, "t -a -1", "one\n");
+    run(&server, "perf produce t -n 1 -a -1");
+    run(&server, "perf e2e t -n 1 -a -1");
+    assert_eq!(end_offset(&server), 3);
+}
+
+#[test]
 fn a_setting_that_does_not_exist_is_refused() {
     let server = server();
     topic(&server, "t", 1, "");

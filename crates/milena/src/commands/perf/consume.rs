@@ -73,7 +73,9 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         };
         let took = start.elapsed();
         figures.progress.end();
-        report(at.output(), figures.records, figures.bytes, took, &figures.waits);
+        if figures.records > 0 || outcome.is_ok() {
+            report(at.output(), figures.records, figures.bytes, took, &figures.waits);
+        }
         let closed = consumer.close(CLOSING).await;
         outcome?;
         Ok(closed.map(|()| ExitCode::SUCCESS)?)

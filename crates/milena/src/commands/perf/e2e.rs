@@ -68,7 +68,9 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         trips.close(CLOSING).await;
         figures.progress.end();
         let back = figures.latencies.len();
-        report(at.output(), back, back * arguments.size as u64, took, &figures.latencies);
+        if back > 0 || outcome.is_ok() {
+            report(at.output(), back, back * arguments.size as u64, took, &figures.latencies);
+        }
         outcome.map(|()| ExitCode::SUCCESS)
     })
 }

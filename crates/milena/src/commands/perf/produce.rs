@@ -61,7 +61,9 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         let figures = run.figures.into_inner();
         figures.progress.end();
         let written = figures.latencies.len();
-        report(at.output(), written, figures.bytes, took, &figures.latencies);
+        if written > 0 || figures.failed.is_none() {
+            report(at.output(), written, figures.bytes, took, &figures.latencies);
+        }
         match figures.failed {
             None => Ok(ExitCode::SUCCESS),
             Some((error, count)) => {
