@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 
 use crate::wire::Uuid;
 
@@ -124,6 +124,7 @@ impl Log {
 impl Partition {
     fn create(path: &Path) -> Result<Self> {
         let file = File::options().read(true).write(true).create_new(true).open(path)?;
+        fcntl_setfl(&file, OFlags::NOATIME)?;
         Ok(Self {
             file,
             len: 0,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation, SeekFrom};
+use rustix::fs::{FallocateFlags, FlockOperation, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
@@ -41,7 +41,10 @@ impl Disk for RealDisk {
             OpenMode::Create => options.write(true).create(true).truncate(false),
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
-        Ok(Arc::new(RealFile(Arc::new(options.open(path)?))))
+        let file = options.open(path)?;
+        // Or each read behind a write changes the inode. Only the file's owner may ask for this.
+        let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+        Ok(Arc::new(RealFile(Arc::new(file))))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {

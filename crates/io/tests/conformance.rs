@@ -187,3 +187,14 @@ fn only_the_real_disk_has_files_for_sendfile() {
         assert_eq!(shared.len().unwrap(), 0);
     });
 }
+
+#[test]
+fn a_read_leaves_the_time_of_access_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = RealDisk::new().open(&dir.path().join("f"), OpenMode::Create).unwrap();
+    file.write_at(b"abc", 0).unwrap();
+    let (os_file, long_ago) = (file.os_file().unwrap(), std::time::UNIX_EPOCH);
+    os_file.set_times(std::fs::FileTimes::new().set_accessed(long_ago)).unwrap();
+    assert_eq!(file.read_all(3).unwrap(), b"abc");
+    assert_eq!(os_file.metadata().unwrap().accessed().unwrap(), long_ago);
+}
