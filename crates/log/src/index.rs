@@ -320,13 +320,13 @@ impl<E: IndexEntry> Index<E> {
 
     /// Drops the entries at and above `offset`, in the file too.
     pub(crate) fn truncate_to_offset(&mut self, home: &Home, offset: i64) -> Result<()> {
-        let keep = self.partition_point(home, |entry| entry.offset() < offset)?;
+        let (keep, last) = self.search(home, None, |entry| entry.offset() < offset)?;
         self.pending.truncate(keep.saturating_sub(self.written) as usize);
         if keep < self.written {
             self.written = keep;
         }
         self.trim(home)?;
-        self.last = keep.checked_sub(1).map(|last| self.entry(home, last)).transpose()?;
+        self.last = last;
         Ok(())
     }
 }
