@@ -1,6 +1,7 @@
 //! Answers of Fetch. Small pieces of records are copied beside the headers; larger ones go from the file to the socket.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
@@ -130,15 +131,22 @@ fn tell(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reuse
     told
 }
 
+thread_local! {
+    /// What small pieces are read into. It keeps its length, so that it is not filled with zeros for each answer.
+    static ROOM: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 /// Small pieces of records, read from their files.
 struct Copied {
-    bytes: Reused<u8>,
+    room: Vec<u8>,
+    /// Bytes of the room that hold them.
+    len: usize,
     ranges: Reused<Option<Range<usize>>>,
 }
 
 impl Copied {
     fn small(reads: &mut [PartitionRead]) -> Self {
-        let mut copied = Self { bytes: reused!(u8), ranges: reused!(Option<Range<usize>>) };
+        let mut copied = Self { room: ROOM.take(), len: 0, ranges: reused!(Option<Range<usize>>) };
         for read in reads {
             let range = copied.copy(read);
             copied.ranges.push(range);
@@ -147,21 +155,29 @@ impl Copied {
     }
 
     fn copy(&mut self, read: &mut PartitionRead) -> Option<Range<usize>> {
-        let start = self.bytes.len();
+        let start = self.len;
         let Some(slice) = &read.slice else { return Some(start..start) };
-        if slice.len > COPY_UP_TO || start + slice.len > MOST_COPIED {
+        let end = start + slice.len;
+        if slice.len > COPY_UP_TO || end > MOST_COPIED {
             return None;
         }
-        self.bytes.resize(start + slice.len, 0);
-        if let Err(error) = slice.file.read_exact_at(&mut self.bytes[start..], slice.position) {
+        self.room.resize(self.room.len().max(end), 0);
+        if let Err(error) = slice.file.read_exact_at(&mut self.room[start..end], slice.position) {
             tracing::error!(segment = slice.segment, position = slice.position, %error, "records can't be read");
             if let Some(partition) = &read.partition {
                 partition.read_failed(slice.segment, error);
             }
-            self.bytes.truncate(start);
             read.fail(ErrorCode::KAFKA_STORAGE_ERROR);
+            return Some(start..start);
         }
-        Some(start..self.bytes.len())
+        self.len = end;
+        Some(start..end)
+    }
+}
+
+impl Drop for Copied {
+    fn drop(&mut self) {
+        ROOM.set(std::mem::take(&mut self.room));
     }
 }
 
@@ -187,7 +203,7 @@ fn topics<'r>(
             });
         }
         let records = match &copied.ranges[at] {
-            Some(range) => Records::Bytes(&copied.bytes[range.clone()]),
+            Some(range) => Records::Bytes(&copied.room[range.clone()]),
             None => Records::Gap(reads[at].len()),
         };
         let topic = topics.last_mut().expect("a topic was pushed for the first slot");
