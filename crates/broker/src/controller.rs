@@ -67,6 +67,12 @@ impl ControllerHandle {
         let (send, _) = oneshot::channel();
         self.changes.try_send(with_answer(move |view| (decide(view), ()), send)).is_ok()
     }
+
+    /// That of a controller which has stopped.
+    #[cfg(test)]
+    pub(crate) fn stopped() -> Self {
+        Self { changes: mpsc::channel(1).0 }
+    }
 }
 
 fn with_answer<R: Send + 'static>(

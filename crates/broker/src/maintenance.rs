@@ -1,5 +1,5 @@
-//! What a broker does on the side: checkpoints, retention, deletion of files whose time has come, forgetting of silent producers. One thread, which wakes once a
-//! second and does what is due.
+//! What a broker does on the side: checkpoints, retention, deletion of files whose time has come, forgetting of silent producers and of
+//! what was recent. One thread, which wakes once a second and does what is due.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,6 +20,8 @@ use crate::vital;
 
 /// How often the thread looks for what is due.
 const TICK: Duration = Duration::from_secs(1);
+/// Records are taken to be in the page cache for one to two times this long, ms: Linux writes a page back after 30 s, and may drop it then.
+const RECENT_MS: i64 = 30_000;
 
 /// The running thread.
 pub struct Maintenance {
@@ -116,6 +118,8 @@ struct Work {
     expiry: Timer,
     /// For looking through segments for those that are due to go.
     retention: Timer,
+    /// For ceasing to trust that the ends of logs are in memory.
+    aging: Timer,
 }
 
 /// Says when something is due that is done again and again. Times are those of the monotonic clock.
@@ -151,10 +155,10 @@ impl Work {
         let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval_ms());
         let expiry = Timer::after(now, config.producer_id_expiration_check_interval_ms().into());
         drop(config);
-        let [recovery_point, log_start, retention] = [delay_ms; 3].map(|ms| Timer::after(now, ms));
+        let [recovery_point, log_start, retention, aging] = [delay_ms; 4].map(|ms| Timer::after(now, ms));
         let checkpoints = [high_watermark, recovery_point, log_start];
         let tick = Timer { due: now + TICK };
-        Self { storage, replicas, live, controller, tick, checkpoints, expiry, retention }
+        Self { storage, replicas, live, controller, tick, checkpoints, expiry, retention, aging }
     }
 
     /// Until the next tick.
@@ -205,6 +209,9 @@ impl Work {
             let now_ms = self.storage.now_ms();
             self.replicas.topics().partitions().for_each(|partition| partition.log().expire_producers(now_ms));
         }
+        if self.aging.is_due(now, RECENT_MS) {
+            self.replicas.topics().partitions().for_each(|partition| partition.age_recent());
+        }
     }
 
     /// Compacted logs are looked after by the cleaner, where there is one.
@@ -230,4 +237,37 @@ impl Work {
 /// A duration from the configuration.
 fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use arc_swap::ArcSwap;
+    use milena_config::{BrokerConfig, Settings};
+    use milena_io::{Disk, SimClock, SimDisk};
+
+    use super::*;
+    use crate::test_image::{id, image};
+    use crate::test_partitions;
+
+    #[test]
+    fn the_last_records_of_a_quiet_log_are_recent_for_a_minute() {
+        let (disk, clock, dir) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)), Path::new("/data"));
+        disk.create_dir(dir).unwrap();
+        let storage = Storage::lock(disk, clock.clone(), vec![(dir.into(), Ok(id(101)))], dir).unwrap();
+        let live = Live {
+            image: ArcSwap::from_pointee(image([]).into()),
+            config: ArcSwap::from_pointee(BrokerConfig::load(&Settings::new()).unwrap()),
+            voting: ArcSwap::default(),
+        };
+        let replicas = Arc::new(test_partitions::topic(&[&[&[1]]]));
+        let mut work = Work::new(Arc::new(storage), Arc::clone(&replicas), Arc::new(live), ControllerHandle::stopped());
+        let is_recent_after = |seconds| {
+            clock.advance(Duration::from_secs(seconds));
+            work.tick();
+            replicas.topics().partitions().all(|partition| partition.is_recent(0))
+        };
+        assert_eq!([30, 29, 1].map(is_recent_after), [true, true, false]);
+    }
 }

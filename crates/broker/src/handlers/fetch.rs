@@ -3,7 +3,7 @@
 //! watermark of the replica.
 //!
 //! A fetch reads where each partition stands without its lock, takes file ranges rather than bytes, and waits only for
-//! the partitions that it names. The disk is another thread's business: what is far from the log end is looked for there.
+//! the partitions that it names. The disk is another thread's business: what is not recent is looked for there.
 
 mod context;
 mod read;

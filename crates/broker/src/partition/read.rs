@@ -129,6 +129,13 @@ impl Partition {
         !old.contains(&offset)
     }
 
+    /// See [`Log::age_recent`].
+    pub fn age_recent(&self) {
+        let mut log = self.log.lock();
+        log.age_recent();
+        self.recent_from.store(log.recent_from(), Ordering::Relaxed);
+    }
+
     /// Looks into the log without its lock where that is possible, for as long as the disk takes: see [`milena_log::look`].
     pub fn look<T>(&self, view: impl Fn(&Log) -> LogView, look: impl FnMut(&LogView) -> T) -> (T, MutexGuard<'_, Log>) {
         milena_log::look(&self.log, view, look)

@@ -72,10 +72,15 @@ impl Log {
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 
-    /// First offset of what was appended lately: its bytes and index entries are in memory, unless that is short. `i64::MAX` when there is
-    /// nothing.
+    /// First offset of what was appended lately: its bytes and index entries are in memory, unless that is short. At or beyond the log
+    /// end when there is nothing.
     pub fn recent_from(&self) -> i64 {
         self.recent.from()
+    }
+
+    /// Time has passed: what was appended before the last call is [recent](Self::recent_from) no more, however little has come since.
+    pub fn age_recent(&mut self) {
+        self.recent.age(self.log_end_offset);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Where recent appends and reads began, so that a reader at the end of the log and one that goes on where it was need no index and no
-//! disk.
+//! disk; and from where on the log is taken to be in the page cache, for neither many bytes nor much time have passed since.
 
 use parking_lot::Mutex;
 
@@ -28,16 +28,18 @@ pub(super) struct Recent {
     appends: [Option<Start>; APPENDS],
     next: usize,
     found: Mutex<[Option<Start>; 2]>,
-    /// Where what is recent begins, and where it will when [`RECENT_BYTES`] have come since.
-    from: [i64; 2],
+    /// Where what is recent by its bytes begins, and where it will when [`RECENT_BYTES`] have come since.
+    by_bytes: [i64; 2],
     /// Bytes since the second of them.
     since: u64,
+    /// The log ends of the last two times that it has [aged](Self::age).
+    by_time: [i64; 2],
 }
 
 impl Default for Recent {
     fn default() -> Self {
         let (appends, next, found) = Default::default();
-        Self { appends, next, found, from: [i64::MAX; 2], since: 0 }
+        Self { appends, next, found, by_bytes: [i64::MAX; 2], since: 0, by_time: [i64::MIN; 2] }
     }
 }
 
@@ -52,14 +54,21 @@ impl Recent {
     /// An append of so many bytes began here.
     pub(super) fn appended(&mut self, start: Start, bytes: u64) {
         if self.since >= RECENT_BYTES {
-            self.from = [self.from[1], start.offset];
+            self.by_bytes = [self.by_bytes[1], start.offset];
             self.since = 0;
         }
         // Behind a truncation the log goes on below.
-        self.from = self.from.map(|from| from.min(start.offset));
+        for from in self.by_bytes.iter_mut().chain(&mut self.by_time) {
+            *from = start.offset.min(*from);
+        }
         self.since += bytes;
         self.appends[self.next] = Some(start);
         self.next = (self.next + 1) % APPENDS;
+    }
+
+    /// What was there at the last call is recent no more.
+    pub(super) fn age(&mut self, log_end: i64) {
+        self.by_time = [self.by_time[1], log_end];
     }
 
     pub(super) fn found(&self, end: End, start: Start) {
@@ -73,12 +82,12 @@ impl Recent {
 
     /// Offset of the first batch that was appended lately.
     pub(super) fn from(&self) -> i64 {
-        self.from[0]
+        self.by_bytes[0].max(self.by_time[0])
     }
 
     /// Forgets where batches begin.
     pub(super) fn clear(&mut self) {
-        *self = Self { from: self.from, since: self.since, ..Self::default() };
+        (self.appends, self.next, self.found) = Default::default();
     }
 }
 
@@ -99,6 +108,18 @@ mod tests {
         assert_eq!(begins.collect::<Vec<_>>(), [100, 100, 100, 100, 102, 102, 104]);
         recent.clear();
         assert_eq!(recent.from(), 104);
+        assert_eq!(append(&mut recent, 50, 1), 50, "the log was cut");
+    }
+
+    #[test]
+    fn time_takes_what_is_old_and_nothing_that_the_bytes_have_left() {
+        let mut recent = Recent::default();
+        append(&mut recent, 100, RECENT_BYTES);
+        append(&mut recent, 101, 1);
+        recent.age(102);
+        assert_eq!(append(&mut recent, 102, 1), 100);
+        recent.age(103);
+        assert_eq!(recent.from(), 102);
         assert_eq!(append(&mut recent, 50, 1), 50, "the log was cut");
     }
 }

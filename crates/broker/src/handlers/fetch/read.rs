@@ -296,6 +296,18 @@ mod tests {
     }
 
     #[test]
+    fn the_end_of_a_log_that_was_not_written_for_long_is_left_to_the_disk() {
+        let partition = partition(&Arc::new(SimDisk::new(0)));
+        let wants_disk = |offset| read(&fetch(&partition, offset), Reach::Memory).wants_disk;
+        partition.age_recent();
+        assert!(!wants_disk(3));
+        partition.age_recent();
+        assert_eq!([3, 4].map(wants_disk), [true, false]);
+        append(&partition, &[5]);
+        assert_eq!([3, 4].map(wants_disk), [true, false]);
+    }
+
+    #[test]
     fn a_read_that_waits_for_the_disk_holds_no_append_up() {
         let disk = Arc::new(SimDisk::new(0));
         let partition = partition(&disk);
