@@ -117,9 +117,10 @@ impl Conn {
             self.inbox.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
         }
-        if self.inbox.len() < self.start + need {
-            self.inbox.resize(self.start + need, 0);
-        }
+        self.inbox.reserve((self.start + need).saturating_sub(self.inbox.len()));
+        // New memory is touched a read at a time: megabytes of page faults would be a stall of the load itself.
+        let room = (self.start + need).min(self.end + RECV_BYTES);
+        self.inbox.resize(self.inbox.len().max(room), 0);
     }
 }
 
