@@ -9,7 +9,7 @@ mod snappy;
 mod zstd;
 
 pub use compressor::Compressor;
-pub(crate) use decompressor::Stream;
+pub(crate) use decompressor::Pieces;
 pub use decompressor::{Decompressor, Output};
 
 use crate::Compression;

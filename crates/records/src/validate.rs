@@ -4,7 +4,7 @@
 
 mod usual;
 
-use crate::compression::{Output, Stream};
+use crate::compression::Pieces;
 use crate::record_error::{RecordError, RecordFault};
 use crate::{Batch, CompressionError, Decompressor, varint};
 
@@ -114,7 +114,7 @@ fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit
     let max_size = decompressor.max_record_size();
     match decompressor.open(codec, batch.body()) {
         None => walk_plain(batch.body(), count, visit),
-        Some((stream, output)) => walk_compressed(Window::new(stream, output), count, max_size, visit),
+        Some(pieces) => walk_compressed(Window::new(pieces), count, max_size, visit),
     }
 }
 
@@ -146,16 +146,16 @@ fn walk_compressed<V: Visit>(
         if window.at_end()? {
             return Err(RecordError::Missing { index, count });
         }
-        let mut piece = Whole { rest: &window.output.filled()[window.at..] };
+        let mut piece = Whole { rest: &window.pieces.current()[window.at..] };
         (piece.rest, index, visit) = usual::walk(piece.rest, index, count, max_size, visit);
-        window.at = window.output.filled().len() - piece.rest.len();
+        window.at = window.pieces.current().len() - piece.rest.len();
         if index == count || piece.rest.is_empty() {
             continue;
         }
         let mut shape = read_shape::<_, false>(&mut piece, index, max_size);
         match shape {
             Err(Stop::Fault(RecordFault::Truncated)) => shape = read_shape::<_, false>(&mut window, index, max_size),
-            _ => window.at = window.output.filled().len() - piece.rest.len(),
+            _ => window.at = window.pieces.current().len() - piece.rest.len(),
         }
         visit.record(&shape.map_err(|stop| stop.at(index))?);
         index += 1;
@@ -298,38 +298,31 @@ impl Source for Whole<'_> {
     }
 }
 
-/// The piece of a compressed body that is decompressed now, and the stream of the further ones.
+/// The piece of a compressed body that is decompressed now, and the place in it.
 struct Window<'a> {
-    stream: Stream<'a>,
-    output: &'a mut Output,
+    pieces: Pieces<'a>,
     at: usize,
     /// Bytes of the pieces before this one.
     dropped: u64,
 }
 
 impl<'a> Window<'a> {
-    fn new(stream: Stream<'a>, output: &'a mut Output) -> Window<'a> {
-        Window { stream, output, at: 0, dropped: 0 }
+    fn new(pieces: Pieces<'a>) -> Window<'a> {
+        Window { pieces, at: 0, dropped: 0 }
     }
 
     /// Nothing is left. Otherwise at least one byte of the piece is.
     #[inline]
     fn at_end(&mut self) -> Result<bool, CompressionError> {
-        if self.at < self.output.filled().len() { Ok(false) } else { self.next_piece().map(|more| !more) }
+        if self.at < self.pieces.current().len() { Ok(false) } else { self.next_piece().map(|more| !more) }
     }
 
-    /// Takes the next piece that is not empty; false at the end of the body.
+    /// Takes the next piece; false at the end of the body.
     #[cold]
     fn next_piece(&mut self) -> Result<bool, CompressionError> {
         self.dropped += self.at as u64;
         self.at = 0;
-        self.output.clear();
-        while self.output.filled().is_empty() {
-            if !self.stream.next_piece(self.output)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        self.pieces.advance()
     }
 
     fn number(&mut self, most_bytes: usize) -> Result<([u8; varint::MAX_VARLONG], usize), Stop> {
@@ -359,7 +352,7 @@ impl Source for Window<'_> {
         if self.at_end().map_err(Stop::Compression)? {
             return Err(RecordFault::Truncated.into());
         }
-        let byte = self.output.filled()[self.at];
+        let byte = self.pieces.current()[self.at];
         self.at += 1;
         Ok(byte)
     }
@@ -386,7 +379,7 @@ impl Source for Window<'_> {
     }
 
     fn available(&self) -> usize {
-        self.output.filled().len() - self.at
+        self.pieces.current().len() - self.at
     }
 }
 

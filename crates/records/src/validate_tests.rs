@@ -198,6 +198,29 @@ fn records_across_pieces_are_walked_like_any_other() {
 }
 
 #[test]
+fn stored_lz4_blocks_are_walked_where_they_are_and_count_for_the_limit() {
+    let noise: Vec<u8> = (0..25_000u32).flat_map(|i| twox_hash::XxHash32::oneshot(i, b"").to_le_bytes()).collect();
+    let zeros = vec![0; 200_000];
+    for (values, is_all_stored) in [([&noise, &noise, &noise], true), ([&noise, &zeros, &noise], false)] {
+        let mut builder = BatchBuilder::new().compression(Compression::Lz4, Compression::Lz4.default_level());
+        for value in values {
+            builder.push(T0, None, Some(value), &[]);
+        }
+        let size = builder.uncompressed_size() - 61;
+        let bytes = builder.build().unwrap();
+        let (batch, mut decompressor) = (Batch::parse(&bytes).unwrap(), Decompressor::new(size));
+        let mut lengths = Vec::new();
+        walk_each(&batch, &mut decompressor, |shape| lengths.extend(shape.value_length)).unwrap();
+        assert_eq!(lengths, values.map(Vec::len));
+        assert_eq!((decompressor.produced(), decompressor.buffer_size() == 0), (size as u64, is_all_stored));
+        decompressor.set_limit(size - 1);
+        let limit = CompressionError::LimitExceeded { limit: size - 1 };
+        assert_eq!(walk(&batch, &mut decompressor), Err(RecordError::Compression(limit)));
+        assert_eq!(decompressor.decompress(Compression::Lz4, batch.body()), Err(limit));
+    }
+}
+
+#[test]
 fn a_bomb_is_walked_in_a_small_window() {
     for codec in Compression::ALL.into_iter().skip(1) {
         let mut builder = BatchBuilder::new().compression(codec, codec.default_level());

@@ -1,4 +1,4 @@
-//! The reusable decompressor: its output buffer with the byte limit, and the choice of the codec's stream. A stream appends one piece
+//! The reusable decompressor: its output buffer with the byte limit, and the choice of the codec's stream. A stream gives one piece
 //! at a time, so the same code fills a buffer with the whole body or walks over it in a small window.
 
 use super::CompressionError;
@@ -69,8 +69,8 @@ impl Decompressor {
     /// # Errors
     /// [`CompressionError::LimitExceeded`] as soon as the limit is passed; [`CompressionError::Malformed`].
     pub fn decompress<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Result<&'r [u8], CompressionError> {
-        let Some((mut stream, output)) = self.open(codec, body) else { return Ok(body) };
-        while stream.next_piece(output)? {}
+        let Some(Pieces { mut stream, output, .. }) = self.open(codec, body) else { return Ok(body) };
+        stream.append_all(output)?;
         Ok(output.filled())
     }
 
@@ -82,22 +82,16 @@ impl Decompressor {
     pub fn append(&mut self, codec: Compression, body: &[u8], output: &mut Output) -> Result<(), CompressionError> {
         (output.produced, output.limit) = (0, self.limit);
         match stream(codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd) {
-            Some(mut stream) => while stream.next_piece(output)? {},
-            None => {
-                let space = output.space(body.len());
-                let taken = space.len();
-                space.copy_from_slice(&body[..taken]);
-                output.advance(taken)?;
-            }
+            Some(mut stream) => stream.append_all(output),
+            None => output.copy(body),
         }
-        Ok(())
     }
 
-    /// The stream of `body` and where its pieces go; `None` when it is not compressed.
-    pub(crate) fn open<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Option<(Stream<'r>, &'r mut Output)> {
+    /// The pieces of `body`; `None` when it is not compressed.
+    pub(crate) fn open<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Option<Pieces<'r>> {
         self.output.start(self.limit);
         let stream = stream(codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd)?;
-        Some((stream, &mut self.output))
+        Some(Pieces { stream, output: &mut self.output, stored: None })
     }
 
     /// Bytes that the output buffer holds on to.
@@ -124,24 +118,75 @@ fn stream<'r>(
     }
 }
 
+/// A body that is looked at one piece at a time; a stored piece is not copied.
+#[derive(Debug)]
+pub(crate) struct Pieces<'a> {
+    stream: Stream<'a>,
+    output: &'a mut Output,
+    /// The current piece, where it is not in the output.
+    stored: Option<&'a [u8]>,
+}
+
+impl Pieces<'_> {
+    /// Empty before the first piece and behind the last.
+    #[inline]
+    pub(crate) fn current(&self) -> &[u8] {
+        self.stored.unwrap_or_else(|| self.output.filled())
+    }
+
+    /// Goes on to the next piece that is not empty; false at the end of the body.
+    pub(crate) fn advance(&mut self) -> Result<bool, CompressionError> {
+        self.stored = None;
+        self.output.clear();
+        while self.current().is_empty() {
+            let Some(piece) = self.stream.next_piece(self.output)? else { return Ok(false) };
+            if let Piece::Stored(bytes) = piece {
+                self.output.count(bytes.len())?;
+                self.stored = Some(bytes);
+            }
+        }
+        Ok(true)
+    }
+}
+
 /// One body on its way through its codec.
 #[derive(Debug)]
-pub(crate) enum Stream<'a> {
+enum Stream<'a> {
     Gzip(GzipStream<'a>),
     Snappy(SnappyStream<'a>),
     Lz4(Lz4Stream<'a>),
     Zstd(ZstdStream<'a>),
 }
 
-impl Stream<'_> {
-    /// Appends the next piece to `output`; false when the body is at its end. A piece may be empty.
-    pub(crate) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
-        match self {
-            Stream::Gzip(stream) => stream.next_piece(output),
-            Stream::Snappy(stream) => stream.next_piece(output),
-            Stream::Lz4(stream) => stream.next_piece(output),
-            Stream::Zstd(stream) => stream.next_piece(output),
+/// Where a piece of a body is. It may be empty.
+#[derive(Debug)]
+pub(super) enum Piece<'a> {
+    /// At the end of the output.
+    Appended,
+    /// In the body itself: its writer could not make it shorter. Who does not copy it to the output [counts](Output::count) it.
+    Stored(&'a [u8]),
+}
+
+impl<'a> Stream<'a> {
+    /// The next piece; `None` when the body is at its end.
+    fn next_piece(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
+        let appended = match self {
+            Stream::Gzip(stream) => stream.next_piece(output)?,
+            Stream::Snappy(stream) => stream.next_piece(output)?,
+            Stream::Lz4(stream) => return stream.next_piece(output),
+            Stream::Zstd(stream) => stream.next_piece(output)?,
+        };
+        Ok(appended.then_some(Piece::Appended))
+    }
+
+    /// Appends all pieces to `output`.
+    fn append_all(&mut self, output: &mut Output) -> Result<(), CompressionError> {
+        while let Some(piece) = self.next_piece(output)? {
+            if let Piece::Stored(bytes) = piece {
+                output.copy(bytes)?;
+            }
         }
+        Ok(())
     }
 }
 
@@ -209,12 +254,26 @@ impl Output {
 
     /// `bytes` more of the space are filled.
     pub(super) fn advance(&mut self, bytes: usize) -> Result<(), CompressionError> {
+        self.count(bytes)?;
+        self.filled += bytes;
+        self.given = 0;
+        Ok(())
+    }
+
+    /// Appends bytes that need no decoding.
+    fn copy(&mut self, bytes: &[u8]) -> Result<(), CompressionError> {
+        let space = self.space(bytes.len());
+        let taken = space.len();
+        space.copy_from_slice(&bytes[..taken]);
+        self.advance(taken)
+    }
+
+    /// `bytes` more are produced, here or elsewhere, if the limit allows it.
+    fn count(&mut self, bytes: usize) -> Result<(), CompressionError> {
         if bytes > self.room() {
             return Err(self.exceeded());
         }
-        self.filled += bytes;
         self.produced += bytes;
-        self.given = 0;
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! blocks, a content size, block checksums (compared) and a content checksum (skipped, as Kafka does); linked blocks, dictionaries and
 //! a wrong header checksum are refused. Bytes behind the end mark are ignored.
 
-use super::decompressor::Output;
+use super::decompressor::{Output, Piece};
 use super::{CompressionError, four_bytes};
 use crate::Compression;
 use lz4::block::CompressionMode;
@@ -46,7 +46,7 @@ impl<'a> Lz4Stream<'a> {
         Lz4Stream { input, frame: None }
     }
 
-    pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
+    pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
         let frame = match self.frame {
             Some(frame) => frame,
             None => {
@@ -57,7 +57,7 @@ impl<'a> Lz4Stream<'a> {
         let size = u32::from_le_bytes(four_bytes(self.input, 0).ok_or(malformed("end mark is missing"))?);
         let length = (size & !STORED) as usize;
         if length == 0 {
-            return Ok(false);
+            return Ok(None);
         }
         if length > frame.max_block {
             return Err(malformed("block is larger than the frame's maximum"));
@@ -71,8 +71,10 @@ impl<'a> Lz4Stream<'a> {
             }
             self.input = &self.input[CHECKSUM..];
         }
-        if size & STORED == 0 { decompress_block(block, frame.max_block, output) } else { copy_block(block, output) }?;
-        Ok(true)
+        if size & STORED != 0 {
+            return Ok(Some(Piece::Stored(block)));
+        }
+        decompress_block(block, frame.max_block, output).map(|()| Some(Piece::Appended))
     }
 
     fn header(&mut self) -> Result<Frame, CompressionError> {
@@ -119,14 +121,6 @@ fn decompress_block(block: &[u8], max_block: usize, output: &mut Output) -> Resu
         Err(_) if whole => Err(malformed("block cannot be decompressed")),
         Err(_) => Err(exceeded),
     }
-}
-
-fn copy_block(block: &[u8], output: &mut Output) -> Result<(), CompressionError> {
-    if block.len() > output.room() {
-        return Err(output.exceeded());
-    }
-    output.space(block.len()).copy_from_slice(block);
-    output.advance(block.len())
 }
 
 /// Appends one frame with `input`. The default level is LZ4's fast mode, every other level its high-compression mode.
