@@ -298,7 +298,7 @@ impl Source for Whole<'_> {
     }
 }
 
-/// The piece of a compressed body that is decompressed now, and the place in it.
+/// The piece of a compressed body that is looked at now, and the place in it.
 struct Window<'a> {
     pieces: Pieces<'a>,
     at: usize,
@@ -322,7 +322,7 @@ impl<'a> Window<'a> {
     fn next_piece(&mut self) -> Result<bool, CompressionError> {
         self.dropped += self.at as u64;
         self.at = 0;
-        self.pieces.advance()
+        self.pieces.next_piece()
     }
 
     fn number(&mut self, most_bytes: usize) -> Result<([u8; varint::MAX_VARLONG], usize), Stop> {

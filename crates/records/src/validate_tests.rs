@@ -216,7 +216,9 @@ fn stored_lz4_blocks_are_walked_where_they_are_and_count_for_the_limit() {
         decompressor.set_limit(size - 1);
         let limit = CompressionError::LimitExceeded { limit: size - 1 };
         assert_eq!(walk(&batch, &mut decompressor), Err(RecordError::Compression(limit)));
+        let walked = decompressor.produced() - size as u64;
         assert_eq!(decompressor.decompress(Compression::Lz4, batch.body()), Err(limit));
+        assert_eq!(decompressor.produced(), size as u64 + 2 * walked, "the block that is refused is not copied");
     }
 }
 

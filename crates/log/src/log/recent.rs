@@ -80,7 +80,7 @@ impl Recent {
         appended.or_else(|| self.found.lock()[end as usize].filter(|start| start.offset == offset))
     }
 
-    /// Offset of the first batch that was appended lately.
+    /// Where what is recent begins; at or beyond the log end when nothing is.
     pub(super) fn from(&self) -> i64 {
         self.by_bytes[0].max(self.by_time[0])
     }
@@ -112,14 +112,17 @@ mod tests {
     }
 
     #[test]
-    fn time_takes_what_is_old_and_nothing_that_the_bytes_have_left() {
+    fn what_is_recent_begins_at_the_later_of_the_bytes_and_the_time() {
         let mut recent = Recent::default();
         append(&mut recent, 100, RECENT_BYTES);
         append(&mut recent, 101, 1);
         recent.age(102);
         assert_eq!(append(&mut recent, 102, 1), 100);
         recent.age(103);
+        recent.clear();
         assert_eq!(recent.from(), 102);
+        let begins = [103, 104, 105].map(|offset| append(&mut recent, offset, RECENT_BYTES));
+        assert_eq!(begins, [102, 102, 104]);
         assert_eq!(append(&mut recent, 50, 1), 50, "the log was cut");
     }
 }

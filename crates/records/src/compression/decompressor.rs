@@ -48,8 +48,8 @@ impl Decompressor {
         self.limit = limit;
     }
 
-    /// Bytes that all bodies so far were decompressed to, except for those that went to other outputs. A piece that failed
-    /// counts with all of its room.
+    /// Bytes that all bodies so far were decompressed to, except for those that went to other outputs. Stored pieces count too,
+    /// and one that could not be decoded with all of its room.
     pub fn produced(&self) -> u64 {
         self.output.in_all()
     }
@@ -135,7 +135,7 @@ impl Pieces<'_> {
     }
 
     /// Goes on to the next piece that is not empty; false at the end of the body.
-    pub(crate) fn advance(&mut self) -> Result<bool, CompressionError> {
+    pub(crate) fn next_piece(&mut self) -> Result<bool, CompressionError> {
         self.stored = None;
         self.output.clear();
         while self.current().is_empty() {
@@ -163,7 +163,7 @@ enum Stream<'a> {
 pub(super) enum Piece<'a> {
     /// At the end of the output.
     Appended,
-    /// In the body itself: its writer could not make it shorter. Who does not copy it to the output [counts](Output::count) it.
+    /// In the body itself, not compressed. It has not counted for the limit yet: the caller copies or counts it.
     Stored(&'a [u8]),
 }
 
@@ -262,10 +262,11 @@ impl Output {
 
     /// Appends bytes that need no decoding.
     fn copy(&mut self, bytes: &[u8]) -> Result<(), CompressionError> {
-        let space = self.space(bytes.len());
-        let taken = space.len();
-        space.copy_from_slice(&bytes[..taken]);
-        self.advance(taken)
+        if bytes.len() > self.room() {
+            return Err(self.exceeded());
+        }
+        self.space(bytes.len()).copy_from_slice(bytes);
+        self.advance(bytes.len())
     }
 
     /// `bytes` more are produced, here or elsewhere, if the limit allows it.

@@ -30,7 +30,7 @@ fn malformed(what: &'static str) -> CompressionError {
 
 /// A frame on its way through the decoder, one block a piece.
 #[derive(Debug)]
-pub(crate) struct Lz4Stream<'a> {
+pub(super) struct Lz4Stream<'a> {
     input: &'a [u8],
     frame: Option<Frame>,
 }
