@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::LazyLock;
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Kind, Options, Server};
+use regex_lite::Regex;
 use serde_json::json;
 
 use super::clients::{Ran, Tools};
@@ -19,6 +21,13 @@ const RUNS: &str = include_str!("../../data/tools.txt");
 
 /// How often a consumer whose time was up before its first record came is run again.
 const AGAIN: u32 = 5;
+
+/// How Java's admin client tells that the time of a call is up: in other words for each step that the call may be in at that moment.
+static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
+    let waiting = r"Timed out waiting (?:for a node assignment|to send the call)\. Call: (\S+)";
+    let tried = r"Call\(callName=(\S+), deadlineMs=\d+, tries=\d+, nextAllowedTryMs=\d+\) timed out at \d+ after \d+ attempt\(s\)";
+    Regex::new(&format!("{waiting}|{tried}")).expect("a regular expression")
+});
 
 /// Runs all of them against both; gives the number of runs.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
@@ -172,9 +181,14 @@ fn served_ones<'t>(text: &'t str, ours: &str) -> Vec<&'t str> {
     text.lines().filter(|line| !unserved.contains(&name(line))).map(|line| line.trim_end_matches(',')).collect()
 }
 
+/// With the same words for each call that has timed out, whichever step it was in.
+fn without_step(text: &str) -> String {
+    TIMED_OUT.replace_all(text, "$1$2 timed out").into_owned()
+}
+
 /// Without addresses, folders, ids and times; without numbers at all if asked.
 fn plain(text: &str, server: &Server, numberless: bool) -> String {
-    let text = text.replace(&server.dir().display().to_string(), "DIR");
+    let text = without_step(text).replace(&server.dir().display().to_string(), "DIR");
     let text = text.replace(&server.addr().port().to_string(), "PORT");
     let mut out = String::new();
     let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':');
@@ -232,4 +246,22 @@ pub(super) fn difference(theirs: &Ran, ours: &Ran) -> String {
         text += if lines.is_empty() && theirs != ours { "  the lines have another order\n" } else { &lines };
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_compared_by_its_call_and_not_by_the_step_that_it_met() {
+        let call = "describeProducers(api=METADATA)";
+        let tried = "deadlineMs=1798275787407, tries=912, nextAllowedTryMs=1798275787508) timed out at 1798275787408";
+        for said in [
+            format!("Timed out waiting for a node assignment. Call: {call}"),
+            format!("Timed out waiting to send the call. Call: {call}"),
+            format!("Call(callName={call}, {tried} after 912 attempt(s)"),
+        ] {
+            assert_eq!(without_step(&format!("Failed: {said} Enable")), format!("Failed: {call} timed out Enable"));
+        }
+    }
 }
