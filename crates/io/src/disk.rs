@@ -147,7 +147,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn sync_all(&self) -> io::Result<()>;
 
     /// The operating system's file, where there is one: for `sendfile`.
-    fn os_file(&self) -> Option<&Arc<std::fs::File>>;
+    fn os_file(self: Arc<Self>) -> Option<Arc<std::fs::File>>;
 }
 
 /// What is made of a [`File`]'s few operations.

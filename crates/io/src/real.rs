@@ -44,7 +44,7 @@ impl Disk for RealDisk {
         let file = options.open(path)?;
         // Or each read behind a write changes the inode. Only the file's owner may ask for this.
         let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
-        Ok(Arc::new(RealFile(Arc::new(file))))
+        Ok(Arc::new(file))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -179,33 +179,27 @@ impl Drop for RealLock {
     }
 }
 
-/// An open file of the operating system.
-#[derive(Debug)]
-struct RealFile(Arc<fs::File>);
-
-impl RealFile {
-    /// Writes what a short or interrupted write of `done` bytes left over, buffer by buffer.
-    fn write_rest(&self, bufs: &[IoSlice<'_>], mut done: usize, position: u64) -> io::Result<()> {
-        let mut at = position;
-        for buf in bufs {
-            let skip = done.min(buf.len());
-            self.0.write_all_at(&buf[skip..], at + skip as u64)?;
-            done -= skip;
-            at += buf.len() as u64;
-        }
-        Ok(())
+/// Writes what a short or interrupted write of `done` bytes left over, buffer by buffer.
+fn write_rest(file: &fs::File, bufs: &[IoSlice<'_>], mut done: usize, position: u64) -> io::Result<()> {
+    let mut at = position;
+    for buf in bufs {
+        let skip = done.min(buf.len());
+        file.write_all_at(&buf[skip..], at + skip as u64)?;
+        done -= skip;
+        at += buf.len() as u64;
     }
+    Ok(())
 }
 
-impl File for RealFile {
+impl File for fs::File {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buf.len() {
-            match self.0.read_at(&mut buf[done..], position + done as u64) {
+            match rustix::io::pread(self, &mut buf[done..], position + done as u64) {
                 Ok(0) => break,
                 Ok(read) => done += read,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Err(Errno::INTR) => {}
+                Err(errno) => return Err(errno.into()),
             }
         }
         Ok(done)
@@ -215,13 +209,13 @@ impl File for RealFile {
         let mut at = position;
         for bufs in bufs.chunks(IOV_MAX) {
             let want: usize = bufs.iter().map(|buf| buf.len()).sum();
-            let done = match rustix::io::pwritev(&*self.0, bufs, at) {
+            let done = match rustix::io::pwritev(self, bufs, at) {
                 Ok(done) => done,
                 Err(Errno::INTR) => 0,
                 Err(errno) => return Err(errno.into()),
             };
             if done < want {
-                self.write_rest(bufs, done, at)?;
+                write_rest(self, bufs, done, at)?;
             }
             at += want as u64;
         }
@@ -230,7 +224,7 @@ impl File for RealFile {
 
     fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {
         // The cursor that this moves is used by nobody.
-        match rustix::fs::seek(&*self.0, SeekFrom::Data(position)) {
+        match rustix::fs::seek(self, SeekFrom::Data(position)) {
             Ok(data) => Ok(Some(data)),
             Err(Errno::NXIO) => Ok(None),
             Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok((position < self.len()?).then_some(position)),
@@ -239,16 +233,16 @@ impl File for RealFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.metadata()?.len())
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.set_len(len)
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         loop {
-            match rustix::fs::fallocate(&*self.0, FallocateFlags::KEEP_SIZE, position, len) {
+            match rustix::fs::fallocate(self, FallocateFlags::KEEP_SIZE, position, len) {
                 Err(Errno::INTR) => {}
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Err(io::ErrorKind::Unsupported.into()),
                 result => return Ok(result?),
@@ -257,15 +251,15 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        fs::File::sync_data(self)
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.0.sync_all()
+        fs::File::sync_all(self)
     }
 
-    fn os_file(&self) -> Option<&Arc<fs::File>> {
-        Some(&self.0)
+    fn os_file(self: Arc<Self>) -> Option<Arc<fs::File>> {
+        Some(self)
     }
 }
 

@@ -542,7 +542,7 @@ impl File for SimFile {
         self.sync_data()
     }
 
-    fn os_file(&self) -> Option<&Arc<std::fs::File>> {
+    fn os_file(self: Arc<Self>) -> Option<Arc<std::fs::File>> {
         None
     }
 }
