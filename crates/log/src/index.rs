@@ -176,6 +176,11 @@ impl<E: IndexEntry> Index<E> {
         self.pending.len()
     }
 
+    /// The last of those.
+    pub(crate) fn last_pending(&self) -> Option<E> {
+        self.pending.last().copied()
+    }
+
     /// The file, opened or made at the first use.
     pub(crate) fn file(&self, home: &Home) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {

@@ -7,6 +7,7 @@ mod transactions;
 mod verification;
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 
 use milena_records::{Batch, EndTransaction};
 
@@ -153,6 +154,11 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
+    /// Brings a partition's only producer into the processor's caches; where there are more, the way to them.
+    pub(crate) fn prefetch(&self) {
+        black_box(self.all.first_key_value().map(|(id, producer)| (*id, **producer)));
+    }
+
     /// An append begins to judge its batches.
     pub(crate) fn begin_append(&mut self) {
         if self.ahead.capacity() > AHEAD_KEPT {

@@ -1,6 +1,7 @@
 //! One segment: a `.log` file of batches with its indexes. Files and index contents are touched at their first use, so that an idle
 //! segment costs its numbers only.
 
+use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -353,6 +354,12 @@ impl Segment {
     /// Number of entries of both indexes, if they are loaded.
     pub(crate) fn index_lengths(&self) -> Option<(u64, u64)> {
         self.indexes.get().map(|indexes| (indexes.offsets.len(), indexes.times.len()))
+    }
+
+    /// Brings the file's handle and the ends of the indexes into the processor's caches.
+    pub(crate) fn prefetch(&self) {
+        black_box((self.size, self.tail, self.file.get().map(Arc::strong_count)));
+        black_box(self.indexes.get().map(|indexes| (indexes.offsets.last_pending(), indexes.times.last_pending())));
     }
 
     pub(crate) fn tail(&self) -> Option<&Tail> {

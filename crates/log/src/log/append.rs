@@ -1,5 +1,6 @@
 //! Appending: offsets and epochs into the buffers, rolling, one vectored write.
 
+use std::hint::black_box;
 use std::io::IoSlice;
 
 use milena_records::{Batch, BatchError, BatchMut, batches};
@@ -120,6 +121,7 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<Appended> {
+        self.prefetch();
         self.writable()?;
         let mut next = self.log_end_offset;
         let mut unwritten = Vec::new();
@@ -144,6 +146,14 @@ impl Log {
             many => self.append_placed(&written(many, &unwritten), now_ms),
         };
         appended.map(|appended| Appended { unwritten, ..appended })
+    }
+
+    /// Loads what an append needs from behind pointers, and changes nothing. After a pause, or among many partitions, none of it is in
+    /// the processor's caches: loads that stand together are waited for together, and not one after the other.
+    fn prefetch(&self) {
+        black_box((self.is_poisoned(), self.epochs.latest(), self.recent.from()));
+        self.active().prefetch();
+        self.producers.prefetch();
     }
 
     /// Whether a batch may follow those of its producer. With `more` to come it counts as written from now on.
@@ -389,18 +399,14 @@ fn checked<'a>(bytes: &'a [u8]) -> Batch<'a> {
 
 /// Reserves space up to `end` and ahead of it. Where that fails the write decides.
 fn reserve(active: &mut Segment, home: &Home, end: u64, segment_bytes: u64) -> Result<()> {
-    let size = active.size;
-    let file = std::sync::Arc::clone(active.file(home)?);
-    let Some(tail) = active.tail_mut() else { return Ok(()) };
-    if end <= tail.reserved || end < RESERVE_FROM {
-        return Ok(());
-    }
-    let from = tail.reserved.max(size);
+    let Some(tail) = active.tail().filter(|tail| end > tail.reserved && end >= RESERVE_FROM) else { return Ok(()) };
+    let from = tail.reserved.max(active.size);
     let to = (end + end.clamp(*RESERVE.start(), *RESERVE.end())).min(segment_bytes.max(end));
-    tail.reserved = match file.allocate(from, to - from) {
+    let reserved = match active.file(home)?.allocate(from, to - from) {
         Ok(()) => to,
         Err(error) if error.kind() == std::io::ErrorKind::Unsupported => u64::MAX,
         Err(_) => end,
     };
+    active.tail_mut().expect("it had a tail in the lines above").reserved = reserved;
     Ok(())
 }
