@@ -12,6 +12,8 @@ use milena_records::{Batch, EndTransaction};
 
 /// Bytes read at once; a walk usually ends within the bytes of one index interval.
 const CHUNK: usize = 4096;
+/// Among batches of this many bytes or more a header is read alone: the next one is not within a chunk.
+const LONG: u64 = 2 * CHUNK as u64;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
 pub(crate) const MOST_MARKER: usize = 512;
 
@@ -121,12 +123,19 @@ pub(crate) struct HeaderScan<'f> {
     chunk: [u8; CHUNK],
     chunk_at: u64,
     chunk_len: usize,
+    /// Size of the last batch, or what is expected of the first, bytes.
+    usual_size: u64,
 }
 
 impl<'f> HeaderScan<'f> {
     /// Begins at `position`, a batch start; `end` is the end of the last batch.
     pub(crate) fn new(file: &'f dyn File, position: u64, end: u64) -> Self {
-        Self { file, position, end, chunk: [0; CHUNK], chunk_at: position, chunk_len: 0 }
+        Self { file, position, end, chunk: [0; CHUNK], chunk_at: position, chunk_len: 0, usual_size: 0 }
+    }
+
+    /// The first batch is likely to have about so many bytes. That only decides how much is read at once.
+    pub(crate) fn expect_size(&mut self, size: u64) {
+        self.usual_size = size;
     }
 
     /// The next header; `None` at the end.
@@ -143,7 +152,7 @@ impl<'f> HeaderScan<'f> {
         let within = if ahead + BATCH_OVERHEAD <= self.chunk_len {
             ahead
         } else {
-            let want = left.min(CHUNK as u64) as usize;
+            let want = if self.usual_size >= LONG { BATCH_OVERHEAD } else { left.min(CHUNK as u64) as usize };
             self.chunk_len = self.file.read_at(&mut self.chunk[..want], self.position).map_err(ScanError::Io)?;
             self.chunk_at = self.position;
             0
@@ -151,7 +160,7 @@ impl<'f> HeaderScan<'f> {
         let bytes = self.chunk[..self.chunk_len].get(within..).and_then(|rest| rest.first_chunk());
         let bytes = bytes.ok_or_else(|| corrupt("the file ends inside of a batch header".to_owned()))?;
         let header = Header::parse(bytes, self.position, self.end).map_err(corrupt)?;
-        self.position = header.end();
+        (self.position, self.usual_size) = (header.end(), header.size);
         Ok(Some(header))
     }
 
@@ -164,5 +173,37 @@ impl<'f> HeaderScan<'f> {
         let bytes = &mut bytes[..header.size as usize];
         let read = self.file.read_at(bytes, header.position)?;
         Ok(Batch::parse(&bytes[..read]).ok().and_then(|batch| EndTransaction::of(&batch)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use milena_io::{Disk, FileExt, OpenMode, SimDisk};
+    use milena_records::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn behind_a_long_batch_only_a_header_is_read_and_behind_a_short_one_a_chunk() {
+        let batches = [10_000, 10_000, 10, 10, 10, 10_000].map(|len| {
+            let mut builder = BatchBuilder::new();
+            builder.push(0, None, Some(&vec![0; len]), &[]);
+            builder.build().unwrap()
+        });
+        let disk = SimDisk::new(0);
+        let file = disk.open(Path::new("/log"), OpenMode::Create).unwrap();
+        file.write_at(&batches.concat(), 0).unwrap();
+        for (expected, first) in [(0, CHUNK), (LONG, BATCH_OVERHEAD)] {
+            let (mut scan, before) = (HeaderScan::new(&*file, 0, file.len().unwrap()), disk.reads());
+            scan.expect_size(expected);
+            let read = batches.each_ref().map(|batch| {
+                assert_eq!(scan.next().unwrap().unwrap().size, batch.len() as u64);
+                scan.chunk_len
+            });
+            assert_eq!(read, [first, BATCH_OVERHEAD, BATCH_OVERHEAD, CHUNK, CHUNK, CHUNK]);
+            assert_eq!((scan.next().unwrap(), disk.reads() - before), (None, 4));
+        }
     }
 }

@@ -268,20 +268,22 @@ impl Segment {
     /// The batch that an index entry leads to must be the one that the entry names; otherwise the index is not believed and the walk
     /// begins with the segment.
     pub(crate) fn locate(&self, home: &Home, offset: i64) -> Result<Option<Header>> {
-        let entry = self.indexes(home)?.offsets.floor(home, offset);
-        if let Ok(Some(entry)) = entry
+        let offsets = &self.indexes(home)?.offsets;
+        if let Ok(Some(entry)) = offsets.floor(home, offset)
             && entry.position < self.size
         {
             let mut scan = self.scan(home, entry.position)?;
+            // Long batches have an entry each.
+            scan.expect_size(self.size / (offsets.len() + 1));
             if let Ok(Some(first)) = scan.next()
                 && first.last_offset == entry.offset
             {
-                return self.walk_to(home, scan, first, offset);
+                return self.walk_to(home, &mut scan, first, offset);
             }
         }
         let mut scan = self.scan(home, 0)?;
         match self.next_header(home, &mut scan)? {
-            Some(first) => self.walk_to(home, scan, first, offset),
+            Some(first) => self.walk_to(home, &mut scan, first, offset),
             None => Ok(None),
         }
     }
@@ -294,10 +296,10 @@ impl Segment {
         (entry.position >= position && header.last_offset == entry.offset).then_some(entry.offset)
     }
 
-    fn walk_to(&self, home: &Home, mut scan: HeaderScan<'_>, first: Header, offset: i64) -> Result<Option<Header>> {
+    fn walk_to(&self, home: &Home, scan: &mut HeaderScan<'_>, first: Header, offset: i64) -> Result<Option<Header>> {
         let mut at = first;
         while at.last_offset < offset {
-            match self.next_header(home, &mut scan)? {
+            match self.next_header(home, scan)? {
                 Some(next) => at = next,
                 None => return Ok(None),
             }
