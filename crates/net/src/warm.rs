@@ -56,12 +56,11 @@ impl Warmth {
 }
 
 /// Whether a read of this range would not wait, as far as some of its bytes tell. A file system that can't say so
-/// counts as one that waits.
+/// counts as one that waits. The first byte tells nothing: it begins the header that was read to find the range, or follows one that was sent.
 fn is_cached(file: &File, position: u64, len: u64) -> bool {
     let mut byte = [0];
     let is_there = |at| preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT).is_ok();
-    let last = position + len - 1;
-    (position..last).step_by(GAP as usize).chain([last]).all(is_there)
+    (position..position + len).rev().step_by(GAP as usize).all(is_there)
 }
 
 /// Brings a range into the page cache by sending it nowhere. That copies nothing, and is an ordinary read to Linux: it reads ahead, into
