@@ -154,7 +154,7 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
-    /// Brings a partition's only producer into the processor's caches; where there are more, the way to them.
+    /// Brings the first producer, often the only one, into the processor's caches.
     pub(crate) fn prefetch(&self) {
         black_box(self.all.first_key_value().map(|(id, producer)| (*id, **producer)));
     }

@@ -12,8 +12,10 @@ use milena_records::{Batch, EndTransaction};
 
 /// Bytes read at once; a walk usually ends within the bytes of one index interval.
 const CHUNK: usize = 4096;
-/// Among batches of this many bytes or more a header is read alone: the next one is not within a chunk.
+/// Bytes from which on a batch is long: more than short ones leave between two index entries, by default.
 const LONG: u64 = 2 * CHUNK as u64;
+/// Bytes read at once among long batches: a header, and a transaction marker that may stand before it.
+const GLANCE: usize = 192;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
 pub(crate) const MOST_MARKER: usize = 512;
 
@@ -123,19 +125,19 @@ pub(crate) struct HeaderScan<'f> {
     chunk: [u8; CHUNK],
     chunk_at: u64,
     chunk_len: usize,
-    /// Size of the last batch, or what is expected of the first, bytes.
-    usual_size: u64,
+    /// Of the next batch, bytes: as a rule the size of the one before.
+    expected_size: u64,
 }
 
 impl<'f> HeaderScan<'f> {
     /// Begins at `position`, a batch start; `end` is the end of the last batch.
     pub(crate) fn new(file: &'f dyn File, position: u64, end: u64) -> Self {
-        Self { file, position, end, chunk: [0; CHUNK], chunk_at: position, chunk_len: 0, usual_size: 0 }
+        Self { file, position, end, chunk: [0; CHUNK], chunk_at: position, chunk_len: 0, expected_size: 0 }
     }
 
     /// The first batch is likely to have about so many bytes. That only decides how much is read at once.
     pub(crate) fn expect_size(&mut self, size: u64) {
-        self.usual_size = size;
+        self.expected_size = size;
     }
 
     /// The next header; `None` at the end.
@@ -152,7 +154,7 @@ impl<'f> HeaderScan<'f> {
         let within = if ahead + BATCH_OVERHEAD <= self.chunk_len {
             ahead
         } else {
-            let want = if self.usual_size >= LONG { BATCH_OVERHEAD } else { left.min(CHUNK as u64) as usize };
+            let want = left.min(if self.expected_size >= LONG { GLANCE } else { CHUNK } as u64) as usize;
             self.chunk_len = self.file.read_at(&mut self.chunk[..want], self.position).map_err(ScanError::Io)?;
             self.chunk_at = self.position;
             0
@@ -160,7 +162,7 @@ impl<'f> HeaderScan<'f> {
         let bytes = self.chunk[..self.chunk_len].get(within..).and_then(|rest| rest.first_chunk());
         let bytes = bytes.ok_or_else(|| corrupt("the file ends inside of a batch header".to_owned()))?;
         let header = Header::parse(bytes, self.position, self.end).map_err(corrupt)?;
-        (self.position, self.usual_size) = (header.end(), header.size);
+        (self.position, self.expected_size) = (header.end(), header.size);
         Ok(Some(header))
     }
 
@@ -186,8 +188,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn behind_a_long_batch_only_a_header_is_read_and_behind_a_short_one_a_chunk() {
-        let batches = [10_000, 10_000, 10, 10, 10, 10_000].map(|len| {
+    fn little_is_read_behind_a_long_batch_and_a_chunk_behind_a_short_one() {
+        let batches = [10_000, 10, 10_000, 500, 500, 10_000].map(|len| {
             let mut builder = BatchBuilder::new();
             builder.push(0, None, Some(&vec![0; len]), &[]);
             builder.build().unwrap()
@@ -195,14 +197,14 @@ mod tests {
         let disk = SimDisk::new(0);
         let file = disk.open(Path::new("/log"), OpenMode::Create).unwrap();
         file.write_at(&batches.concat(), 0).unwrap();
-        for (expected, first) in [(0, CHUNK), (LONG, BATCH_OVERHEAD)] {
+        for (expected, first) in [(0, CHUNK), (LONG, GLANCE)] {
             let (mut scan, before) = (HeaderScan::new(&*file, 0, file.len().unwrap()), disk.reads());
             scan.expect_size(expected);
             let read = batches.each_ref().map(|batch| {
                 assert_eq!(scan.next().unwrap().unwrap().size, batch.len() as u64);
                 scan.chunk_len
             });
-            assert_eq!(read, [first, BATCH_OVERHEAD, BATCH_OVERHEAD, CHUNK, CHUNK, CHUNK]);
+            assert_eq!(read, [first, GLANCE, GLANCE, GLANCE, CHUNK, CHUNK]);
             assert_eq!((scan.next().unwrap(), disk.reads() - before), (None, 4));
         }
     }

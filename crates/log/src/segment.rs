@@ -273,7 +273,7 @@ impl Segment {
             && entry.position < self.size
         {
             let mut scan = self.scan(home, entry.position)?;
-            // Long batches have an entry each.
+            // Batches longer than the index interval have an entry each; a wrong guess costs one read.
             scan.expect_size(self.size / (offsets.len() + 1));
             if let Ok(Some(first)) = scan.next()
                 && first.last_offset == entry.offset

@@ -56,7 +56,7 @@ impl Warmth {
 }
 
 /// Whether a read of this range would not wait, as far as some of its bytes tell. A file system that can't say so
-/// counts as one that waits. The first byte tells nothing: it begins the header that was read to find the range, or follows one that was sent.
+/// counts as one that waits. It looks from the end, for the start mostly shares a page with what was just read or sent.
 fn is_cached(file: &File, position: u64, len: u64) -> bool {
     let mut byte = [0];
     let is_there = |at| preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT).is_ok();
