@@ -109,7 +109,7 @@ fn compare_on(
             command.arg(name).args(run.arguments(&other, dir.path())).stdin(run.input(dir.path())?);
             Ok((theirs, run.without_difference(ran(&mut command)?, &other)))
         };
-        let (mut theirs, mut ours) = run.in_time(&mut ask)?;
+        let (mut theirs, mut ours) = run.in_time(&mut ask, |theirs, ours| alike(run.flag, theirs, ours))?;
         // What was changed is seen by Kafka's broker a moment later.
         let looks = if matches!(options.kind(), Kind::Kafka(_)) && run.only_asks() { LOOKS } else { 0 };
         for _ in 0..looks {

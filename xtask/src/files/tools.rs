@@ -19,12 +19,12 @@ use super::hanging;
 /// compare.
 const RUNS: &str = include_str!("../../data/tools.txt");
 
-/// How often a consumer whose time was up before its first record came is run again.
+/// How often a consumer whose time may have been up before its records came is run again.
 const AGAIN: u32 = 5;
 
 /// How Java's admin client tells that the time of a call is up: in other words for each step that the call may be in at that moment.
 static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
-    let waiting = r"Timed out waiting (?:for a node assignment|to send the call)\. Call: (\S+)";
+    let waiting = r"Timed out waiting (?:for a node assignment|to send the call)\. Call: ([^\s.]+)";
     let tried = r"Call\(callName=(\S+), deadlineMs=\d+, tries=\d+, nextAllowedTryMs=\d+\) timed out at \d+ after \d+ attempt\(s\)";
     Regex::new(&format!("{waiting}|{tried}")).expect("a regular expression")
 });
@@ -56,10 +56,11 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let mut differing = Vec::new();
     [&ours, &kafka].into_iter().try_for_each(hanging::leave)?;
     for run in &runs {
-        let (ours, mut theirs) = run.in_time(|| {
+        let both = || {
             let ours = run.ask(&mut tools, &ours, dir.path())?;
             Ok((ours, run.ask(&mut tools, &kafka, dir.path())?))
-        })?;
+        };
+        let (ours, mut theirs) = run.in_time(both, |ours, theirs| run.alike(theirs, ours))?;
         // What was changed is seen by Kafka's broker a moment later.
         for _ in 0..50 {
             if !run.only_asks() || run.alike(&theirs, &ours) {
@@ -105,13 +106,17 @@ impl Run {
             || ["--describe", "--list", "describe"].iter().any(|word| self.args.contains(word))
     }
 
-    /// Both outcomes. A consumer of one partition commits nothing, and ends by the clock: it is run again while only
-    /// one of the two has got to its records.
-    pub(super) fn in_time(&self, mut both: impl FnMut() -> Result<(Ran, Ran)>) -> Result<(Ran, Ran)> {
+    /// Both outcomes. A consumer of one partition commits nothing, and ends by the clock: it is run again while the two
+    /// are not `alike`, for one may not have got to all its records.
+    pub(super) fn in_time(
+        &self,
+        mut both: impl FnMut() -> Result<(Ran, Ran)>,
+        alike: impl Fn(&Ran, &Ran) -> bool,
+    ) -> Result<(Ran, Ran)> {
         let is_timed = self.args.contains("--timeout-ms") && self.args.contains("--partition");
         for _ in 0..AGAIN {
             let (one, other) = both()?;
-            if !is_timed || one.out.is_empty() == other.out.is_empty() {
+            if !is_timed || alike(&one, &other) {
                 return Ok((one, other));
             }
         }
@@ -146,7 +151,7 @@ impl Run {
     /// Without what differs from server to server.
     pub(super) fn without_difference(&self, mut ran: Ran, server: &Server) -> Ran {
         for text in [&mut ran.out, &mut ran.err] {
-            *text = plain(text, server, self.flag == Some('~'));
+            *text = plain(text, server.dir(), server.addr().port(), self.flag == Some('~'));
         }
         ran
     }
@@ -181,15 +186,12 @@ fn served_ones<'t>(text: &'t str, ours: &str) -> Vec<&'t str> {
     text.lines().filter(|line| !unserved.contains(&name(line))).map(|line| line.trim_end_matches(',')).collect()
 }
 
-/// With the same words for each call that has timed out, whichever step it was in.
-fn without_step(text: &str) -> String {
-    TIMED_OUT.replace_all(text, "$1$2 timed out").into_owned()
-}
-
-/// Without addresses, folders, ids and times; without numbers at all if asked.
-fn plain(text: &str, server: &Server, numberless: bool) -> String {
-    let text = without_step(text).replace(&server.dir().display().to_string(), "DIR");
-    let text = text.replace(&server.addr().port().to_string(), "PORT");
+/// Without a server's folder and port, ids, times, and the step that a timeout met; without numbers at all if asked.
+fn plain(text: &str, dir: &Path, port: u16, numberless: bool) -> String {
+    let text = TIMED_OUT.replace_all(text, "$1$2 timed out").replace(&dir.display().to_string(), "DIR");
+    // Its digits may stand within a time too.
+    let port = Regex::new(&format!(r"\b{port}\b")).expect("a regular expression");
+    let text = port.replace_all(&text, "PORT");
     let mut out = String::new();
     let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':');
     for line in text.lines().filter(|line| !line.trim_start().starts_with("at ")) {
@@ -261,7 +263,15 @@ mod tests {
             format!("Timed out waiting to send the call. Call: {call}"),
             format!("Call(callName={call}, {tried} after 912 attempt(s)"),
         ] {
-            assert_eq!(without_step(&format!("Failed: {said} Enable")), format!("Failed: {call} timed out Enable"));
+            let line = format!("Failed on leader: {said}. Enable debug logging for additional detail.");
+            let expected = format!("Failed on leader: {call} timed out. Enable debug logging for additional detail.\n");
+            assert_eq!(plain(&line, Path::new("/server"), 27578, false), expected);
         }
+    }
+
+    #[test]
+    fn the_digits_of_the_port_within_a_time_are_no_port() {
+        let text = "CreateTime:1798275787407 (id: 1, port: 27578)";
+        assert_eq!(plain(text, Path::new("/server"), 27578, false), "CreateTime:TIME (id: 1, port: PORT)\n");
     }
 }
