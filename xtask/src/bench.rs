@@ -188,8 +188,12 @@ fn release(repository: &Path, arguments: &[&str]) -> Result<PathBuf> {
     if !status.success() {
         bail!("{} does not build", arguments.join(" "));
     }
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository.join("target"), PathBuf::from);
-    Ok(target.join("release"))
+    Ok(target_dir(repository).join("release"))
+}
+
+/// Where cargo builds.
+pub(crate) fn target_dir(repository: &Path) -> PathBuf {
+    repository.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 fn floor(kbench: &Path, dir: &Path, cpu: usize) -> Result<Running> {

@@ -5,6 +5,7 @@ mod compat;
 mod differential;
 mod files;
 mod memory;
+mod optimize;
 mod oracle;
 mod rounds;
 mod scaling;
@@ -37,6 +38,8 @@ enum Command {
     Files(files::Args),
     /// Says what connections, partitions, sessions, members and bytes in flight cost Milena in memory
     Memory,
+    /// Builds target/optimized/milena: the release build, laid out by a profile of the bench's loads
+    Optimize,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
     /// Asks a server cases that are not recorded yet, and prints them as Apache Kafka's answers are recorded
@@ -66,6 +69,7 @@ fn run() -> Result<()> {
         Command::Differential(args) => differential::run(&args),
         Command::Files(args) => files::run(&args),
         Command::Memory => memory::run(),
+        Command::Optimize => optimize::run(),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
         Command::Requests(args) => differential::requests(&args),

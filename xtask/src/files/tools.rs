@@ -22,7 +22,7 @@ const RUNS: &str = include_str!("../../data/tools.txt");
 /// How often a consumer whose time may have been up before its records came is run again.
 const AGAIN: u32 = 5;
 
-/// How Java's admin client tells that the time of a call is up: in other words for each step that the call may be in at that moment.
+/// How Java's admin client tells that the time of a call is up: in different words for each step that the call may be in at that moment.
 static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
     let waiting = r"Timed out waiting (?:for a node assignment|to send the call)\. Call: ([^\s.]+)";
     let tried = r"Call\(callName=(\S+), deadlineMs=\d+, tries=\d+, nextAllowedTryMs=\d+\) timed out at \d+ after \d+ attempt\(s\)";
@@ -107,7 +107,7 @@ impl Run {
     }
 
     /// Both outcomes. A consumer of one partition commits nothing, and ends by the clock: it is run again while the two
-    /// are not `alike`, for one may not have got to all its records.
+    /// are not `alike` and one has printed a beginning of what the other has.
     pub(super) fn in_time(
         &self,
         mut both: impl FnMut() -> Result<(Ran, Ran)>,
@@ -116,7 +116,8 @@ impl Run {
         let is_timed = self.args.contains("--timeout-ms") && self.args.contains("--partition");
         for _ in 0..AGAIN {
             let (one, other) = both()?;
-            if !is_timed || alike(&one, &other) {
+            let may_be_late = one.out.starts_with(&other.out) || other.out.starts_with(&one.out);
+            if !(is_timed && may_be_late) || alike(&one, &other) {
                 return Ok((one, other));
             }
         }

@@ -1,0 +1,100 @@
+//! `cargo xtask optimize`: the release build, laid out by a profile. One build counts its branches under kbench's loads; the next one puts
+//! what ran together side by side. A request that finds the processor's caches empty then waits for fewer lines of code.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::cache;
+use milena_testkit::server::{Kind, Options};
+
+use crate::bench::{build, figures, load, target_dir};
+
+/// What the broker is trained with: arguments of kbench. What none of them reaches counts as rare.
+const LOADS: &[&str] = &[
+    "produce --connections 1 --depth 1 --record-bytes 100 --records 1",
+    "produce --connections 16 --depth 5 --record-bytes 100 --records 1 --idempotent",
+    "produce --connections 1 --depth 1 --spread 12 --records 8 --idempotent --warmup 0 --max-mib 1024",
+    "produce --spread 3 --warmup 0 --max-mib 256 --topic read --keep",
+    "produce --spread 3 --record-bytes 100 --codec lz4 --warmup 0 --max-mib 256",
+    "produce --spread 3 --payload json --codec zstd --warmup 0 --max-mib 64",
+    "produce --spread 3 --payload json --codec gzip --config compression.type=snappy --warmup 0 --max-mib 16",
+    "produce --spread 3 --payload json --codec snappy --config compression.type=gzip --warmup 0 --max-mib 16",
+    "produce --partitions 1 --connections 16 --depth 1 --record-bytes 100 --records 1 --config flush.messages=1",
+    "mix --connections 1 --spread 12 --records 8 --rate 100000 --fanout 1",
+    "mix --connections 1 --spread 12 --records 1 --record-bytes 100 --rate 20000 --fanout 4 --idle 100",
+    "fetch --topic read",
+    "call --api metadata --connections 16",
+    "call --api api-versions --connections 16",
+    "call --api connection --connections 16",
+    "call --api offset-commit --connections 16",
+    "transact --connections 16 --records 10 --record-bytes 100",
+    "groups --groups 20 --heartbeat-ms 1000 --rebalance-ms 2000 --warmup 5",
+    "compact --mib 32 --keys 5000 --segment-bytes 8388608",
+];
+
+/// Builds `target/optimized/milena`.
+pub(crate) fn run() -> Result<()> {
+    let (repository, profdata) = (cache::repository(), profdata()?);
+    let kbench = build(&repository, "kbench")?;
+    let folder = target_dir(&repository).join("optimized");
+    let (counting, run) = (folder.join("counting"), folder.join("run"));
+    // Only the counting build is of use again: cargo would not notice another profile.
+    if run.exists() {
+        fs::remove_dir_all(&run)?;
+    }
+    let (counts, profile) = (run.join("counts"), run.join("milena.profdata"));
+    train(build_with(&repository, &counting, &[&format!("-Cprofile-generate={}", counts.display())])?, &kbench)?;
+    let merged = Command::new(profdata).args(["merge", "--output"]).args([&profile, &counts]).status()?;
+    ensure!(merged.success(), "llvm-profdata can't read the counts");
+    // What the loads do not reach, such as the client, is still compiled for speed and not for size.
+    let flags = [&format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-pgso=false"];
+    fs::rename(build_with(&repository, &run, &flags)?, folder.join("milena"))?;
+    println!("{}", folder.join("milena").display());
+    Ok(())
+}
+
+/// Puts all loads on a broker, which writes its counts when it stops.
+fn train(binary: PathBuf, kbench: &Path) -> Result<()> {
+    let mut server = Options::new(Kind::Milena(binary)).set("log.segment.delete.delay.ms", "100").start()?;
+    for arguments in LOADS {
+        eprintln!("kbench {arguments}");
+        let rest = match arguments.split(' ').next() {
+            Some("compact") => format!("--data-dir {}", server.data_dir().display()),
+            _ => "--duration 2".to_owned(),
+        };
+        figures(load(kbench, &format!("{arguments} {rest}"), &server)?).with_context(|| server.log_tail(20))?;
+    }
+    ensure!(server.stop()?.success(), "the broker did not stop in good order:\n{}", server.log_tail(20));
+    Ok(())
+}
+
+/// The release build with these flags in place of `RUSTFLAGS`, in a folder of its own. Naming the target keeps the flags away from build scripts.
+fn build_with(repository: &Path, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
+    let host = says("rustc", &["--print", "host-tuple"])?;
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.current_dir(repository).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    cargo.args(["build", "--release", "--package", "milena", "--target", &host, "--target-dir"]).arg(folder);
+    ensure!(cargo.status()?.success(), "milena does not build with {}", flags.join(" "));
+    Ok(folder.join(host).join("release/milena"))
+}
+
+/// An llvm-profdata of rustc's LLVM, for no other reads the counts: the toolchain's own, or one on the path.
+fn profdata() -> Result<PathBuf> {
+    let rustc = says("rustc", &["-vV"])?;
+    let llvm = rustc.split("LLVM version: ").nth(1).and_then(|version| version.split('.').next());
+    let wanted = format!("LLVM version {}.", llvm.context("rustc names no LLVM")?);
+    let own = Path::new(&says("rustc", &["--print", "target-libdir"])?).with_file_name("bin/llvm-profdata");
+    let fits = |program: &PathBuf| says(program, &["--version"]).is_ok_and(|said| said.contains(&wanted));
+    let found = [own, "llvm-profdata".into()].into_iter().find(fits);
+    found.with_context(|| format!("no llvm-profdata of {wanted}x: `rustup component add llvm-tools` has it"))
+}
+
+fn says(program: impl AsRef<Path>, arguments: &[&str]) -> Result<String> {
+    let name = program.as_ref().display();
+    let said =
+        Command::new(program.as_ref()).args(arguments).output().with_context(|| format!("{name} cannot be run"))?;
+    ensure!(said.status.success(), "{name}: {}", String::from_utf8_lossy(&said.stderr));
+    Ok(String::from_utf8(said.stdout)?.trim().to_owned())
+}
