@@ -13,6 +13,8 @@ use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::{cache, oracle, ports};
 use serde_json::Value;
 
+use crate::cargo::{cargo, target_dir};
+
 /// Kafka as its own start script runs it, apart from the heap.
 const JVM: &[&str] = &[
     "-server",
@@ -183,17 +185,11 @@ pub(crate) fn build(repository: &Path, package: &str) -> Result<PathBuf> {
 
 /// Builds with the release profile what the arguments say, and gives the folder of programs.
 fn release(repository: &Path, arguments: &[&str]) -> Result<PathBuf> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo).current_dir(repository).args(["build", "--release"]).args(arguments).status()?;
+    let status = cargo(&["build", "--release"]).current_dir(repository).args(arguments).status()?;
     if !status.success() {
         bail!("{} does not build", arguments.join(" "));
     }
-    Ok(target_dir(repository).join("release"))
-}
-
-/// Where cargo builds.
-pub(crate) fn target_dir(repository: &Path) -> PathBuf {
-    repository.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+    Ok(target_dir().join("release"))
 }
 
 fn floor(kbench: &Path, dir: &Path, cpu: usize) -> Result<Running> {

@@ -1,6 +1,7 @@
 //! The project's own commands, run as `cargo xtask NAME`: tests, comparisons with Apache Kafka, benches.
 
 mod bench;
+mod cargo;
 mod compat;
 mod differential;
 mod files;

@@ -9,7 +9,8 @@ use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 
-use crate::bench::{build, figures, load, target_dir};
+use crate::bench::{build, figures, load};
+use crate::cargo::{cargo, target_dir};
 
 /// What the broker is trained with: arguments of kbench. What none of them reaches counts as rare.
 const LOADS: &[&str] = &[
@@ -36,21 +37,21 @@ const LOADS: &[&str] = &[
 
 /// Builds `target/optimized/milena`.
 pub(crate) fn run() -> Result<()> {
-    let (repository, profdata) = (cache::repository(), profdata()?);
-    let kbench = build(&repository, "kbench")?;
-    let folder = target_dir(&repository).join("optimized");
+    let profdata = profdata()?;
+    let kbench = build(&cache::repository(), "kbench")?;
+    let folder = target_dir().join("optimized");
     let (counting, run) = (folder.join("counting"), folder.join("run"));
     // Only the counting build is of use again: cargo would not notice another profile.
     if run.exists() {
         fs::remove_dir_all(&run)?;
     }
     let (counts, profile) = (run.join("counts"), run.join("milena.profdata"));
-    train(build_with(&repository, &counting, &[&format!("-Cprofile-generate={}", counts.display())])?, &kbench)?;
+    train(build_with(&counting, &[&format!("-Cprofile-generate={}", counts.display())])?, &kbench)?;
     let merged = Command::new(profdata).args(["merge", "--output"]).args([&profile, &counts]).status()?;
     ensure!(merged.success(), "llvm-profdata can't read the counts");
     // What the loads do not reach, such as the client, is still compiled for speed and not for size.
     let flags = [&format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-pgso=false"];
-    fs::rename(build_with(&repository, &run, &flags)?, folder.join("milena"))?;
+    fs::rename(build_with(&run, &flags)?, folder.join("milena"))?;
     println!("{}", folder.join("milena").display());
     Ok(())
 }
@@ -71,12 +72,11 @@ fn train(binary: PathBuf, kbench: &Path) -> Result<()> {
 }
 
 /// The release build with these flags in place of `RUSTFLAGS`, in a folder of its own. Naming the target keeps the flags away from build scripts.
-fn build_with(repository: &Path, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
+fn build_with(folder: &Path, flags: &[&str]) -> Result<PathBuf> {
     let host = says("rustc", &["--print", "host-tuple"])?;
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(repository).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
-    cargo.args(["build", "--release", "--package", "milena", "--target", &host, "--target-dir"]).arg(folder);
-    ensure!(cargo.status()?.success(), "milena does not build with {}", flags.join(" "));
+    let mut command = cargo(&["build", "--release", "--package", "milena", "--target", &host, "--target-dir"]);
+    command.arg(folder).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    ensure!(command.status()?.success(), "milena does not build with {}", flags.join(" "));
     Ok(folder.join(host).join("release/milena"))
 }
 

@@ -12,13 +12,8 @@ use milena_testkit::server::{Kind, Options};
 use milena_testkit::{cache, hostile as harm, oracle as kafka};
 
 use super::Outcome;
+use crate::cargo::{cargo, target_dir};
 use crate::{bench, compat as clients, files as on_disk, tools};
-
-fn cargo(args: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(args).current_dir(cache::repository());
-    command
-}
 
 /// A cargo command that passes or fails as a whole.
 fn whole(args: &[&str]) -> Result<Outcome> {
@@ -90,8 +85,7 @@ fn counted(command: &mut Command) -> Result<Outcome> {
 
 /// The binary that [`build`] made.
 fn milena() -> Result<Options> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| cache::repository().join("target"), PathBuf::from);
-    let binary = target.join("debug").join("milena");
+    let binary = target_dir().join("debug").join("milena");
     if !binary.exists() {
         bail!("{} was not built", binary.display());
     }
