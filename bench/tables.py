@@ -30,6 +30,12 @@ def noise(report: dict) -> float:
     return (report.get("other_cpu_s", 0.0) + report.get("stolen_cpu_s", 0.0)) / report.get("window_s", 1.0)
 
 
+def compiling(report: dict) -> float:
+    """The part of a server's CPU time that a JVM's compilers took."""
+    seconds = sum(spent for thread, spent in report.get("server_cpu_s_by_thread", {}).items() if "Compiler" in thread)
+    return seconds and seconds / report["server_cpu_s"]
+
+
 def median(values: list[float]) -> str:
     """The median, if there is one."""
     return digits(statistics.median(values)) if values else "-"

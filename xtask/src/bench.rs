@@ -14,6 +14,7 @@ use milena_testkit::{cache, oracle, ports};
 use serde_json::Value;
 
 use crate::cargo::{cargo, target_dir};
+use crate::optimize;
 
 /// Kafka as its own start script runs it, apart from the heap.
 const JVM: &[&str] = &[
@@ -40,8 +41,8 @@ pub(crate) struct Args {
     /// Rounds that count
     #[arg(long, default_value_t = 5)]
     rounds: u32,
-    /// Servers to compare, with commas between them; ratios are to the last one. With a `+` behind its name one writes its
-    /// checkpoints and looks for what to delete and to compact all the time
+    /// Servers to compare, with commas between them; ratios are to the last one. `optimized` is what `cargo xtask optimize`
+    /// has built. With a `+` behind its name one writes its checkpoints and looks for what to delete and to compact all the time
     #[arg(long, default_value = "floor,milena,kafka")]
     servers: String,
     /// Part of their size that the topics get which cells read or recover, for a quick look
@@ -130,8 +131,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
                     Running::Server(options(kind).start()?)
                 }
                 "milena" => Running::Server(options(milena(args, &repository)?).start()?),
+                "optimized" => Running::Server(options(Kind::Milena(optimize::built()?)).start()?),
                 "floor" => floor(&kbench, &dir, args.server_cpu)?,
-                other => bail!("no server named {other}: floor, milena and kafka exist"),
+                other => bail!("no server named {other}: floor, milena, optimized and kafka exist"),
             },
         ));
     }

@@ -51,9 +51,19 @@ pub(crate) fn run() -> Result<()> {
     ensure!(merged.success(), "llvm-profdata can't read the counts");
     // What the loads do not reach, such as the client, is still compiled for speed and not for size.
     let flags = [&format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-pgso=false"];
-    fs::rename(build_with(&run, &flags)?, folder.join("milena"))?;
-    println!("{}", folder.join("milena").display());
+    fs::rename(build_with(&run, &flags)?, binary())?;
+    println!("{}", binary().display());
     Ok(())
+}
+
+/// What [`run`] has built last.
+pub(crate) fn built() -> Result<PathBuf> {
+    ensure!(binary().exists(), "there is no optimized build: `cargo xtask optimize` makes it");
+    Ok(binary())
+}
+
+fn binary() -> PathBuf {
+    target_dir().join("optimized/milena")
 }
 
 /// Puts all loads on a broker, which writes its counts when it stops.
