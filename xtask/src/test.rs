@@ -6,10 +6,13 @@ mod steps;
 mod syscalls;
 mod turns;
 
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
+
+use crate::cargo::target_dir;
 
 /// Options of `cargo xtask test`.
 #[derive(clap::Args)]
@@ -20,6 +23,9 @@ pub(crate) struct Args {
     /// Not these steps, with commas between them
     #[arg(long)]
     without: Option<String>,
+    /// The binary of Milena for the steps that start one, instead of the one that the step `build` makes
+    #[arg(long)]
+    binary: Option<PathBuf>,
 }
 
 /// What a step found.
@@ -41,15 +47,16 @@ impl Outcome {
 
 struct Step {
     name: &'static str,
-    run: fn() -> Result<Outcome>,
+    /// Takes the binary of Milena.
+    run: fn(&Path) -> Result<Outcome>,
 }
 
 impl Step {
     /// Runs it, and says what came of it.
-    fn take(&self) -> Outcome {
+    fn take(&self, binary: &Path) -> Outcome {
         let started = Instant::now();
-        let outcome =
-            (self.run)().unwrap_or_else(|error| Outcome { failures: vec![format!("{error:#}")], ..Outcome::default() });
+        let outcome = (self.run)(binary)
+            .unwrap_or_else(|error| Outcome { failures: vec![format!("{error:#}")], ..Outcome::default() });
         let seconds = started.elapsed().as_secs_f64();
         let verdict = if outcome.failures.is_empty() { "ok" } else { "FAILED" };
         let (passed, failed, skipped) = (outcome.passed, outcome.failures.len(), outcome.skipped.len());
@@ -67,19 +74,19 @@ impl Step {
 
 /// The steps in their order. Those of one row run at the same time: they mostly wait for servers of their own.
 const STEPS: &[&[Step]] = &[
-    &[Step { name: "fmt", run: steps::fmt }],
-    &[Step { name: "clippy", run: steps::clippy }],
-    &[Step { name: "build", run: steps::build }],
-    &[Step { name: "tests", run: steps::tests }],
+    &[Step { name: "fmt", run: |_| steps::fmt() }],
+    &[Step { name: "clippy", run: |_| steps::clippy() }],
+    &[Step { name: "build", run: |_| steps::build() }],
+    &[Step { name: "tests", run: |_| steps::tests() }],
     &[Step { name: "syscalls", run: steps::syscalls }],
-    &[Step { name: "instructions", run: steps::instructions }],
-    &[Step { name: "cases", run: steps::cases }, Step { name: "oracle", run: steps::oracle }],
-    &[Step { name: "requests", run: steps::requests }, Step { name: "client", run: steps::client }],
-    &[Step { name: "answers", run: steps::answers }],
+    &[Step { name: "instructions", run: |_| steps::instructions() }],
+    &[Step { name: "cases", run: steps::cases }, Step { name: "oracle", run: |_| steps::oracle() }],
+    &[Step { name: "requests", run: steps::requests }, Step { name: "client", run: |_| steps::client() }],
+    &[Step { name: "answers", run: |_| steps::answers() }],
     &[Step { name: "hostile", run: steps::hostile }],
     &[Step { name: "compat", run: steps::compat }],
     &[Step { name: "files", run: steps::files }],
-    &[Step { name: FUZZ, run: steps::fuzz }],
+    &[Step { name: FUZZ, run: |_| steps::fuzz() }],
 ];
 /// The step that takes a share of a nightly run, and is otherwise only run when it is asked for.
 const FUZZ: &str = "fuzz";
@@ -91,6 +98,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if let Some(unknown) = named.find(|name| STEPS.iter().copied().flatten().all(|step| step.name != *name)) {
         bail!("there is no step {unknown}");
     }
+    let binary = std::path::absolute(args.binary.clone().unwrap_or_else(|| target_dir().join("debug/milena")))?;
     let started = Instant::now();
     let is_wanted = |step: &&Step| {
         let by_itself = args.only.is_none() && (step.name != FUZZ || milena_testkit::rounds() > 1);
@@ -99,7 +107,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let (mut passed, mut failed, mut skipped) = (0, 0, Vec::new());
     for row in STEPS {
         let taken: Vec<(&Step, Outcome)> = thread::scope(|scope| {
-            let running = row.iter().filter(is_wanted).map(|step| (step, scope.spawn(|| step.take())));
+            let running = row.iter().filter(is_wanted).map(|step| (step, scope.spawn(|| step.take(&binary))));
             let running: Vec<_> = running.collect();
             running.into_iter().map(|(step, thread)| (step, thread.join().expect("a step panicked"))).collect()
         });

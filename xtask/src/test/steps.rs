@@ -1,6 +1,6 @@
 //! The steps of `cargo xtask test`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use milena_testkit::server::{Kind, Options};
 use milena_testkit::{cache, hostile as harm, oracle as kafka};
 
 use super::Outcome;
-use crate::cargo::{cargo, target_dir};
+use crate::cargo::cargo;
 use crate::{bench, compat as clients, files as on_disk, tools};
 
 /// A cargo command that passes or fails as a whole.
@@ -83,13 +83,11 @@ fn counted(command: &mut Command) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// The binary that [`build`] made.
-fn milena() -> Result<Options> {
-    let binary = target_dir().join("debug").join("milena");
+fn milena(binary: &Path) -> Result<Options> {
     if !binary.exists() {
         bail!("{} was not built", binary.display());
     }
-    Ok(Options::new(Kind::Milena(binary)))
+    Ok(Options::new(Kind::Milena(binary.to_owned())))
 }
 
 /// The jars, or why they cannot be had.
@@ -105,8 +103,8 @@ fn skipped(why: String) -> Outcome {
 }
 
 /// The recorded cases against Milena.
-pub(super) fn cases() -> Result<Outcome> {
-    recorded(milena()?)
+pub(super) fn cases(binary: &Path) -> Result<Outcome> {
+    recorded(milena(binary)?)
 }
 
 /// The recorded cases against Apache Kafka, which shows that they ask what was recorded.
@@ -137,13 +135,13 @@ fn recorded(options: Options) -> Result<Outcome> {
 }
 
 /// The table of requests against both servers.
-pub(super) fn requests() -> Result<Outcome> {
+pub(super) fn requests(binary: &Path) -> Result<Outcome> {
     let libs = match apache_kafka() {
         Ok(libs) => libs,
         Err(why) => return Ok(skipped(why)),
     };
     let theirs = Options::new(Kind::Kafka(libs)).start()?;
-    let ours = milena()?.start()?;
+    let ours = milena(binary)?.start()?;
     let compared = requests::compare(&theirs, &ours, &[])?;
     let failures = compared.iter().filter(|c| c.is_bad()).map(ToString::to_string).collect::<Vec<_>>();
     Ok(Outcome { passed: compared.len() - failures.len(), failures, skipped: Vec::new() })
@@ -180,9 +178,9 @@ pub(super) fn client() -> Result<Outcome> {
 }
 
 /// Clients that mean harm.
-pub(super) fn hostile() -> Result<Outcome> {
+pub(super) fn hostile(binary: &Path) -> Result<Outcome> {
     // Connections come faster than a backlog of 50 has room for.
-    let options = milena()?.set("socket.listen.backlog.size", "4096");
+    let options = milena(binary)?.set("socket.listen.backlog.size", "4096");
     let mut server = harm::LIMITS.into_iter().fold(options, |options, (key, value)| options.set(key, value)).start()?;
     let mut outcome = Outcome::default();
     for (name, check) in harm::CHECKS {
@@ -205,29 +203,29 @@ pub(super) fn hostile() -> Result<Outcome> {
 }
 
 /// Real clients and applications.
-pub(super) fn compat() -> Result<Outcome> {
-    let done = clients::all(&milena()?)?;
+pub(super) fn compat(binary: &Path) -> Result<Outcome> {
+    let done = clients::all(&milena(binary)?)?;
     let skipped = done.missing.into_iter().map(|m| format!("{}: {}", m.name, m.why)).collect();
     Ok(Outcome { passed: done.phases, failures: Vec::new(), skipped })
 }
 
 /// Apache Kafka's tools and broker on the files that Milena left, and Milena's on Kafka's.
-pub(super) fn files() -> Result<Outcome> {
+pub(super) fn files(binary: &Path) -> Result<Outcome> {
     let libs = match apache_kafka() {
         Ok(libs) => libs,
         Err(why) => return Ok(skipped(why)),
     };
     let untraced = tools::need("strace", "strace").err();
     let only = untraced.is_some().then_some("left,dump,hops,compacted,tools,faces,damaged,broken,many");
-    let checked = on_disk::check(milena()?, &libs, only)?;
+    let checked = on_disk::check(milena(binary)?, &libs, only)?;
     let skipped = untraced.map(|why| format!("failing disks: {why:#}")).into_iter().chain(no_full_disks()).collect();
     Ok(Outcome { passed: checked, failures: Vec::new(), skipped })
 }
 
 /// What a request costs in system calls.
-pub(super) fn syscalls() -> Result<Outcome> {
+pub(super) fn syscalls(binary: &Path) -> Result<Outcome> {
     match tools::need("strace", "strace") {
-        Ok(()) => super::syscalls::check(milena()?),
+        Ok(()) => super::syscalls::check(milena(binary)?),
         Err(why) => Ok(skipped(format!("{why:#}"))),
     }
 }
