@@ -32,7 +32,7 @@ def noise(report: dict) -> float:
 
 def compiling(report: dict) -> float:
     """The part of a server's CPU time that a JVM's compilers took."""
-    seconds = sum(spent for thread, spent in report.get("server_cpu_s_by_thread", {}).items() if "Compiler" in thread)
+    seconds = sum(took for thread, took in report.get("server_cpu_s_by_thread", {}).items() if "Compiler" in thread)
     return seconds and seconds / report["server_cpu_s"]
 
 
@@ -77,23 +77,37 @@ def table(args: argparse.Namespace) -> None:
 
 
 def page(args: argparse.Namespace) -> None:
-    """The command `page`: the cells beside their goals, then beside the floor. No round is left out for its noise."""
+    """The command `page`: the cells beside their goals, beside the floor, and those that miss. No round is left out for its noise."""
     recorded = load_rounds(args.runs)
     cells = [cell for cell in tomllib.loads(Path(args.cells).read_text())["cell"] if cell["name"] in recorded]
     print("| cell | unit | rounds | Apache Kafka | Milena | Milena / Kafka | reach | p99 µs, floor | Kafka | Milena |")
     print("|---|---|--:|--:|--:|--:|--:|--:|--:|--:|")
     for cell in cells:
         print_goal(cell, recorded[cell["name"]])
-    profiles = {report["cell"]: report["profile"] for report in load(args.runs) if "profile" in report}
+    profiles: dict[str, dict[str, dict[str, int]]] = defaultdict(dict)
+    for report in load(args.runs):
+        if "profile" in report:
+            profiles[report["cell"]][report["server"]] = report["profile"]
     print("\n| cell | floor / Kafka | Milena / floor | per cent of Milena's time |\n|---|--:|--:|---|")
     for cell in cells:
-        if cell["name"] in profiles:
-            print_gap(cell, recorded[cell["name"]], profiles[cell["name"]])
+        if "milena" in profiles[cell["name"]]:
+            print_gap(cell, recorded[cell["name"]], profiles[cell["name"]]["milena"])
+    print("\n| cell | reach | server | server / Kafka | without own code | per cent of its time |\n|---|--:|---|--:|--:|---|")
+    for cell in cells:
+        if misses(cell, recorded[cell["name"]]):
+            for server, profile in sorted(profiles[cell["name"]].items()):
+                print_miss(cell, recorded[cell["name"]], server, profile)
+
+
+def misses(cell: dict, rounds: list[dict[str, dict]]) -> bool:
+    """Whether the cell has a goal, and Milena's median is above it."""
+    reached = ratios(rounds, cell["per"], "milena", "kafka")
+    return "reach" in cell and bool(reached) and statistics.median(reached) > cell["reach"]
 
 
 def print_goal(cell: dict, rounds: list[dict[str, dict]]) -> None:
     """One row, if Milena and Apache Kafka have a figure in some round."""
-    per, reach = cell["per"], cell.get("reach")
+    per, reach = cell["per"], cell.get("reach", "-")
     if not (reached := ratios(rounds, per, "milena", "kafka")):
         return
     row = [
@@ -102,7 +116,7 @@ def print_goal(cell: dict, rounds: list[dict[str, dict]]) -> None:
         len(reached),
         *(median(figures(rounds, f"{server}.{per}")) for server in ("kafka", "milena")),
         spread(reached),
-        "-" if reach is None else reach if statistics.median(reached) <= reach else f"**{reach} missed**",
+        f"**{reach} missed**" if misses(cell, rounds) else reach,
         *(median(figures(rounds, f"{server}.latency_us.p99")) for server in ("floor", "kafka", "milena")),
     ]
     print("| " + " | ".join(map(str, row)) + " |")
@@ -111,8 +125,20 @@ def print_goal(cell: dict, rounds: list[dict[str, dict]]) -> None:
 def print_gap(cell: dict, rounds: list[dict[str, dict]], profile: dict[str, int]) -> None:
     """One row: how far Milena is from the floor, and what it spends its time on."""
     floor, gap = (median(ratios(rounds, cell["per"], *pair)) for pair in (("floor", "kafka"), ("milena", "floor")))
-    spent = ", ".join(f"{name} {share}" for name, share in profile.items() if share >= LEAST_SHARE)
-    print(f"| {cell['name']} | {floor} | {gap} | {spent} |")
+    print(f"| {cell['name']} | {floor} | {gap} | {spent(profile)} |")
+
+
+def print_miss(cell: dict, rounds: list[dict[str, dict]], server: str, profile: dict[str, int]) -> None:
+    """One row: a server beside Apache Kafka, and what would be left of its CPU time if its own code took none."""
+    reached = ratios(rounds, cell["per"], server, "kafka")
+    is_cpu = not cell["per"].startswith("latency")
+    rest = [ratio * (1 - profile.get("own code", 0) / 100) for ratio in reached if is_cpu]
+    print(f"| {cell['name']} | {cell['reach']} | {server} | {spread(reached)} | {median(rest)} | {spent(profile)} |")
+
+
+def spent(profile: dict[str, int]) -> str:
+    """The larger shares of a profile."""
+    return ", ".join(f"{name} {share}" for name, share in profile.items() if share >= LEAST_SHARE)
 
 
 def ratios(rounds: list[dict[str, dict]], per: str, server: str, base: str) -> list[float]:
