@@ -56,11 +56,17 @@ impl Warmth {
 }
 
 /// Whether a read of this range would not wait, as far as some of its bytes tell. A file system that can't say so
-/// counts as one that waits. It looks from the end, for the start mostly shares a page with what was just read or sent.
+/// counts as one that waits.
 fn is_cached(file: &File, position: u64, len: u64) -> bool {
     let mut byte = [0];
     let is_there = |at| preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT).is_ok();
-    (position..position + len).rev().step_by(GAP as usize).all(is_there)
+    probes(position, len).all(is_there)
+}
+
+/// The bytes that are looked at: the last of each gap, for the start mostly shares a page with what was just read or sent. They go
+/// upwards, since Linux fetches a page that is looked for: one that lies alone ahead of the rest makes it read ahead in small pages.
+fn probes(position: u64, len: u64) -> impl Iterator<Item = u64> {
+    (1..=len.div_ceil(GAP)).map(move |gaps| position + len.min(gaps * GAP) - 1)
 }
 
 /// Brings a range into the page cache by sending it nowhere. That copies nothing, and is an ordinary read to Linux: it reads ahead, into
@@ -140,6 +146,13 @@ mod tests {
             assert!(!is_cached(&file, position, len));
             assert!(is_cached(&file, 0, PAGE) && is_cached(&file, 2 * PAGE, PAGE));
         }
+    }
+
+    #[test]
+    fn a_range_is_probed_upwards_to_its_last_byte() {
+        assert_eq!(probes(10, 2 * GAP + 5).collect::<Vec<_>>(), [GAP + 9, 2 * GAP + 9, 2 * GAP + 14]);
+        assert_eq!(probes(10, GAP).collect::<Vec<_>>(), [GAP + 9]);
+        assert_eq!(probes(10, 1).collect::<Vec<_>>(), [10]);
     }
 
     #[test]
