@@ -5,10 +5,10 @@ import subprocess
 from collections import Counter
 
 SYSTEM_CALL = re.compile(r"__(?:x64|arm64)_sys_([a-z_]+)")
-# Kinds of work outside the kernel, by the function that was running. Only Zstandard's assembly has no name in the program itself.
+# Kinds of work outside the kernel, by the function that was running.
 WORK = {
     "checksum": re.compile(r"crc", re.I),
-    "codec": re.compile(r"lz4|zstd|zlib|flate|snap::|HUF_|FSE_|HIST_|xxh|twox|\[unknown\] \(/(?!.*\.so)", re.I),
+    "codec": re.compile(r"lz4|zstd|zlib|flate|snap::|HUF_|FSE_|HIST_|xxh|twox", re.I),
     "copies": re.compile(r"memmove|memcpy|memset"),
 }
 
@@ -21,7 +21,7 @@ def recorder(pid: int, samples: str) -> tuple[str, ...]:
 
 def read(samples: str, begun_s: float, window_s: float) -> dict[str, int]:
     """Per cent of the time within a window by what it was spent on, the most first."""
-    script = ["perf", "script", "--no-inline", "-F", "comm,ip,sym,dso", "-i", samples, "--time", f"{begun_s:.6f},{begun_s + window_s:.6f}"]
+    script = ["perf", "script", "--no-inline", "-F", "comm,ip,sym", "-i", samples, "--time", f"{begun_s:.6f},{begun_s + window_s:.6f}"]
     text = subprocess.run(script, stdout=subprocess.PIPE, text=True, check=True).stdout
     stacks = (sample.strip().partition("\n") for sample in text.split("\n\n"))
     counts = Counter(kind(stack) for _thread, _, stack in stacks if stack)
@@ -29,7 +29,7 @@ def read(samples: str, begun_s: float, window_s: float) -> dict[str, int]:
 
 
 def kind(stack: str) -> str:
-    """What one sample counts for. Each line of its stack is an address, a function and its file, the running one first."""
+    """What one sample counts for. Each line of its stack is an address and a function, the running one first."""
     if call := SYSTEM_CALL.search(stack):
         return f"`{call[1]}`"
     running = stack.splitlines()[0].strip()
