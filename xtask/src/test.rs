@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Not these steps, with commas between them
     #[arg(long)]
     without: Option<String>,
-    /// The binary of Milena for the steps that start one, instead of the one that the step `build` makes
+    /// The binary of Milena for the steps syscalls, cases, requests, hostile, compat and files, instead of the debug build
     #[arg(long)]
     binary: Option<PathBuf>,
 }
