@@ -3,12 +3,13 @@
 //! log is cleaned when, and threads, which are the broker's.
 //!
 //! A cleaning reads the dirty section once for the map, then all segments up to where the map reaches, group by group, and swaps one new
-//! segment in for each group. Memory is the map, two buffers, and one batch where that is longer than a buffer.
+//! segment in for each group. Memory is the map with a bit for each offset, two buffers, and one batch where that is longer than a buffer.
 
 mod chunks;
 mod filter;
 mod group;
 mod offset_map;
+mod superseded;
 mod target;
 mod transactions;
 
@@ -39,7 +40,7 @@ const LEAST_BUFFER: usize = 4 << 10;
 /// How one cleaner works.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanerConfig {
-    /// Most bytes of the map (`log.cleaner.dedupe.buffer.size`, for one thread).
+    /// Most bytes of the map's table (`log.cleaner.dedupe.buffer.size`, for one thread); its bits take up to a sixteenth more.
     pub map_bytes: u64,
     /// How full the map may be (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
@@ -227,7 +228,7 @@ impl Cleaner {
             task,
             host,
             version,
-            map: OffsetMap::new(self.config.map_bytes, self.config.load_factor),
+            map: OffsetMap::new(task.first_dirty, self.config.map_bytes, self.config.load_factor),
             transactions: Transactions::new(aborted_between(log, task.first_dirty, task.end)?),
             stats: Stats::default(),
         };
@@ -398,28 +399,18 @@ fn push(pieces: &mut Vec<Piece>, piece: Piece) {
 
 /// Puts a batch's keys into the map; false when it is full, and covers the offsets before this batch only.
 fn map_batch(round: &mut Round<'_>, bench: &mut Workbench, batch: &Batch<'_>) -> Result<bool, BatchFault> {
-    let from = round.task.first_dirty;
     if batch.is_control() {
         round.transactions.marker(batch, control_kind(batch)?);
         round.stats.map_messages_read += 1;
     } else if round.transactions.batch(batch) {
         round.stats.map_messages_read += u64::try_from(batch.count()).unwrap_or(0);
     } else {
-        let mut records = batch.records(&mut bench.decompressor)?;
-        while let Some(run) = round.map.next_run(&mut records)? {
-            for (record, key) in run {
-                let offset = record.offset(batch);
-                if let Some(key) = key
-                    && offset >= from
-                    && !round.map.put(key, offset)
-                {
-                    return Ok(false);
-                }
-                round.stats.map_messages_read += 1;
-            }
+        let records = batch.records(&mut bench.decompressor)?;
+        if !round.map.put_all(batch, records, &mut round.stats.map_messages_read)? {
+            return Ok(false);
         }
     }
-    if batch.last_offset() >= from {
+    if batch.last_offset() >= round.task.first_dirty {
         round.map.cover(batch.last_offset());
     }
     Ok(true)

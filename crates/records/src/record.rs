@@ -182,6 +182,7 @@ impl<'a> Records<'a> {
         self.index += 1;
     }
 
+    #[inline]
     fn record(&mut self) -> Result<Record<'a>, RecordFault> {
         let length = self.fields.varint()?;
         let size = usize::try_from(length).map_err(|_| RecordFault::NegativeLength(length))?;
@@ -212,6 +213,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.ended {
             return None;
@@ -247,26 +249,31 @@ impl<'a> Fields<'a> {
         Fields { rest }
     }
 
+    #[inline]
     fn byte(&mut self) -> Result<u8, RecordFault> {
         let (first, rest) = self.rest.split_first().ok_or(RecordFault::Truncated)?;
         self.rest = rest;
         Ok(*first)
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<i32, RecordFault> {
         Ok(varint::take_varint(&mut self.rest)?)
     }
 
+    #[inline]
     fn varlong(&mut self) -> Result<i64, RecordFault> {
         Ok(varint::take_varlong(&mut self.rest)?)
     }
 
+    #[inline]
     fn take(&mut self, size: usize) -> Result<&'a [u8], RecordFault> {
         let (bytes, rest) = self.rest.split_at_checked(size).ok_or(RecordFault::Truncated)?;
         self.rest = rest;
         Ok(bytes)
     }
 
+    #[inline]
     fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordFault> {
         match usize::try_from(self.varint()?) {
             Ok(size) => self.take(size).map(Some),

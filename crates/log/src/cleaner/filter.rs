@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use milena_records::{Batch, BatchBuilder, BatchMut, Compression, Compressor, ControlType, Decompressor, Record};
 
-use super::offset_map::{KeyHash, OffsetMap};
+use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
 use super::{BatchFault, Stats};
 
@@ -93,18 +93,19 @@ impl Rules<'_> {
         if discard && !header_stays {
             return Ok(Kept::Nothing);
         }
+        if self.map.supersedes_all(batch) {
+            stats.messages_read += u64::try_from(batch.count()).unwrap_or(0);
+            return if header_stays { self.header_only(batch, bench, out) } else { Ok(Kept::Nothing) };
+        }
         let records = batch.records(&mut bench.decompressor)?;
         let (mut kept, mut tombstones) = (0, false);
         bench.stays.clear();
-        let mut unjudged = records.clone();
-        while let Some(run) = self.map.next_run(&mut unjudged)? {
-            for (record, key) in run {
-                let stays = !discard && (control || self.stays(batch, &record, key, stats));
-                bench.stays.push(stays);
-                kept += usize::from(stays);
-                tombstones |= stays && record.value.is_none();
-            }
-        }
+        self.map.look_up(batch, records.clone(), |record, superseded| {
+            let stays = !discard && (control || self.stays(batch, record, superseded, stats));
+            bench.stays.push(stays);
+            kept += usize::from(stays);
+            tombstones |= stays && record.value.is_none();
+        })?;
         stats.messages_read += bench.stays.len() as u64;
         stats.messages_written += kept as u64;
         if kept == 0 {
@@ -135,17 +136,16 @@ impl Rules<'_> {
         Ok(Kept::Rewritten(start..start + size))
     }
 
-    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, key: Option<KeyHash>, stats: &mut Stats) -> bool {
-        let offset = record.offset(batch);
-        if offset > self.map.latest_offset() {
+    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, superseded: bool, stats: &mut Stats) -> bool {
+        if record.offset(batch) > self.map.latest_offset() {
             return true;
         }
-        let Some(key) = key else {
+        if record.key.is_none() {
             stats.invalid_messages += 1;
             return false;
-        };
+        }
         let wanted = record.value.is_some() || batch.delete_horizon().is_none_or(|horizon| self.now_ms < horizon);
-        wanted && self.map.get(key).is_none_or(|latest| offset >= latest)
+        wanted && !superseded
     }
 
     /// Whether the batch holds the last sequence, or else the last epoch, of a producer that is still known.
@@ -167,5 +167,34 @@ impl Rules<'_> {
         bench.builder = builder;
         BatchMut::parse(&mut out[start..])?.set_max_timestamp(batch.timestamp_type(), batch.max_timestamp());
         Ok(Kept::Rewritten(start..out.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_of_which_nothing_stays_is_counted_and_not_unpacked() {
+        let bytes = [0, 2].map(|base_offset| {
+            let mut builder = BatchBuilder::new().compression(Compression::Zstd, 3).base_offset(base_offset);
+            builder.push(0, Some(b"a"), Some(b"1"), &[]).push(0, Some(b"b"), Some(b"2"), &[]);
+            builder.build().unwrap()
+        });
+        let [old, new] = [0, 1].map(|at| Batch::parse(&bytes[at]).unwrap());
+        let mut map = OffsetMap::new(0, 1 << 20, 0.9);
+        for batch in [&old, &new] {
+            assert!(map.put_all(batch, batch.records(&mut Decompressor::new(1 << 20)).unwrap(), &mut 0).unwrap());
+            map.cover(batch.last_offset());
+        }
+        let rules =
+            Rules { map: &map, now_ms: 0, delete_retention_ms: 0, high_watermark: 9, producers: &HashMap::new() };
+        let (mut unpacks_nothing, mut stats) = (Workbench::new(0), Stats::default());
+        let mut judge = |batch| {
+            rules.judge(batch, &mut Transactions::new(Vec::new()), &mut unpacks_nothing, &mut stats, &mut Vec::new())
+        };
+        assert_eq!(judge(&old).unwrap(), Kept::Nothing);
+        assert!(judge(&new).is_err());
+        assert_eq!(stats.messages_read, 2);
     }
 }

@@ -1,10 +1,11 @@
 //! Which offset a key was written at last: the map that a cleaning is made with. Open addressing over a table of fixed size; of the keys
 //! only their hashes are kept.
 
-use milena_records::{Record, Records};
+use milena_records::{Batch, Record, Records};
 use siphasher::sip128::{Hash128, SipHasher13};
 
 use super::BatchFault;
+use super::superseded::Superseded;
 
 /// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory holds as many keys.
 const ENTRY: usize = 24;
@@ -16,13 +17,15 @@ const FIRST: usize = 1024;
 const GIVE_BACK: usize = 64 << 10;
 /// Records whose slots are loaded together.
 const RUN: usize = 32;
+/// The superseded offsets take at most this part of what the table may, and come on top of it.
+const SUPERSEDED_SHARE: u64 = 16;
 
 /// A key as the map knows it: both halves of its hash.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct KeyHash([u64; 2]);
+struct KeyHash([u64; 2]);
 
 /// Records that follow one another, each with its key.
-pub(super) type Run<'r> = Vec<(Record<'r>, Option<KeyHash>)>;
+type Run<'r> = Vec<(Record<'r>, Option<KeyHash>)>;
 
 /// Keys and the last offset of each. It grows with the keys, so that few of them, however often they are written, stay within the processor's
 /// caches.
@@ -37,13 +40,17 @@ pub(super) struct OffsetMap {
     most_slots: usize,
     keys: usize,
     most_keys: usize,
+    /// Where the dirty section begins.
+    first_offset: i64,
     latest_offset: i64,
+    superseded: Superseded,
 }
 
 impl OffsetMap {
-    /// A map that takes at most `memory` bytes, of which the part `load_factor` is filled.
-    pub(super) fn new(memory: u64, load_factor: f64) -> Self {
-        let most_slots = (memory.min(MOST_MEMORY) / ENTRY as u64) as usize;
+    /// A map of the records from `first_offset` on, whose table takes at most `memory` bytes, of which the part `load_factor` is filled.
+    pub(super) fn new(first_offset: i64, memory: u64, load_factor: f64) -> Self {
+        let memory = memory.min(MOST_MEMORY);
+        let most_slots = (memory / ENTRY as u64) as usize;
         // A search ends at an empty slot, so one is left.
         let most_keys = ((most_slots as f64 * load_factor) as usize).min(most_slots.saturating_sub(1));
         let secret = std::hash::RandomState::new();
@@ -54,8 +61,63 @@ impl OffsetMap {
             most_slots,
             keys: 0,
             most_keys,
+            first_offset,
             latest_offset: -1,
+            superseded: Superseded::new(first_offset, memory / SUPERSEDED_SHARE),
         }
+    }
+
+    /// Notes the keys of a batch and adds the records that it has read to `read`; false when the map is full before the last of them.
+    pub(super) fn put_all(
+        &mut self,
+        batch: &Batch<'_>,
+        mut records: Records<'_>,
+        read: &mut u64,
+    ) -> Result<bool, BatchFault> {
+        let mut run = Vec::with_capacity(RUN);
+        while self.next_run(&mut records, &mut run)? {
+            for (record, key) in &run {
+                let offset = record.offset(batch);
+                self.superseded.meet(batch, offset);
+                if let Some(key) = *key
+                    && offset >= self.first_offset
+                    && !self.put(key, offset)
+                {
+                    return Ok(false);
+                }
+                *read += 1;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether each record of a batch is known to have a later one with its key, without a look at them.
+    pub(super) fn supersedes_all(&self, batch: &Batch<'_>) -> bool {
+        (batch.base_offset()..=batch.last_offset()).all(|offset| self.superseded.contains(offset))
+    }
+
+    /// Hands each record of a batch to `each`, and whether a later one has its key.
+    pub(super) fn look_up<'r>(
+        &self,
+        batch: &Batch<'_>,
+        mut records: Records<'r>,
+        mut each: impl FnMut(&Record<'r>, bool),
+    ) -> Result<(), BatchFault> {
+        if batch.last_offset() <= self.latest_offset && self.superseded.knows(batch) {
+            for record in records {
+                let record = record?;
+                each(&record, self.superseded.contains(record.offset(batch)));
+            }
+            return Ok(());
+        }
+        let mut run = Vec::with_capacity(RUN);
+        while self.next_run(&mut records, &mut run)? {
+            for (record, key) in &run {
+                let latest = key.and_then(|key| self.get(key));
+                each(record, latest.is_some_and(|latest| record.offset(batch) < latest));
+            }
+        }
+        Ok(())
     }
 
     fn hash(&self, key: &[u8]) -> KeyHash {
@@ -63,19 +125,18 @@ impl OffsetMap {
         KeyHash([h1, h2])
     }
 
-    /// The next records; `None` behind the last. Their slots are read in one loop, so that the processor waits for memory once for all of them
-    /// and not once for each.
-    pub(super) fn next_run<'r>(&self, records: &mut Records<'r>) -> Result<Option<Run<'r>>, BatchFault> {
-        let Some(first) = records.next() else { return Ok(None) };
-        let mut run = Vec::with_capacity(RUN);
-        for record in std::iter::once(first).chain(records).take(RUN) {
+    /// Makes `run` the next records; false behind the last. Their slots are read in one loop, so that the processor waits for memory once for
+    /// all of them and not once for each.
+    fn next_run<'r>(&self, records: &mut Records<'r>, run: &mut Run<'r>) -> Result<bool, BatchFault> {
+        run.clear();
+        for record in records.take(RUN) {
             let record = record?;
             let key = record.key.map(|key| self.hash(key));
             run.push((record, key));
         }
         let keys = run.iter().filter_map(|(_, key)| *key);
         std::hint::black_box(keys.flat_map(|key| self.slots[self.first_slot(key)]).fold(0, |all, word| all ^ word));
-        Ok(Some(run))
+        Ok(!run.is_empty())
     }
 
     /// Where the search for a key begins.
@@ -96,7 +157,7 @@ impl OffsetMap {
     }
 
     /// Notes that `key` stands at `offset`; false, and nothing is noted, when the map is full.
-    pub(super) fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: i64) -> bool {
+    fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: i64) -> bool {
         // Kafka does not take a key that it has either: which batch is the first that does not fit must not depend on the keys in it.
         if self.keys >= self.most_keys {
             return false;
@@ -105,7 +166,10 @@ impl OffsetMap {
             self.grow();
         }
         let at = self.slot_of(key);
-        self.keys += usize::from(self.slots[at][2] == 0);
+        match self.offset_in(at) {
+            Some(earlier) => self.superseded.insert(earlier),
+            None => self.keys += 1,
+        }
         self.slots[at] = [h1, h2, offset.cast_unsigned() + 1];
         true
     }
@@ -127,8 +191,12 @@ impl OffsetMap {
     }
 
     /// The last offset of `key`; `None` when it is not there.
-    pub(super) fn get(&self, key: KeyHash) -> Option<i64> {
-        self.slots[self.slot_of(key)][2].checked_sub(1).map(u64::cast_signed)
+    fn get(&self, key: KeyHash) -> Option<i64> {
+        self.offset_in(self.slot_of(key))
+    }
+
+    fn offset_in(&self, slot: usize) -> Option<i64> {
+        self.slots[slot][2].checked_sub(1).map(u64::cast_signed)
     }
 
     /// The map covers everything up to this offset; it is -1 at first and never goes back.
@@ -149,11 +217,63 @@ impl OffsetMap {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
+    use milena_io::{Rng, SimRng};
+    use milena_records::BatchBuilder;
+
     use super::*;
+
+    /// Batches of one to four records with twelve keys and gaps between their offsets; of `strays` in a hundred the offset is any near one.
+    fn random_batches(rng: &mut SimRng, strays: u64) -> Vec<Vec<u8>> {
+        let mut next = 10;
+        let mut batch = || {
+            let (mut builder, mut delta) = (BatchBuilder::new().base_offset(next), -1);
+            for _ in 0..=rng.below(4) {
+                delta += 1 + i32::from(rng.below(10) == 0);
+                let claimed = if rng.below(100) < strays { rng.below(9) as i32 - 3 } else { delta };
+                builder.push_at(claimed, 0, Some(&[rng.below(12) as u8]), None, &[]);
+            }
+            builder.set_last_offset_delta(delta);
+            next += i64::from(delta) + 1;
+            builder.build().unwrap()
+        };
+        (0..40).map(|_| batch()).collect()
+    }
+
+    #[test]
+    fn offsets_tell_the_same_as_keys_whatever_the_records_claim_and_however_few_bits_there_are() {
+        let mut whole_batches = 0;
+        for seed in 0..600 {
+            let mut rng = SimRng::new(seed);
+            let bytes = random_batches(&mut rng, seed % 2);
+            let batches: Vec<_> = bytes.iter().map(|bytes| Batch::parse(bytes).unwrap()).collect();
+            // The lesser memory has bits for 64 offsets.
+            let (first, memory) = (10 + rng.below(20) as i64, [8, 1024][rng.below(2) as usize]);
+            let (mut map, mut latest) = (OffsetMap::new(first, 1 << 20, 0.9), HashMap::new());
+            map.superseded = Superseded::new(first, memory);
+            for batch in batches.iter().filter(|batch| batch.last_offset() >= first) {
+                assert!(map.put_all(batch, batch.plain_records().unwrap(), &mut 0).unwrap());
+                map.cover(batch.last_offset());
+                let records = batch.plain_records().unwrap().map(Result::unwrap);
+                latest.extend(records.map(|it| (it.key, it.offset(batch))).filter(|(_, offset)| *offset >= first));
+            }
+            for batch in &batches {
+                let all = map.supersedes_all(batch);
+                whole_batches += usize::from(all);
+                let check = |record: &Record<'_>, superseded| {
+                    let expected = latest.get(&record.key).is_some_and(|latest| record.offset(batch) < *latest);
+                    assert!(superseded == expected && (expected || !all), "seed {seed}, {record:?} of {batch:?}");
+                };
+                map.look_up(batch, batch.plain_records().unwrap(), check).unwrap();
+            }
+        }
+        assert!(whole_batches > 1000, "{whole_batches}");
+    }
 
     #[test]
     fn the_last_offset_of_each_key_is_found_and_others_are_not() {
-        let mut map = OffsetMap::new(1 << 20, 0.9);
+        let mut map = OffsetMap::new(0, 1 << 20, 0.9);
         for offset in 0..10_000i64 {
             assert!(map.put(map.hash(format!("key-{}", offset % 3000).as_bytes()), offset));
         }
@@ -166,13 +286,13 @@ mod tests {
 
     #[test]
     fn a_full_map_takes_as_many_keys_as_kafkas_and_says_so() {
-        let mut map = OffsetMap::new(2400, 0.9);
+        let mut map = OffsetMap::new(0, 2400, 0.9);
         let taken = (0..1000i64).take_while(|key| map.put(map.hash(&key.to_be_bytes()), *key)).count();
         assert_eq!((taken, map.utilization()), (90, 1.0));
         assert!(!map.put(map.hash(&0i64.to_be_bytes()), 5000));
         assert_eq!(map.get(map.hash(&0i64.to_be_bytes())), Some(0));
         for (memory, factor) in [(0, 0.9), (24, 0.9), (48, 5.0)] {
-            let mut map = OffsetMap::new(memory, factor);
+            let mut map = OffsetMap::new(0, memory, factor);
             for key in 0..10i64 {
                 map.put(map.hash(&key.to_be_bytes()), key);
             }
@@ -182,7 +302,7 @@ mod tests {
 
     #[test]
     fn it_grows_with_its_keys_and_not_with_their_records() {
-        let mut map = OffsetMap::new(128 << 20, 0.9);
+        let mut map = OffsetMap::new(0, 128 << 20, 0.9);
         for offset in 0..100_000i64 {
             assert!(map.put(map.hash(&(offset % 700).to_be_bytes()), offset));
         }
@@ -192,7 +312,7 @@ mod tests {
         }
         assert_eq!(map.slots.len(), 512 << 10);
         assert!((0..300_000i64).all(|offset| map.get(map.hash(&offset.to_be_bytes())) == Some(offset)));
-        let mut map = OffsetMap::new(24 * 5000, 0.9);
+        let mut map = OffsetMap::new(0, 24 * 5000, 0.9);
         assert_eq!((0..).take_while(|key: &i64| map.put(map.hash(&key.to_be_bytes()), *key)).count(), 4500);
         assert_eq!(map.slots.len(), 5000);
     }
