@@ -3,7 +3,7 @@
 //! log is cleaned when, and threads, which are the broker's.
 //!
 //! A cleaning reads the dirty section once for the map, then all segments up to where the map reaches, group by group, and swaps one new
-//! segment in for each group. Memory is the map with a bit for each offset, two buffers, and one batch where that is longer than a buffer.
+//! segment in for each group. Memory is the map, two buffers, and one batch where that is longer than a buffer.
 
 mod chunks;
 mod filter;
@@ -40,7 +40,7 @@ const LEAST_BUFFER: usize = 4 << 10;
 /// How one cleaner works.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanerConfig {
-    /// Most bytes of the map's table (`log.cleaner.dedupe.buffer.size`, for one thread); its bits take up to a sixteenth more.
+    /// Most bytes of the map's table (`log.cleaner.dedupe.buffer.size`, for one thread); its bits for the dirty offsets fill up to a sixteenth more.
     pub map_bytes: u64,
     /// How full the map may be (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
@@ -92,7 +92,7 @@ pub struct Stats {
     pub bytes_read: u64,
     /// Bytes of the segments that stand in their place.
     pub bytes_written: u64,
-    /// Records and markers read while cleaning; those in batches that went as a whole are not among them.
+    /// Records and markers read while cleaning; aborted batches and expired markers that went unread are not among them.
     pub messages_read: u64,
     /// Records and markers that stayed.
     pub messages_written: u64,

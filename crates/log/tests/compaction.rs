@@ -412,6 +412,25 @@ fn a_damaged_batch_is_not_given_a_new_checksum() {
     assert!(names(&disk).iter().all(|name| !name.ends_with(".cleaned")));
 }
 
+#[test]
+fn a_batch_whose_offsets_reach_into_the_next_segment_is_not_taken_for_the_records_there() {
+    let disk = disk(6);
+    let (mut log, _) = open(&disk, &config(), false, 0);
+    for key in [b"only", b"same", b"same"] {
+        let mut builder = BatchBuilder::new();
+        builder.push(0, Some(key), Some(b"value"), &[]);
+        log.append(&mut [&mut builder.build().unwrap()], &[], 3, 0).unwrap();
+        log.roll(0).unwrap();
+    }
+    log.flush().unwrap();
+    // No checksum covers the base offset.
+    let path = dir().join("00000000000000000000.log");
+    let file = disk.open(&path, milena_io::OpenMode::Write).unwrap();
+    file.write_vectored_at(&[std::io::IoSlice::new(&1i64.to_be_bytes())], 0).unwrap();
+    let error = clean(&disk, &Mutex::new(log), 1, 0).unwrap_err().to_string();
+    assert!(error.contains("00000000000000000000.log is corrupt at byte 0: offsets 1 to 1"), "{error}");
+}
+
 /// What happens at one step of a cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {

@@ -1,5 +1,6 @@
 //! Reading a segment's whole batches, a buffer full at a time.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ pub(crate) struct Source {
     pub(crate) position: u64,
     /// End of the last batch, bytes.
     pub(crate) end: u64,
-    /// Offset that the next batch must not go below.
-    pub(crate) next_offset: i64,
+    /// The offsets that are left for its batches: from behind the last that was checked to where the next segment begins.
+    pub(crate) offsets: Range<i64>,
 }
 
 impl Source {
@@ -59,14 +60,16 @@ impl Source {
         }
     }
 
-    /// Checks a batch that stands at `position`: its offsets go up, and its bytes are what was written.
+    /// Checks a batch that stands at `position`: its offsets are no other batch's, and its bytes are what was written.
     pub(super) fn check(&mut self, batch: &Batch<'_>, position: u64) -> Result<()> {
         let (base, last) = (batch.base_offset(), batch.last_offset());
-        if base < self.next_offset || last < base || last == i64::MAX {
-            let reason = format!("offsets {base} to {last} where {} is the least", self.next_offset);
+        let Range { start, end } = self.offsets;
+        if base < start || last < base || last >= end {
+            let reason =
+                format!("offsets {base} to {last} where {start} is the least and the next segment begins at {end}");
             return Err(self.corrupt(position, reason));
         }
-        self.next_offset = last + 1;
+        self.offsets.start = last + 1;
         batch.verify_crc().map_err(|error| self.corrupt(position, error))
     }
 }

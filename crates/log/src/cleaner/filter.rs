@@ -73,7 +73,7 @@ pub(super) fn control_kind(batch: &Batch<'_>) -> Result<Option<ControlType>, Bat
 }
 
 impl Rules<'_> {
-    /// Decides about one batch, whose checksum is right; what is to be written instead of it is appended to `out`.
+    /// Decides about one batch, whose offsets and checksum are checked; what is to be written instead of it is appended to `out`.
     pub(super) fn judge(
         &self,
         batch: &Batch<'_>,
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_of_which_nothing_stays_is_counted_and_not_unpacked() {
+    fn a_batch_whose_keys_all_come_again_is_counted_and_not_unpacked() {
         let bytes = [0, 2].map(|base_offset| {
             let mut builder = BatchBuilder::new().compression(Compression::Zstd, 3).base_offset(base_offset);
             builder.push(0, Some(b"a"), Some(b"1"), &[]).push(0, Some(b"b"), Some(b"2"), &[]);

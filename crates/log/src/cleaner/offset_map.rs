@@ -17,7 +17,7 @@ const FIRST: usize = 1024;
 const GIVE_BACK: usize = 64 << 10;
 /// Records whose slots are loaded together.
 const RUN: usize = 32;
-/// The superseded offsets take at most this part of what the table may, and come on top of it.
+/// The superseded offsets fill at most this part of what the table may, and come on top of it.
 const SUPERSEDED_SHARE: u64 = 16;
 
 /// A key as the map knows it: both halves of its hash.
@@ -78,7 +78,7 @@ impl OffsetMap {
         while self.next_run(&mut records, &mut run)? {
             for (record, key) in &run {
                 let offset = record.offset(batch);
-                self.superseded.meet(batch, offset);
+                self.superseded.check_order(batch, offset);
                 if let Some(key) = *key
                     && offset >= self.first_offset
                     && !self.put(key, offset)
@@ -91,19 +91,20 @@ impl OffsetMap {
         Ok(true)
     }
 
-    /// Whether each record of a batch is known to have a later one with its key, without a look at them.
+    /// Whether each offset of a checked batch is known to be that of a record whose key comes again.
     pub(super) fn supersedes_all(&self, batch: &Batch<'_>) -> bool {
         (batch.base_offset()..=batch.last_offset()).all(|offset| self.superseded.contains(offset))
     }
 
-    /// Hands each record of a batch to `each`, and whether a later one has its key.
+    /// Hands each record of a batch to `each`, and whether a later one has its key; that says nothing for markers and aborted records.
     pub(super) fn look_up<'r>(
         &self,
         batch: &Batch<'_>,
         mut records: Records<'r>,
         mut each: impl FnMut(&Record<'r>, bool),
     ) -> Result<(), BatchFault> {
-        if batch.last_offset() <= self.latest_offset && self.superseded.knows(batch) {
+        // Behind what the map covers, the order of the records was not checked.
+        if batch.last_offset() <= self.latest_offset && self.superseded.spans(batch) {
             for record in records {
                 let record = record?;
                 each(&record, self.superseded.contains(record.offset(batch)));
@@ -224,35 +225,37 @@ mod tests {
 
     use super::*;
 
-    /// Batches of one to four records with twelve keys and gaps between their offsets; of `strays` in a hundred the offset is any near one.
-    fn random_batches(rng: &mut SimRng, strays: u64) -> Vec<Vec<u8>> {
+    /// Batches of one to three records with gaps between their offsets; one record in twenty claims any offset nearby.
+    fn random_batches(rng: &mut SimRng) -> Vec<Vec<u8>> {
         let mut next = 10;
         let mut batch = || {
+            next += rng.below(30).saturating_sub(15) as i64 * 2;
             let (mut builder, mut delta) = (BatchBuilder::new().base_offset(next), -1);
-            for _ in 0..=rng.below(4) {
-                delta += 1 + i32::from(rng.below(10) == 0);
-                let claimed = if rng.below(100) < strays { rng.below(9) as i32 - 3 } else { delta };
-                builder.push_at(claimed, 0, Some(&[rng.below(12) as u8]), None, &[]);
+            for _ in 0..=rng.below(3) {
+                delta += 1 + i32::from(rng.below(4) == 0);
+                let claimed = if rng.below(20) == 0 { rng.below(11) as i32 - 5 } else { delta };
+                builder.push_at(claimed, 0, Some(&[rng.below(8) as u8]), None, &[]);
             }
             builder.set_last_offset_delta(delta);
             next += i64::from(delta) + 1;
             builder.build().unwrap()
         };
-        (0..40).map(|_| batch()).collect()
+        (0..12).map(|_| batch()).collect()
     }
 
     #[test]
-    fn offsets_tell_the_same_as_keys_whatever_the_records_claim_and_however_few_bits_there_are() {
+    fn offsets_tell_the_same_as_keys_whatever_the_records_claim_and_wherever_the_bits_and_the_map_end() {
         let mut whole_batches = 0;
-        for seed in 0..600 {
+        for seed in 0..10_000 {
             let mut rng = SimRng::new(seed);
-            let bytes = random_batches(&mut rng, seed % 2);
+            let bytes = random_batches(&mut rng);
             let batches: Vec<_> = bytes.iter().map(|bytes| Batch::parse(bytes).unwrap()).collect();
+            let (first, mapped) = (10 + rng.below(10) as i64, 8 + rng.below(5) as usize);
             // The lesser memory has bits for 64 offsets.
-            let (first, memory) = (10 + rng.below(20) as i64, [8, 1024][rng.below(2) as usize]);
-            let (mut map, mut latest) = (OffsetMap::new(first, 1 << 20, 0.9), HashMap::new());
+            let memory = [8, 1024][rng.below(2) as usize];
+            let (mut map, mut latest) = (OffsetMap::new(first, 24 * 16, 0.9), HashMap::new());
             map.superseded = Superseded::new(first, memory);
-            for batch in batches.iter().filter(|batch| batch.last_offset() >= first) {
+            for batch in batches[..mapped].iter().filter(|batch| batch.last_offset() >= first) {
                 assert!(map.put_all(batch, batch.plain_records().unwrap(), &mut 0).unwrap());
                 map.cover(batch.last_offset());
                 let records = batch.plain_records().unwrap().map(Result::unwrap);

@@ -1,5 +1,5 @@
 //! Which records of the dirty section have a later one with their key, one bit for each offset. The map learns it while it is filled, so
-//! that the second reading need not look their keys up again, nor unpack a batch of which nothing stays.
+//! that the second reading need not look their keys up again, nor unpack a batch whose every offset is among them.
 
 use milena_records::Batch;
 
@@ -10,8 +10,8 @@ pub(super) struct Superseded {
     first: i64,
     /// Nothing is known from this offset on.
     end: i64,
-    /// Offset of the last record that was met.
-    last_met: i64,
+    /// Offset of the last record that was checked.
+    last_checked: i64,
     /// As many as the highest bit that is set needs.
     words: Vec<u64>,
 }
@@ -19,16 +19,16 @@ pub(super) struct Superseded {
 impl Superseded {
     /// For the offsets from `first` on, as many as `memory` bytes have bits.
     pub(super) fn new(first: i64, memory: u64) -> Self {
-        Self { first, end: first.saturating_add_unsigned(memory / 8 * 64), last_met: -1, words: Vec::new() }
+        Self { first, end: first.saturating_add_unsigned(memory / 8 * 64), last_checked: -1, words: Vec::new() }
     }
 
-    /// The record at `offset` of `batch` comes next. An offset stands for one record only if they go up, and stay within their batches,
-    /// which `milena.produce.validation=headers` does not see to: after one that does not, nothing is known.
-    pub(super) fn meet(&mut self, batch: &Batch<'_>, offset: i64) {
-        if offset <= self.last_met || !(batch.base_offset()..=batch.last_offset()).contains(&offset) {
+    /// To be told of each record in turn. A bit stands for one record only while the offsets go up and stay within their batches: at one that
+    /// does not, all is forgotten. `milena.produce.validation=headers` lets such records into a topic that is not compacted yet.
+    pub(super) fn check_order(&mut self, batch: &Batch<'_>, offset: i64) {
+        if offset <= self.last_checked || !(batch.base_offset()..=batch.last_offset()).contains(&offset) {
             self.end = self.first;
         }
-        self.last_met = offset;
+        self.last_checked = offset;
     }
 
     /// A later record has the key of the one at `offset`.
@@ -45,8 +45,8 @@ impl Superseded {
         self.place(offset).is_some_and(|(word, bit)| self.words.get(word).is_some_and(|word| word & bit != 0))
     }
 
-    /// Whether [`Self::contains`] has the answer for each record of a batch that was met.
-    pub(super) fn knows(&self, batch: &Batch<'_>) -> bool {
+    /// Whether there is a bit for each offset of the batch.
+    pub(super) fn spans(&self, batch: &Batch<'_>) -> bool {
         batch.base_offset() >= self.first && batch.last_offset() < self.end
     }
 

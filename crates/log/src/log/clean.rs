@@ -150,7 +150,8 @@ impl Log {
         let path = segment.path(&self.home);
         // A handle of its own: what is cleaned once a day is not kept open for it.
         let file = self.home.disk.open(&path, OpenMode::Read).context("opening", &path)?;
-        Ok(Some(Source { file, path, position: 0, end: segment.size, next_offset: base_offset }))
+        let offsets = base_offset..self.segments[at + 1].base_offset;
+        Ok(Some(Source { file, path, position: 0, end: segment.size, offsets }))
     }
 
     /// What each known producer wrote last.
