@@ -80,7 +80,7 @@ def page(args: argparse.Namespace) -> None:
     """The command `page`: the cells beside their goals, beside the floor, and those that miss. No round is left out for its noise."""
     recorded = load_rounds(args.runs)
     cells = [cell for cell in tomllib.loads(Path(args.cells).read_text())["cell"] if cell["name"] in recorded]
-    print("| cell | unit | rounds | Apache Kafka | Milena | Milena / Kafka | reach | p99 µs, floor | Kafka | Milena |")
+    print("| cell | unit | rounds | Apache Kafka | Milena | Milena / Kafka | reach | p99 µs, floor | p99, Kafka | p99, Milena |")
     print("|---|---|--:|--:|--:|--:|--:|--:|--:|--:|")
     for cell in cells:
         print_goal(cell, recorded[cell["name"]])
