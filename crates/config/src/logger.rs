@@ -1,5 +1,5 @@
-//! Log levels as configuration (resource type BROKER_LOGGER): what an alteration may do. Setting the levels is the
-//! caller's business.
+//! Log levels as configuration (resource type BROKER_LOGGER): the loggers' names, and the checks of a change. The broker
+//! applies the levels.
 
 use crate::alter::{Edit, Operation};
 use crate::error::AlterError;
@@ -9,6 +9,54 @@ const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 
 /// The logger above all others.
 pub const ROOT: &str = "root";
+
+const SERVER: &[&str] = &["milena_broker"];
+const HANDLERS: &[&str] = &["milena_broker::dispatch", "milena_broker::handlers", "milena_broker::auto_topics"];
+const CONTROLLER: &[&str] = &["milena_controller", "milena_broker::controller"];
+const GROUPS: &[&str] = &["milena_coordinator::group"];
+const TRANSACTIONS: &[&str] = &["milena_coordinator::transaction", "milena_broker::coordinators::transactions"];
+
+/// Kafka's loggers, each with the `tracing` targets (module paths) whose level it sets. No target has two loggers. The
+/// packages above these loggers, such as `kafka.server`, are loggers too.
+pub const LOGGERS: &[(&str, &[&str])] = &[
+    ("kafka.authorizer.logger", &[]),
+    ("kafka.cluster.Partition", &["milena_broker::partition", "milena_broker::flusher"]),
+    ("kafka.controller", &[]),
+    ("kafka.coordinator.transaction.TransactionCoordinator", TRANSACTIONS),
+    ("kafka.log.LogManager", &["milena_broker::storage", "milena_broker::maintenance", "milena_broker::mover"]),
+    ("kafka.network.RequestChannel$", &[]),
+    ("kafka.network.SocketServer", &["milena_net"]),
+    ("kafka.request.logger", &["milena_broker::request_log"]),
+    ("kafka.server.BrokerServer", SERVER),
+    ("kafka.server.KafkaApis", HANDLERS),
+    ("kafka.server.ReplicaManager", &["milena_broker::handlers::produce", "milena_broker::handlers::fetch"]),
+    ("org.apache.kafka.controller.QuorumController", CONTROLLER),
+    ("org.apache.kafka.coordinator.common.runtime.CoordinatorRuntime", &["milena_broker::coordinators"]),
+    ("org.apache.kafka.coordinator.group.GroupMetadataManager", GROUPS),
+    ("org.apache.kafka.raft.KafkaRaftClient", &["milena_raft", "milena_quorum"]),
+    ("org.apache.kafka.storage.internals.log.LogCleaner", &["milena_broker::cleaner"]),
+    ("org.apache.kafka.storage.internals.log.LogSegment", &["milena_broker::write_path::segment"]),
+    (
+        "org.apache.kafka.storage.internals.log.UnifiedLog",
+        &["milena_broker::write_path::log", "milena_broker::retention"],
+    ),
+    ("state.change.logger", &["milena_broker::publisher", "milena_broker::replica_directories"]),
+];
+
+/// A logger's name, then those of the packages above it: `a.b.C`, `a.b`, `a`. It inherits its level in this order.
+pub fn ancestry(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(name), |name| name.rsplit_once('.').map(|(parent, _)| parent))
+}
+
+/// The names of all loggers except the root; packages occur several times.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    LOGGERS.iter().flat_map(|(name, _)| ancestry(name))
+}
+
+/// Whether `name` is one of [`names`].
+pub fn exists(name: &str) -> bool {
+    names().any(|known| known == name)
+}
 
 /// Checks an alteration of log levels; `exists` tells which loggers there are.
 ///

@@ -1,6 +1,6 @@
 //! A message's module: its structs, their defaults, and the traits.
 
-use crate::codegen::schema::{Field, Message, Struct};
+use crate::codegen::schema::{Field, Message, Struct, Type};
 use crate::codegen::{decode, encode, names, reuse, types};
 
 /// The module of one message.
@@ -88,6 +88,10 @@ fn default(s: &Struct) -> String {
 fn message_impl(message: &Message) -> String {
     let throttles = message.root().fields.iter().any(|field| field.name == "ThrottleTimeMs");
     let throttle = if throttles { "fn throttle_time_ms(&self) -> i32 { self.throttle_time_ms }\n" } else { "" };
+    let errors = match visit_errors(message, message.root(), "self") {
+        visits if visits.is_empty() => visits,
+        visits => format!("fn for_each_error_code(&self, visit: &mut dyn FnMut(i16)) {{\n{visits}}}\n"),
+    };
     format!(
         "impl<'a> Message<'a> for {} {{
 const NAME: &'static str = \"{}\";
@@ -97,7 +101,7 @@ const MAX_VERSION: i16 = {};
 const FLEXIBLE_FROM: i16 = {};
 fn decode(r: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError> {{ crate::message::decode(r, version) }}
 fn encode(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError> {{ crate::message::encode(self, w, version) }}
-{throttle}}}
+{throttle}{errors}}}
 ",
         types::struct_name(message.root()),
         message.name,
@@ -106,4 +110,32 @@ fn encode(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError> {{ cra
         message.valid.hi,
         message.flexible_from.unwrap_or(i16::MAX),
     )
+}
+
+/// Statements that pass every error code in `value`, a struct of type `s`, to `visit`.
+fn visit_errors(message: &Message, s: &Struct, value: &str) -> String {
+    let nested = |name: &str, value: &str| {
+        let s = message.structs.iter().find(|s| s.name == name).expect("a field's struct is part of its message");
+        visit_errors(message, s, value)
+    };
+    let visit = |field: &Field| {
+        let value = format!("{value}.{}", names::field(&field.name));
+        let each = |name: &str, items: &str| match nested(name, "item") {
+            visits if visits.is_empty() => visits,
+            visits => format!("for item in {value}.{items} {{\n{visits}}}\n"),
+        };
+        match &field.kind {
+            Type::Primitive(_) if ["ErrorCode", "PartitionErrorCode"].contains(&&*field.name) => {
+                format!("visit({value});\n")
+            }
+            Type::Struct(name) if types::is_option(field) => each(name, "iter()"),
+            Type::Struct(name) => nested(name, &value),
+            Type::Array(element) => match &**element {
+                Type::Struct(name) => each(name, if types::is_option(field) { "iter().flatten()" } else { "iter()" }),
+                _ => String::new(),
+            },
+            _ => String::new(),
+        }
+    };
+    s.fields.iter().map(visit).collect()
 }

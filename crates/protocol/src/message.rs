@@ -37,6 +37,10 @@ pub trait Message<'a>: Sized {
     fn throttle_time_ms(&self) -> i32 {
         0
     }
+
+    /// Passes every error code of a response to `visit`, also those of its topics, partitions and other entries, and
+    /// also those that are 0. Entries that were [encoded beforehand](crate::Structs::Encoded) are skipped.
+    fn for_each_error_code(&self, _visit: &mut dyn FnMut(i16)) {}
 }
 
 /// A generated struct, nested ones too; the version is one which the message has.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::{ErrorCode, Uuid, reused};
+use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 
 use crate::fetch_sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
 use crate::partition::{Isolation, TopicIdentity};
 use crate::replicas::{HostedTopic, Topics};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, Header, Refusal};
 use crate::services::Services;
 
 /// First version with sessions.
@@ -27,6 +27,7 @@ const MOST_BYTES: i32 = 1 << 30;
 const MOST_UNKNOWN_BYTES: usize = 256 << 10;
 
 /// A Fetch request, independent of the bytes it came in.
+#[cfg_attr(test, derive(Default))]
 pub(super) struct Fetch {
     /// Version of the request.
     pub version: i16,
@@ -51,6 +52,11 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
+    /// The header to respond with.
+    pub(super) fn header(&self) -> Header<'static> {
+        Header::new(ApiKey::FETCH, self.version, self.correlation_id, None)
+    }
+
     /// Whether the isolation level is none that exists. Kafka looks at it only when there is a partition to read from.
     pub(super) fn isolation_is_refused(&self) -> bool {
         !(0..=1).contains(&self.isolation) && self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
@@ -70,9 +76,10 @@ impl Fetch {
 }
 
 /// How a request uses a session.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum SessionUse {
     /// Not at all.
+    #[default]
     None,
     /// Begins one with the answer.
     Begin,
