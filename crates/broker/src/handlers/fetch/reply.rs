@@ -14,13 +14,13 @@ use milena_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
 };
 use milena_protocol::reuse::Reused;
-use milena_protocol::{ApiKey, ErrorCode, Records, reused};
+use milena_protocol::{ErrorCode, Records, reused};
 
 use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
 use crate::fetch_sessions::{FetchSessions, Slot};
 use crate::partition::Partition;
-use crate::request::{Call, Header, Refusal, answer as put_answer};
+use crate::request::{Call, Refusal, answer as put_answer};
 
 /// First version in which a client that is wrong about the leader is told who it is.
 const FIRST_LEADER_VERSION: i16 = 16;
@@ -245,7 +245,7 @@ fn put<'r>(
     response: &FetchResponse<'_>,
     large: impl IntoIterator<Item = (&'r Slice, &'r Arc<Partition>)>,
 ) -> Result<(), Refusal> {
-    let header = Header::new(ApiKey::FETCH, fetch.version, fetch.correlation_id, None);
+    let header = fetch.header();
     let gaps = put_answer(&header, out, response)?;
     for (gap, (slice, partition)) in gaps.iter().zip(large) {
         let file = Arc::clone(&slice.file).os_file().expect("a broker's log is in files");
@@ -284,7 +284,6 @@ mod tests {
         let fetch = Fetch {
             version: VERSION,
             node_id: 1,
-            correlation_id: 1,
             max_wait: Duration::ZERO,
             min_bytes: 1,
             max_bytes: 1,
@@ -292,6 +291,7 @@ mod tests {
             replica: -1,
             partitions: Arc::clone(&partitions),
             session: SessionUse::Incremental { id: 7, request },
+            ..Default::default()
         };
         let mut read = read::read(&fetch, read::Reach::Memory);
         add(&partitions, 1);
