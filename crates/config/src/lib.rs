@@ -5,6 +5,7 @@
 //! | [`definition`] | what a key is: type, default, validator, update mode; the catalogs read from `data/*.tsv` |
 //! | [`value`], [`validator`] | text to typed value, Kafka's rules and messages |
 //! | [`properties`], [`environment`], [`settings`] | `server.properties`, `KAFKA_*`, flags; who wins; nearest names |
+//! | [`providers`] | `config.providers`: values taken from files and environment variables |
 //! | [`broker`] | the node's effective configuration with typed getters and its cross-checks |
 //! | [`dynamic`] | which broker keys may change while the node runs, and to what |
 //! | [`topic`], [`group`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
@@ -24,6 +25,7 @@ mod error;
 pub mod group;
 pub mod logger;
 pub mod properties;
+pub mod providers;
 pub mod quota;
 pub mod settings;
 mod suggest;

@@ -1,7 +1,16 @@
 //! Java's properties format, as `server.properties` is written in it: comments with `#` and `!`, `=`, `:` or
 //! blanks between name and value, continuation lines, escapes. Every entry keeps the line it starts on.
 
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use encoding_rs::{UTF_16BE, UTF_16LE};
 use thiserror::Error;
+
+/// Largest file that is read.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// One `name = value` of a properties text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +29,54 @@ pub struct Property {
 pub struct MalformedEscape {
     /// Line of the entry, from 1.
     pub line: usize,
+}
+
+/// Reads a properties file in any encoding that [`decode`] accepts.
+///
+/// # Errors
+/// The file cannot be read, or its content is invalid ([`io::ErrorKind::InvalidData`]). The error does not name the file.
+pub fn read(path: &Path) -> io::Result<Vec<Property>> {
+    parse(&read_text(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// The text of a file in any encoding that [`decode`] accepts.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("larger than {MAX_FILE_BYTES} bytes")));
+    }
+    decode(&bytes)
+}
+
+/// Decodes a properties file. Java reads ISO 8859-1; here a line that is valid UTF-8 is UTF-8, and any other line is ISO 8859-1.
+/// UTF-16 is recognised by its byte order mark or by a zero byte in its first character. Byte order marks are dropped.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`] for malformed UTF-16.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (encoding, bytes) = match bytes {
+        [0xff, 0xfe, rest @ ..] => (UTF_16LE, rest),
+        [0xfe, 0xff, rest @ ..] => (UTF_16BE, rest),
+        [1..=0xff, 0, ..] => (UTF_16LE, bytes),
+        [0, 1..=0xff, ..] => (UTF_16BE, bytes),
+        _ => {
+            // Concatenated files have a byte order mark at the start of a later line.
+            let line =
+                |line: &[u8]| utf8_or_latin1(line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line)).into_owned();
+            return Ok(bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')).map(line).collect());
+        }
+    };
+    let text = encoding.decode_without_bom_handling_and_without_replacement(bytes).filter(|text| !text.contains('\0'));
+    let malformed = || io::Error::new(io::ErrorKind::InvalidData, "not valid UTF-16; save the file as UTF-8");
+    text.map(Cow::into_owned).ok_or_else(malformed)
+}
+
+/// `bytes` as UTF-8 if they are valid UTF-8, otherwise as ISO 8859-1.
+pub fn utf8_or_latin1(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes).map_or_else(|_| encoding_rs::mem::decode_latin1(bytes), Cow::Borrowed)
 }
 
 /// Reads a properties text; entries come in their order, repeated names included.
@@ -151,5 +208,38 @@ mod tests {
         assert_eq!(one(r"a=\t\n\q\u00e9\ud83d\ude00"), ("a".to_owned(), "\t\nqé😀".to_owned()));
         assert_eq!(one(r"a=C:\\data"), ("a".to_owned(), r"C:\data".to_owned()));
         assert_eq!(parse("x=1\na=\\u12"), Err(MalformedEscape { line: 2 }));
+    }
+
+    #[test]
+    fn every_encoding_gives_the_same_text() {
+        let text = "rack=zürich\r\n";
+        let utf16 = |mark: &str, unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            format!("{mark}{text}").encode_utf16().flat_map(unit).collect()
+        };
+        let files = [
+            text.as_bytes().to_vec(),
+            b"rack=z\xfcrich\r\n".to_vec(),
+            format!("\u{feff}{text}").into_bytes(),
+            utf16("\u{feff}", u16::to_le_bytes),
+            utf16("\u{feff}", u16::to_be_bytes),
+            utf16("", u16::to_le_bytes),
+            utf16("", u16::to_be_bytes),
+        ];
+        for bytes in files {
+            assert_eq!(decode(&bytes).unwrap(), text, "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_latin1_comment_does_not_change_a_utf8_value() {
+        assert_eq!(decode(b"# caf\xe9\nrack=z\xc3\xbcrich").unwrap(), "# café\nrack=zürich");
+    }
+
+    #[test]
+    fn truncated_utf16_utf32_and_endless_files_are_errors() {
+        for bytes in [&b"\xff\xfea\0b"[..], b"\xff\xfe\0\0a\0\0\0"] {
+            assert_eq!(decode(bytes).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        }
+        assert_eq!(read(Path::new("/dev/zero")).unwrap_err().to_string(), "larger than 16777216 bytes");
     }
 }

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use milena_config::properties;
+
 use crate::error::Result;
 use crate::text::bad;
 
@@ -24,9 +26,9 @@ impl MetaProperties {
     /// # Errors
     /// [`LogError::BadFile`](crate::LogError::BadFile): an unknown version, a number that is none, in version 1 a missing cluster or node id.
     pub fn parse(path: &Path, bytes: &[u8]) -> Result<MetaProperties> {
-        let pairs = parse(bytes);
-        let get =
-            |name: &str| pairs.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value.trim().to_owned());
+        let text = properties::decode(bytes).map_err(|error| bad(path, error.to_string()))?;
+        let pairs = properties::parse(&text).map_err(|error| bad(path, error.to_string()))?;
+        let get = |name: &str| pairs.iter().rfind(|pair| pair.name == name).map(|pair| pair.value.trim().to_owned());
         let number = |name: &str| {
             let parse =
                 |text: String| text.parse::<i32>().map_err(|_| bad(path, format!("{name} is `{text}`, not a number")));
@@ -65,66 +67,6 @@ impl MetaProperties {
         }
         text
     }
-}
-
-/// Keys and values of a Java properties text in Latin-1, in their order.
-fn parse(bytes: &[u8]) -> Vec<(String, String)> {
-    let text: String = bytes.iter().map(|byte| char::from(*byte)).collect();
-    let mut pairs = Vec::new();
-    let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '\t', '\u{c}']));
-    while let Some(line) = lines.next() {
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let mut whole = line.to_owned();
-        while whole.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
-            whole.pop();
-            match lines.next() {
-                Some(more) => whole.push_str(more),
-                None => break,
-            }
-        }
-        pairs.push(split_pair(&whole));
-    }
-    pairs
-}
-
-/// Splits at the first `=`, `:` or white space that no backslash protects.
-fn split_pair(line: &str) -> (String, String) {
-    let mut escaped = false;
-    let end = line.find(|char| {
-        let ends = !escaped && matches!(char, '=' | ':' | ' ' | '\t' | '\u{c}');
-        escaped = !escaped && char == '\\';
-        ends
-    });
-    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start_matches([' ', '\t', '\u{c}']);
-    let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches([' ', '\t', '\u{c}']);
-    (unescape(key), unescape(value))
-}
-
-fn unescape(text: &str) -> String {
-    let mut out = String::new();
-    let mut chars = text.chars();
-    while let Some(char) = chars.next() {
-        match (char, char == '\\') {
-            (char, false) => out.push(char),
-            (_, true) => match chars.next() {
-                Some('t') => out.push('\t'),
-                Some('n') => out.push('\n'),
-                Some('r') => out.push('\r'),
-                Some('f') => out.push('\u{c}'),
-                Some('u') => {
-                    let digits: String = chars.by_ref().take(4).collect();
-                    let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
-                    out.push(code.unwrap_or(char::REPLACEMENT_CHARACTER));
-                }
-                Some(other) => out.push(other),
-                None => {}
-            },
-        }
-    }
-    out
 }
 
 fn escape(value: &str) -> String {

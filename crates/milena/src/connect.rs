@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
-use milena_config::properties;
+use milena_config::{properties, providers};
 
 use crate::failure::usage;
 use crate::output::{Format, Output, print_error};
@@ -64,7 +64,8 @@ impl Connection {
     ///
     /// # Errors
     /// A value that a property can't have.
-    pub fn of_properties(client_id: &str, properties: Properties) -> Result<Self> {
+    pub fn of_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
+        providers::resolve_all(&mut properties)?;
         let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
         Ok(Self { builder, properties, waits: true })
     }
@@ -115,8 +116,10 @@ impl Arguments {
             properties = properties_in(path)?;
             builder = builder.properties(pairs(&properties)).with_context(|| path.display().to_string())?;
         }
-        builder = builder.properties(pairs(&further))?;
+        // A flag may refer to a provider of the file.
         properties.extend(further);
+        providers::resolve_all(&mut properties)?;
+        builder = builder.properties(pairs(&properties))?;
         let variable = std::env::var(VARIABLE).ok().filter(|servers| !servers.is_empty());
         if let Some(servers) = self.bootstrap_server.clone().or(variable) {
             builder = builder.bootstrap_servers(&servers);
@@ -133,14 +136,16 @@ impl Arguments {
     }
 }
 
-/// The settings in a file.
+/// The client settings in a file, with the references to its `config.providers` resolved.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The file cannot be read, or a provider fails.
 pub fn properties_in(path: &Path) -> Result<Properties> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-    let read = properties::parse(&text).with_context(|| format!("reading {}", path.display()))?;
-    Ok(read.into_iter().map(|property| (property.name, property.value)).collect())
+    let context = || format!("reading {}", path.display());
+    let read = properties::read(path).with_context(context)?;
+    let mut properties: Properties = read.into_iter().map(|property| (property.name, property.value)).collect();
+    providers::resolve_all(&mut properties).with_context(context)?;
+    Ok(properties)
 }
 
 fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {

@@ -71,11 +71,11 @@ fn check_shape<'r>(alteration: &Alteration<'_, 'r>) -> Result<(), ApiError> {
     Ok(alter::check_shape(&edits)?)
 }
 
-/// Log levels are no metadata: the root logger's may be altered, and nothing is recorded.
+/// Log levels are not metadata: nothing is recorded, and the broker's handler applies an accepted change.
 fn alter_loggers(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Records, ApiError> {
     check_node(view, &alteration.name, "Unexpected node id. Expected", "but received")?;
     let edits = alteration.edits().map_err(|operation| invalid_request(format!("Unknown operation type: {operation}")));
-    logger::validate(&edits?, |_| false)?;
+    logger::validate(&edits?, logger::exists)?;
     Ok(Vec::new())
 }
 

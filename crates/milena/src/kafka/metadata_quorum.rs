@@ -1,12 +1,13 @@
 //! kafka-metadata-quorum.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 
 use milena_client::admin::{QuorumDescription, QuorumReplica, VoterEndpoint};
 use milena_client::{Admin, Error};
-use milena_config::properties;
+use milena_config::{properties, providers};
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::argparse::{self, Command};
@@ -219,10 +220,13 @@ fn add(options: &Options) -> Result<(), Ended> {
 
 impl Controller {
     fn read(file: &Path) -> Result<Self, String> {
-        let missing = || format!("Properties file {} does not exist.", file.display());
-        let text = std::fs::read_to_string(file).map_err(|_| missing())?;
-        let pairs = properties::parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-        let pairs: BTreeMap<String, String> = pairs.into_iter().map(|pair| (pair.name, pair.value)).collect();
+        let pairs = properties::read(file).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => format!("Properties file {} does not exist.", file.display()),
+            _ => format!("{}: {error}", file.display()),
+        })?;
+        let mut pairs: Vec<_> = pairs.into_iter().map(|pair| (pair.name, pair.value)).collect();
+        providers::resolve_all(&mut pairs).map_err(|error| format!("{}: {error}", file.display()))?;
+        let pairs: BTreeMap<String, String> = pairs.into_iter().collect();
         let get = |name: &str| pairs.get(name).map(|value| value.trim());
         const HINT: &str = "Is this a valid controller configuration file?";
         let id = get("node.id").ok_or_else(|| format!("node.id not found in configuration file. {HINT}"))?;
@@ -252,9 +256,8 @@ impl Controller {
 }
 
 fn directory_id(dir: &str) -> Result<Uuid, String> {
-    let text = std::fs::read_to_string(Path::new(dir).join("meta.properties"));
-    let pairs = text.ok().and_then(|text| properties::parse(&text).ok());
-    let pairs = pairs.ok_or_else(|| format!("Unable to read meta.properties from {dir}"))?;
+    let pairs = properties::read(&Path::new(dir).join("meta.properties"));
+    let pairs = pairs.map_err(|_| format!("Unable to read meta.properties from {dir}"))?;
     let id = pairs.iter().find(|pair| pair.name == "directory.id").and_then(|pair| pair.value.parse().ok());
     id.ok_or_else(|| format!("No directory id found in {dir}"))
 }

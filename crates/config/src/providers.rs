@@ -1,0 +1,213 @@
+//! `config.providers` (KIP-421): references of the form `${provider:[path:]key}` in values, resolved by the equivalents of
+//! Kafka's file, directory and environment providers. A reference that no provider resolves stays as written, as in Kafka.
+
+use std::collections::{HashMap, HashSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use regex_lite::Regex;
+
+use crate::Overrides;
+use crate::error::ConfigError;
+use crate::properties;
+use crate::value::{java_trim, parse_list};
+
+/// The setting that lists the providers; their classes and parameters have it as a prefix.
+const PROVIDERS: &str = "config.providers";
+/// Java package of the providers that Kafka ships.
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+/// Most bytes that the references of one value may add to it.
+const MAX_EXPANSION_BYTES: usize = 1 << 20;
+
+/// Whether `name` configures providers.
+pub fn is_provider_setting(name: &str) -> bool {
+    name.strip_prefix(PROVIDERS).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Resolves the references in a client's settings with the providers that they configure. Of a repeated name only the last
+/// entry is kept.
+///
+/// # Errors
+/// Those of [`Providers::new`] and [`Providers::resolve`].
+pub fn resolve_all(settings: &mut Vec<(String, String)>) -> Result<(), ConfigError> {
+    let mut providers = Providers::new(&settings.iter().cloned().collect())?;
+    let mut seen = HashSet::new();
+    settings.reverse();
+    settings.retain(|(name, _)| seen.insert(name.clone()));
+    settings.reverse();
+    for (name, value) in settings {
+        *value = providers.resolve(name, value)?.value;
+    }
+    Ok(())
+}
+
+/// The providers of one configuration, by name. Each properties file is read once.
+#[derive(Debug)]
+pub struct Providers {
+    providers: HashMap<String, Provider>,
+}
+
+/// A value after its references were replaced. Not `Debug`, since it may be a secret.
+pub struct Resolved {
+    /// The value.
+    pub value: String,
+    /// The references that stayed as written.
+    pub unresolved: Vec<String>,
+}
+
+impl Providers {
+    /// The providers that `settings` configure. A listed name without a class is no provider.
+    ///
+    /// # Errors
+    /// A class that Kafka does not ship, or an invalid parameter.
+    pub fn new(settings: &Overrides) -> Result<Self, ConfigError> {
+        let mut providers = HashMap::new();
+        for name in settings.get(PROVIDERS).map(|names| parse_list(names)).unwrap_or_default() {
+            if let Some(provider) = Provider::new(&name, settings)? {
+                providers.insert(name, provider);
+            }
+        }
+        Ok(Self { providers })
+    }
+
+    /// Replaces the references in `text`, the value of the setting `name`. Replacements are not scanned again.
+    ///
+    /// # Errors
+    /// A file that cannot be read, a path given to the environment provider, or a result that is too long. No error
+    /// contains a resolved value.
+    pub fn resolve(&mut self, name: &str, text: &str) -> Result<Resolved, ConfigError> {
+        let mut resolved = Resolved { value: String::new(), unresolved: Vec::new() };
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once("${")
+            && let Some((body, after)) = after.split_once('}')
+        {
+            let written = &rest[before.len()..rest.len() - after.len()];
+            let found = self.look_up(body).map_err(|message| ConfigError::rule(name, message))?;
+            if found.is_none() && body.contains(':') {
+                resolved.unresolved.push(written.to_owned());
+            }
+            resolved.value.extend([before, found.as_deref().unwrap_or(written)]);
+            if resolved.value.len() > text.len() + MAX_EXPANSION_BYTES {
+                let message = format!("The references in {name} resolve to more than {MAX_EXPANSION_BYTES} bytes");
+                return Err(ConfigError::rule(name, message));
+            }
+            rest = after;
+        }
+        resolved.value.push_str(rest);
+        Ok(resolved)
+    }
+
+    fn look_up(&mut self, reference: &str) -> Result<Option<String>, String> {
+        let Some((provider, rest)) = reference.split_once(':') else { return Ok(None) };
+        let (path, key) = rest.split_once(':').unwrap_or(("", rest));
+        self.providers.get_mut(provider).map_or(Ok(None), |provider| provider.get(path, key))
+    }
+}
+
+#[derive(Debug)]
+enum Provider {
+    /// `key` of the properties file `path`.
+    File { allowed: AllowedPaths, read: HashMap<PathBuf, Overrides> },
+    /// The content of the file `key` in the directory `path`.
+    Directory { allowed: AllowedPaths },
+    /// The environment variable `key`.
+    Environment { allowlist: Option<Regex> },
+}
+
+impl Provider {
+    fn new(name: &str, settings: &Overrides) -> Result<Option<Self>, ConfigError> {
+        let class_key = format!("{PROVIDERS}.{name}.class");
+        let Some(class) = settings.get(&class_key) else { return Ok(None) };
+        let parameter = |parameter: &str| {
+            let key = format!("{PROVIDERS}.{name}.param.{parameter}");
+            settings.get_key_value(&key).map(|(key, value)| (key.as_str(), java_trim(value)))
+        };
+        let allowed = || AllowedPaths::new(parameter("allowed.paths"));
+        let allowlist = |(key, pattern): (&str, &str)| {
+            // The pattern is compiled alone first, so that an unbalanced parenthesis cannot escape the anchors.
+            let anchored = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
+            anchored.map_err(|error| ConfigError::invalid(key, pattern, error.to_string()))
+        };
+        Ok(Some(match java_trim(class).strip_prefix(PACKAGE) {
+            Some("FileConfigProvider") => Self::File { allowed: allowed()?, read: HashMap::new() },
+            Some("DirectoryConfigProvider") => Self::Directory { allowed: allowed()? },
+            Some("EnvVarConfigProvider") => {
+                Self::Environment { allowlist: parameter("allowlist.pattern").map(allowlist).transpose()? }
+            }
+            _ => {
+                let reason = format!(
+                    "Could not load config provider class or one of its dependencies. The available classes are \
+                     FileConfigProvider, DirectoryConfigProvider and EnvVarConfigProvider in {}",
+                    PACKAGE.trim_end_matches('.')
+                );
+                return Err(ConfigError::invalid(&class_key, class, reason));
+            }
+        }))
+    }
+
+    fn get(&mut self, path: &str, key: &str) -> Result<Option<String>, String> {
+        match self {
+            Self::File { allowed, read } => {
+                let Some(file) = allowed.check(path) else { return Ok(None) };
+                if !read.contains_key(&file) {
+                    let failed = |error| format!("Could not read properties from file {path}: {error}");
+                    read.insert(file.clone(), read_properties(&file).map_err(failed)?);
+                }
+                Ok(read[&file].get(key).cloned())
+            }
+            Self::Directory { allowed } => {
+                let file = allowed.check(path).filter(|_| !key.contains('/')).map(|directory| directory.join(key));
+                let Some(file) = file.filter(|file| file.is_file()) else { return Ok(None) };
+                let failed = |error| format!("Could not read file {} for property {key}: {error}", file.display());
+                properties::read_text(&file).map(Some).map_err(failed)
+            }
+            Self::Environment { .. } if !path.is_empty() => {
+                Err(format!("Path is not supported for EnvVarConfigProvider, invalid value '{path}'"))
+            }
+            Self::Environment { allowlist } => {
+                let allowed = allowlist.as_ref().is_none_or(|pattern| pattern.is_match(key));
+                let value = std::env::var_os(key).filter(|_| allowed);
+                Ok(value.map(|value| properties::utf8_or_latin1(value.as_encoded_bytes()).into_owned()))
+            }
+        }
+    }
+}
+
+/// Only regular files are read: opening a pipe could block the thread that applies a dynamic change.
+fn read_properties(file: &Path) -> io::Result<Overrides> {
+    if !fs::metadata(file)?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    Ok(properties::read(file)?.into_iter().map(|property| (property.name, property.value)).collect())
+}
+
+/// The parameter `allowed.paths`, with links resolved; `None` allows every path.
+#[derive(Debug)]
+struct AllowedPaths(Option<Vec<PathBuf>>);
+
+impl AllowedPaths {
+    fn new(parameter: Option<(&str, &str)>) -> Result<Self, ConfigError> {
+        let Some((key, list)) = parameter.filter(|(_, list)| !list.is_empty()) else { return Ok(Self(None)) };
+        let real_path = |path: String| {
+            if !Path::new(&path).is_absolute() {
+                return Err(ConfigError::rule(key, format!("Path {path} is not absolute")));
+            }
+            fs::canonicalize(&path).map_err(|_| ConfigError::rule(key, format!("Path {path} does not exist")))
+        };
+        let paths = parse_list(list).into_iter().filter(|path| !path.is_empty());
+        Ok(Self(Some(paths.map(real_path).collect::<Result<_, _>>()?)))
+    }
+
+    /// The path to open, if it is allowed.
+    fn check(&self, path: &str) -> Option<PathBuf> {
+        match &self.0 {
+            _ if path.is_empty() => None,
+            None => Some(PathBuf::from(path)),
+            Some(roots) => fs::canonicalize(path).ok().filter(|real| roots.iter().any(|root| real.starts_with(root))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
