@@ -38,6 +38,7 @@ pub use features::{Feature, FeatureUpdate, Features, UpgradeType};
 pub use groups::{GroupDescription, GroupListing, GroupMember, MemberName};
 pub use log_dirs::{LogDir, ReplicaInfo, ReplicaMove};
 pub use offsets::CommittedOffset;
+pub(crate) use offsets::fetched_offsets;
 pub use quorum::{QuorumDescription, QuorumReplica, VoterEndpoint};
 pub use reassignments::{ElectionType, Reassignment};
 pub use records::{ListedOffset, OffsetSpec};
@@ -45,6 +46,10 @@ pub use topics::{CreatedTopic, NewPartitions, NewTopic, PartitionDescription, To
 pub use transactions::{ProducerState, TransactionDescription, TransactionFilter, TransactionListing};
 
 use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use milena_protocol::ErrorCode;
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -78,6 +83,21 @@ impl Admin {
         let mut brokers: Vec<i32> = cluster.brokers().map(|broker| broker.id).collect();
         brokers.sort_unstable();
         Ok(brokers)
+    }
+
+    /// Lists something on every broker. Starts over when a broker leaves the cluster, because the others take over its work.
+    async fn of_all_brokers<T, F>(&self, list: impl Fn(i32) -> F) -> Result<Vec<T>, Error>
+    where
+        F: Future<Output = Result<Vec<T>, Error>>,
+    {
+        let until = Instant::now() + self.client.config().api_timeout;
+        loop {
+            let lists: Vec<F> = self.brokers().await?.into_iter().map(&list).collect();
+            match try_join_all(lists).await {
+                Err(error) if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) && Instant::now() < until => {}
+                listed => return Ok(listed?.into_iter().flatten().collect()),
+            }
+        }
     }
 
     /// Asks until an answer comes that another try would not change, or time is up.

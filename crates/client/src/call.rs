@@ -10,6 +10,7 @@ use tracing::Instrument;
 use crate::client::Client;
 use crate::connection::{Connection, Reply};
 use crate::coordinators::CoordinatorKind;
+use crate::downgrade::Downgrade;
 use crate::error::Error;
 
 /// Who is to answer.
@@ -39,13 +40,23 @@ pub struct Call<'a, R> {
     within: Duration,
     request_timeout: Duration,
     once: bool,
+    downgrade: Downgrade<R>,
 }
 
 impl<'a, R: Request> Call<'a, R> {
     pub(crate) fn new(client: &'a Client, target: Target<'a>, request: &'a R) -> Self {
         let config = client.config();
         let (within, request_timeout) = (config.api_timeout, config.request_timeout);
-        Self { client, target, request, versions: 0..=i16::MAX, within, request_timeout, once: false }
+        Self {
+            client,
+            target,
+            request,
+            versions: 0..=i16::MAX,
+            within,
+            request_timeout,
+            once: false,
+            downgrade: |_, _| None,
+        }
     }
 
     /// Versions that the request may be sent in, where its content needs some of them.
@@ -83,6 +94,12 @@ impl<'a, R: Request> Call<'a, R> {
         self
     }
 
+    /// Rewrites the request for versions that cannot hold it.
+    pub(crate) fn downgrade(mut self, downgrade: Downgrade<R>) -> Self {
+        self.downgrade = downgrade;
+        self
+    }
+
     /// The response as it came. Only what goes wrong on the way is tried again: a response that refuses is a response.
     ///
     /// # Errors
@@ -112,7 +129,9 @@ impl<'a, R: Request> Call<'a, R> {
         loop {
             let tried = timeout_at(until, self.attempt()).await;
             let Ok(result) = tried.map(|reply| reply.and_then(&mut read)) else {
-                return Err(Error::timeout(R::KEY.name(), self.within, last));
+                let error = Error::timeout(R::KEY.name(), self.within, last);
+                self.client.note_error(self.target, &error);
+                return Err(error);
             };
             let error = match result {
                 Err(error) if error.is_retriable() => error,
@@ -134,13 +153,19 @@ impl<'a, R: Request> Call<'a, R> {
     }
 
     async fn attempt(&self) -> Result<Reply<R>, Error> {
-        let connection = self.client.connection(self.target).await?;
-        let version = connection.versions().highest(R::KEY, &self.versions)?;
-        self.send(&connection, version).await?.await
+        match self.client.route(self.target).await? {
+            Some(broker) => {
+                let exchange = async { self.exchange(self.client.connection_to(&broker).await?).await };
+                self.client.unless_gone(&broker, exchange).await
+            }
+            None => self.exchange(self.client.any().await?).await,
+        }
     }
 
-    async fn send(&self, connection: &Connection, version: i16) -> Result<crate::connection::Pending<R>, Error> {
-        connection.send(self.request, version, self.request_timeout).await
+    async fn exchange(&self, connection: Connection) -> Result<Reply<R>, Error> {
+        let version = connection.versions().highest(R::KEY, &self.versions)?;
+        let older = (self.downgrade)(self.request, version);
+        connection.send(older.as_ref().unwrap_or(self.request), version, self.request_timeout).await?.await
     }
 }
 

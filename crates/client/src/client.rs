@@ -1,12 +1,14 @@
 //! The handle: what every part of a client shares.
 
+mod any_broker;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
-use milena_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest};
-use milena_protocol::{ApiKey, ErrorCode, Request};
+use milena_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use milena_protocol::{ErrorCode, Request};
 use tokio::time::Instant;
 
 use crate::call::{Call, Target};
@@ -16,7 +18,7 @@ use crate::connections::{Connections, Node};
 use crate::consumer::ConsumerBuilder;
 use crate::coordinators::{self, CoordinatorKind, Coordinators};
 use crate::error::{Error, check};
-use crate::metadata::{Broker, Metadata, Topic};
+use crate::metadata::{Broker, LeaderHint, Metadata, Topic};
 use crate::producer::ProducerBuilder;
 use crate::transport::Transports;
 use crate::unless_dropped::UnlessDropped;
@@ -146,28 +148,32 @@ impl Client {
     /// # Errors
     /// When it is not known who that is, or no connection comes about. It is tried once.
     pub async fn connection(&self, target: Target<'_>) -> Result<Connection, Error> {
-        self.0.connections.check_open()?;
-        match target {
-            Target::Any if !self.0.config.controllers => self.any().await,
+        match self.route(target).await? {
+            Some(broker) => self.connection_to(&broker).await,
+            None => self.any().await,
+        }
+    }
+
+    pub(crate) async fn connection_to(&self, broker: &Broker) -> Result<Connection, Error> {
+        self.0.connections.get(Node::Broker(broker.id), &broker.host, broker.port).await
+    }
+
+    /// The broker that answers for `target`; `None` when any broker does.
+    pub(crate) async fn route(&self, target: Target<'_>) -> Result<Option<Arc<Broker>>, Error> {
+        self.check_open()?;
+        let (id, missing) = match target {
+            Target::Any if !self.0.config.controllers => return Ok(None),
+            Target::Coordinator(kind, key) => return self.coordinator(kind, key).await.map(Some),
             // Of controllers only the active one answers.
-            Target::Any | Target::Controller => {
-                let controller = self.cluster().await?.controller;
-                let none = || Error::from(ErrorCode::NOT_CONTROLLER);
-                self.broker_connection(controller.ok_or_else(none)?).await
-            }
-            Target::Broker(id) => self.broker_connection(id).await,
+            Target::Any | Target::Controller => (self.cluster().await?.controller, ErrorCode::NOT_CONTROLLER),
+            Target::Broker(id) => (Some(id), ErrorCode::BROKER_NOT_AVAILABLE),
             Target::Leader(topic, partition) => {
                 let topic = self.topic(topic, false).await?;
-                let unknown = || Error::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-                let leader = topic.partition(partition).ok_or_else(unknown)?.leader;
-                let none = || Error::from(ErrorCode::LEADER_NOT_AVAILABLE);
-                self.broker_connection(leader.ok_or_else(none)?).await
+                let partition = topic.partition(partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+                (partition.leader, ErrorCode::LEADER_NOT_AVAILABLE)
             }
-            Target::Coordinator(kind, key) => {
-                let broker = self.coordinator(kind, key).await?;
-                self.0.connections.get(Node::Broker(broker.id), &broker.host, broker.port).await
-            }
-        }
+        };
+        Ok(Some(self.broker(id.ok_or(missing)?).await?.ok_or(missing)?))
     }
 
     /// Ends all connections, of every clone of this handle, and waits for their tasks. Answers that are under way are waited
@@ -184,6 +190,13 @@ impl Client {
     pub(crate) fn note_error(&self, target: Target<'_>, error: &Error) {
         let lost = error.is_of_connection();
         let code = error.code();
+        if code == Some(ErrorCode::REBOOTSTRAP_REQUIRED) {
+            return self.rebootstrap();
+        }
+        if target == Target::Any && matches!(error, Error::Timeout { .. }) {
+            // The silent broker may have a second connection, under a bootstrap address.
+            self.0.connections.release(|_| true);
+        }
         match target {
             Target::Coordinator(kind, key) => {
                 let codes = [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE];
@@ -193,16 +206,27 @@ impl Client {
             }
             Target::Leader(topic, _) => {
                 if let Some(topic) = self.known().topic(topic)
-                    && (lost || code.is_some_and(ErrorCode::is_retriable))
+                    && error.is_retriable_at_new_leader()
                 {
                     topic.expire();
                 }
             }
-            Target::Controller | Target::Any if code == Some(ErrorCode::NOT_CONTROLLER) => self.expire_cluster(),
-            Target::Controller if lost => self.expire_cluster(),
+            Target::Controller | Target::Any => {
+                // The quorum's own APIs reject with the second code.
+                let codes = [ErrorCode::NOT_CONTROLLER, ErrorCode::NOT_LEADER_OR_FOLLOWER];
+                if lost || code.is_some_and(|code| codes.contains(&code)) {
+                    self.expire_cluster();
+                }
+            }
             Target::Broker(_) if lost => self.expire_cluster(),
-            _ => {}
+            Target::Broker(_) => {}
         }
+    }
+
+    /// Takes over the leaders that a response has named (KIP-951), and returns the resulting metadata.
+    pub(crate) fn apply_leader_hints(&self, hints: &[LeaderHint], endpoints: &[Broker]) -> Arc<Metadata> {
+        self.0.metadata.rcu(|known| known.with_leaders(hints, endpoints));
+        self.known()
     }
 
     fn expire_cluster(&self) {
@@ -212,10 +236,6 @@ impl Client {
     /// What was learnt before this is too old.
     pub(crate) fn oldest(&self) -> Option<Instant> {
         Instant::now().checked_sub(self.0.config.metadata_max_age)
-    }
-
-    async fn broker_connection(&self, id: i32) -> Result<Connection, Error> {
-        self.connection_of(&self.0.connections, id).await
     }
 
     /// Connections of their own, on which nothing waits for what others have asked.
@@ -231,39 +251,18 @@ impl Client {
     /// The connection to a broker among these.
     pub(crate) async fn connection_of(&self, connections: &Connections, id: i32) -> Result<Connection, Error> {
         self.check_open()?;
-        let mut cluster = self.cluster().await?;
-        if cluster.broker(id).is_none() {
-            // It may be newer than what is known.
-            self.expire_cluster();
-            cluster = self.cluster().await?;
-        }
-        let none = || Error::from(ErrorCode::BROKER_NOT_AVAILABLE);
-        let broker = cluster.broker(id).ok_or_else(none)?;
+        let broker = self.broker(id).await?.ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
         connections.get(Node::Broker(id), &broker.host, broker.port).await
     }
 
-    /// A connection to any broker: one that is open, or else one that has not failed a moment ago; at last to where the
-    /// client began.
-    async fn any(&self) -> Result<Connection, Error> {
-        let known = self.known();
-        let mut nodes: Vec<_> = known.brokers().map(|b| (Node::Broker(b.id), b.host.clone(), b.port)).collect();
-        fastrand::shuffle(&mut nodes);
-        let bootstrap = self.0.config.bootstrap.iter().enumerate();
-        nodes.extend(bootstrap.map(|(place, (host, port))| (Node::Bootstrap(place), host.clone(), *port)));
-        let connections = &self.0.connections;
-        let opened = nodes.iter().find_map(|(node, host, port)| connections.opened(*node, host, *port));
-        if let Some(connection) = opened {
-            return Ok(connection);
+    /// A broker by its id; `None` when fresh metadata does not list it.
+    async fn broker(&self, id: i32) -> Result<Option<Arc<Broker>>, Error> {
+        if let Some(broker) = self.cluster().await?.broker(id) {
+            return Ok(Some(Arc::clone(broker)));
         }
-        nodes.sort_by_key(|(node, ..)| connections.is_backing_off(*node));
-        let mut failed = Error::Closed;
-        for (node, host, port) in nodes {
-            match connections.get(node, &host, port).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => failed = error,
-            }
-        }
-        Err(failed)
+        // It may be newer than what is known.
+        self.expire_cluster();
+        Ok(self.cluster().await?.broker(id).cloned())
     }
 
     /// The broker that coordinates a group or a transactional id, as far as is known. It is asked once.
@@ -274,12 +273,8 @@ impl Client {
         if let Some(broker) = self.0.coordinators.get(kind, key) {
             return Ok(broker);
         }
-        let connection = self.any().await?;
-        let version = connection.versions().highest(ApiKey::FIND_COORDINATOR, &(0..=i16::MAX))?;
-        let request = coordinators::request(kind, key, version);
-        let pending = connection.send::<FindCoordinatorRequest<'_>>(&request, version, self.0.config.request_timeout);
-        let reply = pending.await?.await?;
-        let broker = Arc::new(coordinators::found(&reply.decode()?, version)?);
+        let reply = self.query_any(0, |version| coordinators::request(kind, key, version)).await?;
+        let broker = Arc::new(coordinators::found(&reply.decode()?, reply.version())?);
         self.0.coordinators.put(kind, key, Arc::clone(&broker));
         Ok(broker)
     }
@@ -301,19 +296,20 @@ impl Client {
         if is_known(&known) {
             return Ok(known);
         }
-        let connection = self.any().await?;
         if self.0.config.controllers && matches!(asked, Asked::None) {
-            return self.learn_controllers(&connection).await;
+            return self.learn_controllers().await;
         }
-        let version = connection.versions().highest(ApiKey::METADATA, &(METADATA_FROM..=i16::MAX))?;
-        let request = metadata_request(asked);
-        let reply = connection.send(&request, version, self.0.config.request_timeout).await?.await?;
+        let reply = self.query_any(METADATA_FROM, |_| metadata_request(asked)).await?;
         let response = reply.decode()?;
-        check(response.error_code, None)?;
+        check(response.error_code, None).inspect_err(|error| self.note_error(Target::Any, error))?;
         let (keep_since, now) = (self.oldest(), Instant::now());
         let all = matches!(asked, Asked::All);
-        let learnt = Arc::new(known.with(&response, all, keep_since, now));
-        self.0.metadata.store(Arc::clone(&learnt));
+        // Leader hints may have arrived during the request.
+        let mut learnt = known;
+        self.0.metadata.rcu(|known| {
+            learnt = Arc::new(known.with((&response, reply.version()), all, keep_since, now));
+            Arc::clone(&learnt)
+        });
         tracing::debug!(brokers = response.brokers.len(), topics = response.topics.len(), "learnt metadata");
         // The first is the one that is wanted.
         if let Asked::Named { names, .. } = asked {
@@ -324,11 +320,9 @@ impl Client {
     }
 
     /// What a controller tells of the cluster.
-    async fn learn_controllers(&self, connection: &Connection) -> Result<Arc<Metadata>, Error> {
-        let version =
-            connection.versions().highest(ApiKey::DESCRIBE_CLUSTER, &(DESCRIBE_CONTROLLERS_FROM..=i16::MAX))?;
-        let request = DescribeClusterRequest { endpoint_type: self.endpoint_type(), ..Default::default() };
-        let reply = connection.send(&request, version, self.0.config.request_timeout).await?.await?;
+    async fn learn_controllers(&self) -> Result<Arc<Metadata>, Error> {
+        let request = |_| DescribeClusterRequest { endpoint_type: self.endpoint_type(), ..Default::default() };
+        let reply = self.query_any(DESCRIBE_CONTROLLERS_FROM, request).await?;
         let response = reply.decode()?;
         check(response.error_code, response.error_message.as_deref())?;
         let learnt = Arc::new(Metadata::of_controllers(&response, Instant::now()));

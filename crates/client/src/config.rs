@@ -1,12 +1,13 @@
 //! The settings that all parts of a client share: where the cluster is, and how patient to be with it.
 
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::Error;
-use crate::settings::{millis, number, set_by_name};
+use crate::settings::{either, millis, number, set_by_name};
 use crate::transport::{self, Transports};
 
 /// Default port of an address without one.
@@ -23,7 +24,11 @@ pub(crate) struct ClientConfig {
     pub(crate) api_timeout: Duration,
     pub(crate) retry_backoff: Backoff,
     pub(crate) reconnect_backoff: Backoff,
-    pub(crate) connect_timeout: Duration,
+    /// Grows with the failed attempts to connect to a node.
+    pub(crate) connect_timeout: Backoff,
+    /// Whether `metadata.recovery.strategy` is `rebootstrap`.
+    pub(crate) rebootstrap: bool,
+    pub(crate) rebootstrap_trigger: Duration,
     pub(crate) metadata_max_age: Duration,
     pub(crate) connections_max_idle: Duration,
     pub(crate) max_response: usize,
@@ -42,7 +47,9 @@ impl Default for ClientConfig {
             api_timeout: ms(60_000),
             retry_backoff: Backoff { first: ms(100), max: ms(1000) },
             reconnect_backoff: Backoff { first: ms(50), max: ms(1000) },
-            connect_timeout: ms(10_000),
+            connect_timeout: Backoff { first: ms(10_000), max: ms(30_000) },
+            rebootstrap: true,
+            rebootstrap_trigger: ms(300_000),
             metadata_max_age: ms(300_000),
             connections_max_idle: ms(540_000),
             max_response: 100_000_000,
@@ -64,7 +71,10 @@ impl Default for ClientConfig {
 /// | `default.api.timeout.ms` | 60000 | how long a call may take with all its tries |
 /// | `retry.backoff.ms`, `retry.backoff.max.ms` | 100, 1000 | wait between two tries, doubled each time |
 /// | `reconnect.backoff.ms`, `reconnect.backoff.max.ms` | 50, 1000 | the same between two connections to a broker |
-/// | `socket.connection.setup.timeout.ms` | 10000 | how long a connection may take to come about |
+/// | `socket.connection.setup.timeout.ms`, `socket.connection.setup.timeout.max.ms` | 10000, 30000 | how long one address may take to accept a connection and respond, doubled after each failure |
+/// | `client.dns.lookup` | `use_all_dns_ips` | or `resolve_canonical_bootstrap_servers_only`; with both, a name is resolved for each connection and all its addresses are tried |
+/// | `metadata.recovery.strategy` | `rebootstrap` | or `none`: whether the client returns to `bootstrap.servers` when no known broker responds, or a broker requires it |
+/// | `metadata.recovery.rebootstrap.trigger.ms` | 300000 | the longest wait for the known brokers before that |
 /// | `metadata.max.age.ms` | 300000 | how old what is known of the cluster may be |
 /// | `connections.max.idle.ms` | 540000 | when an unused connection is closed |
 /// | `receive.message.max.bytes` | 100000000 | the largest response that is taken |
@@ -124,7 +134,7 @@ impl ClientBuilder {
     /// How long a connection may take to come about.
     #[must_use]
     pub fn connection_setup_timeout(mut self, timeout: Duration) -> Self {
-        self.config.connect_timeout = timeout;
+        self.config.connect_timeout.first = timeout;
         self
     }
 
@@ -156,9 +166,14 @@ impl ClientBuilder {
     /// # Errors
     /// [`Error::Config`] for a value that the property can't have.
     pub fn property(&mut self, key: &str, value: &str) -> Result<bool, Error> {
+        let value = value.trim_ascii();
         if ["bootstrap.servers", "bootstrap.controllers"].contains(&key) {
-            value.clone_into(&mut self.servers);
-            self.config.controllers = key == "bootstrap.controllers";
+            let controllers = key == "bootstrap.controllers";
+            // An empty list is Kafka's default for the one of the two that is not used.
+            if !value.is_empty() || controllers == self.config.controllers {
+                value.clone_into(&mut self.servers);
+                self.config.controllers = controllers;
+            }
             return Ok(true);
         }
         self.config.set(key, value)
@@ -193,13 +208,20 @@ impl ClientConfig {
             "retry.backoff.max.ms" => self.retry_backoff.max = millis(key, value)?,
             "reconnect.backoff.ms" => self.reconnect_backoff.first = millis(key, value)?,
             "reconnect.backoff.max.ms" => self.reconnect_backoff.max = millis(key, value)?,
-            "socket.connection.setup.timeout.ms" => self.connect_timeout = millis(key, value)?,
+            "socket.connection.setup.timeout.ms" => self.connect_timeout.first = millis(key, value)?,
+            "socket.connection.setup.timeout.max.ms" => self.connect_timeout.max = millis(key, value)?,
+            // The canonical names of the second value matter only to TLS and Kerberos.
+            "client.dns.lookup" => {
+                either(key, value, ["use_all_dns_ips", "resolve_canonical_bootstrap_servers_only"])?;
+            }
+            "metadata.recovery.strategy" => self.rebootstrap = either(key, value, ["rebootstrap", "none"])?,
+            "metadata.recovery.rebootstrap.trigger.ms" => self.rebootstrap_trigger = millis(key, value)?,
             "metadata.max.age.ms" => self.metadata_max_age = millis(key, value)?,
             "connections.max.idle.ms" => self.connections_max_idle = idle(key, value)?,
             "receive.message.max.bytes" => self.max_response = number(key, value, 1024..=i32::MAX as usize)?,
             "send.buffer.bytes" => self.send_buffer = buffer(key, value)?,
             "receive.buffer.bytes" => self.receive_buffer = buffer(key, value)?,
-            "security.protocol" if value == "PLAINTEXT" => {}
+            "security.protocol" if value.eq_ignore_ascii_case("PLAINTEXT") => {}
             "security.protocol" => return Err(Error::config(key, format!("`{value}` is not spoken, PLAINTEXT is"))),
             _ => return Ok(false),
         }
@@ -207,13 +229,16 @@ impl ClientConfig {
     }
 }
 
-/// Host and port; the host without the brackets of an IPv6 address.
+/// Host and port; the host without the brackets of an IPv6 address. As in Kafka, the brackets are optional before a port, and an
+/// empty host is the local one.
 fn address(text: &str) -> Result<(String, u16), Error> {
+    let is_ipv6 = |host: &str| host.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok());
     let rest = text.rsplit_once("://").map_or(text, |(_, rest)| rest);
     let (host, port) = match rest.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
+        Some((host, port)) if !host.contains(':') || host.ends_with(']') || is_ipv6(host) => (host, Some(port)),
         _ => (rest, None),
     };
+    let host = if host.is_empty() && port.is_some() { "localhost" } else { host };
     let port = port.map_or(Some(PORT), |port| port.parse().ok());
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     match port {
@@ -253,5 +278,43 @@ mod tests {
         assert_eq!(address("[::1]:19092").unwrap(), ("::1".to_owned(), 19092));
         assert_eq!(address("::1").unwrap(), ("::1".to_owned(), 9092));
         assert_eq!(address("PLAINTEXT://host:7").unwrap(), ("host".to_owned(), 7));
+    }
+
+    /// Hosts and ports are those of `Utils.getHost` and `Utils.getPort` in Apache Kafka 4.4.0, where an empty host is loopback.
+    #[test]
+    fn addresses_are_split_as_in_kafka() {
+        for (text, host, port) in [
+            ("::1:9092", "::1", 9092),
+            ("2001:db8::1:9092", "2001:db8::1", 9092),
+            ("PLAINTEXT://[::1]:9092", "::1", 9092),
+            ("[fe80::1%lo]:9", "fe80::1%lo", 9),
+            ("fe80::1%lo:9", "fe80::1%lo", 9),
+            ("my_l.x-y://h_1:9", "h_1", 9),
+            ("://h:09", "h", 9),
+            ("[h]:9", "h", 9),
+            ("h.:9", "h.", 9),
+            (":9", "localhost", 9),
+        ] {
+            assert_eq!(address(text).unwrap(), (host.to_owned(), port), "{text}");
+        }
+    }
+
+    #[test]
+    fn values_may_have_blanks_and_any_letter_case() {
+        let properties = [
+            ("bootstrap.servers", " a:1 ,, b:2, \t"),
+            ("bootstrap.controllers", " "),
+            ("client.id", "shop \t"),
+            ("request.timeout.ms", "+5000 \t"),
+            ("security.protocol", "plaintext \t"),
+            ("client.dns.lookup", "resolve_canonical_bootstrap_servers_only "),
+            ("metadata.recovery.strategy", "NONE "),
+        ];
+        let client = ClientBuilder::default().properties(properties).unwrap().build().unwrap();
+        let config = client.config();
+        assert_eq!(config.bootstrap, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
+        assert_eq!((&*config.client_id, config.request_timeout), ("shop", Duration::from_secs(5)));
+        assert!(!config.controllers && !config.rebootstrap);
+        assert!(ClientBuilder::default().set("client.dns.lookup", "default").is_err());
     }
 }

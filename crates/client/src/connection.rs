@@ -9,6 +9,7 @@ mod throttle;
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::io;
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
@@ -22,13 +23,14 @@ use milena_protocol::framing::decode_response_header;
 use milena_protocol::{ApiKey, Message, Request, Writer, api_info};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument;
 
 use crate::config::ClientConfig;
 use crate::error::Error;
 use crate::metrics::ConnectionMetrics;
-use crate::transport::Transports;
+use crate::race::{CONNECT_DELAY, first_success};
+use crate::transport::{Transport, Transports};
 use driver::{Command, Driver};
 pub(crate) use kept::KeptConnection;
 pub(crate) use throttle::Throttle;
@@ -99,22 +101,22 @@ struct Shared {
 }
 
 impl Connection {
-    /// Connects, learns what the broker serves, and starts the task.
+    /// Connects, learns what the broker serves, and starts the task. Each address of the host gets `setup_timeout` to accept the
+    /// connection and answer ApiVersions.
     pub(crate) async fn open(
         transports: &dyn Transports,
         host: &str,
         port: u16,
         config: &ClientConfig,
+        setup_timeout: Duration,
     ) -> Result<(Self, JoinHandle<()>), Error> {
         let address: Arc<str> = format!("{host}:{port}").into();
-        let begin = async {
-            let mut stream = transports.open(host, port, config).await.map_err(|e| Error::connect(&address, e))?;
-            let versions = handshake::learn_versions(&mut *stream, &address, config).await?;
-            Ok((stream, versions))
-        };
-        let (stream, versions) = tokio::time::timeout(config.connect_timeout, begin)
-            .await
-            .unwrap_or_else(|_| Err(Error::connect(&address, std::io::Error::from(std::io::ErrorKind::TimedOut))))?;
+        let resolved = timeout(setup_timeout, transports.resolve(host)).await;
+        let resolved = resolved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let resolved = resolved.map_err(|error| Error::connect(&address, error))?;
+        let attempts =
+            resolved.iter().map(|ip| set_up(transports, (ip, port), &address, config, setup_timeout)).collect();
+        let (_, (stream, versions)) = first_success(attempts, CONNECT_DELAY).await?;
         tracing::debug!(%address, "connected");
         let (commands, queue) = mpsc::channel(QUEUE);
         let metrics = ConnectionMetrics::new(&config.client_id);
@@ -195,8 +197,24 @@ impl Connection {
     }
 
     fn lost(&self) -> Error {
-        Error::disconnected(&self.0.address, std::io::ErrorKind::NotConnected.into())
+        Error::disconnected(&self.0.address, io::ErrorKind::NotConnected.into())
     }
+}
+
+/// Opens a stream to one IP address of `address` and exchanges ApiVersions on it.
+async fn set_up(
+    transports: &dyn Transports,
+    (ip, port): (&str, u16),
+    address: &Arc<str>,
+    config: &ClientConfig,
+    within: Duration,
+) -> Result<(Box<dyn Transport>, ApiVersions), Error> {
+    let attempt = async {
+        let mut stream = transports.open(ip, port, config).await.map_err(|error| Error::connect(address, error))?;
+        let versions = handshake::learn_versions(&mut *stream, address, config).await?;
+        Ok((stream, versions))
+    };
+    timeout(within, attempt).await.unwrap_or_else(|_| Err(Error::connect(address, io::ErrorKind::TimedOut.into())))
 }
 
 /// Waits for a response's frame.

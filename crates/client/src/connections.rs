@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::config::ClientConfig;
@@ -35,6 +35,8 @@ struct Shared {
     transports: Arc<dyn Transports>,
     slots: Mutex<HashMap<Node, Arc<Slot>>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// The connection tasks of this pool and of all pools that [`Connections::another`] made from it.
+    all_tasks: Arc<Mutex<Vec<(Node, AbortHandle)>>>,
     closed: watch::Sender<bool>,
 }
 
@@ -57,13 +59,36 @@ struct Attempts {
 
 impl Connections {
     pub(crate) fn new(config: Arc<ClientConfig>, transports: Arc<dyn Transports>) -> Self {
+        Self::sharing(config, transports, Arc::default())
+    }
+
+    fn sharing(
+        config: Arc<ClientConfig>,
+        transports: Arc<dyn Transports>,
+        all_tasks: Arc<Mutex<Vec<(Node, AbortHandle)>>>,
+    ) -> Self {
         let (slots, tasks, closed) = (Mutex::default(), Mutex::default(), watch::Sender::new(false));
-        Self(Arc::new(Shared { config, transports, slots, tasks, closed }))
+        Self(Arc::new(Shared { config, transports, slots, tasks, all_tasks, closed }))
     }
 
     /// None yet, but made in the same way.
     pub(crate) fn another(&self) -> Self {
-        Self::new(Arc::clone(&self.0.config), Arc::clone(&self.0.transports))
+        Self::sharing(Arc::clone(&self.0.config), Arc::clone(&self.0.transports), Arc::clone(&self.0.all_tasks))
+    }
+
+    /// Stops handing out the connections to some nodes. Requests that use them go on.
+    pub(crate) fn release(&self, which: impl Fn(Node) -> bool) {
+        for (_, slot) in self.0.slots.lock().iter().filter(|(node, _)| which(**node)) {
+            *slot.open.lock() = None;
+        }
+    }
+
+    /// Closes the connections to some nodes in every pool of the client. Their requests fail with a retriable error.
+    pub(crate) fn disconnect(&self, which: impl Fn(Node) -> bool) {
+        self.release(&which);
+        for (_, task) in self.0.all_tasks.lock().iter().filter(|(node, _)| which(*node)) {
+            task.abort();
+        }
     }
 
     /// The node's connection if it is open, and is to this address.
@@ -80,7 +105,7 @@ impl Connections {
             return Ok(connection);
         }
         let (shared, host) = (Arc::clone(&self.0), host.to_owned());
-        UnlessDropped::spawn(async move { shared.connect_unless_closed(&slot, &host, port).await }).await
+        UnlessDropped::spawn(async move { shared.connect_unless_closed(node, &slot, &host, port).await }).await
     }
 
     /// Whether a try to connect would have to wait, because one has failed a moment ago.
@@ -111,15 +136,15 @@ impl Connections {
 }
 
 impl Shared {
-    async fn connect_unless_closed(&self, slot: &Slot, host: &str, port: u16) -> Result<Connection, Error> {
+    async fn connect_unless_closed(&self, node: Node, slot: &Slot, host: &str, port: u16) -> Result<Connection, Error> {
         let mut closed = self.closed.subscribe();
         tokio::select! {
-            connected = self.connect(slot, host, port) => connected,
+            connected = self.connect(node, slot, host, port) => connected,
             _ = closed.wait_for(|closed| *closed) => Err(Error::Closed),
         }
     }
 
-    async fn connect(&self, slot: &Slot, host: &str, port: u16) -> Result<Connection, Error> {
+    async fn connect(&self, node: Node, slot: &Slot, host: &str, port: u16) -> Result<Connection, Error> {
         let failed = slot.failed.load(Ordering::Acquire);
         let mut attempts = slot.attempts.lock().await;
         if let Some(connection) = slot.get(host, port) {
@@ -133,10 +158,11 @@ impl Shared {
             sleep_until(not_before).await;
         }
         self.check_open()?;
-        match Connection::open(&*self.transports, host, port, &self.config).await {
+        let setup_timeout = self.config.connect_timeout.after(attempts.failures + 1);
+        match Connection::open(&*self.transports, host, port, &self.config, setup_timeout).await {
             Ok((connection, task)) => {
                 *attempts = Attempts::default();
-                self.keep(task)?;
+                self.keep(node, task)?;
                 *slot.open.lock() = Some(connection.clone());
                 Ok(connection)
             }
@@ -150,7 +176,10 @@ impl Shared {
         }
     }
 
-    fn keep(&self, task: JoinHandle<()>) -> Result<(), Error> {
+    fn keep(&self, node: Node, task: JoinHandle<()>) -> Result<(), Error> {
+        let mut all_tasks = self.all_tasks.lock();
+        all_tasks.retain(|(_, task)| !task.is_finished());
+        all_tasks.push((node, task.abort_handle()));
         let mut tasks = self.tasks.lock();
         tasks.retain(|task| !task.is_finished());
         tasks.push(task);

@@ -43,6 +43,10 @@ impl Coordinators {
         found.insert((kind, key.to_owned()), broker);
     }
 
+    pub(crate) fn clear(&self) {
+        self.0.lock().clear();
+    }
+
     pub(crate) fn forget(&self, kind: CoordinatorKind, key: &str) {
         self.0.lock().remove(&(kind, key.to_owned()));
     }
@@ -66,14 +70,10 @@ pub(crate) fn request<'a>(kind: CoordinatorKind, key: &'a str, version: i16) -> 
 pub(crate) fn found(response: &FindCoordinatorResponse<'_>, version: i16) -> Result<Broker, Error> {
     if version < SEVERAL {
         check(response.error_code, response.error_message.as_deref())?;
-        return Ok(broker(response.node_id, &response.host, response.port));
+        return Ok(Broker::new(response.node_id, &response.host, response.port, None));
     }
     let none = Error::from(milena_protocol::ErrorCode::COORDINATOR_NOT_AVAILABLE);
     let found = response.coordinators.first().ok_or(none)?;
     check(found.error_code, found.error_message.as_deref())?;
-    Ok(broker(found.node_id, &found.host, found.port))
-}
-
-fn broker(id: i32, host: &str, port: i32) -> Broker {
-    Broker { id, host: host.to_owned(), port: u16::try_from(port).unwrap_or(0), rack: None }
+    Ok(Broker::new(found.node_id, &found.host, found.port, None))
 }

@@ -164,7 +164,7 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout { .. } => true,
-            Self::Broker { code, .. } => code.is_retriable(),
+            Self::Broker { code, .. } => code.is_retriable() || *code == ErrorCode::REBOOTSTRAP_REQUIRED,
             Self::Partition { cause, .. } => cause.is_retriable(),
             _ => false,
         }
@@ -182,6 +182,12 @@ impl Error {
     /// Whether the connection was at fault rather than what was asked.
     pub(crate) fn is_of_connection(&self) -> bool {
         matches!(self, Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout { .. })
+    }
+
+    /// Whether a request to a partition's leader can succeed after a metadata refresh. Unlike a request to a broker that the
+    /// caller chose, it can when the broker has left the cluster.
+    pub(crate) fn is_retriable_at_new_leader(&self) -> bool {
+        self.is_retriable() || self.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE)
     }
 
     pub(crate) fn config(key: &str, reason: impl Into<String>) -> Self {

@@ -36,6 +36,8 @@
 //! | `record_send_total`, `record_retry_total`, `record_error_total`, `batch_split_total`, `buffer_exhausted_total`, `buffer_available_bytes`, `batch_size`, `records_per_request`, `compression_rate`, `record_queue_time_ms`, `produce_throttle_time_ms` | `kafka_producer_` |
 //! | `records_consumed_total`, `bytes_consumed_total`, `fetch_total`, `fetch_size`, `fetch_throttle_time_ms`, and `records_lag` with the labels `topic` and `partition` too, 0 for a partition that is not read any more | `kafka_consumer_` |
 //!
+//! Brokers from Apache Kafka 2.1 on are supported. A call that needs a newer broker fails with [`Error::UnsupportedVersion`].
+//!
 //! Settings have Kafka's names and defaults; see [`ClientBuilder`]. Errors are one type, [`Error`], which knows whether
 //! trying again can help. Every future may be dropped at any time: what was not sent by then is not sent.
 
@@ -57,6 +59,8 @@ mod connections;
 mod consumer;
 /// Which broker coordinates a group or a transactional id.
 mod coordinators;
+/// Requests in the form that older brokers understand.
+mod downgrade;
 /// What can go wrong, as one type.
 mod error;
 /// What is known of the cluster.
@@ -65,6 +69,8 @@ mod metadata;
 mod metrics;
 /// Sending records, in transactions too.
 mod producer;
+/// Staggered attempts, of which the first success wins.
+mod race;
 /// Texts of Kafka's properties as values.
 mod settings;
 #[cfg(test)]

@@ -9,6 +9,9 @@ use milena_protocol::messages::{DescribeClusterResponse, MetadataResponse};
 use milena_protocol::{ErrorCode, Uuid};
 use tokio::time::Instant;
 
+/// First version of Metadata whose leader epochs can be trusted. Older brokers report stale ones during a reassignment.
+const RELIABLE_EPOCHS: i16 = 9;
+
 /// A broker of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
@@ -20,6 +23,31 @@ pub struct Broker {
     pub port: u16,
     /// `broker.rack`.
     pub rack: Option<String>,
+}
+
+impl Broker {
+    /// A broker as a response describes it.
+    pub(crate) fn new(id: i32, host: &str, port: i32, rack: Option<&str>) -> Self {
+        Self { id, host: host.to_owned(), port: u16::try_from(port).unwrap_or(0), rack: rack.map(str::to_owned) }
+    }
+}
+
+/// The new leader of a partition, as a Produce or Fetch response names it (KIP-951).
+#[derive(Debug)]
+pub(crate) struct LeaderHint {
+    /// The topic as the request knew it.
+    pub(crate) topic: Arc<Topic>,
+    pub(crate) partition: i32,
+    pub(crate) leader: i32,
+    pub(crate) epoch: i32,
+}
+
+impl LeaderHint {
+    /// The hint in a partition's response, unless it names no leader that is newer than the one in `topic`.
+    pub(crate) fn new(topic: &Arc<Topic>, partition: i32, leader: i32, epoch: i32) -> Option<Self> {
+        let is_newer = leader >= 0 && epoch > topic.partition(partition)?.leader_epoch;
+        is_newer.then(|| Self { topic: Arc::clone(topic), partition, leader, epoch })
+    }
 }
 
 /// A partition of a topic.
@@ -134,12 +162,42 @@ impl Metadata {
         Self { fetched: None, ..self.clone() }
     }
 
+    /// The same without brokers and with every topic expired, so that the next request goes to `bootstrap.servers`.
+    pub(crate) fn without_brokers(&self) -> Self {
+        self.topics.values().for_each(|topic| topic.expire());
+        Self { topics: self.topics.clone(), ..Self::default() }
+    }
+
+    /// The same with newer leaders and their endpoints. A changed topic is expired, because a hint has no replicas and no ISR.
+    pub(crate) fn with_leaders(&self, hints: &[LeaderHint], endpoints: &[Broker]) -> Self {
+        let mut updated = self.clone();
+        updated.brokers.extend(endpoints.iter().map(|broker| (broker.id, Arc::new(broker.clone()))));
+        let mut changed = HashMap::new();
+        for hint in hints {
+            let Some(known) = self.topics.get(&hint.topic.name).filter(|known| known.id == hint.topic.id) else {
+                continue;
+            };
+            let topic = changed.entry(&known.name).or_insert_with(|| Topic {
+                name: Arc::clone(&known.name),
+                partitions: known.partitions.clone(),
+                used: AtomicBool::new(true),
+                expired: AtomicBool::new(true),
+                ..**known
+            });
+            let partition = usize::try_from(hint.partition).ok().and_then(|index| topic.partitions.get_mut(index));
+            if let Some(partition) = partition.filter(|partition| partition.leader_epoch < hint.epoch) {
+                (partition.leader, partition.leader_epoch) = (Some(hint.leader), hint.epoch);
+            }
+        }
+        updated.topics.extend(changed.into_iter().map(|(name, topic)| (Arc::clone(name), Arc::new(topic))));
+        updated
+    }
+
     /// What is known after an answer about controllers.
     pub(crate) fn of_controllers(response: &DescribeClusterResponse<'_>, now: Instant) -> Self {
         let controllers = response.brokers.iter().map(|controller| {
-            let (id, host) = (controller.broker_id, controller.host.to_string());
-            let port = u16::try_from(controller.port).unwrap_or(0);
-            (id, Arc::new(Broker { id, host, port, rack: None }))
+            let id = controller.broker_id;
+            (id, Arc::new(Broker::new(id, &controller.host, controller.port, None)))
         });
         Self {
             cluster_id: Some(response.cluster_id.to_string()),
@@ -154,15 +212,13 @@ impl Metadata {
     /// in use, unless it tells of `all`; those that do not exist go.
     pub(crate) fn with(
         &self,
-        response: &MetadataResponse<'_>,
+        (response, version): (&MetadataResponse<'_>, i16),
         all: bool,
         keep_since: Option<Instant>,
         now: Instant,
     ) -> Self {
         let brokers = response.brokers.iter().map(|broker| {
-            let port = u16::try_from(broker.port).unwrap_or(0);
-            let rack = broker.rack.as_deref().map(str::to_owned);
-            (broker.node_id, Arc::new(Broker { id: broker.node_id, host: broker.host.to_string(), port, rack }))
+            (broker.node_id, Arc::new(Broker::new(broker.node_id, &broker.host, broker.port, broker.rack.as_deref())))
         });
         let mut topics = self.topics.clone();
         topics.retain(|_, topic| {
@@ -172,7 +228,10 @@ impl Metadata {
         for told in &response.topics {
             let Some(name) = told.name.as_deref() else { continue };
             if told.error_code == 0 {
-                let topic = topic(name, told, self.topics.get(name).map(|topic| &**topic), now);
+                let mut topic = topic(name, told, self.topics.get(name).map(|topic| &**topic), now);
+                if version < RELIABLE_EPOCHS {
+                    topic.partitions.iter_mut().for_each(|partition| partition.leader_epoch = -1);
+                }
                 topics.insert(Arc::clone(&topic.name), Arc::new(topic));
             } else if told.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
                 topics.remove(name);
@@ -248,16 +307,16 @@ mod tests {
     #[test]
     fn an_older_leader_epoch_does_not_replace_a_newer_one() {
         let now = Instant::now();
-        let metadata = Metadata::default().with(&told(1, 5), false, None, now);
-        let metadata = metadata.with(&told(2, 4), false, None, now);
+        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, now);
+        let metadata = metadata.with((&told(2, 4), RELIABLE_EPOCHS), false, None, now);
         assert_eq!(metadata.topic("t").unwrap().leader(0), Some(1));
-        let metadata = metadata.with(&told(-1, 6), false, None, now);
+        let metadata = metadata.with((&told(-1, 6), RELIABLE_EPOCHS), false, None, now);
         assert_eq!(metadata.topic("t").unwrap().leader(0), None);
     }
 
     #[test]
     fn partitions_are_in_order_and_end_before_a_gap() {
-        let metadata = Metadata::default().with(&told(1, 5), false, None, Instant::now());
+        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
         let topic = metadata.topic("t").unwrap();
         assert_eq!(topic.partitions.iter().map(|p| p.index).collect::<Vec<_>>(), [0, 1]);
         assert_eq!((topic.leader(-1), topic.leader(2)), (None, None));
@@ -265,20 +324,20 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_gone_is_forgotten() {
-        let metadata = Metadata::default().with(&told(1, 5), false, None, Instant::now());
+        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
         let mut gone = told(1, 5);
         gone.topics[0].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
-        assert!(metadata.with(&gone, false, None, Instant::now()).topic("t").is_none());
+        assert!(metadata.with((&gone, RELIABLE_EPOCHS), false, None, Instant::now()).topic("t").is_none());
     }
 
     #[test]
     fn an_old_topic_is_forgotten_unless_it_is_in_use() {
         let (learnt, later) = (Instant::now(), Instant::now() + std::time::Duration::from_secs(1));
-        let metadata = Metadata::default().with(&told(1, 5), false, None, learnt);
+        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, learnt);
         let none = MetadataResponse::default();
-        assert_eq!(metadata.with(&none, false, Some(learnt), later).topics().count(), 1);
-        assert_eq!(metadata.with(&none, false, Some(later), later).topics().count(), 0);
+        assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(learnt), later).topics().count(), 1);
+        assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(later), later).topics().count(), 0);
         assert!(metadata.topic("t").is_some());
-        assert_eq!(metadata.with(&none, false, Some(later), later).topics().count(), 1);
+        assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(later), later).topics().count(), 1);
     }
 }

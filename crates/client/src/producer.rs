@@ -200,7 +200,7 @@ impl Producer {
         if failures > 0 {
             sleep(client.config().retry_backoff.after(failures)).await;
         }
-        let topic = client.topic(record.topic, true).await?;
+        let topic = client.topic(record.topic, self.0.config.create_topics).await?;
         let exists = |partition: i32| topic.partition(partition).is_some();
         let enough = record.partition.map_or(!topic.partitions.is_empty(), exists);
         if !enough {
@@ -215,7 +215,7 @@ impl Producer {
     /// # Errors
     /// When the topic can't be had.
     pub async fn partitions(&self, topic: &str) -> Result<usize, Error> {
-        Ok(self.0.client.topic(topic, true).await?.partitions.len())
+        Ok(self.0.client.topic(topic, self.0.config.create_topics).await?.partitions.len())
     }
 
     /// Sends what is there without waiting for more, and waits until every record given so far has its end. What the end is,

@@ -23,12 +23,17 @@ pub(crate) fn millis(key: &str, text: &str) -> Result<Duration, Error> {
     number(key, text, 0..=i64::MAX as u64).map(Duration::from_millis)
 }
 
-/// `true` or `false`.
+/// `true` or `false`, in any letter case.
 pub(crate) fn boolean(key: &str, text: &str) -> Result<bool, Error> {
+    either(key, text, ["true", "false"])
+}
+
+/// Whether the text is the first of two words, in any letter case.
+pub(crate) fn either(key: &str, text: &str, [first, second]: [&str; 2]) -> Result<bool, Error> {
     match text.trim() {
-        "true" => Ok(true),
-        "false" => Ok(false),
-        _ => Err(Error::config(key, format!("`{text}` is neither true nor false"))),
+        word if word.eq_ignore_ascii_case(first) => Ok(true),
+        word if word.eq_ignore_ascii_case(second) => Ok(false),
+        _ => Err(Error::config(key, format!("`{text}` is neither {first} nor {second}"))),
     }
 }
 

@@ -41,9 +41,17 @@ mod option {
 /// A stream that comes about.
 pub(crate) type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + 'a>>;
 
+/// The pending result of a name lookup.
+pub(crate) type Resolving<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send + 'a>>;
+
 /// Opens streams.
 pub(crate) trait Transports: Debug + Send + Sync {
-    /// Opens one to a host and port.
+    /// The addresses of a host, in the order in which to try them. Called for every new connection.
+    fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
+        Box::pin(async move { Ok(vec![host.to_owned()]) })
+    }
+
+    /// Opens a stream to an address that [`resolve`](Self::resolve) returned.
     fn open<'a>(&'a self, host: &'a str, port: u16, config: &'a ClientConfig) -> Opening<'a>;
 }
 
@@ -52,16 +60,18 @@ pub(crate) trait Transports: Debug + Send + Sync {
 pub(crate) struct Tcp;
 
 impl Transports for Tcp {
+    fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
+        let literal = |address| match address {
+            SocketAddr::V6(scoped) if scoped.scope_id() != 0 => format!("{}%{}", scoped.ip(), scoped.scope_id()),
+            other => other.ip().to_string(),
+        };
+        Box::pin(async move { Ok(lookup_host((host, 0)).await?.map(literal).collect()) })
+    }
+
     fn open<'a>(&'a self, host: &'a str, port: u16, config: &'a ClientConfig) -> Opening<'a> {
         Box::pin(async move {
-            let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-            for address in lookup_host((host, port)).await? {
-                match connect(address, config).await {
-                    Ok(stream) => return Ok(stream),
-                    Err(error) => failed = error,
-                }
-            }
-            Err(failed)
+            let address = lookup_host((host, port)).await?.next();
+            connect(address.ok_or(io::ErrorKind::AddrNotAvailable)?, config).await
         })
     }
 }

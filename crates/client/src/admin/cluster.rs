@@ -2,7 +2,7 @@
 
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{
-    ApiVersionsRequest, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    ApiVersionsRequest, DescribeClusterRequest, MetadataRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
 };
 
 use super::Admin;
@@ -99,6 +99,32 @@ impl Admin {
                 id: response.cluster_id.to_string(),
                 controller: (response.controller_id >= 0).then_some(response.controller_id),
                 brokers: response.brokers.iter().map(broker).collect(),
+            })
+        });
+        match read.await {
+            Err(Error::UnsupportedVersion { .. }) if which == Endpoints::Brokers => {
+                self.describe_cluster_by_metadata().await
+            }
+            described => described,
+        }
+    }
+
+    /// For brokers before Kafka 2.8, which have no DescribeCluster.
+    async fn describe_cluster_by_metadata(&self) -> Result<ClusterDescription, Error> {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let read = self.client.call(Target::Any, &request).versions(1..).read(|response| {
+            check(response.error_code, None)?;
+            let brokers = response.brokers.iter().map(|broker| BrokerDescription {
+                id: broker.node_id,
+                host: broker.host.to_string(),
+                port: broker.port,
+                rack: broker.rack.as_deref().map(str::to_owned),
+                fenced: false,
+            });
+            Ok(ClusterDescription {
+                id: response.cluster_id.as_deref().unwrap_or_default().to_owned(),
+                controller: (response.controller_id >= 0).then_some(response.controller_id),
+                brokers: brokers.collect(),
             })
         });
         read.await

@@ -9,6 +9,7 @@ use milena_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
+use super::topics::again_elsewhere;
 use super::{Admin, Outcomes};
 use crate::call::Target;
 use crate::error::{Error, check};
@@ -277,6 +278,7 @@ impl Admin {
                 validate_only,
             };
             let read = self.client.call(target, &request).read(|response| {
+                again_elsewhere(response.responses.iter().map(|outcome| outcome.error_code))?;
                 let mut outcomes = response.responses.iter();
                 Ok(outcomes
                     .next()

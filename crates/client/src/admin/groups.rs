@@ -12,6 +12,7 @@ use milena_protocol::{ErrorCode, Message, Reader};
 use super::{Admin, Outcomes, TopicPartition};
 use crate::call::Target;
 use crate::coordinators::CoordinatorKind;
+use crate::downgrade;
 use crate::error::{Error, check};
 
 /// The protocol type of groups of consumers.
@@ -91,9 +92,10 @@ impl Admin {
             states_filter: states.iter().map(|state| state.as_str().into()).collect(),
             types_filter: kinds.iter().map(|kind| kind.as_str().into()).collect(),
         };
-        let mut groups: Vec<GroupListing> = Vec::new();
-        for broker in self.brokers().await? {
-            let read = self.client.call(Target::Broker(broker), &request).read(|response| {
+        let oldest = if states.is_empty() { 0 } else { 4 };
+        let list = |broker| {
+            let call = self.client.call(Target::Broker(broker), &request).versions(oldest..);
+            call.downgrade(downgrade::list_groups).read(|response| {
                 check(response.error_code, None)?;
                 let listing = |group: &milena_protocol::messages::list_groups_response::ListedGroup<'_>| GroupListing {
                     id: group.group_id.to_string(),
@@ -102,9 +104,12 @@ impl Admin {
                     kind: group.group_type.to_string(),
                 };
                 Ok(response.groups.iter().map(listing).collect::<Vec<_>>())
-            });
-            groups.extend(read.await?);
-        }
+            })
+        };
+        let mut groups = self.of_all_brokers(list).await?;
+        // A broker that reports no types has ignored their filter, and has only classic groups.
+        let wants_classic = kinds.is_empty() || kinds.iter().any(|kind| kind.eq_ignore_ascii_case("classic"));
+        groups.retain(|group| wants_classic || !group.kind.is_empty());
         groups.sort_by(|one, other| one.id.cmp(&other.id));
         groups.dedup_by(|one, other| one.id == other.id);
         Ok(groups)
@@ -163,17 +168,17 @@ impl Admin {
     /// # Errors
     /// `UNKNOWN_MEMBER_ID` when the group has no such member.
     pub async fn remove_member(&self, group: &str, member: &MemberName) -> Result<(), Error> {
-        let (member_id, group_instance_id) = match member {
-            MemberName::Id(id) => (id.as_str().into(), None),
-            MemberName::Instance(instance) => ("".into(), Some(instance.as_str().into())),
+        let (member_id, group_instance_id, oldest) = match member {
+            MemberName::Id(id) => (id.as_str().into(), None, 0),
+            MemberName::Instance(instance) => ("".into(), Some(instance.as_str().into()), 3),
         };
         let reason = Some("member was removed by an admin".into());
         let members = vec![MemberIdentity { member_id, group_instance_id, reason }];
         let request = LeaveGroupRequest { group_id: group.into(), members, ..Default::default() };
         let call = self.client.call(Target::Coordinator(CoordinatorKind::Group, group), &request);
-        let read = call.versions(3..).read(|response| {
+        let read = call.versions(oldest..).downgrade(downgrade::leave_group).read(|response| {
             check(response.error_code, None)?;
-            check(response.members.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?.error_code, None)
+            response.members.iter().try_for_each(|member| check(member.error_code, None))
         });
         read.await
     }

@@ -1,23 +1,54 @@
 //! Questions about partitions that their leaders answer: one request a leader, and again for those partitions whose
 //! leader was another by then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use futures_util::future::join_all;
 use milena_protocol::ErrorCode;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Admin, Outcomes, TopicPartition};
 use crate::call::Target;
 use crate::error::Error;
+use crate::metadata::Topic;
 
 /// What is asked about partitions.
 pub(super) type Asked<V> = Vec<(TopicPartition, V)>;
 
+/// A partition that has no final result yet.
+struct Open<V> {
+    value: V,
+    /// Why its last attempt failed.
+    last: Option<Error>,
+}
+
+/// The state of one call.
+struct Progress<V, T> {
+    open: BTreeMap<TopicPartition, Open<V>>,
+    done: Outcomes<TopicPartition, T>,
+}
+
+impl<V, T> Progress<V, T> {
+    /// Records an attempt's result. With `retry`, an error leaves the partition open.
+    fn record(&mut self, partition: TopicPartition, result: Result<T, Error>, retry: bool) {
+        let Some(open) = self.open.get_mut(&partition) else { return };
+        match result {
+            Err(error) if retry => open.last = Some(error),
+            result => {
+                self.open.remove(&partition);
+                self.done.push((partition, result));
+            }
+        }
+    }
+}
+
 impl Admin {
-    /// Has `ask` ask the leaders until each partition has an answer that stands, or time is up. A partition that does not
-    /// exist is not waited for.
+    /// Sends a request to all leaders at once with `ask`, which tries once. Partitions that fail go to their leaders of that time
+    /// again, until `default.api.timeout.ms` is over. A partition that the metadata does not list fails at once.
     pub(super) async fn of_leaders<V, T, F>(
         &self,
+        api: &str,
         asked: Asked<V>,
         ask: impl Fn(i32, Asked<V>) -> F,
     ) -> Outcomes<TopicPartition, T>
@@ -25,77 +56,89 @@ impl Admin {
         V: Clone,
         F: Future<Output = Result<Outcomes<TopicPartition, T>, Error>>,
     {
-        let until = Instant::now() + self.client.config().api_timeout;
-        let mut done: Outcomes<TopicPartition, T> = Vec::new();
-        let mut open = asked;
+        let within = self.client.config().api_timeout;
+        let until = Instant::now() + within;
+        let open = asked.into_iter().map(|(partition, value)| (partition, Open { value, last: None })).collect();
+        let mut progress = Progress { open, done: Vec::new() };
         for failures in 1.. {
-            let mut failed = BTreeMap::new();
-            let (by_leader, leaderless) = self.by_leader(open).await;
-            for (partition, error, value) in leaderless {
-                failed.insert(partition, (error, value));
+            let Ok(by_leader) = timeout_at(until, self.by_leader(&mut progress)).await else { break };
+            let mut requests = Vec::new();
+            for (leader, asked) in &by_leader {
+                requests.push(timeout_at(until, ask(*leader, asked.clone())));
             }
-            for (leader, asked) in by_leader {
-                let outcomes = ask(leader, asked.clone()).await;
-                let mut values: BTreeMap<TopicPartition, V> = asked.into_iter().collect();
-                match outcomes {
-                    Ok(outcomes) => {
-                        for (partition, outcome) in outcomes {
-                            match (outcome, values.remove(&partition)) {
-                                (Err(error), Some(value)) => drop(failed.insert(partition, (error, value))),
-                                (outcome, _) => done.push((partition, outcome)),
-                            }
-                        }
-                        // What a server leaves out it does not know.
-                        let unknown = || Error::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-                        failed.extend(values.into_iter().map(|(partition, value)| (partition, (unknown(), value))));
-                    }
-                    Err(error) => {
-                        failed.extend(values.into_iter().map(|(partition, value)| (partition, (error.clone(), value))));
-                    }
-                }
+            for (asked, response) in by_leader.into_values().zip(join_all(requests).await) {
+                let response = response.unwrap_or_else(|_| Err(Error::timeout(api, within, None)));
+                self.record_response(&mut progress, asked, response);
             }
             let wait = self.client.config().retry_backoff.after(failures);
-            let is_late = Instant::now() + wait >= until;
-            open = Vec::new();
-            for (partition, (error, value)) in failed {
-                if is_late || !is_worth_another_try(&error) {
-                    done.push((partition, Err(error)));
-                } else {
-                    self.client.note_error(Target::Leader(&partition.topic, partition.partition), &error);
-                    open.push((partition, value));
-                }
-            }
-            if open.is_empty() {
+            if progress.open.is_empty() || Instant::now() + wait >= until {
                 break;
             }
             sleep(wait).await;
         }
+        let Progress { open, mut done } = progress;
+        done.extend(open.into_iter().map(|(partition, open)| match open.last {
+            Some(error @ (Error::Broker { .. } | Error::Timeout { .. })) => (partition, Err(error)),
+            last => (partition, Err(Error::timeout(api, within, last))),
+        }));
         done.sort_by(|(one, _), (other, _)| one.cmp(other));
         done
     }
 
-    /// The partitions by leader, and those without.
-    async fn by_leader<V>(&self, asked: Asked<V>) -> (BTreeMap<i32, Asked<V>>, Vec<(TopicPartition, Error, V)>) {
+    fn record_response<V, T>(
+        &self,
+        progress: &mut Progress<V, T>,
+        asked: Asked<V>,
+        response: Result<Outcomes<TopicPartition, T>, Error>,
+    ) {
+        let (mut results, missing) = match response {
+            // What a server leaves out it does not know.
+            Ok(results) => (results.into_iter().collect(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
+            Err(error) => (BTreeMap::new(), error),
+        };
+        for (partition, _) in asked {
+            let result = results.remove(&partition).unwrap_or_else(|| Err(missing.clone()));
+            if let Err(error) = &result {
+                self.client.note_error(Target::Leader(&partition.topic, partition.partition), error);
+            }
+            let retry = result.as_ref().is_err_and(Error::is_retriable_at_new_leader);
+            progress.record(partition, result, retry);
+        }
+    }
+
+    /// The open partitions by leader. Those without one get their error in `progress`.
+    async fn by_leader<V: Clone, T>(&self, progress: &mut Progress<V, T>) -> BTreeMap<i32, Asked<V>> {
+        let mut topics = BTreeMap::<Arc<str>, Asked<V>>::new();
+        for (partition, open) in &progress.open {
+            topics.entry(Arc::clone(&partition.topic)).or_default().push((partition.clone(), open.value.clone()));
+        }
         let known = self.client.known();
-        let topics: BTreeSet<&str> = asked.iter().map(|(partition, _)| &*partition.topic).collect();
-        if topics.len() > 1 && topics.iter().any(|topic| known.topic(topic).is_none()) {
+        if topics.len() > 1 && topics.keys().any(|topic| known.topic(topic).is_none()) {
             // One question for all; what goes wrong is told by those that follow.
             let _ = self.client.all_topics().await;
         }
-        let (mut by_leader, mut without) = (BTreeMap::<i32, Asked<V>>::new(), Vec::new());
-        for (partition, value) in asked {
-            match self.leader(&partition).await {
-                Ok(leader) => by_leader.entry(leader).or_default().push((partition, value)),
-                Err(error) => without.push((partition, error, value)),
+        let mut by_leader = BTreeMap::<i32, Asked<V>>::new();
+        for (name, asked) in topics {
+            let topic = self.client.topic(&name, false).await;
+            for (partition, value) in asked {
+                match topic.clone().and_then(|topic| leader(&topic, partition.partition)) {
+                    Ok(leader) => by_leader.entry(leader).or_default().push((partition, value)),
+                    Err(error) => {
+                        self.client.note_error(Target::Leader(&name, partition.partition), &error);
+                        let retry = is_worth_another_try(&error);
+                        progress.record(partition, Err(error), retry);
+                    }
+                }
             }
         }
-        (by_leader, without)
+        by_leader
     }
 
     /// Waits until a partition has a leader; not for one that does not exist.
     pub(super) async fn has_leader(&self, partition: &TopicPartition) -> Result<(), Error> {
         let found = self.patiently("Metadata", || async move {
-            match self.leader(partition).await {
+            let topic = self.client.topic(&partition.topic, false).await;
+            match topic.and_then(|topic| leader(&topic, partition.partition)) {
                 Err(error) if is_worth_another_try(&error) => {
                     self.client.note_error(Target::Leader(&partition.topic, partition.partition), &error);
                     Err(error)
@@ -105,15 +148,14 @@ impl Admin {
         });
         found.await?.map(drop)
     }
-
-    async fn leader(&self, partition: &TopicPartition) -> Result<i32, Error> {
-        let topic = self.client.topic(&partition.topic, false).await?;
-        let known = topic.partition(partition.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        Ok(known.leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?)
-    }
 }
 
+fn leader(topic: &Topic, partition: i32) -> Result<i32, Error> {
+    let known = topic.partition(partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    Ok(known.leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?)
+}
+
+/// Whether to look a partition's leader up again after this error.
 fn is_worth_another_try(error: &Error) -> bool {
-    let timed_out = matches!(error, Error::Timeout { .. });
-    error.is_retriable() && !timed_out && error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    error.is_retriable() && error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }

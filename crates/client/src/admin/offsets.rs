@@ -1,6 +1,8 @@
 //! The offsets that groups have committed.
 
-use milena_protocol::ErrorCode;
+use std::sync::Arc;
+
+use milena_protocol::messages::OffsetFetchResponse;
 use milena_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -8,10 +10,12 @@ use milena_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use milena_protocol::{ErrorCode, Uuid};
 
 use super::{Admin, Outcomes, TopicPartition, by_topic};
 use crate::call::Target;
 use crate::coordinators::CoordinatorKind;
+use crate::downgrade;
 use crate::error::{Error, check};
 
 /// The newest version that names topics rather than giving their ids.
@@ -46,25 +50,11 @@ impl Admin {
             ..Default::default()
         };
         let call =
-            self.client.call(Target::Coordinator(CoordinatorKind::Group, group), &request).versions(8..=WITH_NAMES);
-        let read = call.read(|response| {
-            let group = response.groups.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-            check(group.error_code, None)?;
+            self.client.call(Target::Coordinator(CoordinatorKind::Group, group), &request).versions(2..=WITH_NAMES);
+        let read = call.downgrade(downgrade::offset_fetch).read(|response| {
             let mut offsets = Vec::new();
-            for topic in &group.topics {
-                for partition in &topic.partitions {
-                    check(partition.error_code, None)?;
-                    if partition.committed_offset < 0 {
-                        continue;
-                    }
-                    let epoch = partition.committed_leader_epoch;
-                    let committed = CommittedOffset {
-                        offset: partition.committed_offset,
-                        leader_epoch: (epoch >= 0).then_some(epoch),
-                        metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
-                    };
-                    offsets.push((TopicPartition::new(topic.name.as_ref(), partition.partition_index), committed));
-                }
+            for (partition, committed) in fetched_offsets(&response, |name, _| name.into())? {
+                offsets.extend(committed?.map(|committed| (partition, committed)));
             }
             offsets.sort_by(|(one, _), (other, _)| one.cmp(other));
             Ok(offsets)
@@ -138,6 +128,40 @@ impl Admin {
         });
         read.await
     }
+}
+
+/// The offsets in an OffsetFetch response of any version for one group. `name` maps a topic's name and id to its name.
+pub(crate) fn fetched_offsets(
+    response: &OffsetFetchResponse<'_>,
+    name: impl Fn(&str, Uuid) -> Arc<str>,
+) -> Result<Outcomes<TopicPartition, Option<CommittedOffset>>, Error> {
+    let committed = |code: i16, offset: i64, epoch: i32, metadata: Option<&str>| {
+        check(code, None)?;
+        let (leader_epoch, metadata) = ((epoch >= 0).then_some(epoch), metadata.unwrap_or_default().to_owned());
+        Ok((offset >= 0).then_some(CommittedOffset { offset, leader_epoch, metadata }))
+    };
+    let mut offsets = Vec::new();
+    // Up to v7.
+    check(response.error_code, None)?;
+    for topic in &response.topics {
+        offsets.extend(topic.partitions.iter().map(|p| {
+            let offset = committed(p.error_code, p.committed_offset, p.committed_leader_epoch, p.metadata.as_deref());
+            (TopicPartition::new(topic.name.as_ref(), p.partition_index), offset)
+        }));
+    }
+    // From v8 on.
+    for group in &response.groups {
+        check(group.error_code, None)?;
+        for topic in &group.topics {
+            let name = name(&topic.name, topic.topic_id);
+            offsets.extend(topic.partitions.iter().map(|p| {
+                let offset =
+                    committed(p.error_code, p.committed_offset, p.committed_leader_epoch, p.metadata.as_deref());
+                (TopicPartition::new(Arc::clone(&name), p.partition_index), offset)
+            }));
+        }
+    }
+    Ok(offsets)
 }
 
 /// What became of each partition. A coordinator that is none any more, or not yet, has decided nothing.

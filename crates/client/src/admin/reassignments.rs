@@ -8,7 +8,7 @@ use milena_protocol::messages::alter_partition_reassignments_request::{
 use milena_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use milena_protocol::messages::{ListPartitionReassignmentsRequest, elect_leaders_response};
 
-use super::topics::CONTROLLER_TIMEOUT;
+use super::topics::{CONTROLLER_TIMEOUT, again_elsewhere};
 use super::{Admin, Outcomes, TopicPartition, by_topic};
 use crate::call::Target;
 use crate::error::{Error, check};
@@ -65,6 +65,8 @@ impl Admin {
         let first = if kind == ElectionType::Preferred { 0 } else { 1 };
         let read = self.client.call(Target::Controller, &request).versions(first..).read(|response| {
             check(response.error_code, None)?;
+            let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+            again_elsewhere(results.map(|result| result.error_code))?;
             let all = response.replica_election_results.iter().flat_map(|topic| {
                 topic.partition_result.iter().map(|result: &elect_leaders_response::PartitionResult<'_>| {
                     let partition = TopicPartition::new(topic.topic.as_ref(), result.partition_id);

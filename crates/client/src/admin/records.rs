@@ -71,7 +71,8 @@ impl Admin {
         asked: Vec<(TopicPartition, OffsetSpec)>,
         isolation_level: i8,
     ) -> Outcomes<TopicPartition, ListedOffset> {
-        self.of_leaders(asked, |leader, asked| self.list_offsets_of(leader, isolation_level, asked)).await
+        self.of_leaders("ListOffsets", asked, |leader, asked| self.list_offsets_of(leader, isolation_level, asked))
+            .await
     }
 
     async fn list_offsets_of(
@@ -97,7 +98,7 @@ impl Admin {
             timeout_ms: CONTROLLER_TIMEOUT,
         };
         let first = asked.iter().map(|(_, spec)| spec.asked().1).max().unwrap_or(1);
-        let read = self.client.call(Target::Broker(leader), &request).versions(first..).read(|response| {
+        let read = self.client.call(Target::Broker(leader), &request).versions(first..).once().read(|response| {
             let all = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|found| {
                     let listed = ListedOffset {
@@ -116,7 +117,7 @@ impl Admin {
 
     /// Deletes the records before these offsets; -1 stands for all. What stays begins at the offsets that come back.
     pub async fn delete_records(&self, before: Vec<(TopicPartition, i64)>) -> Outcomes<TopicPartition, i64> {
-        self.of_leaders(before, |leader, before| self.delete_records_of(leader, before)).await
+        self.of_leaders("DeleteRecords", before, |leader, before| self.delete_records_of(leader, before)).await
     }
 
     async fn delete_records_of(&self, leader: i32, before: Asked<i64>) -> Result<Outcomes<TopicPartition, i64>, Error> {
@@ -128,7 +129,7 @@ impl Admin {
         };
         let request =
             DeleteRecordsRequest { topics: topics.into_iter().map(topic).collect(), timeout_ms: CONTROLLER_TIMEOUT };
-        let read = self.client.call(Target::Broker(leader), &request).read(|response| {
+        let read = self.client.call(Target::Broker(leader), &request).once().read(|response| {
             let all = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|deleted| {
                     let partition = TopicPartition::new(topic.name.as_ref(), deleted.partition_index);

@@ -20,10 +20,13 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::{Admin, Outcomes};
 use crate::call::Target;
+use crate::downgrade;
 use crate::error::{Error, check};
 
 /// How long the controller may take to carry a change out, milliseconds.
 pub(super) const CONTROLLER_TIMEOUT: i32 = 30_000;
+/// First version of CreateTopics that can leave partitions and replicas to the cluster (KIP-464).
+const CREATE_WITH_DEFAULTS: i16 = 4;
 /// How many partitions one answer about topics may describe.
 const PARTITIONS_AT_ONCE: i32 = 2000;
 
@@ -240,19 +243,25 @@ impl Admin {
         topics: Vec<NewTopic>,
         validate_only: bool,
     ) -> Result<Outcomes<String, CreatedTopic>, Error> {
+        let uses_defaults = |topic: &NewTopic| {
+            topic.assignments.is_empty() && (topic.partitions.is_none() || topic.replication_factor.is_none())
+        };
+        let oldest = if topics.iter().any(uses_defaults) { CREATE_WITH_DEFAULTS } else { 0 };
+        let requested: BTreeMap<String, _> =
+            topics.iter().map(|topic| (topic.name.clone(), requested_size(topic))).collect();
         let request = CreateTopicsRequest {
             topics: topics.into_iter().map(creatable).collect(),
             timeout_ms: CONTROLLER_TIMEOUT,
             validate_only,
         };
-        let read = self.client.call(Target::Controller, &request).read(|response| {
+        let read = self.client.call(Target::Controller, &request).versions(oldest..).read(|response| {
             again_elsewhere(response.topics.iter().map(|topic| topic.error_code))?;
             let outcome = |topic: &milena_protocol::messages::create_topics_response::CreatableTopicResult<'_>| {
-                let created = CreatedTopic {
-                    id: topic.topic_id,
-                    partitions: topic.num_partitions,
-                    replication_factor: topic.replication_factor,
-                };
+                // Responses before v5 (Kafka 2.4) have neither number.
+                let requested = requested.get(&*topic.name).filter(|_| topic.num_partitions < 0);
+                let (partitions, replication_factor) =
+                    requested.copied().unwrap_or((topic.num_partitions, topic.replication_factor));
+                let created = CreatedTopic { id: topic.topic_id, partitions, replication_factor };
                 let refused = check(topic.error_code, topic.error_message.as_deref());
                 (topic.name.to_string(), refused.map(|()| created))
             };
@@ -272,14 +281,15 @@ impl Admin {
             topic_names: names.iter().map(|name| Cow::Owned(name.clone())).collect(),
             timeout_ms: CONTROLLER_TIMEOUT,
         };
-        let read = self.client.call(Target::Controller, &request).read(|response| {
-            again_elsewhere(response.responses.iter().map(|topic| topic.error_code))?;
-            let outcome = |topic: &milena_protocol::messages::delete_topics_response::DeletableTopicResult<'_>| {
-                let name = topic.name.as_deref().unwrap_or_default().to_owned();
-                (name, check(topic.error_code, topic.error_message.as_deref()))
-            };
-            Ok(response.responses.iter().map(outcome).collect())
-        });
+        let read =
+            self.client.call(Target::Controller, &request).downgrade(downgrade::delete_topics).read(|response| {
+                again_elsewhere(response.responses.iter().map(|topic| topic.error_code))?;
+                let outcome = |topic: &milena_protocol::messages::delete_topics_response::DeletableTopicResult<'_>| {
+                    let name = topic.name.as_deref().unwrap_or_default().to_owned();
+                    (name, check(topic.error_code, topic.error_message.as_deref()))
+                };
+                Ok(response.responses.iter().map(outcome).collect())
+            });
         read.await
     }
 
@@ -319,6 +329,14 @@ impl Admin {
 pub(super) fn again_elsewhere(codes: impl IntoIterator<Item = i16>) -> Result<(), Error> {
     let elsewhere = codes.into_iter().find(|code| *code == ErrorCode::NOT_CONTROLLER.0);
     elsewhere.map_or(Ok(()), |code| check(code, None))
+}
+
+/// The number of partitions and the replication factor that a topic asks for; -1 for a default.
+fn requested_size(topic: &NewTopic) -> (i32, i16) {
+    match topic.assignments.first() {
+        Some(replicas) => (topic.assignments.len() as i32, replicas.len() as i16),
+        None => (topic.partitions.unwrap_or(-1), topic.replication_factor.unwrap_or(-1)),
+    }
 }
 
 fn creatable(topic: NewTopic) -> CreatableTopic<'static> {

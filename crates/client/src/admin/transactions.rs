@@ -95,9 +95,8 @@ impl Admin {
             TransactionFilter { longer_than: Some(_), .. } => 1,
             _ => 0,
         };
-        let mut transactions = Vec::new();
-        for broker in self.brokers().await? {
-            let read = self.client.call(Target::Broker(broker), &request).versions(first..).read(|response| {
+        let list = |broker| {
+            self.client.call(Target::Broker(broker), &request).versions(first..).read(move |response| {
                 check(response.error_code, None)?;
                 let listing = |listed: &milena_protocol::messages::list_transactions_response::TransactionState<'_>| {
                     TransactionListing {
@@ -108,10 +107,9 @@ impl Admin {
                     }
                 };
                 Ok(response.transaction_states.iter().map(listing).collect::<Vec<_>>())
-            });
-            transactions.extend(read.await?);
-        }
-        Ok(transactions)
+            })
+        };
+        self.of_all_brokers(list).await
     }
 
     /// Describes the transactions of transactional ids.

@@ -8,18 +8,17 @@ use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, O
 use milena_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use milena_protocol::{ErrorCode, Uuid};
 
-use crate::admin::{CommittedOffset, Outcomes, by_topic};
+use crate::admin::{CommittedOffset, Outcomes, by_topic, fetched_offsets};
 use crate::call::Target;
 use crate::client::Client;
 use crate::coordinators::CoordinatorKind;
+use crate::downgrade;
 use crate::error::{Error, check};
 use crate::producer::GroupMetadata;
 use crate::topic_partition::TopicPartition;
 
 /// Last version of both requests that names topics rather than giving their ids.
 const WITH_NAMES: i16 = 9;
-/// First version of OffsetFetch that asks for several groups.
-const SEVERAL_GROUPS: i16 = 8;
 
 /// The topics of a request by name and id; ids only where all are known.
 struct Topics {
@@ -141,21 +140,6 @@ pub(super) async fn fetch(
     };
     let request = OffsetFetchRequest { groups: vec![asked], require_stable: true, ..Default::default() };
     let target = Target::Coordinator(CoordinatorKind::Group, &group.group);
-    let call = client.call(target, &request).versions(SEVERAL_GROUPS..=topics.last_version).once();
-    let read = call.read(|response| {
-        let group = response.groups.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        check(group.error_code, None)?;
-        let all = group.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |found| (topic, found)));
-        let outcome = all.map(|(topic, found)| {
-            let name = topics.name(&topic.name, topic.topic_id);
-            let committed = (found.committed_offset >= 0).then(|| CommittedOffset {
-                offset: found.committed_offset,
-                leader_epoch: (found.committed_leader_epoch >= 0).then_some(found.committed_leader_epoch),
-                metadata: found.metadata.as_deref().unwrap_or_default().to_owned(),
-            });
-            (TopicPartition::new(name, found.partition_index), check(found.error_code, None).map(|()| committed))
-        });
-        Ok(outcome.collect())
-    });
-    read.await
+    let call = client.call(target, &request).versions(..=topics.last_version).downgrade(downgrade::offset_fetch).once();
+    call.read(|response| fetched_offsets(&response, |name, id| topics.name(name, id))).await
 }

@@ -204,7 +204,7 @@ impl ConsumerBuilder {
     /// # Errors
     /// [`Error::Config`] for a value that the property can't have.
     pub fn property(&mut self, key: &str, value: &str) -> Result<bool, Error> {
-        let config = &mut self.config;
+        let (config, value) = (&mut self.config, value.trim_ascii());
         match key {
             "group.id" => config.group = Some(value.to_owned()),
             "enable.auto.commit" => {
@@ -313,5 +313,15 @@ mod tests {
         assert!(builder.clone().set("enable.auto.commit", "true").unwrap().build().is_err());
         assert!(builder.clone().group_id("").build().is_err());
         assert!(builder.build().is_ok());
+    }
+
+    #[test]
+    fn values_may_have_blanks_and_any_letter_case() {
+        let client = Client::builder().bootstrap_servers("a:1").build().unwrap();
+        let properties =
+            [("group.id", "g \t"), ("group.instance.id", "i "), ("client.rack", "r "), ("check.crcs", "False ")];
+        let config = client.consumer().properties(properties).unwrap().config;
+        assert_eq!((config.group.as_deref(), config.membership.instance.as_deref()), (Some("g"), Some("i")));
+        assert_eq!((&*config.rack, config.check_crcs), ("r", false));
     }
 }

@@ -67,11 +67,6 @@ impl Session {
         self.told.get(&slot)
     }
 
-    /// All partitions that were told of.
-    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.told.keys().copied()
-    }
-
     /// Whether topics may be named by their ids.
     pub(super) fn has_ids(&self) -> bool {
         let all = self.told.values().chain(self.changes.values().flatten());

@@ -1,8 +1,8 @@
 //! What the answers of brokers mean for the partitions of a consumer.
 
 use bytes::Bytes;
-use milena_protocol::messages::FetchRequest;
 use milena_protocol::messages::fetch_response::PartitionData;
+use milena_protocol::messages::{FetchRequest, FetchResponse};
 use milena_protocol::{ErrorCode, Records};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -15,6 +15,7 @@ use super::range::Range;
 use crate::call::Target;
 use crate::connection::decode;
 use crate::error::Error;
+use crate::metadata::{Broker, LeaderHint};
 use crate::metrics::ms;
 
 /// What is said of the member that asks rather than of what it asks for.
@@ -30,12 +31,11 @@ impl Fetcher {
         link.session.failed();
         link.failures += 1;
         link.not_before = Some(now + self.client.config().retry_backoff.after(link.failures));
-        let fatal = !error.is_retriable();
-        let slots: Vec<Slot> = link.session.slots().collect();
+        let fatal = !error.is_retriable_at_new_leader();
+        // Not only those of the session: a broker that was never reached has none.
+        let at_broker = self.partitions.assigned().filter(|(_, partition)| partition.at == Some(broker));
+        let slots: Vec<Slot> = at_broker.map(|(slot, _)| slot).collect();
         for slot in slots {
-            if self.partitions.get(slot).at != Some(broker) {
-                continue;
-            }
             if fatal {
                 self.fail(slot, error.clone());
             } else {
@@ -73,6 +73,7 @@ impl Fetcher {
             return self.session_lost(broker, code, now);
         }
         link.failures = 0;
+        let (mut hinted, mut hints) = (Vec::new(), Vec::new());
         for topic in &response.responses {
             for data in &topic.partitions {
                 let Some(link) = self.links.get(&broker) else { return };
@@ -84,11 +85,33 @@ impl Fetcher {
                 if !self.partitions.current(slot, reading) || self.partitions.get(slot).state != State::Ready {
                     continue;
                 }
-                match ErrorCode(data.error_code) {
+                let code = ErrorCode(data.error_code);
+                let (leader, epoch) = (data.current_leader.leader_id, data.current_leader.leader_epoch);
+                if matches!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
+                    && let Some(hint) = LeaderHint::new(&told.topic, told.partition, leader, epoch)
+                {
+                    hinted.push(slot);
+                    hints.push(hint);
+                }
+                match code {
                     ErrorCode::NONE => self.came(slot, broker, frame, data, now),
                     code => self.refused(slot, offset, code, now),
                 }
             }
+        }
+        if !hints.is_empty() {
+            self.follow_leader_hints(&hinted, &hints, &response);
+        }
+    }
+
+    /// Fetches rejected partitions from their new leaders, without backoff (KIP-951).
+    fn follow_leader_hints(&mut self, slots: &[Slot], hints: &[LeaderHint], response: &FetchResponse<'_>) {
+        let endpoints = response.node_endpoints.iter();
+        let endpoints: Vec<_> =
+            endpoints.map(|node| Broker::new(node.node_id, &node.host, node.port, node.rack.as_deref())).collect();
+        self.client.apply_leader_hints(hints, &endpoints);
+        for slot in slots {
+            self.partitions.change(*slot).not_before = None;
         }
     }
 
@@ -161,7 +184,9 @@ impl Fetcher {
         let found = match found {
             Ok(found) => found,
             // As Kafka's client does, what a server can't name is asked again.
-            Err(error) if error.is_retriable() || error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR) => {
+            Err(error)
+                if error.is_retriable_at_new_leader() || error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR) =>
+            {
                 tracing::debug!(partition = %partition.name, %error, "its position is not known yet");
                 self.look_elsewhere(slot);
                 return self.back_off(slot, now);

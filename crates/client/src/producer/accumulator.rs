@@ -234,7 +234,13 @@ impl Accumulator {
         let known = &mut state.topics[place];
         let partitions = known.queues.len().max(topic.partitions.len());
         known.queues.resize_with(partitions, Queue::default);
+        known.sticky.leave_if(|partition| topic.leader(partition).is_none());
         known.topic = topic;
+    }
+
+    /// The most partitions that a topic has had.
+    pub(super) fn partition_queues(&self, place: usize) -> usize {
+        self.state.lock().topics[place].queues.len()
     }
 
     /// A topic by its place.

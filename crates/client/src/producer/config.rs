@@ -53,6 +53,7 @@ pub(super) struct ProducerConfig {
     pub(super) adaptive: bool,
     pub(super) transactional_id: Option<String>,
     pub(super) transaction_timeout: Duration,
+    pub(super) create_topics: bool,
 }
 
 /// Tokio rounds a deadline up to a millisecond, and its wait for it once more.
@@ -118,6 +119,7 @@ impl ProducerBuilder {
             adaptive: true,
             transactional_id: None,
             transaction_timeout: ms(60_000),
+            create_topics: true,
         };
         Self { client, config, set: BTreeSet::new(), levels: [None; 5] }
     }
@@ -186,6 +188,14 @@ impl ProducerBuilder {
         self
     }
 
+    /// Whether the cluster may create a topic that does not exist, or no longer does. It may by default, as for Kafka's producer.
+    /// Otherwise the records wait for the topic until they time out.
+    #[must_use]
+    pub fn auto_create_topics(mut self, allowed: bool) -> Self {
+        self.config.create_topics = allowed;
+        self
+    }
+
     set_by_name!("producer", "the client's");
 
     /// The producer. It needs to be inside a tokio runtime, where it starts its task.
@@ -240,7 +250,7 @@ impl ProducerBuilder {
     /// # Errors
     /// [`Error::Config`] for a value that the property can't have.
     pub fn property(&mut self, key: &str, value: &str) -> Result<bool, Error> {
-        let config = &mut self.config;
+        let (config, value) = (&mut self.config, value.trim_ascii());
         let size = |min: usize| number(key, value, min..=i32::MAX as usize);
         match key {
             "acks" => config.acks = acks(key, value)?,
@@ -263,6 +273,7 @@ impl ProducerBuilder {
             "partitioner.class" => config.partitioner = partitioner(key, value)?,
             "partitioner.ignore.keys" => config.ignore_keys = boolean(key, value)?,
             "partitioner.adaptive.partitioning.enable" => config.adaptive = boolean(key, value)?,
+            "transactional.id" if value.is_empty() => return Err(Error::config(key, "must not be empty")),
             "transactional.id" => config.transactional_id = Some(value.to_owned()),
             "transaction.timeout.ms" => config.transaction_timeout = millis(key, value)?,
             _ => return Ok(false),
@@ -292,5 +303,21 @@ fn acks(key: &str, value: &str) -> Result<Acks, Error> {
         "1" => Ok(Acks::Leader),
         "0" => Ok(Acks::None),
         _ => Err(Error::config(key, format!("`{value}` is none of all, 1 and 0"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_may_have_blanks_and_any_letter_case() {
+        let client = Client::builder().bootstrap_servers("a:1").build().unwrap();
+        let properties =
+            [("compression.type", "gzip \t"), ("transactional.id", "x "), ("enable.idempotence", "FALSE ")];
+        let config = client.producer().properties(properties).unwrap().config;
+        assert_eq!((config.compression, config.idempotence), (Compression::Gzip, false));
+        assert_eq!(config.transactional_id.as_deref(), Some("x"));
+        assert!(client.producer().set("transactional.id", " ").is_err());
     }
 }

@@ -95,6 +95,13 @@ impl Sticky {
         *self.current.get_or_insert_with(choose)
     }
 
+    /// Has the next record choose a new partition if the current one is unavailable.
+    pub(super) fn leave_if(&mut self, is_unavailable: impl FnOnce(i32) -> bool) {
+        if self.current.is_some_and(is_unavailable) {
+            *self = Self::default();
+        }
+    }
+
     /// A record of so many bytes went there. After a batch's worth of bytes another partition's turn comes, but not in the
     /// middle of a batch, unless it is long overdue.
     pub(super) fn added(&mut self, bytes: usize, batch_size: usize, batch_is_full: bool) {

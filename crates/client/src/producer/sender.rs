@@ -2,6 +2,7 @@
 //! that it waits for it waits for at once, and nothing it does blocks.
 
 mod link;
+mod metadata;
 mod partition;
 mod request;
 mod settle;
@@ -28,6 +29,7 @@ use crate::error::{Error, check};
 use crate::metadata::Topic;
 use crate::metrics::ms;
 use link::{Event, Link};
+use metadata::Refresh;
 use partition::Partition;
 use transaction::Transactional;
 
@@ -41,9 +43,6 @@ impl Drop for Sender {
         }
     }
 }
-
-/// Topics by place, each as it was learnt or with the reason why not.
-type Learnt = Vec<(usize, Result<Arc<Topic>, Error>)>;
 
 /// What is sent at once: a request for each broker, with one batch a partition.
 struct Round {
@@ -69,9 +68,7 @@ pub(super) struct Sender {
     transactional: Option<Transactional>,
     /// There is no more use in going on.
     failed: bool,
-    /// Topics to be learnt anew, and the try to do so.
-    stale: HashSet<usize>,
-    learning: Option<Waiting<Learnt>>,
+    refresh: Refresh,
     /// No new try of anything that has just failed before this.
     not_before: Option<Instant>,
     failures: u32,
@@ -103,8 +100,7 @@ impl Sender {
             identifying: None,
             transactional,
             failed: false,
-            stale: HashSet::new(),
-            learning: None,
+            refresh: Refresh::default(),
             not_before: None,
             failures: 0,
             expires_at,
@@ -123,12 +119,13 @@ impl Sender {
             self.go_on_with_transaction(now);
             let look_at = self.send_ready(now);
             self.go_on_with_transaction(now);
-            self.learn(now);
+            self.start_refresh(now);
             if self.is_over() {
                 return;
             }
-            let throttled = self.links.values().filter_map(|link| link.throttled(now)).min();
-            let dues = [look_at, self.not_before.filter(|at| *at > now), self.next_retry(now), throttled];
+            let paused = self.links.values().filter_map(|link| link.paused_until(now)).min();
+            let backoffs = [self.not_before, self.refresh.not_before].map(|until| until.filter(|at| *at > now));
+            let dues = [look_at, backoffs[0], backoffs[1], self.next_retry(now), paused];
             let until = dues.into_iter().flatten().fold(self.expires_at, Instant::min);
             self.accumulator.sender_waits(until);
             self.wait(until).await;
@@ -151,7 +148,7 @@ impl Sender {
             happened |= self.poll_links(cx);
             happened |= self.poll_identity(cx);
             happened |= self.poll_transaction(cx);
-            happened |= self.poll_learning(cx);
+            happened |= self.poll_refresh(cx);
             if happened || timer.as_mut().poll(cx).is_ready() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -178,9 +175,11 @@ impl Sender {
     fn not_connected(&mut self, broker: i32, error: &Error) {
         tracing::debug!(broker, %error, "no connection for producing");
         self.client.note_error(Target::Broker(broker), error);
-        for (key, topic) in self.accumulator.topics_led_by(broker) {
-            topic.expire();
-            self.stale.insert(key);
+        if let Some(link) = self.links.get_mut(&broker) {
+            link.not_before = Some(Instant::now() + self.client.config().retry_backoff.after(1));
+        }
+        for (place, topic) in self.accumulator.topics_led_by(broker) {
+            self.refresh.request(place, &topic);
         }
     }
 
@@ -260,13 +259,12 @@ impl Sender {
         again: bool,
         round: &mut Round,
     ) -> Option<i32> {
+        // Stale metadata stays in use during its refresh, so that one partition's trouble does not stall the others.
         if !topic.is_fresh(self.client.oldest()) {
-            self.stale.insert(key.0);
+            self.refresh.request(key.0, topic);
         }
-        let leader = topic.leader(key.1).filter(|_| !topic.is_expired());
-        let Some(broker) = leader else {
-            topic.expire();
-            self.stale.insert(key.0);
+        let Some(broker) = topic.leader(key.1) else {
+            self.refresh.request(key.0, topic);
             return None;
         };
         let partition = self.partitions.entry(key).or_default();
@@ -277,7 +275,7 @@ impl Sender {
             return None;
         }
         let link = self.links.entry(broker).or_default();
-        if link.in_flight.len() >= self.config.max_in_flight {
+        if link.in_flight.len() >= self.config.max_in_flight || link.not_before.is_some_and(|at| at > round.now) {
             return None;
         }
         let connection = link.connection(&self.client, broker)?;
@@ -380,46 +378,6 @@ impl Sender {
         metrics.records_per_request.record(f64::from(records));
     }
 
-    /// Learns topics that are out of date, unless that is under way.
-    fn learn(&mut self, now: Instant) {
-        if self.stale.is_empty() || self.learning.is_some() || !self.may_try(now) {
-            return;
-        }
-        let places: Vec<usize> = self.stale.drain().collect();
-        let topics: Vec<_> = places.into_iter().map(|place| (place, self.accumulator.topic(place))).collect();
-        let client = self.client.clone();
-        self.learning = Some(Box::pin(async move {
-            let mut learnt = Vec::with_capacity(topics.len());
-            for (place, topic) in topics {
-                learnt.push((place, client.topic(&topic.name, true).await));
-            }
-            learnt
-        }));
-    }
-
-    fn poll_learning(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(learning) = &mut self.learning else { return false };
-        let Poll::Ready(learnt) = learning.as_mut().poll(cx) else { return false };
-        self.learning = None;
-        let mut failed = false;
-        for (place, topic) in learnt {
-            match topic {
-                Ok(topic) => {
-                    failed |= topic.partitions.iter().any(|partition| partition.leader.is_none());
-                    self.accumulator.put_topic(topic);
-                }
-                Err(error) if error.is_retriable() => failed = true,
-                Err(error) => self.fail_topic(place, &error),
-            }
-        }
-        if failed {
-            self.back_off();
-        } else {
-            self.failures = 0;
-        }
-        true
-    }
-
     /// Asks for a producer id where one is needed.
     fn identify(&mut self, now: Instant) {
         if self.failed
@@ -460,7 +418,7 @@ impl Sender {
         match identity {
             Ok((identity, version_2)) => {
                 tracing::debug!(id = identity.id, epoch = identity.epoch, "producer id");
-                self.identity = Some(identity);
+                (self.identity, self.failures) = (Some(identity), 0);
                 if let Some(transactional) = &self.transactional {
                     transactional.shared.identified(identity, version_2);
                 }

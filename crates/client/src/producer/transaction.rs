@@ -21,6 +21,8 @@ use crate::topic_partition::TopicPartition;
 
 /// Last version of TxnOffsetCommit in which the group's partition must have been added to the transaction before.
 const OFFSETS_ADDED_BEFORE: i16 = 4;
+/// First version of TxnOffsetCommit that can fence a group member (KIP-447).
+const OFFSETS_OF_MEMBERS: i16 = 3;
 /// Last version of TxnOffsetCommit with topic names.
 const OFFSETS_BY_NAME: i16 = 5;
 
@@ -245,7 +247,8 @@ impl Transaction {
         self.0.send_any(record).await
     }
 
-    /// Commits offsets of a group as a part of the transaction, each that of the next record to read.
+    /// Commits offsets of a group as a part of the transaction, each that of the next record to read. Brokers before
+    /// Kafka 2.5 cannot check a member's generation, and need [`GroupMetadata::of`].
     ///
     /// ```no_run
     /// # use milena_client::{Consumer, Error, Producer, Record};
@@ -311,7 +314,10 @@ impl Transaction {
             group_instance_id: group.instance.as_deref().map(Into::into),
             topics: by_topic(offsets),
         };
-        let versions = if version_2 { OFFSETS_ADDED_BEFORE + 1..=OFFSETS_BY_NAME } else { 0..=OFFSETS_ADDED_BEFORE };
+        let is_member = group.generation >= 0 || !group.member.is_empty() || group.instance.is_some();
+        let oldest = if is_member { OFFSETS_OF_MEMBERS } else { 0 };
+        let versions =
+            if version_2 { OFFSETS_ADDED_BEFORE + 1..=OFFSETS_BY_NAME } else { oldest..=OFFSETS_ADDED_BEFORE };
         let target = Target::Coordinator(CoordinatorKind::Group, &group.group);
         let commit = client.call(target, &request).versions(versions).read(|response| {
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);

@@ -100,7 +100,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         super::check_known(&properties, "a producer", |key, value| known.property(key, value))?;
         let topic = super::find_topic(client, &arguments.topic, arguments.create).await;
         let topic = topic.with_context(|| format!("topic {}", arguments.topic))?;
-        let producer = producer.build()?;
+        let producer = producer.auto_create_topics(arguments.create).build()?;
         let is_transactional = connection.properties().any(|(key, _)| key == "transactional.id");
         let sink = match is_transactional {
             true => Sink::Transaction(producer.begin().await?),

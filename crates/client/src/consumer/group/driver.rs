@@ -19,9 +19,10 @@ use super::config::{GroupConfig, GroupProtocol};
 use super::membership::{Answer, Membership, Request, Step, Wanted};
 use crate::call::Target;
 use crate::client::Client;
-use crate::connection::{Pending, Reply};
+use crate::connection::Reply;
 use crate::connections::{Connections, Node};
 use crate::coordinators::CoordinatorKind;
+use crate::downgrade::{self, Downgrade};
 use crate::error::{Error, check};
 use crate::metadata::{Metadata, Topic};
 use crate::unless_dropped::UnlessDropped;
@@ -30,8 +31,6 @@ use crate::unless_dropped::UnlessDropped;
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 /// All versions that a broker may have.
 const ANY: RangeInclusive<i16> = 0..=i16::MAX;
-/// Versions of LeaveGroup that name several members.
-const LEAVE: RangeInclusive<i16> = 3..=i16::MAX;
 /// Versions of ConsumerGroupHeartbeat in which the member makes its id.
 const CONSUMER_HEARTBEAT: RangeInclusive<i16> = 1..=i16::MAX;
 /// First version of Metadata that answers for topic ids without names.
@@ -276,7 +275,7 @@ impl Driver {
             }
             Request::Leave(request) => {
                 // Never given up: a member that was expelled has forgotten its name, and could not say it again.
-                let reply = async { self.send(request, LEAVE, patience).await?.await }.await;
+                let reply = async { self.send(request, ANY, downgrade::leave_group, patience).await?.await }.await;
                 return self.hear(read(&reply).map(Answer::Leave));
             }
             Request::ConsumerHeartbeat(request) => {
@@ -298,7 +297,7 @@ impl Driver {
         versions: RangeInclusive<i16>,
         patience: Duration,
     ) -> Option<Result<Reply<R>, Error>> {
-        let sent = match self.unless_leaving(self.send(request, versions, patience)).await? {
+        let sent = match self.unless_leaving(self.send(request, versions, |_, _| None, patience)).await? {
             Ok(sent) => sent,
             Err(error) => return Some(Err(error)),
         };
@@ -315,13 +314,16 @@ impl Driver {
         &self,
         request: &R,
         versions: RangeInclusive<i16>,
+        downgrade: Downgrade<R>,
         patience: Duration,
-    ) -> Result<Pending<R>, Error> {
+    ) -> Result<impl Future<Output = Result<Reply<R>, Error>>, Error> {
         let coordinator = self.client.coordinator(CoordinatorKind::Group, &self.config.group).await?;
         let node = Node::Broker(coordinator.id);
         let connection = self.connections.get(node, &coordinator.host, coordinator.port).await?;
         let version = connection.versions().highest(R::KEY, &versions)?;
-        connection.send(request, version, patience).await
+        let older = downgrade(request, version);
+        let pending = connection.send(older.as_ref().unwrap_or(request), version, patience).await?;
+        Ok(async move { self.client.unless_gone(&coordinator, pending).await })
     }
 
     /// Gives the machine what has come of a request.

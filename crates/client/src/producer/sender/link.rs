@@ -29,6 +29,8 @@ pub(super) struct InFlight {
 pub(super) struct Link {
     connection: KeptConnection,
     pub(super) in_flight: VecDeque<InFlight>,
+    /// No new attempt to connect before this.
+    pub(super) not_before: Option<Instant>,
 }
 
 /// What came of something that the sender waits for.
@@ -61,9 +63,12 @@ impl Link {
         self.in_flight.push_back(InFlight { answer: Box::pin(answer), version, batches, throttle });
     }
 
-    /// Until when the broker wants to hear nothing.
-    pub(super) fn throttled(&self, now: Instant) -> Option<Instant> {
-        self.connection.open()?.throttle().until(now)
+    /// Until when nothing is sent, because the broker throttles or a connection has failed.
+    pub(super) fn paused_until(&self, now: Instant) -> Option<Instant> {
+        match self.connection.open() {
+            Some(connection) => connection.throttle().until(now),
+            None => self.not_before.filter(|at| *at > now),
+        }
     }
 
     /// The next thing that happened.

@@ -26,6 +26,8 @@ pub(super) struct Answered {
     pub(super) code: ErrorCode,
     pub(super) base_offset: i64,
     pub(super) append_time: i64,
+    /// Id and epoch of the current leader; -1 without a hint.
+    pub(super) leader: (i32, i32),
     pub(super) message: Option<Arc<str>>,
     pub(super) records: Vec<(i32, Option<Arc<str>>)>,
 }
@@ -105,6 +107,7 @@ fn answered(partition: &PartitionProduceResponse<'_>) -> Answered {
         code: ErrorCode(partition.error_code),
         base_offset: partition.base_offset,
         append_time: partition.log_append_time_ms,
+        leader: (partition.current_leader.leader_id, partition.current_leader.leader_epoch),
         message: text(&partition.error_message),
         records: partition
             .record_errors

@@ -14,7 +14,7 @@ use super::link::InFlight;
 use super::request::{self, Answered};
 use crate::connection::decode;
 use crate::error::Error;
-use crate::metadata::Topic;
+use crate::metadata::{LeaderHint, Topic};
 use crate::metrics::ms;
 use crate::producer::accumulator::OpenBatch;
 use crate::producer::batch::SealedBatch;
@@ -47,19 +47,29 @@ impl Sender {
         let mut answers = request::answers(&response, |name, id| {
             if name.is_empty() { ids.get(&id).copied() } else { places.get(name).copied() }
         });
+        let (mut hinted, mut hints) = (Vec::new(), Vec::new());
         for (topic, batch) in batches {
-            match answers.remove(&batch.key) {
-                Some(answer) => self.settle(&topic, batch, answer),
-                None => self.unanswered(vec![(topic, batch)], &ErrorCode::UNKNOWN_SERVER_ERROR.into()),
+            let Some(answer) = answers.remove(&batch.key) else {
+                self.unanswered(vec![(topic, batch)], &ErrorCode::UNKNOWN_SERVER_ERROR.into());
+                continue;
+            };
+            if is_about_leaders(answer.code)
+                && let Some(hint) = LeaderHint::new(&topic, batch.key.1, answer.leader.0, answer.leader.1)
+            {
+                hinted.push(batch.key.0);
+                hints.push(hint);
             }
+            self.settle(&topic, batch, answer);
+        }
+        if !hints.is_empty() {
+            self.follow_leader_hints(&hinted, &hints, &response);
         }
     }
 
     /// Nothing is known of these batches: each is sent again if that can help.
     fn unanswered(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
         for (topic, mut batch) in batches {
-            topic.expire();
-            self.stale.insert(batch.key.0);
+            self.refresh.request(batch.key.0, &topic);
             batch.in_doubt = true;
             self.came_back(&batch);
             self.retry_or_fail(batch, error.clone(), error.is_retriable());
@@ -104,8 +114,7 @@ impl Sender {
             }
             code => {
                 if is_about_leaders(code) {
-                    topic.expire();
-                    self.stale.insert(batch.key.0);
+                    self.refresh.request(batch.key.0, topic);
                 }
                 let failed = if answer.records.is_empty() {
                     Outcome::Failed { error: error(), records: None }

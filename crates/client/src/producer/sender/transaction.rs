@@ -13,6 +13,7 @@ use super::{Sender, Waiting};
 use crate::call::Target;
 use crate::client::Client;
 use crate::coordinators::CoordinatorKind;
+use crate::downgrade;
 use crate::error::{Error, check};
 use crate::producer::accumulator::Key;
 use crate::producer::sequences::Identity;
@@ -22,8 +23,6 @@ use crate::producer::transaction::{Phase, Transactions, is_fatal};
 const ADD_BY_CLIENT: i16 = 3;
 /// First version of EndTxn that begins a new epoch.
 const END_WITH_EPOCH: i16 = 5;
-/// First version of InitProducerId that takes the epoch to go on from.
-const INIT_WITH_EPOCH: i16 = 3;
 /// The feature whose level 2 lets partitions join a transaction by being written to.
 const FEATURE: &str = "transaction.version";
 
@@ -87,8 +86,7 @@ impl Transactional {
                 producer_epoch: before.map_or(-1, |before| before.epoch),
                 ..Default::default()
             };
-            let first = if before.is_some() { INIT_WITH_EPOCH } else { 0 };
-            let identity = client.call(target, &request).versions(first..).read(|response| {
+            let identity = client.call(target, &request).downgrade(downgrade::init_producer_id).read(|response| {
                 check(response.error_code, None)?;
                 Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
             });
@@ -185,7 +183,7 @@ impl Sender {
     fn ended(&mut self, commit: bool, ended: Next) {
         let Some(transactional) = &mut self.transactional else { return };
         match ended {
-            Ok(next) => self.identity = next.or(self.identity),
+            Ok(next) => (self.identity, self.failures) = (next.or(self.identity), 0),
             Err(error) if is_fatal(&error) => return self.fail_all(&error),
             // Asked again until it is known.
             Err(error) if error.is_retriable() => return self.back_off(),

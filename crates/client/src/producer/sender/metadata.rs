@@ -1,0 +1,93 @@
+//! Keeps the sender's topics up to date, from Metadata responses and from leader hints (KIP-951).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use milena_protocol::messages::ProduceResponse;
+use tokio::time::Instant;
+
+use super::{Sender, Waiting};
+use crate::error::Error;
+use crate::metadata::{Broker, LeaderHint, Topic};
+
+/// The result of a refresh for each topic, by its place in the accumulator.
+type Refreshed = Vec<(usize, Result<Arc<Topic>, Error>)>;
+
+/// The topics that need new metadata, and the request for it.
+#[derive(Default)]
+pub(super) struct Refresh {
+    stale: HashSet<usize>,
+    in_flight: Option<Waiting<Refreshed>>,
+    /// Refreshes in a row that failed or left a partition without a leader.
+    failures: u32,
+    pub(super) not_before: Option<Instant>,
+}
+
+impl Refresh {
+    /// Includes a topic in the next refresh.
+    pub(super) fn request(&mut self, place: usize, topic: &Topic) {
+        topic.expire();
+        self.stale.insert(place);
+    }
+}
+
+impl Sender {
+    pub(super) fn start_refresh(&mut self, now: Instant) {
+        let refresh = &mut self.refresh;
+        if refresh.stale.is_empty() || refresh.in_flight.is_some() || refresh.not_before.is_some_and(|at| at > now) {
+            return;
+        }
+        let topics: Vec<_> = refresh.stale.drain().map(|place| (place, self.accumulator.topic(place))).collect();
+        let (client, create) = (self.client.clone(), self.config.create_topics);
+        refresh.in_flight = Some(Box::pin(async move {
+            let mut refreshed = Vec::with_capacity(topics.len());
+            for (place, topic) in topics {
+                refreshed.push((place, client.topic(&topic.name, create).await));
+            }
+            refreshed
+        }));
+    }
+
+    /// Whether a refresh has ended.
+    pub(super) fn poll_refresh(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(in_flight) = &mut self.refresh.in_flight else { return false };
+        let Poll::Ready(refreshed) = in_flight.as_mut().poll(cx) else { return false };
+        self.refresh.in_flight = None;
+        let mut failed = false;
+        for (place, topic) in refreshed {
+            match topic {
+                Ok(topic) => {
+                    // A topic that was created again may lack partitions for which batches wait.
+                    failed |= topic.partitions.len() < self.accumulator.partition_queues(place);
+                    failed |= topic.partitions.iter().any(|partition| partition.leader.is_none());
+                    self.accumulator.put_topic(topic);
+                }
+                Err(error) if error.is_retriable() => failed = true,
+                Err(error) => self.fail_topic(place, &error),
+            }
+        }
+        self.refresh.failures = if failed { self.refresh.failures + 1 } else { 0 };
+        let backoff = self.client.config().retry_backoff;
+        self.refresh.not_before = failed.then(|| Instant::now() + backoff.after(self.refresh.failures));
+        true
+    }
+
+    /// Retries rejected batches at their new leaders, without backoff. `places` has the place of each hint's topic.
+    pub(super) fn follow_leader_hints(
+        &mut self,
+        places: &[usize],
+        hints: &[LeaderHint],
+        response: &ProduceResponse<'_>,
+    ) {
+        let endpoints = response.node_endpoints.iter();
+        let endpoints: Vec<_> =
+            endpoints.map(|node| Broker::new(node.node_id, &node.host, node.port, node.rack.as_deref())).collect();
+        let known = self.client.apply_leader_hints(hints, &endpoints);
+        for (place, hint) in places.iter().zip(hints) {
+            let Some(topic) = known.topic(&hint.topic.name) else { continue };
+            self.accumulator.put_topic(Arc::clone(topic));
+            self.partitions.entry((*place, hint.partition)).or_default().not_before = None;
+        }
+    }
+}
