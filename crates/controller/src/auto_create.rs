@@ -82,7 +82,7 @@ pub fn create_topics_automatically<'n>(
     };
     let (names, topics): (Vec<&str>, Vec<_>) = names.into_iter().map(|name| (name, topic(name))).unzip();
     let (mut records, mut refused) = (Records::new(), Vec::new());
-    let create = creator(view, &topics);
+    let create = creator(view);
     for (name, topic) in names.into_iter().zip(&topics) {
         match create(topic, rng) {
             Ok(made) if records.len() + made.len() > MAX_RECORDS => break,

@@ -2,7 +2,7 @@
 //! their own modules.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use milena_config::describe::{self, Options};
 use milena_config::{Overrides, topic};
@@ -16,7 +16,7 @@ use crate::assignment::{Replicas, check_manual, nobody_leads, partition_record};
 use crate::config_records::{MAX_VALUE_LENGTH, clear_elr_records, value_too_long};
 use crate::error::ApiError;
 use crate::limits::{check_partitions, check_records};
-use crate::name::{has_collision_characters, unified, validate_topic_name};
+use crate::name::validate_topic_name;
 use crate::placement::place;
 use crate::repeated::Repeated;
 use crate::view::{Records, View};
@@ -40,20 +40,16 @@ pub fn create_topics<'a>(
     (records, CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
 }
 
-/// Makes the records of one of `topics` after the other, each checked by the same rules as the only one of a request; the
+/// Makes the records of one topic after the other, each checked by the same rules as the only one of a request; the
 /// errors are what the response would say.
-pub(crate) fn creator(
-    view: View<'_>,
-    topics: &[CreatableTopic<'_>],
-) -> impl Fn(&CreatableTopic<'_>, &mut dyn Rng) -> Result<Records, ApiError> {
-    let existing = ExistingNames::new(view, topics.iter().map(|topic| &*topic.name));
+pub(crate) fn creator(view: View<'_>) -> impl Fn(&CreatableTopic<'_>, &mut dyn Rng) -> Result<Records, ApiError> {
     move |topic, rng| {
         if topic.name == METADATA_TOPIC {
             return Err(prohibited());
         }
         check_partition_count(view, &[topic])?;
         let mut records = Records::new();
-        NewTopic::check(view, topic, &existing, rng)?.create(view, topic, &mut records, rng);
+        NewTopic::check(view, topic, rng)?.create(view, topic, &mut records, rng);
         check_records(&records)?;
         Ok(records)
     }
@@ -79,9 +75,8 @@ fn decide<'a>(
             return Err(ApiError::code(ErrorCode::REQUEST_TIMED_OUT));
         }
         check_partition_count(view, &wanted)?;
-        let existing = ExistingNames::new(view, wanted.iter().map(|topic| &*topic.name));
         for topic in wanted {
-            match NewTopic::check(view, topic, &existing, rng) {
+            match NewTopic::check(view, topic, rng) {
                 Ok(new) => results.push(new.create(view, topic, &mut records, rng)),
                 Err(error) => results.push(refused(&topic.name, &error)),
             }
@@ -118,31 +113,16 @@ fn refused<'a>(name: &Cow<'a, str>, error: &ApiError) -> CreatableTopicResult<'a
     }
 }
 
-/// Names of existing topics that new ones may collide with, by their unified form.
-struct ExistingNames(HashMap<String, String>);
-
-impl ExistingNames {
-    fn new<'n>(view: View<'_>, mut wanted: impl Iterator<Item = &'n str>) -> Self {
-        if !wanted.any(has_collision_characters) {
-            return Self(HashMap::new());
-        }
-        let names = view.image.topics().iter().map(|t| &*t.name).filter(|name| has_collision_characters(name));
-        Self(names.map(|name| (unified(name), name.to_owned())).collect())
+/// Checks that a name is valid, not taken, and collides with no existing one.
+fn check_name(view: View<'_>, name: &str) -> Result<(), ApiError> {
+    if view.image.topics().get(name).is_some() {
+        return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
     }
-
-    fn check(&self, view: View<'_>, name: &str) -> Result<(), ApiError> {
-        if view.image.topics().get(name).is_some() {
-            return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
-        }
-        validate_topic_name(name)?;
-        match self.0.get(&unified(name)).filter(|_| has_collision_characters(name)) {
-            Some(other) => {
-                let message = format!("Topic '{name}' collides with existing topic: {other}");
-                Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
-            }
-            None => Ok(()),
-        }
-    }
+    validate_topic_name(name)?;
+    view.image.topics().colliding(name).map_or(Ok(()), |other| {
+        let message = format!("Topic '{name}' collides with existing topic: {other}");
+        Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
+    })
 }
 
 /// A topic that passed every check.
@@ -152,13 +132,8 @@ struct NewTopic {
 }
 
 impl NewTopic {
-    fn check(
-        view: View<'_>,
-        topic: &CreatableTopic<'_>,
-        existing: &ExistingNames,
-        rng: &mut dyn Rng,
-    ) -> Result<Self, ApiError> {
-        existing.check(view, &topic.name)?;
+    fn check(view: View<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Result<Self, ApiError> {
+        check_name(view, &topic.name)?;
         let overrides = check_configs(view, topic)?;
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };

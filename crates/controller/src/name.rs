@@ -1,4 +1,4 @@
-//! Which names topics may have, and which names are too much alike.
+//! Which names topics may have.
 
 use milena_protocol::ErrorCode;
 
@@ -32,16 +32,6 @@ pub(crate) fn shown(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_NAME_LENGTH)]
 }
 
-/// Whether a name has a character that metrics cannot tell from another one.
-pub(crate) fn has_collision_characters(name: &str) -> bool {
-    name.contains(['.', '_'])
-}
-
-/// The name as it is in metrics, where `_` stands for `.` too. Names with the same unified form collide.
-pub(crate) fn unified(name: &str) -> String {
-    name.replace('.', "_")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,11 +61,5 @@ mod tests {
             let reason = "contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'";
             assert_eq!(message(name), format!("{invalid}'{name}' {reason}"));
         }
-    }
-
-    #[test]
-    fn a_dot_and_an_underscore_are_alike() {
-        assert_eq!(unified("a.b"), unified("a_b"));
-        assert!(has_collision_characters("a.b") && has_collision_characters("a_b") && !has_collision_characters("a-b"));
     }
 }

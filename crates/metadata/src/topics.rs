@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::partition::Partition;
 
@@ -31,6 +31,8 @@ impl Topic {
 pub struct Topics {
     by_name: RedBlackTreeMapSync<Arc<str>, Arc<Topic>>,
     by_id: HashTrieMapSync<Uuid, Arc<Topic>>,
+    /// The [`unified`] form and the name of each topic that has one. Clusters may hold older topics that collide.
+    by_unified_name: RedBlackTreeSetSync<(String, Arc<str>)>,
 }
 
 impl Topics {
@@ -54,6 +56,13 @@ impl Topics {
         self.by_id.get(&id)
     }
 
+    /// A topic whose name is the same as `name` in metrics, where `_` stands for `.` too.
+    pub fn colliding(&self, name: &str) -> Option<&str> {
+        let from = (unified(name)?, Arc::from(""));
+        let (found, name) = self.by_unified_name.range(from.clone()..).next()?;
+        (*found == from.0).then_some(name)
+    }
+
     /// All topics, ascending by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.by_name.values()
@@ -69,6 +78,9 @@ impl Topics {
         if let Some(old) = self.by_name.get(&*topic.name).filter(|old| old.id != topic.id).cloned() {
             self.by_id.remove_mut(&old.id);
         }
+        if let Some(unified) = unified(&topic.name) {
+            self.by_unified_name.insert_mut((unified, topic.name.clone()));
+        }
         self.by_name.insert_mut(topic.name.clone(), topic.clone());
         self.by_id.insert_mut(topic.id, topic);
     }
@@ -76,5 +88,33 @@ impl Topics {
     pub(crate) fn remove(&mut self, topic: &Topic) {
         self.by_name.remove_mut(&*topic.name);
         self.by_id.remove_mut(&topic.id);
+        if let Some(unified) = unified(&topic.name) {
+            self.by_unified_name.remove_mut(&(unified, topic.name.clone()));
+        }
+    }
+}
+
+/// The name as it is in metrics; `None` when it cannot collide with another.
+fn unified(name: &str) -> Option<String> {
+    name.contains(['.', '_']).then(|| name.replace('.', "_"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_collides_until_every_topic_of_its_unified_form_is_gone() {
+        let mut topics = Topics::default();
+        let all = [("a.b.c", 1), ("a_b.c", 2), ("a-b-c", 3), ("b.c", 4)];
+        let all = all.map(|(name, id)| {
+            Arc::new(Topic { name: name.into(), id: Uuid::from_bytes([id; 16]), partitions: Vec::new() })
+        });
+        all.iter().for_each(|topic| topics.insert(Arc::clone(topic)));
+        assert_eq!(["a_b_c", "a-b-c", "a.b"].map(|name| topics.colliding(name)), [Some("a.b.c"), None, None]);
+        topics.remove(&all[0]);
+        assert_eq!(topics.colliding("a_b_c"), Some("a_b.c"));
+        topics.remove(&all[1]);
+        assert_eq!(topics.colliding("a_b_c"), None);
     }
 }
