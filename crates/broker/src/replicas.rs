@@ -1,13 +1,13 @@
 //! The partitions hosted here, by topic. Which ones there should be is the metadata's word; this follows it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use milena_controller::MAX_NAME_LENGTH;
 pub use milena_controller::is_internal;
 use milena_protocol::{ErrorCode, Uuid};
-use rustc_hash::FxHashMap;
+use rpds::HashTrieMapSync;
+use rustc_hash::FxBuildHasher;
 
 use crate::partition::{Partition, TopicIdentity};
 
@@ -54,12 +54,12 @@ impl HostedTopic {
     }
 }
 
-/// All topics with partitions here, at one moment.
+/// All topics with partitions here, at one moment. A clone shares everything with its source, so a change does not copy the other topics.
 #[derive(Default, Clone)]
 pub struct Topics {
     /// Clients choose the names, so this map has a seed of its own.
-    by_name: HashMap<String, Arc<HostedTopic>>,
-    by_id: FxHashMap<Uuid, Arc<HostedTopic>>,
+    by_name: HashTrieMapSync<String, Arc<HostedTopic>>,
+    by_id: HashTrieMapSync<Uuid, Arc<HostedTopic>, FxBuildHasher>,
 }
 
 impl Topics {
@@ -85,8 +85,9 @@ impl Topics {
     }
 
     fn remove(&mut self, id: Uuid) -> Option<Arc<HostedTopic>> {
-        let topic = self.by_id.remove(&id)?;
-        self.by_name.remove(&topic.identity.name);
+        let topic = Arc::clone(self.by_id.get(&id)?);
+        self.by_id.remove_mut(&id);
+        self.by_name.remove_mut(&topic.identity.name);
         Some(topic)
     }
 
@@ -104,8 +105,8 @@ impl Topics {
             partitions[index] = hosted.clone();
         }
         let topic = Arc::new(HostedTopic { identity, partitions });
-        self.by_name.insert(topic.identity.name.clone(), Arc::clone(&topic));
-        self.by_id.insert(topic.identity.id, topic);
+        self.by_name.insert_mut(topic.identity.name.clone(), Arc::clone(&topic));
+        self.by_id.insert_mut(topic.identity.id, topic);
     }
 }
 
