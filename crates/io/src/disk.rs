@@ -57,10 +57,10 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Gives a file or directory another name, replacing a file of that name in one step.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file's name; open handles go on working.
+    /// Removes a file's name. Its handles work until the real disk evicts their descriptor; reads then fail with `UnexpectedEof`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory with everything in it.
+    /// Removes a directory with everything in it; of a symbolic link, only the link.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// The names in a directory, sorted.
@@ -81,6 +81,13 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Makes everything durable that was changed before on the file system that holds `path`, bytes and names: cheaper than many single
     /// syncs.
     fn sync_file_system(&self, path: &Path) -> io::Result<()>;
+
+    /// Whether [`sync_file_system`](Self::sync_file_system) of `root` is known to make all of `paths` durable. It is not on FUSE and network
+    /// file systems, or where a link or a mount leads to another file system.
+    fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool;
+
+    /// Whether the name is a symbolic link, dangling or not. All other calls but those that rename or remove follow links.
+    fn is_link(&self, path: &Path) -> bool;
 
     /// Takes the exclusive lock of a lock file, which is made if missing; `None` if another holds it. Never waits.
     ///
@@ -115,6 +122,8 @@ pub fn is_disk_failure(error: &io::Error) -> bool {
 
 /// An open file. All positions are bytes from its beginning; there is no cursor.
 ///
+/// The real disk may close the descriptor between calls and reopen it, so every call can fail with [`is_out_of_files`], and has then changed nothing.
+///
 /// Shared handles are used from several threads at once; writers agree among themselves.
 #[allow(clippy::len_without_is_empty, reason = "a length that may fail to be read is no collection's")]
 pub trait File: Send + Sync + std::fmt::Debug {
@@ -140,14 +149,17 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Reserves space for `position..position + len` without changing the length. `Unsupported` where the file system cannot.
     fn allocate(&self, position: u64, len: u64) -> io::Result<()>;
 
+    /// Sets the time of the last change, ms since 1970.
+    fn set_modified_ms(&self, ms: i64) -> io::Result<()>;
+
     /// Makes the bytes and the length durable.
     fn sync_data(&self) -> io::Result<()>;
 
     /// Makes the bytes and all metadata durable.
     fn sync_all(&self) -> io::Result<()>;
 
-    /// The operating system's file, where there is one: for `sendfile`.
-    fn os_file(self: Arc<Self>) -> Option<Arc<std::fs::File>>;
+    /// The operating system's file, for `sendfile`. Hold it briefly: it occupies a descriptor. `Unsupported` on a simulated disk.
+    fn os_file(&self) -> io::Result<Arc<std::fs::File>>;
 }
 
 /// What is made of a [`File`]'s few operations.

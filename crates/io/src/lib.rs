@@ -11,6 +11,6 @@ mod sim;
 
 pub use clock::{Clock, RealClock, SimClock};
 pub use disk::{Disk, DiskLock, Entry, File, FileExt, Metadata, OpenMode, is_disk_failure, is_out_of_files};
-pub use real::RealDisk;
+pub use real::{RealDisk, close_idle_file, open_files_limit};
 pub use rng::{RealRng, Rng, SimRng};
 pub use sim::{Fault, FaultKind, SimDisk, StepKind};

@@ -1,6 +1,8 @@
 //! The operating system's disk. Linux calls are made through `rustix`; interrupted and short calls are continued here, so that
 //! callers see whole writes or an error.
 
+mod cache;
+
 use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
@@ -9,13 +11,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags, SeekFrom};
+use rustix::fs::{FallocateFlags, FlockOperation, SeekFrom};
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
+use cache::{CachedFile, evicting};
+pub use cache::{close_idle_file, open_files_limit};
 
 /// Most buffers that one `pwritev` takes.
 const IOV_MAX: usize = 1024;
+/// The `statfs` magic numbers of the file systems on which `syncfs` makes every file durable: ext2 to ext4, XFS, Btrfs, F2FS, ZFS,
+/// overlayfs and tmpfs. On FUSE it never reaches the server.
+const SYNCFS_FILE_SYSTEMS: [u32; 7] =
+    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0x794c_7630, 0x0102_1994];
 
 /// The operating system's file system.
 #[derive(Debug, Default, Clone)]
@@ -33,18 +41,7 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let mut options = OpenOptions::new();
-        options.read(true);
-        match mode {
-            OpenMode::Read => &mut options,
-            OpenMode::Write => options.write(true),
-            OpenMode::Create => options.write(true).create(true).truncate(false),
-            OpenMode::CreateNew => options.write(true).create_new(true),
-        };
-        let file = options.open(path)?;
-        // Or each read behind a write changes the inode. Only the file's owner may ask for this.
-        let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
-        Ok(Arc::new(file))
+        Ok(CachedFile::open(path, mode)?)
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -56,20 +53,22 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        cache::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        cache::forget(path);
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        cache::forget(path);
         // An empty one goes without a file descriptor, for lack of which it may have stayed empty.
-        fs::remove_dir(path).or_else(|_| fs::remove_dir_all(path))
+        fs::remove_dir(path).or_else(|_| evicting(|| fs::remove_dir_all(path)))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
-        let mut entries = fs::read_dir(dir)?
+        let mut entries = evicting(|| fs::read_dir(dir))?
             .map(|entry| {
                 let entry = entry?;
                 let kind = entry.file_type()?;
@@ -100,11 +99,22 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::File::open(dir)?.sync_all()
+        evicting(|| fs::File::open(dir))?.sync_all()
     }
 
     fn sync_file_system(&self, path: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(fs::File::open(path)?)?)
+        Ok(rustix::fs::syncfs(evicting(|| fs::File::open(path))?)?)
+    }
+
+    fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool {
+        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+        let root_device = device(root);
+        rustix::fs::statfs(root).is_ok_and(|found| SYNCFS_FILE_SYSTEMS.contains(&(found.f_type as u32)))
+            && paths.iter().all(|path| device(path) == root_device)
+    }
+
+    fn is_link(&self, path: &Path) -> bool {
+        path.is_symlink()
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
@@ -250,6 +260,10 @@ impl File for fs::File {
         }
     }
 
+    fn set_modified_ms(&self, ms: i64) -> io::Result<()> {
+        self.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.max(0) as u64))
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         fs::File::sync_data(self)
     }
@@ -258,8 +272,8 @@ impl File for fs::File {
         fs::File::sync_all(self)
     }
 
-    fn os_file(self: Arc<Self>) -> Option<Arc<fs::File>> {
-        Some(self)
+    fn os_file(&self) -> io::Result<Arc<fs::File>> {
+        self.try_clone().map(Arc::new)
     }
 }
 

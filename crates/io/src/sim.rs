@@ -48,6 +48,8 @@ pub enum FaultKind {
     Io,
     /// No space is left: ENOSPC. A write may have left a prefix behind.
     NoSpace,
+    /// No descriptor is left: EMFILE.
+    OutOfFiles,
 }
 
 impl FaultKind {
@@ -56,6 +58,7 @@ impl FaultKind {
         let errno = match self {
             FaultKind::Io => Errno::IO,
             FaultKind::NoSpace => Errno::NOSPC,
+            FaultKind::OutOfFiles => Errno::MFILE,
         };
         io::Error::from_raw_os_error(errno.raw_os_error())
     }
@@ -102,6 +105,7 @@ struct State {
     held: Vec<StepKind>,
     /// The machine's clock, ms since 1970.
     now_ms: i64,
+    ignores_syncfs: bool,
 }
 
 impl SimDisk {
@@ -122,8 +126,14 @@ impl SimDisk {
             holds: Vec::new(),
             held: Vec::new(),
             now_ms: 0,
+            ignores_syncfs: false,
         };
         Self { state: Arc::new(Mutex::new(state)), released: Arc::default() }
+    }
+
+    /// From now on [`Disk::sync_file_system`] succeeds and makes nothing durable, as on FUSE.
+    pub fn ignore_syncfs(&self) {
+        self.state.lock().ignores_syncfs = true;
     }
 
     /// Sets the clock by which files are stamped, ms since 1970; it stands still until the next call.
@@ -378,8 +388,18 @@ impl Disk for SimDisk {
         if state.step(StepKind::SyncFileSystem, &path.to_string_lossy())? {
             return Err(power_is_off());
         }
-        state.tree.sync_all();
+        if !state.ignores_syncfs {
+            state.tree.sync_all();
+        }
         Ok(())
+    }
+
+    fn syncs_together(&self, _root: &Path, _paths: &[&Path]) -> bool {
+        !self.state.lock().ignores_syncfs
+    }
+
+    fn is_link(&self, _path: &Path) -> bool {
+        false
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
@@ -441,7 +461,7 @@ impl SimFile {
         newest
     }
 
-    fn look<T>(&self, look: impl FnOnce(&Content) -> T) -> io::Result<T> {
+    fn look<T>(&self, look: impl FnOnce(&mut Content) -> T) -> io::Result<T> {
         let mut state = self.disk.state.lock();
         state.alive()?;
         if state.life != self.life {
@@ -529,6 +549,10 @@ impl File for SimFile {
         self.change(StepKind::Allocate, |_, _, _| ())
     }
 
+    fn set_modified_ms(&self, ms: i64) -> io::Result<()> {
+        self.look(|content| content.modified_ms = ms)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let newest = self.begin_sync();
         self.change(StepKind::Sync, |content, _, outcome| {
@@ -542,7 +566,7 @@ impl File for SimFile {
         self.sync_data()
     }
 
-    fn os_file(self: Arc<Self>) -> Option<Arc<std::fs::File>> {
-        None
+    fn os_file(&self) -> io::Result<Arc<std::fs::File>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 }

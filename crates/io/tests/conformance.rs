@@ -182,7 +182,7 @@ fn a_real_lock_excludes_another_process() {
 fn only_the_real_disk_has_files_for_sendfile() {
     on_both(|disk, base| {
         let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
-        assert_eq!(Arc::clone(&file).os_file().is_some(), !base.starts_with("/base"));
+        assert_eq!(file.os_file().is_ok(), !base.starts_with("/base"));
         let shared: Arc<dyn milena_io::File> = file;
         assert_eq!(shared.len().unwrap(), 0);
     });
@@ -193,8 +193,20 @@ fn a_read_leaves_the_time_of_access_alone() {
     let dir = tempfile::tempdir().unwrap();
     let file = RealDisk::new().open(&dir.path().join("f"), OpenMode::Create).unwrap();
     file.write_at(b"abc", 0).unwrap();
-    let (os_file, long_ago) = (Arc::clone(&file).os_file().unwrap(), std::time::UNIX_EPOCH);
+    let (os_file, long_ago) = (file.os_file().unwrap(), std::time::UNIX_EPOCH);
     os_file.set_times(std::fs::FileTimes::new().set_accessed(long_ago)).unwrap();
     assert_eq!(file.read_all(3).unwrap(), b"abc");
     assert_eq!(os_file.metadata().unwrap().accessed().unwrap(), long_ago);
+}
+
+#[test]
+fn a_link_to_another_file_system_is_not_synced_with_its_directory() {
+    let (disk, dir) = (RealDisk::new(), tempfile::tempdir_in("/dev/shm").unwrap());
+    let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+    std::fs::write(&file, []).unwrap();
+    std::os::unix::fs::symlink("/proc", &link).unwrap();
+    assert!(disk.is_link(&link) && !disk.is_link(&file));
+    assert!(disk.syncs_together(dir.path(), &[&file]));
+    assert!(!disk.syncs_together(dir.path(), &[&file, &link]));
+    assert!(!disk.syncs_together(&link, &[&link]), "only known file systems are trusted");
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use milena_io::{close_idle_file, is_out_of_files, open_files_limit};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
@@ -15,6 +16,10 @@ use crate::server::Listener;
 
 /// How long accepting rests when the process or the system is out of descriptors or memory.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
+
+/// Descriptors of a reactor's runtime, and those of the process besides files: locks, listeners, standard streams.
+const DESCRIPTORS_PER_REACTOR: usize = 4;
+const OTHER_DESCRIPTORS: usize = 32;
 
 /// Number of the next connection.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -31,10 +36,20 @@ pub(crate) async fn run(listener: Listener, shared: Arc<Shared>, outboxes: Arc<[
     loop {
         shared.connections.room().await;
         match socket.accept().await.and_then(|(socket, remote)| Ok((socket.into_std()?, remote))) {
+            Ok(_) if shared.connections.total() >= max_connections(open_files_limit(), outboxes.len()) => {
+                if !std::mem::replace(&mut exhausted, true) {
+                    let (limit, connections) = (open_files_limit(), shared.connections.total());
+                    tracing::warn!(
+                        "listener {name} at {address} closes new connections: {connections} are open, and the limit of open files is {limit}; \
+                         raise it (ulimit -Hn, LimitNOFILE=)"
+                    );
+                }
+            }
             Ok((socket, remote)) => {
                 exhausted = false;
                 deal(socket, remote, &name, &shared, &outboxes, &mut turn).await;
             }
+            Err(e) if is_out_of_files(&e) && close_idle_file() => {}
             Err(e) if is_exhausted(&e) => {
                 if !std::mem::replace(&mut exhausted, true) {
                     tracing::warn!("listener {name} at {address} cannot accept: {e}; trying again until it can");
@@ -75,6 +90,12 @@ async fn deal(
     };
     // Fails only when the server stops.
     let _ = outboxes[reactor].send(Accepted { socket, peer, permit }).await;
+}
+
+/// Connections that fit into a limit of open files. An eighth of it is left to the logs, so that connections cannot stop writes.
+fn max_connections(limit: usize, reactors: usize) -> usize {
+    let reserved = limit / 8 + OTHER_DESCRIPTORS + reactors * DESCRIPTORS_PER_REACTOR;
+    limit.saturating_sub(reserved).max(limit / 4)
 }
 
 fn is_exhausted(e: &io::Error) -> bool {

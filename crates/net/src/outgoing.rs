@@ -1,8 +1,9 @@
 //! Bytes and file ranges on their way out, in order. Sending them is the connection's business.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::{fmt, io};
+
+use milena_io::File;
 
 use crate::frames::PREFIX_BYTES;
 use crate::spare;
@@ -16,8 +17,8 @@ pub trait FileOwner: Send + Sync + fmt::Debug {
 /// A range of a file.
 #[derive(Debug)]
 pub struct FileRange {
-    /// The file.
-    pub file: Arc<File>,
+    /// The file. It takes a descriptor only while it is being sent.
+    pub file: Arc<dyn File>,
     /// Where the range begins, bytes.
     pub position: u64,
     /// How many bytes.

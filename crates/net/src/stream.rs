@@ -1,9 +1,11 @@
 //! The socket of one connection: the only place that knows how bytes and file ranges get in and out.
 
-use std::fs::File;
 use std::io;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use milena_io::File;
+use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -11,8 +13,15 @@ use tokio::net::TcpStream;
 /// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn. Each call ends
 /// with a short packet, so this is no less than the default `max.partition.fetch.bytes`.
 const MAX_SENDFILE_BYTES: u64 = 1 << 20;
+/// Bytes of a file that are read at once where `sendfile` does not work.
+pub(crate) const COPY_BYTES: usize = 64 << 10;
 /// Unread bytes that are thrown away at the end of a connection.
 const MAX_DRAINED_BYTES: usize = 1 << 20;
+
+/// Whether `sendfile` failed because the file system, the kernel or a sandbox does not offer it.
+pub(crate) fn lacks_sendfile(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM))
+}
 
 /// A plaintext connection.
 #[derive(Debug)]
@@ -54,14 +63,25 @@ impl Stream {
     }
 
     /// Sends a range of a file; less than asked for when the socket is full or the range is long.
-    pub(crate) fn try_send_file(&self, file: &File, mut position: u64, len: u64) -> io::Result<usize> {
-        let len = len.min(MAX_SENDFILE_BYTES) as usize;
-        let sent =
-            self.0.try_io(Interest::WRITABLE, || Ok(rustix::fs::sendfile(&self.0, file, Some(&mut position), len)?))?;
+    pub(crate) fn try_send_file(&self, file: &Arc<dyn File>, position: u64, len: u64) -> io::Result<usize> {
+        let (file, len) = (file.os_file()?, len.min(MAX_SENDFILE_BYTES) as usize);
+        let sendfile = || Ok(rustix::fs::sendfile(&self.0, &*file, Some(&mut { position }), len)?);
+        let sent = match self.0.try_io(Interest::WRITABLE, sendfile) {
+            Err(error) if lacks_sendfile(&error) => self.try_copy_file(&*file, position, len)?,
+            sent => sent?,
+        };
         if sent == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "a file is shorter than a reply's range of it"));
         }
         Ok(sent)
+    }
+
+    /// Reads and sends the beginning of a range. What the socket does not take is read again by the next call.
+    #[cold]
+    fn try_copy_file(&self, file: &dyn File, position: u64, len: usize) -> io::Result<usize> {
+        let mut buffer = vec![0; len.min(COPY_BYTES)];
+        let read = file.read_at(&mut buffer, position)?;
+        self.try_send(&buffer[..read], false)
     }
 
     /// Ends the connection in good order. What was received and not read goes first: with it, the kernel would reset
@@ -75,5 +95,44 @@ impl Stream {
                 break;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+
+    use rustix::fs::{OFlags, fcntl_setfl};
+
+    use super::*;
+
+    #[test]
+    fn a_range_is_copied_where_sendfile_fails() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (socket, _) = listener.accept().unwrap();
+        let content: Vec<u8> = (0..3 * COPY_BYTES).map(|at| (at % 251) as u8).collect();
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(&content).unwrap();
+        // `sendfile` rejects a target in append mode with EINVAL, as it does a file system that cannot splice.
+        fcntl_setfl(&socket, OFlags::APPEND | OFlags::NONBLOCK).unwrap();
+        assert_eq!(rustix::fs::sendfile(&socket, &file, Some(&mut 0), 1), Err(Errno::INVAL));
+        let file: Arc<dyn File> = Arc::new(file);
+        let reader = std::thread::spawn(move || {
+            let mut received = Vec::new();
+            client.read_to_end(&mut received).map(|_| received)
+        });
+        let (mut position, end) = (7, content.len() as u64 - 9);
+        crate::reactor::runtime().unwrap().block_on(async {
+            let stream = Stream::new(socket).unwrap();
+            while position < end {
+                stream.0.writable().await.unwrap();
+                match stream.try_send_file(&file, position, end - position) {
+                    Err(error) => assert_eq!(error.kind(), io::ErrorKind::WouldBlock),
+                    Ok(sent) => position += sent as u64,
+                }
+            }
+        });
+        assert!(reader.join().unwrap().unwrap() == content[7..end as usize]);
     }
 }

@@ -1,14 +1,16 @@
 //! Bringing ranges of files into the page cache before they are sent, so that no reactor waits for the disk: a thread
 //! reads what is not there, and the connection goes on when it is.
 
-use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use milena_io::File;
 use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::task::JoinHandle;
+
+use crate::stream::{COPY_BYTES, lacks_sendfile};
 
 /// Bytes that are looked for at once.
 const PROBED: u64 = 1 << 20;
@@ -30,14 +32,26 @@ pub(crate) struct Warmth {
 impl Warmth {
     /// How many of the next bytes can be sent without waiting for the disk, at least one; pending while a thread reads
     /// them. A read that fails is no news: sending finds out what is wrong with the file.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, file: &Arc<File>, position: u64, len: u64) -> Poll<u64> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, file: &Arc<dyn File>, position: u64, len: u64) -> Poll<u64> {
+        self.poll_with(cx, file, position, len, |at| is_cached(&**file, at))
+    }
+
+    /// As [`poll`](Self::poll); `is_cached` says whether the byte at a position is in the page cache.
+    fn poll_with(
+        &mut self,
+        cx: &mut Context<'_>,
+        file: &Arc<dyn File>,
+        position: u64,
+        len: u64,
+        is_cached: impl Fn(u64) -> bool,
+    ) -> Poll<u64> {
         if self.reading.is_none() && self.warm == 0 {
             let probed = len.min(PROBED);
-            if is_cached(file, position, probed) {
+            if probes(position, probed).all(is_cached) {
                 self.warm = probed;
             } else {
                 let (file, ahead) = (Arc::clone(file), len.min(AHEAD));
-                self.reading = Some((tokio::task::spawn_blocking(move || read(&file, position, ahead)), ahead));
+                self.reading = Some((tokio::task::spawn_blocking(move || read(&*file, position, ahead)), ahead));
             }
         }
         if let Some((thread, ahead)) = &mut self.reading {
@@ -55,12 +69,10 @@ impl Warmth {
     }
 }
 
-/// Whether a read of this range would not wait, as far as some of its bytes tell. A file system that can't say so
-/// counts as one that waits.
-fn is_cached(file: &File, position: u64, len: u64) -> bool {
-    let mut byte = [0];
-    let is_there = |at| preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT).is_ok();
-    probes(position, len).all(is_there)
+/// Whether reading this byte would not wait for the disk. False on a file system that cannot tell.
+fn is_cached(file: &dyn File, position: u64) -> bool {
+    let read = |file| preadv2(file, &mut [IoSliceMut::new(&mut [0])], position, ReadWriteFlags::NOWAIT).is_ok();
+    file.os_file().is_ok_and(read)
 }
 
 /// The bytes that are looked at: the last of each gap, for the start mostly shares a page with what was just read or sent. They go
@@ -71,81 +83,76 @@ fn probes(position: u64, len: u64) -> impl Iterator<Item = u64> {
 
 /// Brings a range into the page cache by sending it nowhere. That copies nothing, and is an ordinary read to Linux: it reads ahead, into
 /// large pages, which are cheaper to make and to send than those of `POSIX_FADV_WILLNEED`.
-fn read(file: &File, mut position: u64, len: u64) -> io::Result<()> {
-    let (nowhere, end) = (File::options().write(true).open("/dev/null")?, position + len);
+fn read(file: &dyn File, mut position: u64, len: u64) -> io::Result<()> {
+    let (file, nowhere) = (file.os_file()?, std::fs::File::options().write(true).open("/dev/null")?);
+    let end = position + len;
     while position < end {
         let count = PROBED.min(end - position) as usize;
-        if rustix::fs::sendfile(&nowhere, file, Some(&mut position), count)? == 0 {
+        let read = match rustix::fs::sendfile(&nowhere, &*file, Some(&mut { position }), count).map_err(Into::into) {
+            Err(error) if lacks_sendfile(&error) => file.read_at(&mut vec![0; count.min(COPY_BYTES)], position)?,
+            read => read?,
+        };
+        if read == 0 {
             break;
         }
+        position += read as u64;
         // A reactor on the same processor does not wait for the whole range.
         std::thread::yield_now();
     }
     Ok(())
 }
 
+/// The tests supply the answers of the page cache: what the kernel keeps there is its own choice.
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
-    use rustix::fs::{Advice, fadvise};
-
     use super::*;
 
     const LEN: u64 = 3 << 20;
-    /// Bytes of the largest page of a file.
-    const PAGE: u64 = 2 << 20;
 
-    /// A file on a disk that is written back and dropped from the page cache.
-    fn cold_file(len: u64) -> Arc<File> {
-        let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        file.write_all(&vec![7; len as usize]).unwrap();
-        file.sync_all().unwrap();
-        fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+    fn file(len: u64) -> Arc<dyn File> {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(len).unwrap();
         Arc::new(file)
+    }
+
+    /// The first answer for a range: [`PROBED`] bytes if it counts as cached, else all that a thread has read.
+    fn first_answer(position: u64, is_cached: impl Fn(u64) -> bool) -> Warmth {
+        let (file, mut warmth) = (file(LEN), Warmth::default());
+        let warm = std::future::poll_fn(|cx| warmth.poll_with(cx, &file, position, LEN - position, &is_cached));
+        let warm = crate::reactor::runtime().unwrap().block_on(warm);
+        assert_eq!(warm, warmth.warm);
+        warmth
     }
 
     #[test]
     fn a_range_is_warm_once_a_thread_has_read_it() {
-        let runtime = crate::reactor::runtime().unwrap();
-        let file = cold_file(LEN);
-        assert!(!is_cached(&file, 4097, LEN - 4097));
-        let mut warmth = Warmth::default();
-        runtime.block_on(async {
-            let warm = std::future::poll_fn(|cx| warmth.poll(cx, &file, 4097, LEN - 4097)).await;
-            assert_eq!(warm, LEN - 4097);
-        });
-        assert!(is_cached(&file, 4097, LEN - 4097));
+        let mut warmth = first_answer(4097, |_| false);
+        assert_eq!(warmth.warm, LEN - 4097);
         warmth.sent(1000);
         assert_eq!(warmth.warm, LEN - 5097);
     }
 
     #[test]
     fn what_is_in_the_page_cache_is_sent_at_once_a_probe_at_a_time() {
-        let file = cold_file(LEN);
-        read(&file, 0, LEN).unwrap();
+        let file = file(LEN);
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut warmth = Warmth::default();
         let mut position = 0;
         for expected in [PROBED, PROBED, PROBED - 5, 5] {
             let len = if expected == 5 { 5 } else { LEN - position - 5 };
-            let Poll::Ready(warm) = warmth.poll(&mut cx, &file, position, len) else { panic!("nothing is to be read") };
-            assert_eq!(warm, expected);
-            warmth.sent(warm);
-            position += warm;
+            assert_eq!(warmth.poll_with(&mut cx, &file, position, len, |_| true), Poll::Ready(expected));
+            warmth.sent(expected);
+            position += expected;
         }
         assert_eq!(position, LEN);
     }
 
     #[test]
     fn a_run_of_pages_that_is_missing_inside_of_a_range_is_seen() {
-        for (position, len) in [(0, 3 * PAGE), (PAGE - 4096, 8192)] {
-            let file = cold_file(3 * PAGE);
-            read(&file, 0, 3 * PAGE).unwrap();
-            fadvise(&*file, PAGE, std::num::NonZero::new(PAGE), Advice::DontNeed).unwrap();
-            assert!(!is_cached(&file, position, len));
-            assert!(is_cached(&file, 0, PAGE) && is_cached(&file, 2 * PAGE, PAGE));
+        for missing in [0..GAP, 4096..GAP + 4096, PROBED - 4096..LEN] {
+            assert_eq!(first_answer(0, |at| !missing.contains(&at)).warm, LEN, "{missing:?}");
         }
+        assert_eq!(first_answer(0, |at| at < PROBED).warm, PROBED);
     }
 
     #[test]
@@ -157,6 +164,6 @@ mod tests {
 
     #[test]
     fn reading_ends_with_the_file() {
-        read(&cold_file(4096), 0, LEN).unwrap();
+        read(&*file(4096), 0, LEN).unwrap();
     }
 }

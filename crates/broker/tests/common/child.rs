@@ -51,6 +51,13 @@ impl Process {
         Self::run(command, data_dir)
     }
 
+    /// Starts a node under a limit of open files.
+    pub fn start_with_open_files(data_dir: &Path, limit: u32) -> Self {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"]).arg(std::env::current_exe().unwrap());
+        Self::run(command, data_dir)
+    }
+
     /// A path as the process sees it.
     pub fn inside(&self, path: &Path) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}", self.child.id(), path.display()))

@@ -248,7 +248,7 @@ fn put<'r>(
     let header = fetch.header();
     let gaps = put_answer(&header, out, response)?;
     for (gap, (slice, partition)) in gaps.iter().zip(large) {
-        let file = Arc::clone(&slice.file).os_file().expect("a broker's log is in files");
+        let file = Arc::clone(&slice.file);
         let owner: Arc<dyn FileOwner> = Arc::<Partition>::clone(partition);
         let (position, cold, owner) = (slice.position, slice.cold, Some(owner));
         out.file_at(gap.at, FileRange { file, position, len: gap.len as u64, cold, owner });

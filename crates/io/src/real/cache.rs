@@ -1,0 +1,241 @@
+//! A bounded cache of file descriptors, shared by the whole process as the descriptor limit is.
+//!
+//! A [`CachedFile`] stays usable while its descriptor is closed: it knows its path, follows renames, and is reopened on demand.
+//! Descriptors are evicted by the clock algorithm. Eviction does not fsync: Linux reports a failed writeback to the next fsync of the
+//! file, whichever descriptor it uses, as long as the inode is in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, OpenOptions};
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, RwLock};
+use rustix::fs::OFlags;
+use rustix::process::{Resource, getrlimit};
+
+use crate::disk::{File, OpenMode, is_out_of_files};
+
+/// Most descriptors that are kept open, however high the limit is.
+const MAX_OPEN_FILES: usize = 1 << 16;
+
+/// Held shared from reading a path until its file is open, and exclusively while a path changes its meaning.
+static PATHS: RwLock<()> = RwLock::new(());
+/// Never held during a system call, or while a [`CachedFile`] is dropped.
+static REGISTRY: Mutex<Registry> = Mutex::new(Registry {
+    paths: BTreeMap::new(),
+    by_path: BTreeSet::new(),
+    open: BTreeMap::new(),
+    clock_hand: 0,
+    next_id: 0,
+});
+
+/// All handles, by id.
+struct Registry {
+    /// The current path of each handle whose file has not been removed.
+    paths: BTreeMap<u64, Arc<Path>>,
+    /// The inverse of `paths`. Paths sort by component, so the files below a directory are adjacent.
+    by_path: BTreeSet<(Arc<Path>, u64)>,
+    /// The handles that hold a descriptor.
+    open: BTreeMap<u64, Weak<CachedFile>>,
+    clock_hand: u64,
+    next_id: u64,
+}
+
+impl Registry {
+    fn set_path(&mut self, id: u64, path: Option<Arc<Path>>) {
+        if let Some(old) = self.paths.remove(&id) {
+            self.by_path.remove(&(old, id));
+        }
+        if let Some(path) = path {
+            self.by_path.insert((Arc::clone(&path), id));
+            self.paths.insert(id, path);
+        }
+    }
+
+    /// Moves the handles at or below `from` to `to`; `None` marks their files as removed.
+    fn move_paths(&mut self, from: &Path, to: Option<&Path>) {
+        let below = self.by_path.range((Arc::from(from), 0)..).map_while(|(path, id)| {
+            let rest = path.strip_prefix(from).ok()?;
+            Some((*id, to.map(|to| to.iter().chain(rest).collect::<PathBuf>())))
+        });
+        for (id, path) in below.collect::<Vec<_>>() {
+            self.set_path(id, path.map(Arc::from));
+        }
+    }
+
+    fn advance_clock(&mut self) -> Option<Weak<CachedFile>> {
+        let (id, file) = self.open.range(self.clock_hand..).next().or_else(|| self.open.first_key_value())?;
+        self.clock_hand = id + 1;
+        Some(file.clone())
+    }
+}
+
+/// The process's soft limit of open files.
+pub fn open_files_limit() -> usize {
+    getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
+
+/// Closes one cached descriptor that was not used recently. False when all are in use or there is none.
+pub fn close_idle_file() -> bool {
+    let open = REGISTRY.lock().open.len();
+    (0..2 * open).any(|_| {
+        let candidate = REGISTRY.lock().advance_clock();
+        candidate.and_then(|file| file.upgrade()).is_some_and(|file| file.close_if_idle())
+    })
+}
+
+/// Runs a call that needs a descriptor, and evicts cached ones while it fails for lack of one.
+pub(super) fn evicting<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if is_out_of_files(&error) && close_idle_file() => {}
+            result => return result,
+        }
+    }
+}
+
+/// Renames a file or directory; handles follow it.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let _paths = PATHS.write();
+    fs::rename(from, to)?;
+    if from != to {
+        let mut registry = REGISTRY.lock();
+        registry.move_paths(to, None);
+        registry.move_paths(from, Some(to));
+    }
+    Ok(())
+}
+
+/// Call before a file or directory is removed: its handles must not reopen a later file of the same name.
+pub(super) fn forget(path: &Path) {
+    let _paths = PATHS.write();
+    REGISTRY.lock().move_paths(path, None);
+}
+
+/// A file whose descriptor may be closed between two calls.
+#[derive(Debug)]
+pub(super) struct CachedFile {
+    /// Locked only to clone, open or close the descriptor, never during I/O.
+    descriptor: Mutex<Option<Arc<fs::File>>>,
+    /// Used since the clock hand last passed.
+    used: AtomicBool,
+    reopen_mode: OpenMode,
+    id: u64,
+    this: Weak<Self>,
+}
+
+impl CachedFile {
+    pub(super) fn open(path: &Path, mode: OpenMode) -> io::Result<Arc<Self>> {
+        let _paths = PATHS.read();
+        let descriptor = Mutex::new(Some(open_descriptor(path, mode)?));
+        let reopen_mode = if mode == OpenMode::Read { mode } else { OpenMode::Write };
+        let mut registry = REGISTRY.lock();
+        let id = registry.next_id;
+        registry.next_id += 1;
+        let used = AtomicBool::new(true);
+        let file = Arc::new_cyclic(|this| Self { descriptor, used, reopen_mode, id, this: this.clone() });
+        registry.set_path(id, Some(path.into()));
+        registry.open.insert(id, file.this.clone());
+        Ok(file)
+    }
+
+    /// The descriptor, which is not evicted while it is held; `None` when it was evicted and the file was removed.
+    fn descriptor(&self) -> io::Result<Option<Arc<fs::File>>> {
+        self.used.store(true, Ordering::Relaxed);
+        let mut descriptor = self.descriptor.lock();
+        if descriptor.is_none() {
+            *descriptor = self.reopen()?;
+        }
+        Ok(descriptor.clone())
+    }
+
+    #[cold]
+    fn reopen(&self) -> io::Result<Option<Arc<fs::File>>> {
+        let _paths = PATHS.read();
+        let Some(path) = REGISTRY.lock().paths.get(&self.id).cloned() else { return Ok(None) };
+        let descriptor = open_descriptor(&path, self.reopen_mode)?;
+        REGISTRY.lock().open.insert(self.id, self.this.clone());
+        Ok(Some(descriptor))
+    }
+
+    fn close_if_idle(&self) -> bool {
+        if self.used.swap(false, Ordering::Relaxed) {
+            return false;
+        }
+        let Some(mut descriptor) = self.descriptor.try_lock() else { return false };
+        let idle = descriptor.take_if(|descriptor| Arc::strong_count(descriptor) == 1);
+        idle.is_some() && REGISTRY.lock().open.remove(&self.id).is_some()
+    }
+}
+
+/// Opens a file, after evicting so that files hold at most half of the limit: the other half is for connections.
+fn open_descriptor(path: &Path, mode: OpenMode) -> io::Result<Arc<fs::File>> {
+    let capacity = (open_files_limit() / 2).min(MAX_OPEN_FILES);
+    let is_full = || REGISTRY.lock().open.len() >= capacity;
+    while is_full() && close_idle_file() {}
+    let mut options = OpenOptions::new();
+    options.read(true);
+    match mode {
+        OpenMode::Read => &mut options,
+        OpenMode::Write => options.write(true),
+        OpenMode::Create => options.write(true).create(true).truncate(false),
+        OpenMode::CreateNew => options.write(true).create_new(true),
+    };
+    let file = evicting(|| options.open(path))?;
+    // Otherwise each read after a write changes the inode. Only the file's owner may set this flag.
+    let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+    Ok(Arc::new(file))
+}
+
+impl Drop for CachedFile {
+    fn drop(&mut self) {
+        let mut registry = REGISTRY.lock();
+        registry.set_path(self.id, None);
+        registry.open.remove(&self.id);
+    }
+}
+
+impl File for CachedFile {
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        self.os_file()?.read_at(buf, position)
+    }
+
+    fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.os_file()?.write_vectored_at(bufs, position)
+    }
+
+    fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {
+        self.os_file()?.skip_hole(position)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.os_file()?.len()
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        self.descriptor()?.map_or(Ok(()), |file| file.truncate(len))
+    }
+
+    fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        self.os_file()?.allocate(position, len)
+    }
+
+    fn set_modified_ms(&self, ms: i64) -> io::Result<()> {
+        self.os_file()?.set_modified_ms(ms)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.descriptor()?.map_or(Ok(()), |file| file.sync_data())
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.descriptor()?.map_or(Ok(()), |file| file.sync_all())
+    }
+
+    fn os_file(&self) -> io::Result<Arc<fs::File>> {
+        // Not `NotFound`, which would count as a failure of the disk.
+        self.descriptor()?.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "the file was deleted"))
+    }
+}
