@@ -163,7 +163,9 @@ impl Shared {
                 tracing::info!(%partition, thread = number, "the cleaning is given up");
                 false
             }
-            Ok(Err(CleanError::Log(error))) if error.is_disk_full() || error.is_disk_failure() => {
+            Ok(Err(CleanError::Log(error)))
+                if error.is_disk_full() || error.is_out_of_files() || error.is_disk_failure() =>
+            {
                 tracing::error!(%partition, %error, "the log can't be cleaned now");
                 partition.note_error(&error);
                 false

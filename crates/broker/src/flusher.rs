@@ -26,13 +26,21 @@ pub struct Flusher {
     clock: Arc<dyn Clock>,
     /// Partitions that have records which `flush.ms` will make due.
     watched: Mutex<Vec<Arc<Partition>>>,
+    /// Partitions whose flush could not open a file, by topic id and index.
+    retries: Mutex<FxHashMap<(Uuid, i32), Arc<Partition>>>,
 }
 
 impl Flusher {
     /// One that has a thread when there is something to flush.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let roll_threads = Mutex::new(Some(FxHashMap::default()));
-        Self { threads: ThreadPool::new("flusher", 1), roll_threads, clock, watched: Mutex::default() }
+        Self {
+            threads: ThreadPool::new("flusher", 1),
+            roll_threads,
+            clock,
+            watched: Mutex::default(),
+            retries: Mutex::default(),
+        }
     }
 
     /// The wall clock, ms since 1970.
@@ -67,6 +75,17 @@ impl Flusher {
                 if stopping { flusher.queue(partition) } else { flush(&partition) }
             }
         });
+    }
+
+    /// Keeps a partition for the next [`retry`](Self::retry).
+    pub(crate) fn retry_later(&self, partition: Arc<Partition>) {
+        self.retries.lock().insert((partition.topic.id, partition.index), partition);
+    }
+
+    /// Queues the flushes again that could not open a file.
+    pub(crate) fn retry(&self) {
+        let retries = std::mem::take(&mut *self.retries.lock());
+        retries.values().for_each(Partition::queue_flush);
     }
 
     /// Looks at the partition at every tick until it is flushed.
@@ -114,6 +133,7 @@ impl Flusher {
         roll_threads.values().for_each(ThreadPool::stop);
         self.threads.stop();
         self.watched.lock().clear();
+        self.retries.lock().clear();
     }
 }
 

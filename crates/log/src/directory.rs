@@ -9,7 +9,7 @@ use milena_io::{Disk, DiskLock};
 use parking_lot::Mutex;
 
 use crate::error::{IoContext, LogError, Result};
-use crate::log::Log;
+use crate::log::{Log, remove_partition_dir};
 use crate::names::PartitionDirName;
 use crate::properties::MetaProperties;
 use crate::text::{bad, format_checkpoint, parse_checkpoint, read_file, read_text, replace_file};
@@ -240,7 +240,7 @@ impl LogDirectory {
     }
 
     /// Closes all these logs, which are in this directory, as [`Log::close`] does, with two syncs of the file system instead of several
-    /// for each log. One that fails does not keep the others from being closed.
+    /// for each log. A log that those syncs would not cover syncs its own files. One that fails does not keep the others from being closed.
     ///
     /// # Errors
     /// The first failure; the clean marker must not be written then.
@@ -248,6 +248,10 @@ impl LogDirectory {
         let mut result = Ok(());
         let mut closing = Vec::new();
         for mut log in logs {
+            if !log.syncs_with(&self.path) {
+                result = result.and(log.close());
+                continue;
+            }
             match log.begin_close() {
                 Ok(Some(begun)) => closing.push((log, begun)),
                 Ok(None) => {}
@@ -271,6 +275,14 @@ impl LogDirectory {
             result = result.and(log.end_close(renamed));
         }
         result
+    }
+
+    /// Removes the directory of a deleted partition, see [`remove_partition_dir`].
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn remove_partition(&self, dir: &Path) -> std::io::Result<()> {
+        remove_partition_dir(&*self.disk, dir)
     }
 
     /// Makes all files and names of its file system durable. Through the lock's open file, which hears of every write back that has failed

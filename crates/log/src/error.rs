@@ -117,6 +117,11 @@ impl LogError {
         matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
     }
 
+    /// No descriptor was free. The call has changed nothing and can be retried.
+    pub fn is_out_of_files(&self) -> bool {
+        matches!(self, LogError::Io { source, .. } if milena_io::is_out_of_files(source))
+    }
+
     /// A file or directory is not there.
     pub fn is_not_found(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)

@@ -31,6 +31,7 @@ use crate::segment::Segment;
 pub use append::Appended;
 pub(crate) use clean::Version;
 pub use clean::{Cleanable, CleaningLimits};
+pub(crate) use close::remove_partition_dir;
 pub use flush::Flush;
 use flush::{Marks, Shared};
 pub use open::{OpenParams, Recovery};
@@ -46,7 +47,8 @@ pub use view::{LogView, look};
 ///
 /// Order of I/O, with the names of the stages that the crash tests stop in:
 /// - append: *reserve* (space behind the end, rarely), *write* (all batches in one vectored write), then in memory the index entries, those of
-///   the transaction index included, and, last, the log end offset. A failed write is *cut* again; if that fails too, the log takes no more writes.
+///   the transaction index included, and, last, the log end offset. A failed write is *cut* again; if that fails too, the log takes no more writes,
+///   unless only a descriptor was lacking: then the next change retries it.
 /// - roll: *finish* (final time entry, the index files complete, zeros of a preallocated file cut off), *snapshot* (of the producers, at the new segment's
 ///   base offset), *create* (the new segment's files). Nothing is synced; durable with the next flush, but for the snapshot, which a checksum
 ///   guards and any older one can stand in for. The recovery point stays inside of the segment until then.
@@ -72,6 +74,8 @@ pub struct Log {
     config: Arc<LogConfig>,
     /// Sorted by base offset; never empty.
     segments: Vec<Segment>,
+    /// The last segments as a failed append left them, while its rollback waits for a free descriptor. They replace the last of `segments`.
+    rollback: Vec<Segment>,
     log_start_offset: i64,
     log_end_offset: i64,
     /// Everything below is durable.
@@ -263,7 +267,13 @@ impl Log {
         self.shared.poisoned.load(Ordering::Acquire)
     }
 
-    fn writable(&self) -> Result<()> {
+    /// Every change begins with this. It also completes the rollback of a failed append.
+    fn writable(&mut self) -> Result<()> {
+        self.check_open()?;
+        if !self.rollback.is_empty() { self.retry_rollback() } else { Ok(()) }
+    }
+
+    fn check_open(&self) -> Result<()> {
         if self.closed || self.is_poisoned() {
             return Err(LogError::Poisoned { dir: self.home.dir.clone() });
         }

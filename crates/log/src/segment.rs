@@ -435,6 +435,7 @@ impl Segment {
     pub(crate) fn flushed(&mut self) {
         self.indexes_synced = true;
         self.spare = false;
+        self.release_indexes();
     }
 
     /// Gives spare space back.

@@ -6,9 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use common::*;
-use milena_io::{Disk, FileExt, OpenMode, RealDisk};
+use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, RealDisk, StepKind};
 use milena_log::{
-    Checkpoint, CleanMarker, DirKind, LogDirectory, LogError, MetaProperties, Offsets, read_topic_id, write_topic_id,
+    Checkpoint, CleanMarker, DirKind, Log, LogDirectory, LogError, MetaProperties, Offsets, read_topic_id,
+    write_topic_id,
 };
 
 fn directory() -> LogDirectory {
@@ -105,4 +106,54 @@ fn the_topic_id_is_kept_beside_the_log() {
     for id in ["", "AAAAAAAAAAAAAAAAAAAAAA", "AAAAAAAAAAAAAAAAAAAA=="] {
         assert!(write_topic_id(&disk, dir, id).is_err(), "{id}");
     }
+}
+
+#[test]
+fn a_linked_partition_loses_its_segments_and_its_link_as_in_kafka() {
+    let temp = tempfile::tempdir().unwrap();
+    let (target, data) = (temp.path().join("elsewhere"), temp.path().join("data"));
+    let directory = LogDirectory::open(Arc::new(RealDisk::new()), &data).unwrap();
+    std::fs::create_dir_all(target.join("sub")).unwrap();
+    let segment = ["log", "index", "timeindex", "txnindex", "snapshot"].map(|suffix| format!("{:020}.{suffix}", 5));
+    for name in segment.iter().map(String::as_str).chain(["note.txt", "partition.metadata", "sub/f"]) {
+        std::fs::write(target.join(name), "x").unwrap();
+    }
+    for (link, to) in [("t-0.00ff-delete", &target), ("u-0.00ff-delete", &temp.path().join("gone"))] {
+        std::os::unix::fs::symlink(to, data.join(link)).unwrap();
+        directory.remove_partition(&data.join(link)).unwrap();
+        assert!(!data.join(link).is_symlink());
+    }
+    let left: Vec<_> = directory.disk().list(&target).unwrap().into_iter().map(|entry| entry.name).collect();
+    assert_eq!(left, ["note.txt", "partition.metadata", "sub"]);
+}
+
+/// One append that spans three segments runs out of descriptors from each of its steps on, its rollback included.
+#[test]
+fn an_append_without_descriptors_shows_nothing_and_succeeds_later() {
+    let kinds = [StepKind::Truncate, StepKind::Sync, StepKind::SyncDir];
+    let sent = |sequence| sent_by(7, 0, sequence, batch(1, 1500, 10));
+    let append_five = |log: &mut Log| {
+        let mut batches: Vec<_> = (1..6).map(sent).collect();
+        log.append(&mut batches.iter_mut().map(Vec::as_mut_slice).collect::<Vec<_>>(), &[], 0, 0)
+    };
+    let mut failures = 0;
+    for (step, also) in (1..30).flat_map(|step| kinds.map(|kind| (step, kind))) {
+        let disk = disk(1);
+        let (mut log, _) = open(&disk, &small(), true, 0);
+        append(&mut log, sent(0));
+        disk.fail_at(Some((disk.steps() + step, FaultKind::OutOfFiles)));
+        disk.fail(Fault { kind: FaultKind::OutOfFiles, on: also, path_contains: String::new(), times: u64::MAX });
+        let Err(error) = append_five(&mut log) else { continue };
+        failures += 1;
+        assert!(error.is_out_of_files() && !log.is_poisoned(), "step {step}, {also:?}: {error}");
+        assert_eq!(read_from(&log, 0, 1 << 20).len(), sent(0).len(), "step {step}, {also:?}");
+        disk.clear_faults();
+        disk.fail_at(None);
+        let appended = append_five(&mut log).unwrap();
+        assert_eq!((appended.first_offset, appended.last_offset, appended.unwritten.len()), (1, 5, 0));
+        log.close().unwrap();
+        let (log, _) = open(&disk, &small(), false, 0);
+        assert_eq!((log.log_end_offset(), read_from(&log, 0, 1 << 20).len()), (6, 6 * sent(0).len()));
+    }
+    assert!(failures > 20, "{failures}");
 }

@@ -401,7 +401,7 @@ impl MetadataLog {
             // Apache Kafka opens the metadata log before it looks at the directory's lock. What it wrote is not to be
             // written over.
             self.log.check_sole_writer().map_err(|error| self.fail(error.into()))?;
-            match self.log.append(&mut [&mut batch], &[], epoch, now_ms) {
+            match retrying(|| self.log.append(&mut [&mut batch], &[], epoch, now_ms)) {
                 Ok(_) => {}
                 Err(error) if error.is_disk_full() && index == 0 && !self.loader.in_transaction() => {
                     self.loader = Loader::new(Image::clone(&self.image));
@@ -409,7 +409,7 @@ impl MetadataLog {
                 }
                 Err(error) => return Err(self.fail(error.into())),
             }
-            self.log.flush().map_err(|error: LogError| self.fail(error.into()))?;
+            retrying(|| self.log.flush()).map_err(|error| self.fail(error.into()))?;
             self.bytes_since_snapshot += batch.len() as u64;
         }
         self.quorum.on(Event::Flushed { end_offset: self.log.log_end_offset() });
@@ -466,6 +466,17 @@ impl MetadataLog {
         self.log.close()?;
         Ok(())
     }
+}
+
+/// Retries for up to a minute while no descriptor is free: giving up in the middle of a write leaves the log unusable.
+fn retrying<T>(mut call: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
+    for _ in 0..600 {
+        match call() {
+            Err(error) if error.is_out_of_files() => std::thread::sleep(std::time::Duration::from_millis(100)),
+            result => return result,
+        }
+    }
+    call()
 }
 
 fn encode_all(records: &[VersionedRecord<'_>]) -> Result<Vec<Vec<u8>>, QuorumError> {

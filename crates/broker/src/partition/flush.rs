@@ -101,6 +101,11 @@ impl Partition {
     /// Has the log flushed.
     fn flush_soon(self: &Arc<Self>) {
         self.flushes.whole.store(true, Ordering::Release);
+        self.queue_flush();
+    }
+
+    /// Queues the flush that was asked for, unless it is queued.
+    pub(crate) fn queue_flush(self: &Arc<Self>) {
         if self.flushes.ask() {
             self.flusher.queue(Arc::clone(self));
         }
@@ -151,6 +156,10 @@ impl Partition {
             Ok(true) => {}
             Ok(false) => self.flushes.turn.store(AGAIN, Ordering::Release),
             Err(error) if self.is_retired() => tracing::debug!(partition = %self, %error, "not flushed"),
+            Err(error) if error.is_out_of_files() && !self.log.lock().is_poisoned() => {
+                tracing::warn!(partition = %self, %error, "a flush failed and will be retried");
+                self.flusher.retry_later(Arc::clone(self));
+            }
             Err(error) => self.flush_failed(&error),
         }
         self.waiters.wake();

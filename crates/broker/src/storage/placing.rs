@@ -67,8 +67,11 @@ impl Storage {
             self.set_aside(&topic.name, index, &path)?;
         }
         let log = self.create_log(topic, &path, settings, 0).inspect_err(|_| {
-            // What there is of it is empty; what can't be removed is set aside by the next attempt.
-            let _ = self.disk.remove_dir_all(&path);
+            // A dangling link stays: its target may come back with the records. Anything else is empty, and is set aside by the next
+            // attempt if it can't be removed.
+            if !self.disk.is_link(&path) {
+                let _ = self.disk.remove_dir_all(&path);
+            }
         })?;
         self.created.lock().push(path);
         Ok(log)

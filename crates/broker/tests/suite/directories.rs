@@ -232,3 +232,20 @@ fn the_metadata_log_may_have_a_directory_of_its_own() {
         1
     );
 }
+
+#[test]
+fn a_dangling_link_to_a_partition_stays_until_its_target_is_back() {
+    let mut node = Node::start();
+    create_topic(&mut node.client(), "t", 1, &[]);
+    produce(&mut node.client(), "t", 0, &Batch::of(3, 1_700_000_000_000).build());
+    node.stop();
+    let (link, elsewhere) = (node.data_dir().join("t-0"), tempfile::tempdir_in(node.data_dir().join("..")).unwrap());
+    let (target, unmounted) = (elsewhere.path().join("t-0"), elsewhere.path().join("unmounted"));
+    std::fs::rename(&link, &unmounted).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    assert!(crate::common::start(&node.data_dir(), "127.0.0.1:0", &[], false).is_err());
+    std::fs::rename(&unmounted, &target).unwrap();
+    node.start_again();
+    assert_eq!(produce(&mut node.client(), "t", 0, &Batch::of(1, 1_700_000_000_000).build())["baseOffset"], 3);
+    assert!(link.is_symlink());
+}

@@ -212,7 +212,7 @@ impl Log {
         let (first_offset, last_offset) = (checked(first).base_offset(), checked(last).last_offset());
         let before = (self.segments.len(), self.active().size);
         if let Err(error) = self.write_all(batches, now_ms) {
-            self.undo_append(before);
+            self.undo_append(before, &error);
             return Err(error);
         }
         for bytes in batches {
@@ -329,19 +329,41 @@ impl Log {
     }
 
     /// Stage *cut*: the log ends at its log end offset again, or takes no more writes.
-    fn undo_append(&mut self, (segments, size): (usize, u64)) {
-        let home = &self.home;
-        let written = self.segments.len() != segments || self.active().size != size;
-        let cut = if written {
-            self.cut_log(self.log_end_offset)
-        } else if self.active().tail().is_some() {
-            self.segments.last_mut().expect("a log has a segment").cut_to_size(home)
-        } else {
-            Ok(())
-        };
-        if cut.is_err() {
-            self.poison();
+    fn undo_append(&mut self, (segments, size): (usize, u64), cause: &LogError) {
+        if self.segments.len() != segments || self.active().size != size {
+            // The append reports its own error.
+            let _ = self.roll_back(segments - 1, size);
+        } else if self.active().tail().is_some() && !cause.is_out_of_files() {
+            // The failed write may have left a prefix.
+            match self.segments.last_mut().expect("a log has a segment").cut_to_size(&self.home) {
+                Err(error) if error.is_out_of_files() => self.defer_rollback(segments - 1, size),
+                Err(_) => self.poison(),
+                Ok(()) => {}
+            }
         }
+    }
+
+    /// Truncates to the log end offset, which is at byte `size` of segment number `last`.
+    fn roll_back(&mut self, last: usize, size: u64) -> Result<()> {
+        self.cut_log(self.log_end_offset).inspect_err(|error| match error.is_out_of_files() {
+            true => self.defer_rollback(last, size),
+            false => self.poison(),
+        })
+    }
+
+    /// Hides the bytes beyond the log end offset from readers until they can be truncated.
+    fn defer_rollback(&mut self, last: usize, size: u64) {
+        self.rollback = self.segments.split_off(last);
+        let mut visible = self.rollback[0].clone();
+        visible.size = size;
+        self.segments.push(visible);
+    }
+
+    #[cold]
+    pub(super) fn retry_rollback(&mut self) -> Result<()> {
+        let (last, size) = (self.segments.len() - 1, self.active().size);
+        self.segments.splice(last.., std::mem::take(&mut self.rollback));
+        self.roll_back(last, size)
     }
 
     /// Begins a new segment at the log end; nothing happens while the last one is empty.

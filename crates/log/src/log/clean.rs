@@ -168,7 +168,7 @@ impl Log {
         if !self.is_version(version) {
             return Ok(None);
         }
-        self.writable()?;
+        self.check_open()?;
         let config = &self.config;
         Target::create(&self.home, base_offset, config.index_interval_bytes, config.segment_index_bytes).map(Some)
     }
@@ -222,8 +222,12 @@ impl Log {
         self.segments.splice(range, [Segment::existing(target.base_offset(), target.size())]);
         let loaded = swapped.and_then(|()| self.load_swapped(at, target));
         if loaded.is_err() {
-            self.poison();
             self.segments[at] = target.held();
+        }
+        // Only loading the transaction index opens a file, and the held segment has its entries in memory.
+        let loaded = loaded.or_else(|error| if error.is_out_of_files() { Ok(()) } else { Err(error) });
+        if loaded.is_err() {
+            self.poison();
         }
         self.recent.clear();
         self.marks.names += 1;

@@ -1,13 +1,14 @@
 //! The end of a log: an orderly close, or its deletion.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use milena_io::OpenMode;
+use milena_io::{Disk, OpenMode};
 
 use super::Log;
 use super::flush::Marks;
 use crate::error::{IoContext, Result};
-use crate::names::{DirKind, EPOCHS, Home, PartitionDirName, SNAPSHOT, segment_name, segment_offset};
+use crate::names::{DirKind, EPOCHS, Home, PartitionDirName, SNAPSHOT, offset_before, segment_name, segment_offset};
 use crate::snapshot;
 use crate::text::{Replacement, bad};
 
@@ -101,7 +102,7 @@ impl Log {
         needed &= self.synced_snapshot != Some(self.log_end_offset);
         for entry in disk.list(dir).context("listing", dir)? {
             let Some(offset) = segment_offset(&entry.name, SNAPSHOT) else { continue };
-            if offset != self.log_end_offset && self.segments.iter().all(|segment| segment.base_offset != offset) {
+            if offset != self.log_end_offset && self.segments[self.segment_at(offset)].base_offset != offset {
                 closing.strays.push(dir.join(&entry.name));
             }
         }
@@ -176,11 +177,32 @@ impl Log {
         Ok(())
     }
 
+    /// Whether one sync of the log directory's file system covers what a close writes.
+    pub(crate) fn syncs_with(&self, root: &Path) -> bool {
+        self.closed_cleanly || self.home.disk.syncs_together(root, &[&self.home.dir, &self.active().path(&self.home)])
+    }
+
     /// Stage *remove* of a deletion: the directory with everything in it.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io); what is left is removed after the next start.
     pub fn delete(self) -> Result<()> {
-        self.home.disk.remove_dir_all(&self.home.dir).context("removing", &self.home.dir)
+        remove_partition_dir(&*self.home.disk, &self.home.dir).context("removing", &self.home.dir)
     }
+}
+
+/// Removes a partition's directory. If it is a symbolic link, then as in Kafka the segments and producer snapshots behind it go, and the link; its
+/// target stays with all other files.
+///
+/// # Errors
+/// Those of the disk.
+pub(crate) fn remove_partition_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    if disk.is_link(dir) && disk.metadata(dir)?.is_some_and(|target| target.is_dir) {
+        for entry in disk.list(dir)? {
+            if !entry.is_dir && offset_before(&entry.name, "").is_some() {
+                disk.remove_file(&dir.join(entry.name))?;
+            }
+        }
+    }
+    disk.remove_dir_all(dir)
 }

@@ -71,12 +71,12 @@ impl Flush {
     /// Stages *spare*, *data*, *indexes*, *epochs* and *names*, the last with a new partition's topic id. Blocks as long as the disk does.
     ///
     /// # Errors
-    /// [`LogError::Io`]; the log then refuses every change, unless only *spare* has failed: what a failed sync has lost no later one brings
-    /// back.
+    /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed or
+    /// a file could not be opened for lack of descriptors: the next flush retries.
     pub fn sync(&self) -> Result<()> {
         self.give_back_spare()?;
         let result = self.sync_all();
-        if result.is_err() {
+        if result.as_ref().is_err_and(|error| !error.is_out_of_files()) {
             self.shared.poisoned.store(true, Ordering::Release);
         }
         result
@@ -210,8 +210,8 @@ impl Log {
         self.synced.names = self.synced.names.max(flush.marks.names);
         self.synced.parent = self.synced.parent.max(flush.marks.parent);
         self.synced.epochs = self.synced.epochs.max(flush.marks.epochs);
-        let finished = self.segments.iter_mut().filter(|segment| flush.finished.contains(&segment.base_offset));
-        finished.for_each(Segment::flushed);
+        let is_finished = |segment: &&mut Segment| flush.finished.binary_search(&segment.base_offset).is_ok();
+        self.segments.iter_mut().filter(is_finished).for_each(Segment::flushed);
         true
     }
 

@@ -509,6 +509,7 @@ impl Loader {
         let log = Log {
             home,
             config,
+            rollback: Vec::new(),
             log_start_offset,
             log_end_offset: end,
             flushed_to: if params.clean { end } else { params.recovery_point.clamp(first, end) },

@@ -352,3 +352,19 @@ fn a_panic_in_a_flush_ends_the_node() {
     let fatal = partition.directory().failures().fatal().borrow().clone();
     assert_eq!(fatal, Some(crate::storage::Fatal::Panic { thread: "flusher" }));
 }
+
+#[test]
+fn a_flush_that_finds_no_descriptor_is_retried() {
+    for (on, path) in [(StepKind::Create, "leader-epoch"), (StepKind::SyncDir, "t-0"), (StepKind::Sync, ".log")] {
+        let world = World::new(0);
+        let partition = world.partition(0, &[("flush.messages", "1")]);
+        world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on, path_contains: path.into(), times: 3 });
+        let end = append(&partition);
+        while partition.acknowledges(end).is_none() {
+            world.flusher.retry();
+            std::thread::yield_now();
+        }
+        assert_eq!((partition.acknowledges(end), partition.log().flushed_to()), (Some(Ok(())), end), "{on:?}");
+        assert_eq!(outcome(&partition, append(&partition)), Ok(()));
+    }
+}

@@ -97,7 +97,7 @@ fn fail(deed: Deed, at: u64, kind: FaultKind) -> bool {
     let offline = node.offline();
     match kind {
         FaultKind::Io => assert_eq!(offline, [failed], "{what}"),
-        FaultKind::NoSpace => assert_eq!(offline, [0; 0], "{what}"),
+        FaultKind::NoSpace | FaultKind::OutOfFiles => assert_eq!(offline, [0; 0], "{what}"),
     }
     let end = node.partition(1).high_watermark();
     for index in (0..3).filter(|index| *index != 1 && !offline.contains(&(*index as usize))) {
@@ -110,9 +110,9 @@ fn fail(deed: Deed, at: u64, kind: FaultKind) -> bool {
         let partition = node.partition(1);
         let found = partition.read(partition.log_start_offset().min(end - 1), 1 << 20, true, Isolation::Uncommitted);
         assert!(found.unwrap().is_some(), "{what}");
-        // A failed sync is final.
+        // A failed fsync is final; a failed open is not.
         let goes_on = append(&node, 1);
-        assert!(goes_on || partition.log().is_poisoned(), "{what}");
+        assert!(goes_on || (kind != FaultKind::OutOfFiles && partition.log().is_poisoned()), "{what}");
     }
     let end = node.partition(1).high_watermark();
     let Node { disk, storage, .. } = node;
@@ -127,7 +127,7 @@ fn fail(deed: Deed, at: u64, kind: FaultKind) -> bool {
 #[test]
 fn whatever_step_fails_its_directory_goes_offline_and_a_full_disk_takes_none() {
     for deed in DEEDS {
-        for kind in [FaultKind::Io, FaultKind::NoSpace] {
+        for kind in [FaultKind::Io, FaultKind::NoSpace, FaultKind::OutOfFiles] {
             let steps = (1..).take_while(|at| fail(deed, *at, kind)).count();
             assert!(steps > 0, "{deed:?} has no steps");
         }
