@@ -24,6 +24,9 @@ use flush::Flushes;
 pub use future::FutureReplica;
 pub use read::{FetchedSlice, Isolation};
 
+/// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
+const RECENT_FAILURE_MS: i64 = 30_000;
+
 /// The name and id of a topic, shared by its partitions.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TopicIdentity {
@@ -63,6 +66,8 @@ pub struct Partition {
     settings: ArcSwap<PartitionSettings>,
     retired: AtomicBool,
     failing: AtomicBool,
+    /// When the disk last rejected an append, ms since 1970, and why. Of use while `failing` is set.
+    last_failure: Mutex<Option<(i64, String)>>,
     waiters: Waiters,
     flushes: Flushes,
     flusher: Arc<Flusher>,
@@ -100,6 +105,7 @@ impl Partition {
             settings: ArcSwap::new(settings),
             retired: AtomicBool::new(false),
             failing: AtomicBool::new(false),
+            last_failure: Mutex::default(),
             waiters: Waiters::default(),
             flushes: Flushes::since(flusher.now_ms()),
             flusher: Arc::clone(flusher),
@@ -205,7 +211,18 @@ impl Partition {
         if !self.failing.swap(true, Ordering::Relaxed) {
             tracing::error!(partition = %self, %error, "appends fail");
         }
+        let is_io = matches!(error, LogError::Io { .. });
+        *self.last_failure.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
         self.note_error(error);
+    }
+
+    /// Why the partition rejects writes: its log is unusable until a restart, or the disk rejected the last append a moment ago.
+    pub fn write_error(&self) -> Option<String> {
+        if self.log().is_poisoned() {
+            return Some("its log has failed and takes no writes until the broker restarts".to_owned());
+        }
+        let (at_ms, error) = self.last_failure.lock().clone().filter(|_| self.failing.load(Ordering::Relaxed))?;
+        (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
     }
 
     /// The log directory that it is in.

@@ -1,4 +1,4 @@
-//! DescribeProducers. v0: flexible.
+//! DescribeProducers. v0: flexible. A partition that rejects writes answers KAFKA_STORAGE_ERROR with the cause, which `milena doctor` reports.
 
 use std::borrow::Cow;
 
@@ -37,7 +37,12 @@ fn topic<'r>(asked: &'r TopicRequest<'r>, topics: &Topics, room: &mut Room) -> R
     let partition = |&partition_index: &i32| {
         let mut answer = PartitionResponse { partition_index, ..Default::default() };
         match hosted.map(|topic| topic.served(partition_index)) {
-            Some(Ok(partition)) => answer.active_producers = partition.log().producers().map(producer).collect(),
+            Some(Ok(partition)) => match partition.write_error() {
+                None => answer.active_producers = partition.log().producers().map(producer).collect(),
+                Some(why) => {
+                    (answer.error_code, answer.error_message) = (ErrorCode::KAFKA_STORAGE_ERROR.0, Some(why.into()));
+                }
+            },
             Some(Err(error)) => answer.error_code = error.0,
             None => {
                 let (error, message) = unknown;

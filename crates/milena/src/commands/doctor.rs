@@ -3,6 +3,7 @@
 
 mod cluster;
 mod node;
+mod writes;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

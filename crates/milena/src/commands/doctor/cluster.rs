@@ -14,7 +14,7 @@ use milena_log::counted;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, fullness, names};
+use super::{Findings, Level, fullness, names, writes};
 
 /// How long a broker may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -54,9 +54,10 @@ pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
         Err(error) => findings.failed("topics", &error),
         Ok(topics) => {
             partitions(&topics, findings);
+            let rejecting = writes::check(admin, &reachable, &topics, findings).await;
             let factors = replication_factors(admin, &reachable).await;
             internal_topics(&topics, brokers.len(), &factors, findings);
-            transactions(admin, &topics, findings).await;
+            transactions(admin, &topics, &rejecting, findings).await;
             groups(admin, &topics, findings).await;
         }
     }
@@ -259,7 +260,12 @@ fn internal_topics(topics: &[TopicDescription], brokers: usize, factors: &[usize
     }
 }
 
-async fn transactions(admin: &Admin, topics: &[TopicDescription], findings: &mut Findings) {
+async fn transactions(
+    admin: &Admin,
+    topics: &[TopicDescription],
+    rejecting: &BTreeSet<String>,
+    findings: &mut Findings,
+) {
     let filter = TransactionFilter { longer_than: Some(LONG_MS), ..TransactionFilter::default() };
     match admin.list_transactions(&filter).await {
         Err(error) => return findings.failed("transactions", &error),
@@ -271,6 +277,8 @@ async fn transactions(admin: &Admin, topics: &[TopicDescription], findings: &mut
         Ok(_) => {}
     }
     let led = topics.iter().filter(|topic| !topic.internal).flat_map(led_partitions);
+    // The client would retry these until its timeout.
+    let led = led.filter(|partition| !rejecting.contains(&partition.to_string()));
     let (mut hanging, mut looked_at) = (Vec::new(), 0);
     let now = RealClock::new().now_ms();
     for partition in led.clone().take(MOST_PARTITIONS) {
@@ -349,12 +357,12 @@ async fn lag(admin: &Admin, group: &GroupListing, led: &BTreeSet<TopicPartition>
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use milena_client::admin::PartitionDescription;
 
     use super::*;
 
-    fn topic(name: &str, leader: Option<i32>, in_sync: &[i32]) -> TopicDescription {
+    pub(in super::super) fn topic(name: &str, leader: Option<i32>, in_sync: &[i32]) -> TopicDescription {
         let partition = PartitionDescription {
             partition: 0,
             leader,

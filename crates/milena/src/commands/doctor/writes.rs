@@ -1,0 +1,106 @@
+//! Partitions that have a leader and reject writes all the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_client::admin::{ConfigResource, ResourceType, TopicDescription};
+use milena_client::{Admin, Error, Target};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
+
+use super::{Findings, Level, names};
+
+/// Partitions in one request, which keeps the response small.
+const MAX_PARTITIONS: usize = 500;
+
+/// A partition as `topic-N`, and why it rejects writes.
+type Rejecting = Vec<(String, String)>;
+
+/// Checks the partitions led by these brokers, and returns the names of those that reject writes.
+pub(super) async fn check(
+    admin: &Admin,
+    brokers: &[i32],
+    topics: &[TopicDescription],
+    findings: &mut Findings,
+) -> BTreeSet<String> {
+    let mut rejecting = below_min_isr(admin, topics).await;
+    for &broker in brokers {
+        match failed_on(admin, broker, topics).await {
+            Ok(failed) => rejecting.extend(failed),
+            Err(error) => findings.failed("writes", &format!("broker {broker}: {error}")),
+        }
+    }
+    if let Some((first, why)) = rejecting.first() {
+        let all = names(rejecting.iter().map(|(partition, _)| partition));
+        let advice = "Free disk space, raise the limit of open files, or start the missing replicas; the leader's log has details.";
+        findings.add(Level::Wrong, "writes", format!("rejected by {all} ({first}: {why})"), advice);
+    }
+    rejecting.into_iter().map(|(partition, _)| partition).collect()
+}
+
+/// Asks a leader for the producers of its partitions, which changes nothing and fails where the log is missing or cannot be written.
+async fn failed_on(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> Result<Rejecting, Error> {
+    let all = topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition)));
+    let led: Vec<_> = all.filter(|(_, partition)| partition.leader == Some(broker)).collect();
+    let mut failed = Rejecting::new();
+    for chunk in led.chunks(MAX_PARTITIONS) {
+        let topics = chunk.chunk_by(|one, other| one.0 == other.0).map(|of_topic| TopicRequest {
+            name: of_topic[0].0.into(),
+            partition_indexes: of_topic.iter().map(|(_, it)| it.partition).collect::<Vec<_>>().into(),
+        });
+        let request = DescribeProducersRequest { topics: topics.collect() };
+        let reply = admin.client().call(Target::Broker(broker), &request).reply().await?;
+        for topic in reply.decode()?.topics {
+            for partition in &topic.partitions {
+                let why = match ErrorCode(partition.error_code) {
+                    ErrorCode::KAFKA_STORAGE_ERROR => {
+                        partition.error_message.as_deref().unwrap_or("its disk has failed")
+                    }
+                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "its leader has no log for it",
+                    _ => continue,
+                };
+                failed.push((format!("{}-{}", topic.name, partition.partition_index), why.to_owned()));
+            }
+        }
+    }
+    Ok(failed)
+}
+
+async fn below_min_isr(admin: &Admin, topics: &[TopicDescription]) -> Rejecting {
+    let shrunk = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.in_sync.len() < it.replicas.len()));
+    let shrunk: BTreeMap<&str, &TopicDescription> = shrunk.map(|topic| (&*topic.name, topic)).collect();
+    if shrunk.is_empty() {
+        return Rejecting::new();
+    }
+    let resources = shrunk.keys().map(|&name| ConfigResource { kind: ResourceType::Topic, name: name.to_owned() });
+    // Without the configs these partitions are still reported as under-replicated.
+    let described = admin.describe_configs(resources.collect(), false).await.unwrap_or_default();
+    let minimums = described.into_iter().filter_map(|(resource, entries)| {
+        let entry = entries.ok()?.into_iter().find(|entry| entry.name == "min.insync.replicas")?;
+        Some((*shrunk.get(&*resource.name)?, entry.value?.parse().ok()?))
+    });
+    minimums.flat_map(|(topic, min_isr)| partitions_below(topic, min_isr)).collect()
+}
+
+/// A minimum above the replication factor counts as the replication factor.
+fn partitions_below(topic: &TopicDescription, min_isr: usize) -> Rejecting {
+    let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
+    led.filter(|partition| partition.in_sync.len() < min_isr.min(partition.replicas.len()))
+        .map(|partition| {
+            let why = format!("acks=all needs {min_isr} replicas in the ISR, which has {}", partition.in_sync.len());
+            (format!("{}-{}", topic.name, partition.partition), why)
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cluster::tests::topic;
+    use super::*;
+
+    #[test]
+    fn a_led_partition_below_its_minimum_isr_rejects_writes() {
+        let count = |leader, isr: &[i32], min_isr| partitions_below(&topic("t", leader, isr), min_isr).len();
+        assert_eq!([count(Some(1), &[1], 2), count(Some(1), &[1], 1)], [1, 0]);
+        assert_eq!([count(Some(1), &[1, 2], 3), count(None, &[], 2)], [0, 0]);
+    }
+}
