@@ -184,7 +184,7 @@ impl Work {
         self.storage.delete_due();
         self.storage.sync_created();
         self.storage.mover().retry_stalled();
-        self.storage.forget_deleted(&self.replicas);
+        self.storage.flusher().retry();
         if self.storage.has_missing() || self.storage.has_untold() {
             // Partitions are made by the controller's thread, which tries again after each change.
             self.controller.try_change(|_| Vec::new());
@@ -203,6 +203,9 @@ impl Work {
         for (at, (which, interval_ms)) in every.into_iter().enumerate() {
             if self.checkpoints[at].is_due(now, interval_ms) {
                 self.checkpoint(which);
+                if which == Checkpoint::RecoveryPoint {
+                    self.storage.forget_deleted(&self.replicas);
+                }
             }
         }
         if self.expiry.is_due(now, expiry_ms.into()) {

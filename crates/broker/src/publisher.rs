@@ -1,11 +1,14 @@
 //! Makes the partitions hosted here follow the metadata. Only the controller's thread calls it, so the set of
 //! partitions has one writer.
 
+mod changes;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides};
+use milena_log::LogError;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, Loaded, Topic};
 use milena_net::Connections;
 use milena_protocol::{ErrorCode, Uuid};
@@ -40,6 +43,7 @@ impl Publisher {
     /// Follows images in their order: settings and partitions first, then requests see the image.
     pub fn follow(&self, loaded: Vec<Loaded>) {
         for Loaded { image, delta } in loaded {
+            changes::log(&self.live.image.load(), &image, &delta);
             self.publish(&image, &delta);
             self.live.image.store(Arc::new(image.into()));
             // Nobody commits offsets of these topics any more.
@@ -112,7 +116,6 @@ impl Publisher {
         for partition in self.replicas.remove(delta.topics.deleted.keys().copied()) {
             self.storage.delete_later(&partition);
         }
-        self.storage.forget_deleted(&self.replicas);
     }
 
     fn create_and_lead(&self, image: &Image, delta: &Delta) {
@@ -124,6 +127,11 @@ impl Publisher {
         if !added.is_empty() {
             self.replicas.add(added);
         }
+    }
+
+    fn create(&self, new: &New<'_>) -> Result<Partition, LogError> {
+        self.storage.forget_earlier(&self.replicas, new.topic)?;
+        self.storage.create(new)
     }
 
     /// Tries again to make the partitions that could not be made; not all of them when the first one fails again.
@@ -164,7 +172,7 @@ impl Publisher {
                     tracing::error!(%partition, %error, "a new leader epoch can't be recorded");
                 }),
                 Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)) => {}
-                _ => match self.storage.create(&New {
+                _ => match self.create(&New {
                     topic: &identity,
                     index,
                     leader_epoch: epoch,

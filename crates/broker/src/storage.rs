@@ -2,7 +2,8 @@
 //! are is the metadata's word.
 //!
 //! A checkpoint names partitions without their topic ids. So that no line of a deleted topic is taken for one of a later
-//! topic of the same name, the lines go before the deletion is over.
+//! topic of the same name, the lines go before that later topic is created. Otherwise they go with the next periodic
+//! checkpoint: a deletion does not pay for rewriting the lines of all other topics.
 //!
 //! Order of a stop, so that a crash at any point is seen as one: every log is closed and synced, then the checkpoints
 //! are written, then the clean marker, then the locks go.
@@ -185,28 +186,36 @@ impl Storage {
         if created.is_empty() {
             return;
         }
-        if created.len() > MOST_SYNCED_APART {
-            let has_new = |directory: &&Arc<Directory>| created.iter().any(|new| new.starts_with(directory.path()));
-            for directory in self.online().filter(has_new) {
-                if let Err(error) = directory.files.sync_file_system() {
-                    self.sync_failed(directory.path(), &error);
-                }
+        for directory in self.online() {
+            let here: Vec<&Path> =
+                created.iter().map(|new| &**new).filter(|new| new.parent() == Some(directory.path())).collect();
+            if here.is_empty() {
+                continue;
             }
-            return;
+            match self.sync_created_in(directory, &here, created.len() > MOST_SYNCED_APART) {
+                Ok(()) => {}
+                Err(error) if error.is_out_of_files() => {
+                    self.created.lock().extend(here.into_iter().map(Path::to_owned))
+                }
+                Err(error) => self.sync_failed(directory.path(), &error),
+            }
         }
-        for path in created {
-            match milena_log::sync_topic_id(&*self.disk, &path) {
-                Err(error) if !error.is_not_found() => self.sync_failed(&path, &error),
+    }
+
+    fn sync_created_in(&self, directory: &Directory, partitions: &[&Path], many: bool) -> Result<(), LogError> {
+        let root = directory.path();
+        // The broker has just created them, so none is a link.
+        if many && self.disk.syncs_together(root, &[]) {
+            return directory.files.sync_file_system();
+        }
+        for path in partitions {
+            match milena_log::sync_topic_id(&*self.disk, path) {
+                Err(error) if !error.is_not_found() => return Err(error),
                 // Synced, or deleted since.
                 _ => {}
             }
         }
-        for directory in self.online() {
-            if let Err(source) = self.disk.sync_dir(directory.path()) {
-                let path = directory.path().to_owned();
-                self.sync_failed(directory.path(), &LogError::Io { operation: "syncing", path, source });
-            }
-        }
+        self.disk.sync_dir(root).map_err(|source| LogError::Io { operation: "syncing", path: root.to_owned(), source })
     }
 
     /// What a failed sync has lost no later one brings back: the next start must look for itself.
@@ -242,7 +251,7 @@ impl Storage {
             let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
             let removed = match &deletion.what {
-                Deleted::Partition(path, _) | Deleted::Directory(path) => self.disk.remove_dir_all(path),
+                Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
                 Deleted::File(path) => self.disk.remove_file(path),
             };
             // Only now can nobody open them again.
@@ -252,6 +261,7 @@ impl Storage {
                 partition.log().release_files();
             }
             match removed {
+                Err(source) if milena_io::is_out_of_files(&source) => self.deletions.lock().push(deletion),
                 // A segment's file has gone with its partition.
                 Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
                     let error = LogError::Io { operation: "removing", path: path.clone(), source };
@@ -284,13 +294,15 @@ impl Storage {
         let online: Vec<_> = self.online().cloned().collect();
         let closed: Vec<Result<(), LogError>> = online.iter().map(close).collect();
         self.sync_created();
+        let synced = self.created.lock().is_empty();
         // That of the cleaner is written whenever it changes.
         for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::Cleaner) {
             self.checkpoint(replicas, which)?;
         }
+        self.forget_deleted(replicas);
         for (directory, closed) in online.into_iter().zip(closed) {
             closed?;
-            if !directory.unsynced.load(Ordering::Relaxed) && !directory.is_offline() {
+            if synced && !directory.unsynced.load(Ordering::Relaxed) && !directory.is_offline() {
                 directory.files.write_clean_marker(broker_epoch)?;
             }
             directory.files.unlock()?;

@@ -93,45 +93,120 @@ impl Cluster {
     }
 }
 
-#[test]
-fn a_deleted_topic_has_left_the_checkpoints_when_its_deletion_is_over() {
+/// A cluster whose checkpoints have offsets of the topic `t`.
+fn checkpointed() -> Cluster {
     let cluster = Cluster::new();
     cluster.create(1, &[&[1]]);
     cluster.append(9);
-    cluster.partition(0).unwrap().set_cleaned_to(Some(5));
+    let partition = cluster.partition(0).unwrap();
+    partition.flush(true).unwrap();
+    partition.change_log_start(|log| log.set_log_start_offset(3)).unwrap();
+    partition.set_cleaned_to(Some(5));
     cluster.checkpoint();
-    assert_eq!(cluster.lines(Checkpoint::HighWatermark), ["t 0 9"]);
-    assert_eq!(cluster.lines(Checkpoint::Cleaner), ["t 0 5"]);
-    assert_eq!(cluster.lines(Checkpoint::RecoveryPoint).len(), 1);
+    assert_eq!(Checkpoint::ALL.map(|which| cluster.lines(which).join("")), ["t 0 8", "t 0 3", "t 0 9", "t 0 5"]);
+    cluster
+}
+
+#[test]
+fn a_deleted_topic_has_left_the_checkpoints_before_its_name_is_used_again() {
+    let cluster = checkpointed();
     cluster.delete(1);
+    cluster.create(2, &[&[1]]);
     for which in Checkpoint::ALL {
         assert_eq!(cluster.lines(which), [""; 0], "{which:?}");
     }
 }
 
 #[test]
-fn lines_that_could_not_be_taken_out_go_with_the_next_attempt() {
-    let cluster = Cluster::new();
-    cluster.create(1, &[&[1]]);
-    cluster.append(9);
-    cluster.checkpoint();
-    cluster.fail(StepKind::Write, "checkpoint");
+fn a_deleted_topic_has_left_the_checkpoints_after_a_stop() {
+    let cluster = checkpointed();
     cluster.delete(1);
-    assert_eq!(cluster.lines(Checkpoint::HighWatermark), ["t 0 9"]);
-    cluster.disk.clear_faults();
+    let Publisher { storage, replicas, .. } = cluster.publisher;
+    Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+    let stopped = Cluster::on(cluster.disk);
+    for which in Checkpoint::ALL {
+        assert_eq!(stopped.lines(which), [""; 0], "{which:?}");
+    }
+}
+
+#[test]
+fn lines_that_could_not_be_taken_out_go_with_the_next_attempt() {
+    let cluster = checkpointed();
+    cluster.fail(StepKind::Write, "offset-checkpoint");
+    cluster.delete(1);
     cluster.publisher.storage.forget_deleted(&cluster.publisher.replicas);
+    cluster.create(2, &[&[1]]);
+    assert_eq!(cluster.lines(Checkpoint::HighWatermark), ["t 0 9"]);
+    assert!(cluster.partition(0).is_none(), "it would inherit the log start offset after a crash");
+    cluster.disk.clear_faults();
+    cluster.publisher.make_missing();
+    assert!(cluster.partition(0).is_some());
     assert_eq!(cluster.lines(Checkpoint::HighWatermark), [""; 0]);
 }
 
 #[test]
-fn a_deletion_writes_no_checkpoint_that_has_no_line_of_the_topic() {
-    let cluster = Cluster::new();
-    cluster.checkpoint();
-    cluster.create(1, &[&[1]]);
-    let count = || cluster.disk.trace().iter().filter(|step| step.contains("checkpoint")).count();
+fn deleting_a_topic_and_creating_another_writes_no_checkpoint() {
+    let cluster = checkpointed();
+    let count = || cluster.disk.trace().iter().filter(|step| step.contains("offset-checkpoint")).count();
     let before = count();
     cluster.delete(1);
+    cluster.follow(&topic("other", 2, &[&[1]]));
     assert_eq!(count(), before);
+}
+
+#[test]
+fn a_clean_stop_syncs_each_log_where_syncfs_does_nothing() {
+    for seed in 0..20 {
+        let cluster = Cluster::on(SimDisk::new(seed));
+        cluster.disk.ignore_syncfs();
+        cluster.create(1, &[&[1][..]; 101]);
+        cluster.append(9);
+        let size = cluster.partition(0).unwrap().log().size();
+        let Publisher { storage, replicas, .. } = cluster.publisher;
+        Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+        cluster.disk.restart();
+        let read = |name: &str| milena_log::read_file(&cluster.disk, &Path::new(DIR).join(name)).unwrap();
+        assert!(read(".kafka_cleanshutdown").is_some());
+        assert_eq!(read("t-0/00000000000000000000.log").map(|log| log.len() as u64), Some(size), "seed {seed}");
+        assert_eq!(
+            milena_log::read_topic_id(&cluster.disk, &Path::new(DIR).join("t-100")).unwrap(),
+            Some(id(1).to_string())
+        );
+        assert!(!cluster.disk.trace().iter().any(|step| step.contains("SyncFileSystem")));
+    }
+}
+
+#[test]
+fn a_new_partition_is_synced_later_when_no_descriptor_is_free() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[1]]);
+    cluster.disk.fail(Fault {
+        kind: FaultKind::OutOfFiles,
+        on: StepKind::SyncDir,
+        path_contains: DIR.into(),
+        times: 1,
+    });
+    cluster.publisher.storage.sync_created();
+    let Publisher { storage, replicas, .. } = cluster.publisher;
+    Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+    assert!(milena_log::read_file(&cluster.disk, &Path::new(DIR).join(".kafka_cleanshutdown")).unwrap().is_some());
+}
+
+#[test]
+fn a_partition_says_why_it_rejects_writes() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[1]]);
+    let partition = cluster.partition(0).unwrap();
+    cluster.fail(StepKind::Write, ".log");
+    let mut builder = BatchBuilder::new();
+    builder.push(0, None, Some(b"value"), &[]);
+    partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 0).unwrap_err();
+    assert!(partition.write_error().unwrap().contains("No space left"));
+    cluster.disk.clear_faults();
+    cluster.append(1);
+    assert_eq!(partition.write_error(), None);
+    partition.log().poison();
+    assert!(partition.write_error().unwrap().contains("until the broker restarts"));
 }
 
 /// Stops over a directory in which `fail` is wrong while a new partition is synced; whether it is marked clean then.

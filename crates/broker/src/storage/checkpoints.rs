@@ -1,6 +1,6 @@
 //! Writing the checkpoints of all directories, and keeping deleted topics out of them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use milena_log::{Checkpoint, LogError, Offsets};
@@ -8,11 +8,32 @@ use milena_protocol::Uuid;
 
 use super::open::Job;
 use super::{Directory, Storage};
+use crate::partition::TopicIdentity;
 use crate::replicas::Replicas;
 
-/// The topics that each file, in the order of [`Checkpoint::ALL`], has lines of; `None` while that is not known.
+/// The topics that each file, in the order of [`Checkpoint::ALL`], has lines of, by name.
 #[derive(Default)]
-pub(super) struct Checkpointed([Option<HashSet<Uuid>>; Checkpoint::ALL.len()]);
+pub(super) struct Checkpointed([HashMap<String, TopicLines>; Checkpoint::ALL.len()]);
+
+/// A topic's lines in one checkpoint.
+#[derive(Clone, Copy)]
+struct TopicLines {
+    /// Zero when they belong to no known topic.
+    id: Uuid,
+    /// An offset is above 0. Offset 0 says the same as no line, so a later topic of the name can inherit it.
+    has_offset: bool,
+}
+
+fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, offset: i64) {
+    let has_offset = offset > 0;
+    match topics.get_mut(name) {
+        Some(lines) => {
+            lines.has_offset |= has_offset;
+            lines.id = if lines.id == id { id } else { Uuid::ZERO };
+        }
+        None => drop(topics.insert(name.to_owned(), TopicLines { id, has_offset })),
+    }
+}
 
 /// What a directory's checkpoints said at the start, in the same order; `None` for one that can't be read.
 pub(super) struct Lines([Option<Offsets>; Checkpoint::ALL.len()]);
@@ -41,7 +62,7 @@ impl Lines {
 
 impl Storage {
     /// Takes note of which topics the checkpoints of each directory have lines of, after the partitions that are wanted
-    /// have been found. A file with a line for something else, or that can't be read, counts as not known.
+    /// have been found. A file that can't be read counts as having a line of an unknown topic, so that it is rewritten.
     pub(super) fn learn_checkpointed(&self, lines: &[Lines], jobs: &[Job]) {
         let mut here: HashMap<(usize, &str, i32), Uuid> = HashMap::new();
         for Job { wanted, place, .. } in jobs {
@@ -50,12 +71,16 @@ impl Storage {
             }
         }
         let mut checkpointed = self.checkpointed.lock();
-        for (which, known) in checkpointed.0.iter_mut().enumerate() {
-            let ids = lines.iter().enumerate().map(|(at, lines)| {
-                let lines = lines.0[which].as_ref()?.iter();
-                lines.map(|(topic, index, _)| here.get(&(at, topic, index)).copied()).collect::<Option<Vec<_>>>()
-            });
-            *known = ids.collect::<Option<Vec<_>>>().map(|ids| ids.into_iter().flatten().collect());
+        for (which, topics) in checkpointed.0.iter_mut().enumerate() {
+            for (at, lines) in lines.iter().enumerate() {
+                let Some(lines) = &lines.0[which] else {
+                    note_line(topics, "", Uuid::ZERO, 0);
+                    continue;
+                };
+                for (topic, index, offset) in lines.iter() {
+                    note_line(topics, topic, here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO), offset);
+                }
+            }
         }
     }
 
@@ -66,12 +91,12 @@ impl Storage {
     pub fn checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
         // Held to the end: a writer that looked at the partitions earlier must not write later.
         let mut checkpointed = self.checkpointed.lock();
-        let mut ids = HashSet::new();
+        let mut topics = HashMap::new();
         let mut offsets: Vec<Offsets> = self.directories.iter().map(|_| Offsets::default()).collect();
         for partition in replicas.topics().partitions() {
             for (directory, offset) in partition.checkpointed(which).into_iter().flatten() {
                 offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
-                ids.insert(partition.topic.id);
+                note_line(&mut topics, &partition.topic.name, partition.topic.id, offset);
             }
         }
         let online = self.directories.iter().zip(&offsets).filter(|(directory, _)| !directory.is_offline());
@@ -82,23 +107,39 @@ impl Storage {
         let results: Vec<_> = online.map(write).collect();
         let result: Result<(), LogError> = results.into_iter().collect();
         if let Some(at) = Checkpoint::ALL.iter().position(|&known| known == which) {
-            checkpointed.0[at] = result.is_ok().then_some(ids);
+            let old = std::mem::replace(&mut checkpointed.0[at], topics);
+            // After a failure a file may have the old lines or the new ones.
+            for (name, lines) in old.iter().filter(|_| result.is_err()) {
+                note_line(&mut checkpointed.0[at], name, lines.id, lines.has_offset.into());
+            }
         }
         result
     }
 
-    /// Takes the lines of topics that are not here any more out of the checkpoints. Nothing is written where there are
-    /// none; a file whose content is not known is written anew. What fails is tried again by the next call.
+    /// Rewrites the checkpoints that have lines of deleted topics. A failure is logged, and retried by the next call.
     pub fn forget_deleted(&self, replicas: &Replicas) {
         for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
             let stale = {
                 let (checkpointed, topics) = (self.checkpointed.lock(), replicas.topics());
-                let mut ids = checkpointed.0[at].iter().flatten();
-                checkpointed.0[at].is_none() || ids.any(|id| topics.by_id(*id).is_none())
+                checkpointed.0[at].values().any(|lines| topics.by_id(lines.id).is_none())
             };
             if stale && let Err(error) = self.checkpoint(replicas, which) {
                 tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
             }
         }
+    }
+
+    /// Call before a partition of `topic` is created: rewrites the checkpoints that have offsets of an earlier topic of the same name.
+    ///
+    /// # Errors
+    /// When one can't be written. The partition must not be created then.
+    pub fn forget_earlier(&self, replicas: &Replicas, topic: &TopicIdentity) -> Result<(), LogError> {
+        for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
+            let lines = self.checkpointed.lock().0[at].get(&topic.name).copied();
+            if lines.is_some_and(|lines| lines.id != topic.id && lines.has_offset) {
+                self.checkpoint(replicas, which)?;
+            }
+        }
+        Ok(())
     }
 }
