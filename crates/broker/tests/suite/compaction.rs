@@ -103,6 +103,7 @@ fn the_last_of_each_key_stays_and_the_checkpoint_outlives_the_broker() {
     put(&mut client, "t", 5, &[("e", Some("1"))]);
     settles(&mut client, "t", &[&CLEAN[1..], &[(9, "e", Some("1"))]].concat());
     delete_topic(&mut client, "t");
+    create_topic(&mut client, "t", 1, &SMALL);
     assert_eq!(cleaner_checkpoint(&node), "0\n0\n");
 }
 

@@ -216,18 +216,21 @@ fn checkpoint_lines(node: &Node, file: &str, topic: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_line_of_a_deleted_topic_outlives_its_deletion() {
+fn no_line_of_a_deleted_topic_is_left_for_a_later_topic_of_its_name() {
     const FILES: [&str; 2] = ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"];
     let mut node = Node::start();
     create_topic(&mut node.client(), "gone", 1, &[]);
+    produce(&mut node.client(), "gone", 0, &Batch::of(3, 1_700_000_000_000).build());
     node.stop();
     node.start_again();
     for file in FILES {
         assert_eq!(checkpoint_lines(&node, file, "gone").len(), 1, "{file}");
     }
     delete_topic(&mut node.client(), "gone");
+    create_topic(&mut node.client(), "gone", 1, &[]);
     for file in FILES {
-        assert_eq!(checkpoint_lines(&node, file, "gone"), [""; 0], "{file}");
+        // A periodic checkpoint may have the new topic already.
+        assert!(checkpoint_lines(&node, file, "gone").iter().all(|line| line == "gone 0 0"), "{file}");
     }
 }
 

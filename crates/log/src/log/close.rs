@@ -191,8 +191,8 @@ impl Log {
     }
 }
 
-/// Removes a partition's directory. If it is a symbolic link, then as in Kafka the segments and producer snapshots behind it go, and the link; its
-/// target stays with all other files.
+/// Removes a partition's directory. If it is a symbolic link, then as in Kafka the segments behind it go, with their indexes and producer
+/// snapshots, and the link; its target stays with all other files.
 ///
 /// # Errors
 /// Those of the disk.
