@@ -63,6 +63,8 @@ mod coordinators;
 mod downgrade;
 /// What can go wrong, as one type.
 mod error;
+#[cfg(test)]
+mod failover_tests;
 /// What is known of the cluster.
 mod metadata;
 /// What is counted.

@@ -79,11 +79,15 @@ async fn listed(
 
 async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) -> Result<ExitCode> {
     let starts = listed(admin, &partitions, OffsetSpec::Earliest).await;
-    let ends = listed(admin, &partitions, OffsetSpec::Latest).await;
+    // A partition that has just timed out is not waited for a second time.
+    let available: Vec<_> =
+        starts.iter().filter(|(_, start)| start.is_ok()).map(|(partition, _)| partition.clone()).collect();
+    let mut ends = listed(admin, &available, OffsetSpec::Latest).await.into_iter();
     let mut table = Table::new(["topic", "partition", "start", "end", "offsets"]).and_for_programs(&["records"]);
     let mut tally = Tally::new("listed");
-    for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
-        match start.and_then(|start| Ok((start.offset, end?.offset))) {
+    for (partition, start) in starts {
+        let mut end = || ends.next().expect("each available partition has a result, in order").1;
+        match start.and_then(|start| Ok((start.offset, end()?.offset))) {
             Err(error) => tally.add(output, &format!("partition {partition}"), Err(error)),
             Ok((start, end)) => {
                 // Of records an upper bound: markers of transactions take offsets, and compaction leaves gaps.

@@ -24,6 +24,8 @@ use crate::{Error, Producer, Record};
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     version_2: bool,
+    /// Whether InitProducerId has only the versions of Kafka 2.1.
+    is_old: bool,
     epoch: i16,
     open: bool,
     /// How the last one ended.
@@ -134,13 +136,17 @@ impl FakeBroker {
     }
 
     fn features(&self) -> ApiVersionsResponse<'static> {
+        let mut versions = versions();
+        if self.0.lock().coordinator.as_ref().unwrap().is_old {
+            versions.api_keys.iter_mut().find(|api| api.api_key == ApiKey::INIT_PRODUCER_ID.0).unwrap().max_version = 1;
+        }
         let level = if self.0.lock().coordinator.as_ref().unwrap().version_2 { 2 } else { 1 };
         let feature = FinalizedFeatureKey {
             name: "transaction.version".into(),
             max_version_level: level,
             min_version_level: level,
         };
-        ApiVersionsResponse { finalized_features: vec![feature], ..versions() }
+        ApiVersionsResponse { finalized_features: vec![feature], ..versions }
     }
 
     /// A new epoch, with which a transaction that is under way is aborted.
@@ -207,9 +213,9 @@ async fn transact(producer: &Producer, numbers: std::ops::Range<u32>, random: &m
     false
 }
 
-async fn run(seed: u64, version_2: bool) {
+async fn run(seed: u64, coordinator: Coordinator) {
     let broker = FakeBroker::new(seed, seed as u32 % 40, usize::MAX);
-    broker.0.lock().coordinator = Some(Coordinator { version_2, ..Default::default() });
+    broker.0.lock().coordinator = Some(coordinator);
     // What is refused for good makes transactions fail.
     broker.0.lock().harsh = true;
     let builder = client(&broker).producer().transactional_id("id").batch_size(100);
@@ -232,13 +238,20 @@ async fn run(seed: u64, version_2: bool) {
 #[tokio::test(start_paused = true)]
 async fn what_is_committed_is_what_the_producer_says_whatever_goes_wrong() {
     for seed in 0..40 * milena_testkit::rounds() {
-        run(seed, true).await;
+        run(seed, Coordinator { version_2: true, ..Default::default() }).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn so_it_is_with_transactions_of_version_1() {
     for seed in 0..40 * milena_testkit::rounds() {
-        run(seed, false).await;
+        run(seed, Coordinator::default()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_goes_on_after_a_failed_transaction_on_kafka_2_1() {
+    for seed in 35..40 {
+        run(seed, Coordinator { is_old: true, ..Default::default() }).await;
     }
 }
