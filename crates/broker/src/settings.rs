@@ -1,7 +1,7 @@
 //! From configuration to what the lower layers take.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use milena_config::topic::CompressionType;
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::LogConfig;
 use milena_metadata::Image;
-use milena_net::{ConnectionLimits, ListenerConfig, NetConfig};
+use milena_net::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig, address};
 use milena_records::{Compression, TimestampType};
 
 /// Whether the records of every produced batch are looked at.
@@ -171,7 +171,17 @@ pub fn connection_limits(config: &BrokerConfig) -> ConnectionLimits {
         max: limit(config.max_connections()),
         max_per_ip: limit(config.max_connections_per_ip()),
         per_ip_overrides: per_ip_overrides(config),
+        max_rate: u32::try_from(config.max_connection_creation_rate()).unwrap_or(0),
+        listeners: listener_limits(config),
     }
+}
+
+fn listener_limits(config: &BrokerConfig) -> HashMap<Arc<str>, ListenerLimits> {
+    let limits = |name: &str| {
+        let limit = |key| config.for_listener(name, key).integer().and_then(|n| u32::try_from(n).ok()).unwrap_or(0);
+        ListenerLimits { max: limit("max.connections") as usize, max_rate: limit("max.connection.creation.rate") }
+    };
+    config.broker_listeners().map(|listener| (listener.name.as_str().into(), limits(&listener.name))).collect()
 }
 
 /// Whether the limits of connections are others.
@@ -179,16 +189,20 @@ pub fn changes_connection_limits(old: &BrokerConfig, new: &BrokerConfig) -> bool
     old.max_connections() != new.max_connections()
         || old.max_connections_per_ip() != new.max_connections_per_ip()
         || old.max_connections_per_ip_overrides() != new.max_connections_per_ip_overrides()
+        || old.max_connection_creation_rate() != new.max_connection_creation_rate()
+        || listener_limits(old) != listener_limits(new)
 }
 
-/// Addresses with a limit of their own; a name that can't be resolved has none.
+/// Addresses with a limit of their own. A name stands for one address, as in Kafka.
 fn per_ip_overrides(config: &BrokerConfig) -> HashMap<IpAddr, usize> {
-    let overrides = config.max_connections_per_ip_overrides();
-    let resolved = overrides.iter().filter_map(|(host, limit)| {
-        let address = (host.as_str(), 0).to_socket_addrs().ok()?.next()?;
-        Some((address.ip(), usize::try_from(*limit).ok()?))
-    });
-    resolved.collect()
+    let resolve = |(host, limit): (String, i32)| match address::resolve(&host, 0) {
+        Ok(address) => Some((address.ip(), usize::try_from(limit).unwrap_or(0))),
+        Err(error) => {
+            tracing::warn!(%host, %error, "an entry of max.connections.per.ip.overrides has no effect");
+            None
+        }
+    };
+    config.max_connections_per_ip_overrides().into_iter().filter_map(resolve).collect()
 }
 
 #[cfg(test)]
@@ -208,5 +222,14 @@ mod tests {
         assert_eq!(buffers(&[]), (None, None));
         let set = [("socket.receive.buffer.bytes", "102400"), ("socket.send.buffer.bytes", "-1")];
         assert_eq!(buffers(&set), (Some(102_400), None));
+    }
+
+    #[test]
+    fn an_override_is_keyed_by_the_address_that_a_peer_has() {
+        let mut settings = Settings::new();
+        settings.override_flag("max.connections.per.ip.overrides=::ffff:10.0.0.1:1, ::1 : 2,10.0.0.3:-1,").unwrap();
+        let limits = connection_limits(&BrokerConfig::load(&settings).unwrap());
+        let expected = [("10.0.0.1", 1), ("::1", 2), ("10.0.0.3", 0)].map(|(ip, limit)| (ip.parse().unwrap(), limit));
+        assert_eq!(limits.per_ip_overrides, HashMap::from(expected));
     }
 }

@@ -36,6 +36,20 @@ impl Resource {
         [Self::Topic, Self::Broker, Self::ClientMetrics, Self::Group].into_iter().find(|r| r.code() == code)
     }
 
+    /// The stored overrides without the keys that this version does not define, such as `message.format.version` of Kafka 3.
+    /// Kafka skips their records when it replays the metadata log. A broker may have any key.
+    pub fn supported(self, stored: &Overrides) -> Overrides {
+        let catalog = match self {
+            Self::Broker => return stored.clone(),
+            Self::Topic => definition::topic(),
+            Self::Group => definition::group(),
+            Self::ClientMetrics => definition::client_metrics(),
+        };
+        let mut supported = stored.clone();
+        supported.retain(|name, _| catalog.get(name).is_some());
+        supported
+    }
+
     /// The list that APPEND and SUBTRACT may edit. Kafka's controller knows types of topics and brokers only.
     fn list(self, name: &str) -> Option<&'static Definition> {
         let definition = match self {

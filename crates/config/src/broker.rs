@@ -86,6 +86,7 @@ pub struct BrokerConfig {
     typed: getters::Typed,
     listeners: Vec<Listener>,
     advertised: Vec<Listener>,
+    advertised_controllers: Vec<Listener>,
     voters: Vec<Voter>,
     own_start: bool,
 }
@@ -101,6 +102,7 @@ impl BrokerConfig {
     /// Every value that is not allowed; if there is none, the first broken rule between values.
     pub fn load(settings: &Settings) -> Result<Self, Vec<StartError>> {
         let mut settings = settings.clone();
+        settings.resolve().map_err(|error| vec![error])?;
         if !settings.has_file() {
             fill_own_start(&mut settings);
         }
@@ -114,7 +116,7 @@ impl BrokerConfig {
                 stated = settings.get("listeners");
                 advice = stated.filter(|s| s.value.contains("0.0.0.0")).map(|_| ADVERTISE);
             }
-            StartError { error, origin: stated.map(|s| s.origin.clone()), advice }
+            StartError { error: settings.redact(error), origin: stated.map(|s| s.origin.clone()), advice }
         };
         let (values, errors) = parse_values(&statics);
         if !errors.is_empty() {
@@ -131,20 +133,11 @@ impl BrokerConfig {
         Self::assemble(layers, values, !settings.has_file()).map_err(|error| vec![located(error)])
     }
 
-    /// The configuration with other dynamic values. A dynamic value that is not valid (written by another version)
-    /// has no effect and is returned.
-    pub fn with_dynamic(&self, dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
-        let mut dynamic = dynamic;
-        let mut ignored = Vec::new();
-        for layer in [&mut dynamic.default, &mut dynamic.broker] {
-            layer.retain(|name, value| match dynamic::check_value(name, value) {
-                Ok(()) => true,
-                Err(error) => {
-                    ignored.push(error);
-                    false
-                }
-            });
-        }
+    /// The configuration with other dynamic values. A value that is invalid, or whose key cannot be set dynamically, was written by
+    /// another version: it has no effect, and its error is returned.
+    pub fn with_dynamic(&self, mut dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
+        let mut ignored = dynamic::remove_invalid(&mut dynamic.default, false);
+        ignored.extend(dynamic::remove_invalid(&mut dynamic.broker, true));
         match self.try_with_dynamic(dynamic) {
             Ok(config) => (config, ignored),
             Err(error) => {
@@ -156,12 +149,21 @@ impl BrokerConfig {
 
     /// The configuration with other dynamic values, all of which are valid.
     pub(crate) fn try_with_dynamic(&self, dynamic: DynamicConfig) -> Result<Self, ConfigError> {
-        let effective = dynamic::overlay(&dynamic::overlay(&self.statics, &dynamic.default), &dynamic.broker);
-        let (values, errors) = parse_values(&effective);
-        if let Some(error) = errors.into_iter().next() {
+        let written = dynamic::overlay(&dynamic.default, &dynamic.broker);
+        let (resolved, errors) = dynamic::resolve(&written, &dynamic::overlay(&self.statics, &written));
+        let effective = dynamic::overlay(&self.statics, &resolved);
+        let (values, parse_errors) = parse_values(&effective);
+        if let Some((_, error)) = errors.into_iter().next() {
             return Err(error);
         }
-        Self::assemble(Layers { statics: self.statics.clone(), dynamic, effective }, values, self.own_start)
+        if let Some(error) = parse_errors.into_iter().next() {
+            return Err(error);
+        }
+        let layers = Layers { statics: self.statics.clone(), dynamic, effective };
+        Self::assemble(layers, values, self.own_start).map_err(|error| match written.get(error.name()) {
+            Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
+            _ => error,
+        })
     }
 
     fn assemble(layers: Layers, values: BTreeMap<&'static str, Value>, own_start: bool) -> Result<Self, ConfigError> {
@@ -174,12 +176,14 @@ impl BrokerConfig {
             typed,
             listeners: Vec::new(),
             advertised: Vec::new(),
+            advertised_controllers: Vec::new(),
             voters: Vec::new(),
             own_start,
         };
         config.listeners = listeners::listeners(&config)?;
         config.advertised = listeners::advertised(&config)?;
         config.voters = listeners::voters(&config)?;
+        config.advertised_controllers = listeners::advertised_controllers(&config)?;
         checks::check(&config)?;
         Ok(config)
     }
@@ -218,6 +222,11 @@ impl BrokerConfig {
     /// machine's name.
     pub fn advertised_listeners(&self) -> &[Listener] {
         &self.advertised
+    }
+
+    /// The addresses of the controller listeners for other nodes. An empty host means this machine's name.
+    pub fn advertised_controller_listeners(&self) -> &[Listener] {
+        &self.advertised_controllers
     }
 
     /// `controller.quorum.voters`, parsed.
@@ -400,7 +409,7 @@ fn fill_own_start(settings: &mut Settings) {
 /// Parses `max.connections.per.ip.overrides`.
 fn max_connections_per_ip_overrides(config: &BrokerConfig) -> Result<Vec<(String, i32)>, ConfigError> {
     let name = "max.connections.per.ip.overrides";
-    let entries = crate::value::parse_list(config.str(name).unwrap_or_default());
+    let entries = crate::value::parse_map_entries(config.str(name).unwrap_or_default());
     let parse = |entry: &String| {
         let (host, limit) = entry.rsplit_once(':')?;
         Some((host.trim().to_owned(), limit.trim().parse().ok()?))

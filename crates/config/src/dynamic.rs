@@ -2,8 +2,11 @@
 //! without a listener's prefix, and what they are looked up together with. Checking a change is in `change`.
 
 mod change;
+mod references;
 
 pub use change::{check_alter, check_replacement};
+pub(crate) use change::{refuse_names, remove_invalid};
+pub(crate) use references::resolve;
 
 use crate::Overrides;
 use crate::definition::{self, Definition, UpdateMode};

@@ -1,5 +1,8 @@
 //! `KAFKA_*` environment variables as configuration, mapped as the apache/kafka image maps them.
 
+use crate::properties::{self, Property};
+use crate::value::java_trim;
+
 /// Variables with the prefix that are no configuration: the image and Kafka's scripts use them otherwise.
 const NOT_CONFIGURATION: [&str; 17] = [
     "KAFKA_CLUSTER_ID",
@@ -30,6 +33,24 @@ pub fn configuration_name(variable: &str) -> Option<String> {
         return None;
     }
     Some(rest.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_"))
+}
+
+/// A variable's value as Kafka reads it from the properties file to which the image writes it: escapes are resolved, and the
+/// value ends with its line. Further lines are returned as properties.
+///
+/// A value that Kafka would reject or cut short by mistake is kept whole: one with a malformed escape, one that starts on its
+/// second line, and a list with one entry per line.
+pub(crate) fn parse_value(text: &str) -> (String, Vec<Property>) {
+    let mut lines = properties::parse(&format!("name={text}")).unwrap_or_default().into_iter();
+    let Some(first) = lines.next() else { return (text.to_owned(), Vec::new()) };
+    let further: Vec<Property> = lines.collect();
+    let start = java_trim(&first.value);
+    match further.first() {
+        Some(next) if start.is_empty() || start.ends_with(',') || next.name.starts_with(',') => {
+            (text.to_owned(), Vec::new())
+        }
+        _ => (first.value, further),
+    }
 }
 
 #[cfg(test)]

@@ -43,6 +43,14 @@ impl ConfigError {
         Self::Rule { name: name.to_owned(), message: message.into() }
     }
 
+    /// The same error with `reference` in place of the value that it resolved to, which may be a secret.
+    pub(crate) fn redacted(self, reference: &str) -> Self {
+        match self {
+            Self::Invalid { name, reason, .. } => Self::Invalid { name, value: reference.to_owned(), reason },
+            other => Self::invalid(other.name(), reference, "The value that it resolves to is not allowed"),
+        }
+    }
+
     /// The configuration that the error is about.
     pub fn name(&self) -> &str {
         match self {

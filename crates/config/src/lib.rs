@@ -8,6 +8,7 @@
 //! | [`providers`] | `config.providers`: values taken from files and environment variables |
 //! | [`broker`] | the node's effective configuration with typed getters and its cross-checks |
 //! | [`dynamic`] | which broker keys may change while the node runs, and to what |
+//! | [`effect`] | which settings have no effect, and which dynamic changes are rejected for that reason |
 //! | [`topic`], [`group`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
 //! | [`alter`] | SET, DELETE, APPEND, SUBTRACT as pure functions, for the controller |
 //! | [`describe`] | the entries of DescribeConfigs, without the wire |
@@ -20,6 +21,7 @@ pub mod definition;
 pub mod describe;
 pub mod documentation;
 pub mod dynamic;
+pub mod effect;
 pub mod environment;
 mod error;
 pub mod group;

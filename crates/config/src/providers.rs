@@ -52,8 +52,8 @@ pub struct Providers {
 pub struct Resolved {
     /// The value.
     pub value: String,
-    /// The references that stayed as written.
-    pub unresolved: Vec<String>,
+    /// Whether a reference stayed as written.
+    pub has_unresolved: bool,
 }
 
 impl Providers {
@@ -77,16 +77,14 @@ impl Providers {
     /// A file that cannot be read, a path given to the environment provider, or a result that is too long. No error
     /// contains a resolved value.
     pub fn resolve(&mut self, name: &str, text: &str) -> Result<Resolved, ConfigError> {
-        let mut resolved = Resolved { value: String::new(), unresolved: Vec::new() };
+        let mut resolved = Resolved { value: String::new(), has_unresolved: false };
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${")
             && let Some((body, after)) = after.split_once('}')
         {
             let written = &rest[before.len()..rest.len() - after.len()];
             let found = self.look_up(body).map_err(|message| ConfigError::rule(name, message))?;
-            if found.is_none() && body.contains(':') {
-                resolved.unresolved.push(written.to_owned());
-            }
+            resolved.has_unresolved |= found.is_none() && body.contains(':');
             resolved.value.extend([before, found.as_deref().unwrap_or(written)]);
             if resolved.value.len() > text.len() + MAX_EXPANSION_BYTES {
                 let message = format!("The references in {name} resolve to more than {MAX_EXPANSION_BYTES} bytes");

@@ -1,16 +1,22 @@
 //! Where static settings come from and which of them wins: flags over environment over file. Settings are
 //! raw texts with their origin here; the broker's configuration gives them types.
 
+mod resolve;
+
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::broker::BrokerConfig;
 use crate::definition;
 use crate::dynamic;
+use crate::effect;
 use crate::environment;
 use crate::properties;
+use crate::providers::is_provider_setting;
 use crate::suggest;
 use crate::value;
 
@@ -105,6 +111,10 @@ pub struct Settings {
     has_file: bool,
     /// What `--listen` says.
     listen: Option<String>,
+    /// The values with references to providers as they were written, by name; `None` until they are resolved.
+    references: Option<BTreeMap<String, String>>,
+    /// Warnings from reading and resolving.
+    notes: Vec<Warning>,
 }
 
 impl Settings {
@@ -131,9 +141,16 @@ impl Settings {
     /// Adds the `KAFKA_*` variables among `variables`.
     pub fn environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
         for (variable, value) in variables {
-            if let Some(name) = environment::configuration_name(&variable) {
-                self.set(name, value, Origin::Environment { variable });
+            let Some(name) = environment::configuration_name(&variable) else { continue };
+            let (value, further) = environment::parse_value(&value);
+            let origin = Origin::Environment { variable };
+            self.set(name, value, origin.clone());
+            // The other lines are not quoted, since they may be part of a secret.
+            let (known, unknown): (Vec<_>, Vec<_>) = further.into_iter().partition(|line| is_known(&line.name));
+            if !unknown.is_empty() {
+                self.notes.push(Warning { message: format!("the value ends at its first line break ({origin})") });
             }
+            known.into_iter().for_each(|line| self.set(line.name, line.value, origin.clone()));
         }
     }
 
@@ -217,18 +234,22 @@ impl Settings {
     /// One warning for each name that no definition knows, with the nearest one that exists, and one for `--listen` beside
     /// an address that clients are told all the same.
     pub fn warnings(&self) -> Vec<Warning> {
-        let unknown = self.iter().filter(|(name, _)| dynamic::definition_of(name).is_none()).map(unknown_name);
+        let unknown = self.iter().filter(|(name, _)| !is_known(name)).map(unknown_name);
         let told = self.get("advertised.listeners").filter(|told| self.listen.is_some() && told.origin.rank() < FLAG);
         let told = told.map(|Setting { value, origin }| Warning {
             message: format!("clients are told advertised.listeners={value} ({origin}), whatever --listen says"),
         });
-        unknown.chain(told).collect()
+        unknown.chain(told).chain(self.notes.iter().cloned()).collect()
     }
 
     /// One warning for the names whose values ask for something that does not happen here, for a node that starts.
     pub fn without_effect(&self) -> Option<Warning> {
-        let idle: Vec<&str> =
-            self.iter().filter(|(name, setting)| is_idle(name, setting)).map(|(name, _)| name).collect();
+        let config = LazyCell::new(|| BrokerConfig::load(self).ok());
+        let has_no_effect = |(name, setting): &(&str, &Setting)| match dynamic::listener_base(name) {
+            Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| effect::is_listener_limit(config, name)),
+            None => is_idle(name, setting),
+        };
+        let idle: Vec<&str> = self.iter().filter(has_no_effect).map(|(name, _)| name).collect();
         (!idle.is_empty()).then(|| Warning { message: format!("without effect: {}", idle.join(", ")) })
     }
 }
@@ -239,6 +260,12 @@ const RIGHT_ALONE: [(&str, Option<&str>); 3] = [
     ("share.coordinator.state.topic.min.isr", Some("1")),
     ("share.coordinator.state.topic.replication.factor", Some("1")),
 ];
+
+fn is_known(name: &str) -> bool {
+    const OF_PROVIDERS: [&str; 3] = [".class", ".param.allowed.paths", ".param.allowlist.pattern"];
+    dynamic::definition_of(name).is_some()
+        || (is_provider_setting(name) && OF_PROVIDERS.iter().any(|suffix| name.ends_with(suffix)))
+}
 
 fn is_idle(name: &str, setting: &Setting) -> bool {
     let value = setting.value.trim();

@@ -233,13 +233,14 @@ fn check_servers(name: &str, entries: &[String]) -> Result<(), ConfigError> {
     }
 }
 
-/// Host and port of `[protocol://]host:port`; the host may be an IPv6 address in brackets.
+/// Host and port of `[protocol://]host:port`; the host may be empty, or an IPv6 address with or without brackets.
 pub(crate) fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let (host, port) = address.rsplit_once(':')?;
-    let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+    let host = host.strip_prefix('[').unwrap_or(host);
+    let host = host.strip_suffix(']').unwrap_or(host);
     let host_chars = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '%');
-    (!host.is_empty() && host.chars().all(host_chars)).then_some(())?;
+    host.chars().all(host_chars).then_some(())?;
     Some((host, port.parse().ok()?))
 }
 

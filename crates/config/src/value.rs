@@ -122,6 +122,11 @@ pub fn parse_list(text: &str) -> Vec<String> {
     text.split(',').map(|part| java_trim(part).to_owned()).collect()
 }
 
+/// The entries of a `key:value,key:value` text. Unlike a list, it may end in commas.
+pub(crate) fn parse_map_entries(text: &str) -> Vec<String> {
+    parse_list(text.trim_end_matches(|c: char| c <= ' ' || c == ','))
+}
+
 fn parse_double(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if unsigned == "NaN" || unsigned == "Infinity" {

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use milena_config::alter::{self, Edit, Operation, Resource};
-use milena_config::{AlterError, BrokerConfig, Overrides, Settings, client_metrics, dynamic, group, topic};
+use milena_config::broker::DynamicConfig;
+use milena_config::{AlterError, BrokerConfig, Overrides, Settings, client_metrics, dynamic, effect, group, topic};
 
 const STATICS: &str = "process.roles=broker,controller
 node.id=1
@@ -93,4 +94,53 @@ fn alterations_are_answered_as_kafka_answers_them() {
         }
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+impl Node {
+    fn alter_broker(&mut self, edits: &str) -> Result<(), String> {
+        self.alter("BROKER", "1", &edits.split(';').map(edit).collect::<Vec<_>>()).map_err(|error| error.to_string())
+    }
+}
+
+#[test]
+fn dynamic_values_are_resolved_without_revealing_text() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("values");
+    std::fs::write(&file, "ms=77\npolicy=compact\npassword=hunter2").unwrap();
+    let reference = |key: &str| format!("${{f:{}:{key}}}", file.display());
+    let mut node = Node::new();
+    let retention = format!("log.retention.ms={}", reference("ms"));
+    assert!(node.alter_broker(&retention).unwrap_err().ends_with("Not a number of type LONG"));
+    let class = "org.apache.kafka.common.config.provider.FileConfigProvider";
+    assert!(node.alter_broker("config.providers=f;config.providers.f.class=Vault").is_err());
+    node.alter_broker(&format!("config.providers=f;config.providers.f.class={class};{retention}")).unwrap();
+    node.alter_broker(&format!("log.cleanup.policy={}", reference("policy"))).unwrap();
+    assert_eq!((node.config.log_retention_ms(), &*node.config.list("log.cleanup.policy")[0]), (77, "compact"));
+    assert_eq!(node.config.dynamic().broker["log.retention.ms"], reference("ms"));
+
+    let secret = reference("password");
+    for key in ["log.roll.ms", "compression.type", "cordoned.log.dirs", "max.connections.per.ip.overrides", "listeners"]
+    {
+        let error = node.alter_broker(&format!("{key}={secret}")).unwrap_err();
+        assert!(error.contains(&secret) && !error.contains("hunter2"), "{error}");
+    }
+    node.alter_broker(&format!("ssl.provider={secret};listener.name.x.broker.rack={secret}")).unwrap();
+    assert!(node.config.effective().values().all(|value| !value.contains("hunter2")));
+}
+
+#[test]
+fn stored_broker_keys_that_are_no_longer_dynamic_are_skipped() {
+    let mut node = Node::new();
+    let stored = [
+        ("advertised.listeners", "PLAINTEXT://old:1"),
+        ("log.message.format.version", "2.8"),
+        ("log.retention.ms", "5"),
+    ];
+    let broker = stored.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let (config, ignored) = node.config.with_dynamic(DynamicConfig { broker, default: Overrides::new() });
+    assert_eq!(ignored.iter().map(|error| error.name()).collect::<Vec<_>>(), ["advertised.listeners"]);
+    assert_eq!((&*config.advertised_listeners()[0].host, config.log_retention_ms()), ("127.0.0.1", 5));
+    assert_eq!(effect::dynamic_without_effect(&config), ["log.message.format.version"]);
+    node.config = config;
+    node.alter_broker("log.retention.ms=6").unwrap();
 }

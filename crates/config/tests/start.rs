@@ -37,3 +37,117 @@ fn settings_are_accepted_and_refused_as_kafka_does_it() {
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
+
+const ENV_PROVIDER: &str =
+    "config.providers=env\nconfig.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n";
+/// A reference to a variable that cargo sets, and its value.
+const REFERENCE: (&str, &str) = ("${env:CARGO_PKG_NAME}", "milena-config");
+
+fn settings(lines: &str) -> Settings {
+    let mut settings = Settings::new();
+    settings.file(Path::new("f"), &format!("{}\n{lines}", BASE.join("\n"))).unwrap();
+    settings
+}
+
+fn warnings(mut settings: Settings) -> Vec<String> {
+    settings.resolve().unwrap();
+    settings.warnings().into_iter().chain(settings.without_effect()).map(|warning| warning.message).collect()
+}
+
+#[test]
+fn references_are_resolved_in_files_variables_and_flags() {
+    let (reference, value) = REFERENCE;
+    let mut settings = settings(&format!("{ENV_PROVIDER}broker.rack={reference}"));
+    settings.environment([("KAFKA_LOG_DIRS".to_owned(), format!("/{reference}"))]);
+    settings.listen_flag(&format!("{reference}:1")).unwrap();
+    let config = BrokerConfig::load(&settings).unwrap();
+    assert_eq!((config.str("broker.rack"), &config.log_dirs()[0][1..]), (Some(value), value));
+    assert_eq!(config.advertised_listeners()[0].host, value);
+    assert_eq!(warnings(settings), [""; 0]);
+}
+
+#[test]
+fn an_unresolved_reference_is_a_warning_and_an_invalid_value_is_not_quoted() {
+    let unresolved = warnings(settings(&format!("{ENV_PROVIDER}broker.rack=${{env:NO_SUCH_NAME}}")));
+    assert!(matches!(&unresolved[..], [only] if only.starts_with("broker.rack has a ")), "{unresolved:?}");
+    let errors = BrokerConfig::load(&settings(&format!("{ENV_PROVIDER}num.partitions={}", REFERENCE.0))).unwrap_err();
+    assert_eq!(
+        errors[0].to_string(),
+        "Invalid value ${env:CARGO_PKG_NAME} for configuration num.partitions: Not a number of type INT (f, line 8)"
+    );
+}
+
+#[test]
+fn variables_are_read_as_lines_of_a_properties_file() {
+    let read = |value: &str| {
+        let mut settings = Settings::new();
+        settings.environment([("KAFKA_BROKER_RACK".to_owned(), value.to_owned())]);
+        let all: Vec<_> = settings.iter().map(|(_, setting)| setting.value.clone()).collect();
+        (all.join("|"), settings.warnings().len())
+    };
+    let cases = [
+        (r"a\:b\\c\u00e9", r"a:b\cé", 0),
+        (" a\r\n", "a", 0),
+        ("a,\\\n  b\n# comment", "a,b", 0),
+        ("=a", "=a", 0),
+        ("a\nnum.partitions=3", "a|3", 0),
+        ("a\nsecret", "a", 1),
+        // Kafka rejects or truncates these.
+        ("a,\n b\n", "a,\n b\n", 0),
+        ("\na", "\na", 0),
+        (r"C:\users", r"C:\users", 0),
+    ];
+    for (value, expected, warnings) in cases {
+        assert_eq!(read(value), (expected.to_owned(), warnings), "{value:?}");
+    }
+}
+
+#[test]
+fn a_log_directory_under_kafkas_reading_of_its_name_is_found() {
+    let root = tempfile::tempdir().unwrap();
+    let [meant, misread] = ["données", "donnÃ©es"].map(|name| root.path().join(name).to_str().unwrap().to_owned());
+    let lines = format!("log.dirs=/other, {meant}\nmetadata.log.dir={meant}\ncordoned.log.dirs={meant}\nbroker.rack=é");
+    let used = || {
+        let config = BrokerConfig::load(&settings(&lines)).unwrap();
+        assert_eq!((config.metadata_log_dir(), config.str("broker.rack")), (&*config.log_dirs()[1], Some("é")));
+        config.log_dirs()[1].clone()
+    };
+    assert_eq!(used(), meant);
+    std::fs::create_dir(&misread).unwrap();
+    assert_eq!(used(), misread);
+    assert!(warnings(settings(&lines))[0].ends_with(&format!("using {misread}")));
+    std::fs::create_dir(&meant).unwrap();
+    assert_eq!(used(), meant);
+    for formatted in [&misread, &meant] {
+        std::fs::write(Path::new(formatted).join("meta.properties"), "").unwrap();
+        assert_eq!(used(), *formatted);
+    }
+}
+
+#[test]
+fn a_listener_setting_takes_effect_or_is_reported() {
+    for key in ["plaintext.max.connections", "plaintext.max.connection.creation.rate"] {
+        assert_eq!(warnings(settings(&format!("listener.name.{key}=3"))), [""; 0]);
+    }
+    let ignored = ["other.max.connections", "PLAINTEXT.max.connections", "controller.max.connections"];
+    for key in ignored.into_iter().chain(["plaintext.num.network.threads", "plaintext.connections.max.idle.ms"]) {
+        let name = format!("listener.name.{key}");
+        assert_eq!(warnings(settings(&format!("{name}=3"))), [format!("without effect: {name}")]);
+    }
+}
+
+#[test]
+fn the_controller_advertises_the_address_that_kafka_does() {
+    let advertised = |host: &str, more: &str| {
+        let lines = format!("listeners=PLAINTEXT://h:1,CONTROLLER://{host}:2\n{more}");
+        let config = BrokerConfig::load(&settings(&lines)).unwrap();
+        let listener = &config.advertised_controller_listeners()[0];
+        format!("{}:{}", listener.host, listener.port)
+    };
+    assert_eq!(advertised("l", "advertised.listeners=PLAINTEXT://h:1,CONTROLLER://a:3"), "a:3");
+    assert_eq!(advertised("l", "controller.quorum.voters=1@v:4"), "l:2");
+    assert_eq!(advertised("0.0.0.0", "controller.quorum.voters=1@v:4"), "v:4");
+    assert_eq!(advertised("", "controller.quorum.voters=1@v:4"), "v:4");
+    assert_eq!(advertised("0.0.0.0", ""), ":2");
+    assert_eq!(advertised("[::]", ""), ":::2");
+}

@@ -1,10 +1,11 @@
 //! From flags, environment and file to a configuration.
 
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use milena_config::{BrokerConfig, Settings};
+use milena_config::{BrokerConfig, Settings, properties};
 
 /// Where the configuration comes from. Flags win over the environment, the environment over the file.
 #[derive(clap::Args)]
@@ -46,16 +47,15 @@ impl Arguments {
     /// The settings as they are, whether they make sense or not.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The file cannot be read, or a config provider fails.
     pub fn settings(&self) -> Result<Settings> {
         let mut settings = Settings::new();
         if let Some(path) = &self.config {
-            let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+            let text = properties::read_text(path).with_context(|| format!("reading {}", path.display()))?;
             settings.file(path, &text)?;
         }
-        settings.environment(
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))),
-        );
+        let text = |text: OsString| properties::utf8_or_latin1(text.as_encoded_bytes()).into_owned();
+        settings.environment(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
         if let Some(dir) = &self.data_dir {
             settings.data_dir_flag(dir);
         }
@@ -65,6 +65,7 @@ impl Arguments {
         for text in &self.overrides {
             settings.override_flag(text)?;
         }
+        settings.resolve()?;
         Ok(settings)
     }
 }

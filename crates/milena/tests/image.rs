@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -200,6 +200,39 @@ fn the_images_own_settings_hold_when_nothing_is_said() {
     command.env_remove("KAFKA_LOG_DIRS").env("KAFKA_HEAP_OPTS", "-Xmx1g");
     let running = Running::start(&mut command);
     assert!(running.is_ready(), "{:?}", running.lines);
+}
+
+#[tokio::test]
+async fn values_that_the_apache_image_accepts_start_a_broker() {
+    let image = Image::new();
+    let mut command = image.run();
+    as_test_containers(&mut command).envs([
+        ("CLUSTER_ID", "-L6g3nShT-eMCtK--X86sw"),
+        ("KAFKA_LISTENERS", "PLAINTEXT\\://${env:HOST}:0, BROKER://:0, controller://0.0.0.0:9094\n"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "BROKER:plaintext, PLAINTEXT:PLAINTEXT, CONTROLLER:PLAINTEXT,"),
+        ("KAFKA_CONFIG_PROVIDERS", "env"),
+        ("KAFKA_CONFIG_PROVIDERS_ENV_CLASS", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+        ("HOST", "127.0.0.1"),
+        ("KAFKA_LOG4J_ROOT_LOGLEVEL", "FATAL"),
+        ("KAFKA_LOG4J_LOGGERS", "kafka.network.RequestChannel$=WARN, no.such.Logger=ALL,broken"),
+    ]);
+    let running = Running::start(&mut command);
+    assert!(running.is_ready(), "{:?}", running.lines);
+    assert!(!running.lines.iter().any(|line| line.contains("INFO")), "{:?}", running.lines);
+    assert_eq!(cluster_id(&running.address("PLAINTEXT")).await, "-L6g3nShT-eMCtK--X86sw");
+}
+
+#[test]
+fn a_read_only_mounted_file_in_latin1_keeps_its_voters() {
+    let image = Image::new();
+    let defaults = fs::read_to_string(image.path("etc/kafka/docker/server.properties")).unwrap();
+    let mounted = image.path("mnt/shared/config/server.properties");
+    fs::write(&mounted, [b"# caf\xe9\r\n", defaults.replace("9092", "0").as_bytes()].concat()).unwrap();
+    fs::set_permissions(&mounted, fs::Permissions::from_mode(0o444)).unwrap();
+    let running = Running::start(image.run().env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "localhost:9093"));
+    assert!(running.is_ready(), "{:?}", running.lines);
+    // The next start writes the copy again.
+    assert!(!fs::metadata(image.path("opt/kafka/config/server.properties")).unwrap().permissions().readonly());
 }
 
 #[test]

@@ -26,11 +26,30 @@ pub struct ConnectionLimits {
     pub max_per_ip: usize,
     /// Exceptions to `max_per_ip` (`max.connections.per.ip.overrides`).
     pub per_ip_overrides: HashMap<IpAddr, usize>,
+    /// New connections per second; further ones are delayed (`max.connection.creation.rate`).
+    pub max_rate: u32,
+    /// Additional limits of single listeners, by name.
+    pub listeners: HashMap<Arc<str>, ListenerLimits>,
+}
+
+/// The connection limits of one listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ListenerLimits {
+    /// At once; further ones wait (`listener.name.{name}.max.connections`).
+    pub max: usize,
+    /// New connections per second (`listener.name.{name}.max.connection.creation.rate`).
+    pub max_rate: u32,
 }
 
 impl Default for ConnectionLimits {
     fn default() -> Self {
-        Self { max: i32::MAX as usize, max_per_ip: i32::MAX as usize, per_ip_overrides: HashMap::new() }
+        Self {
+            max: i32::MAX as usize,
+            max_per_ip: i32::MAX as usize,
+            per_ip_overrides: HashMap::new(),
+            max_rate: u32::MAX,
+            listeners: HashMap::new(),
+        }
     }
 }
 

@@ -3,6 +3,8 @@
 
 /// Accepting, and dealing connections to the reactors in turn.
 mod accept;
+/// Host names and addresses, resolved as a JVM resolves them.
+pub mod address;
 /// What a server listens on, and every limit.
 mod config;
 /// One connection: what it does in a wake-up.
@@ -40,7 +42,7 @@ mod stream;
 /// Bringing ranges of files into the page cache before they are sent.
 mod warm;
 
-pub use config::{ConnectionLimits, ListenerConfig, NetConfig};
+pub use config::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig};
 pub use error::NetError;
 pub use frames::Frames;
 pub use limits::{Claim, Connections};

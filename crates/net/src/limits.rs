@@ -5,10 +5,16 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
 use crate::ConnectionLimits;
+
+/// Connections that a creation rate allows in this time may arrive at once. Kafka measures the rate over the same window.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// Longest delay of one connection for a creation rate, as in Kafka.
+const MAX_RATE_DELAY: Duration = Duration::from_secs(1);
 
 /// How many connections there are, and from where.
 #[derive(Debug)]
@@ -22,12 +28,64 @@ struct Counts {
     limits: ConnectionLimits,
     total: usize,
     per_ip: HashMap<IpAddr, usize>,
+    rate: Rate,
+    per_listener: HashMap<Arc<str>, ListenerCounts>,
+}
+
+#[derive(Debug, Default)]
+struct ListenerCounts {
+    open: usize,
+    rate: Rate,
+}
+
+/// Paces new connections with the generic cell rate algorithm.
+#[derive(Debug, Default)]
+struct Rate {
+    /// When the connections so far would have arrived at exactly the allowed rate.
+    due: Option<Instant>,
+}
+
+impl Rate {
+    /// Records a connection and returns how long it must be delayed.
+    fn record(&mut self, per_second: u32, now: Instant) -> Duration {
+        let due = self.due.map_or(now, |due| due.max(now)) + Duration::from_secs(1) / per_second.max(1);
+        let delay = (due - now).saturating_sub(RATE_WINDOW).min(MAX_RATE_DELAY);
+        self.due = Some(due.min(now + RATE_WINDOW + delay));
+        delay
+    }
+}
+
+impl Counts {
+    /// Records a new connection, and returns the delay that the creation rates require.
+    fn throttle(&mut self, listener: &Arc<str>, now: Instant) -> Duration {
+        let own_rate = self.limits.listeners.get(listener).map_or(u32::MAX, |limits| limits.max_rate);
+        let own = self.per_listener.entry(Arc::clone(listener)).or_default().rate.record(own_rate, now);
+        own.max(self.rate.record(self.limits.max_rate, now))
+    }
+
+    fn is_full(&self, listener: &str) -> bool {
+        let open = self.per_listener.get(listener).map_or(0, |counts| counts.open);
+        self.total >= self.limits.max || self.limits.listeners.get(listener).is_some_and(|limits| open >= limits.max)
+    }
+
+    /// Counts a connection, unless its address is at its limit, which is returned.
+    fn add(&mut self, listener: &Arc<str>, ip: IpAddr) -> Result<(), usize> {
+        let max = self.limits.per_ip_overrides.get(&ip).copied().unwrap_or(self.limits.max_per_ip);
+        if self.per_ip.get(&ip).copied().unwrap_or(0) >= max {
+            return Err(max);
+        }
+        *self.per_ip.entry(ip).or_default() += 1;
+        self.per_listener.entry(Arc::clone(listener)).or_default().open += 1;
+        self.total += 1;
+        Ok(())
+    }
 }
 
 /// The right to be a connection; given back when dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
     connections: Arc<Connections>,
+    listener: Arc<str>,
     ip: IpAddr,
 }
 
@@ -38,7 +96,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Connections {
     pub(crate) fn new(limits: ConnectionLimits) -> Self {
-        let counts = Counts { limits, total: 0, per_ip: HashMap::new() };
+        let counts =
+            Counts { limits, total: 0, per_ip: HashMap::new(), rate: Rate::default(), per_listener: HashMap::new() };
         Self { counts: Mutex::new(counts), room: Notify::new() }
     }
 
@@ -48,14 +107,33 @@ impl Connections {
         self.room.notify_waiters();
     }
 
-    fn is_full(&self) -> bool {
-        let counts = lock(&self.counts);
-        counts.total >= counts.limits.max
-    }
-
     /// Connections now.
     pub(crate) fn total(&self) -> usize {
         lock(&self.counts).total
+    }
+
+    /// Admits an accepted connection, waiting while the node or its listener is at a limit. If its address is at its limit, that
+    /// limit is the error.
+    pub(crate) async fn acquire(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Result<Permit, usize> {
+        let delay = lock(&self.counts).throttle(listener, Instant::now());
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        loop {
+            let mut freed = std::pin::pin!(self.room.notified());
+            freed.as_mut().enable();
+            if let Some(outcome) = self.try_acquire(listener, ip) {
+                return outcome;
+            }
+            freed.await;
+        }
+    }
+
+    /// `None` while the node or the listener is full.
+    fn try_acquire(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Result<Permit, usize>> {
+        let mut counts = lock(&self.counts);
+        let permit = |()| Permit { connections: Arc::clone(self), listener: Arc::clone(listener), ip };
+        (!counts.is_full(listener)).then(|| counts.add(listener, ip).map(permit))
     }
 
     /// Waits until there may be one more.
@@ -63,27 +141,17 @@ impl Connections {
         loop {
             let mut freed = std::pin::pin!(self.room.notified());
             freed.as_mut().enable();
-            if !self.is_full() {
+            if !lock(&self.counts).is_full("") {
                 return;
             }
             freed.await;
         }
     }
 
-    /// Admits one more from `ip`, unless there are too many from there; then the limit.
     pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Result<Permit, usize> {
-        let mut counts = lock(&self.counts);
-        let max = counts.limits.per_ip_overrides.get(&ip).copied().unwrap_or(counts.limits.max_per_ip);
-        let from_there = counts.per_ip.entry(ip).or_default();
-        if *from_there >= max {
-            if *from_there == 0 {
-                counts.per_ip.remove(&ip);
-            }
-            return Err(max);
-        }
-        *from_there += 1;
-        counts.total += 1;
-        Ok(Permit { connections: Arc::clone(self), ip })
+        let listener = Arc::from("");
+        lock(&self.counts).add(&listener, ip)?;
+        Ok(Permit { connections: Arc::clone(self), listener, ip })
     }
 }
 
@@ -91,6 +159,9 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut counts = lock(&self.connections.counts);
         counts.total -= 1;
+        if let Some(listener) = counts.per_listener.get_mut(&self.listener) {
+            listener.open -= 1;
+        }
         if let Some(from_there) = counts.per_ip.get_mut(&self.ip) {
             *from_there -= 1;
             if *from_there == 0 {
@@ -195,22 +266,56 @@ impl Drop for Claim {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ListenerLimits;
+
+    #[test]
+    fn a_listener_has_its_own_limit_within_that_of_the_node() {
+        let listeners = HashMap::from([("A".into(), ListenerLimits { max: 1, max_rate: u32::MAX })]);
+        let connections = Arc::new(Connections::new(ConnectionLimits { max: 2, listeners, ..Default::default() }));
+        let admit = |listener: &str| connections.try_acquire(&listener.into(), [127, 0, 0, 1].into());
+        let first = admit("A").unwrap().unwrap();
+        assert!(admit("A").is_none());
+        let _other = admit("B").unwrap().unwrap();
+        assert!(admit("B").is_none());
+        drop(first);
+        assert!(admit("A").unwrap().is_ok());
+    }
+
+    #[test]
+    fn connections_beyond_a_creation_rate_are_delayed() {
+        let listeners = HashMap::from([("A".into(), ListenerLimits { max: 1, max_rate: 2 })]);
+        let connections = Connections::new(ConnectionLimits { max_rate: 4, listeners, ..Default::default() });
+        let start = Instant::now();
+        let delay_ms = |listener: &str, after_s| {
+            lock(&connections.counts).throttle(&listener.into(), start + Duration::from_secs(after_s)).as_millis()
+        };
+        assert!((0..20).all(|_| delay_ms("A", 0) == 0));
+        assert_eq!([delay_ms("A", 0), delay_ms("A", 0), delay_ms("A", 0)], [500, 1000, 1000]);
+        assert!((23..40).all(|_| delay_ms("B", 0) == 0));
+        assert_eq!(delay_ms("B", 0), 250);
+        assert_eq!(delay_ms("A", 2), 0);
+    }
 
     #[test]
     fn an_address_has_its_own_limit() {
         let [near, far] = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1])];
-        let limits =
-            |max_per_ip| ConnectionLimits { max: 100, max_per_ip, per_ip_overrides: HashMap::from([(far, 0)]) };
+        let limits = |max_per_ip| ConnectionLimits {
+            max: 100,
+            max_per_ip,
+            per_ip_overrides: HashMap::from([(far, 0)]),
+            ..Default::default()
+        };
         let connections = Arc::new(Connections::new(limits(2)));
-        let held = [connections.admit(near).unwrap(), connections.admit(near).unwrap()];
-        assert_eq!(connections.admit(near).unwrap_err(), 2);
-        assert_eq!(connections.admit(far).unwrap_err(), 0);
+        let admit = |ip| connections.try_acquire(&"A".into(), ip).unwrap();
+        let held = [admit(near).unwrap(), admit(near).unwrap()];
+        assert_eq!(admit(near).unwrap_err(), 2);
+        assert_eq!(admit(far).unwrap_err(), 0);
         connections.limit(limits(3));
-        assert!(connections.admit(near).is_ok());
+        assert!(admit(near).is_ok());
         drop(held);
         assert_eq!(connections.total(), 0);
         connections.limit(limits(0));
-        assert_eq!(connections.admit(near).unwrap_err(), 0);
+        assert_eq!(admit(near).unwrap_err(), 0);
         assert!(lock(&connections.counts).per_ip.is_empty());
     }
 

@@ -1,7 +1,7 @@
 //! Starting and stopping: the listening sockets, the reactor threads, and the order in which they go.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::limits::{Connections, ReceiveMemory};
 use crate::reactor::{self, Seed, Shared};
-use crate::{ListenerConfig, NetConfig, NetError, Service};
+use crate::{ListenerConfig, NetConfig, NetError, Service, address};
 
 /// Accepted connections that wait for their reactor, until accepting waits too.
 const INBOX_CONNECTIONS: usize = 256;
@@ -154,17 +154,26 @@ impl Drop for Server {
     }
 }
 
+/// Opens a listener. As in Java, a wildcard of either family accepts both, unless the system has no IPv6 or another listener has
+/// the same port.
 fn listen(listener: &ListenerConfig, config: &NetConfig) -> Result<Listener, NetError> {
     let address = resolve(listener)?;
-    let bound = open(address, config).or_else(|error| match address {
-        // Without IPv6 every interface is every IPv4 interface.
-        SocketAddr::V6(any) if listener.host.is_empty() && error.kind() != io::ErrorKind::AddrInUse => {
-            open(SocketAddr::from(([0, 0, 0, 0], any.port())), config)
-        }
-        _ => Err(error),
-    });
+    let port = address.port();
+    let shares_port = port != 0 && config.listeners.iter().filter(|other| other.port == port).count() > 1;
+    let bound = if address.ip().is_unspecified() && !shares_port {
+        open((Ipv6Addr::UNSPECIFIED, port).into(), true, config).or_else(|error| match error.kind() {
+            io::ErrorKind::AddrInUse if address.is_ipv6() => Err(error),
+            _ => open((Ipv4Addr::UNSPECIFIED, port).into(), false, config),
+        })
+    } else {
+        open(address, false, config)
+    };
     let name = Arc::clone(&listener.name);
     match bound.and_then(|socket| Ok((socket.local_addr()?, socket))) {
+        // `0.0.0.0` is reported as it was configured.
+        Ok((local, socket)) if address.is_ipv4() => {
+            Ok(Listener { name, socket, address: SocketAddr::new(address.ip(), local.port()) })
+        }
         Ok((address, socket)) => Ok(Listener { name, socket, address }),
         Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(NetError::AddressInUse { listener: name, address }),
         Err(source) => Err(NetError::Bind { listener: name, address, source }),
@@ -173,20 +182,18 @@ fn listen(listener: &ListenerConfig, config: &NetConfig) -> Result<Listener, Net
 
 fn resolve(listener: &ListenerConfig) -> Result<SocketAddr, NetError> {
     if listener.host.is_empty() {
-        return Ok(SocketAddr::from(([0u16; 8], listener.port)));
+        return Ok((Ipv6Addr::UNSPECIFIED, listener.port).into());
     }
-    let host = listener.host.trim_start_matches('[').trim_end_matches(']');
     let failed =
         |source| NetError::Resolve { listener: Arc::clone(&listener.name), host: listener.host.clone(), source };
-    let mut addresses = (host, listener.port).to_socket_addrs().map_err(failed)?;
-    addresses.next().ok_or_else(|| failed(io::Error::from(io::ErrorKind::NotFound)))
+    address::resolve(&listener.host, listener.port).map_err(failed)
 }
 
 /// Opens a socket whose options its connections inherit.
-fn open(address: SocketAddr, config: &NetConfig) -> io::Result<TcpListener> {
+fn open(address: SocketAddr, dual_stack: bool, config: &NetConfig) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    if address.ip().is_ipv6() && address.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(!dual_stack)?;
     }
     socket.set_reuse_address(true)?;
     socket.set_tcp_nodelay(true)?;
@@ -215,7 +222,7 @@ mod tests {
     fn accepted_connections_inherit_the_options_of_their_listener() {
         let buffers =
             NetConfig { send_buffer_bytes: Some(100_000), receive_buffer_bytes: Some(50_000), ..NetConfig::default() };
-        let listener = open(SocketAddr::from(([127, 0, 0, 1], 0)), &buffers).unwrap();
+        let listener = open(SocketAddr::from(([127, 0, 0, 1], 0)), false, &buffers).unwrap();
         listener.set_nonblocking(false).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
@@ -224,5 +231,33 @@ mod tests {
         // The kernel doubles what is asked for.
         assert_eq!(options.send_buffer_size().unwrap(), 200_000);
         assert_eq!(options.recv_buffer_size().unwrap(), 100_000);
+    }
+
+    /// Whether the first of these listeners on one port accepts IPv4 and IPv6, and the address that it reports.
+    fn families(hosts: &[&str], port: u16) -> (bool, bool, SocketAddr) {
+        let listener = |host: &&str| ListenerConfig { name: (*host).into(), host: (*host).to_owned(), port };
+        let config = NetConfig { listeners: hosts.iter().map(listener).collect(), ..NetConfig::default() };
+        let bound = Server::bind(config).unwrap();
+        let Listener { socket, address, .. } = &bound.listeners[0];
+        let local = socket.local_addr().unwrap();
+        (local.is_ipv4() || !SockRef::from(socket).only_v6().unwrap(), local.is_ipv6(), *address)
+    }
+
+    #[test]
+    fn every_wildcard_accepts_both_address_families() {
+        let has_ipv6 = TcpListener::bind("[::]:0").is_ok();
+        for host in ["", "0.0.0.0", "::", "0:0:0:0:0:0:0:0"] {
+            let (ipv4, ipv6, address) = families(&[host], 0);
+            assert_eq!((ipv4, ipv6), (true, has_ipv6), "{host}");
+            assert_eq!(address.is_ipv6(), has_ipv6 && host != "0.0.0.0", "{host}");
+        }
+        assert!(matches!(families(&["::ffff:127.0.0.1"], 0), (true, false, _)));
+    }
+
+    #[test]
+    fn an_ipv4_and_an_ipv6_wildcard_share_a_port() {
+        let (_, has_ipv6, free) = families(&[""], 0);
+        let hosts = &["0.0.0.0", "::"][..=usize::from(has_ipv6)];
+        assert!(matches!(families(hosts, free.port()), (true, false, _)));
     }
 }

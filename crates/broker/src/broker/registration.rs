@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_config::BrokerConfig;
 use milena_config::broker::{Listener, SecurityProtocol};
 use milena_metadata::Endpoint;
+use milena_net::address::canonical_host_name;
 use milena_protocol::Uuid;
 use milena_quorum::BrokerRegistration;
 
@@ -74,7 +75,7 @@ pub(super) fn broker(
 
 /// The controller's listeners as others are told of them.
 pub(super) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
-    let listeners: Vec<Endpoint> = config.controller_listeners().map(endpoint).collect();
+    let listeners: Vec<Endpoint> = config.advertised_controller_listeners().iter().map(endpoint).collect();
     if listeners.is_empty() { vec![controller_listener(config)] } else { listeners }
 }
 
@@ -82,20 +83,14 @@ pub(super) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
 pub fn controller_listener(config: &BrokerConfig) -> Endpoint {
     let (name, host, port) = CLOSED_CONTROLLER;
     let closed = Endpoint { name: name.into(), host: host.into(), port, security_protocol: 0 };
-    config.controller_listeners().next().map_or(closed, endpoint)
+    config.advertised_controller_listeners().first().map_or(closed, endpoint)
 }
 
 fn endpoint(listener: &Listener) -> Endpoint {
     Endpoint {
         name: listener.name.clone(),
-        host: if listener.host.is_empty() { host_name() } else { listener.host.clone() },
+        host: if listener.host.is_empty() { canonical_host_name().to_owned() } else { listener.host.clone() },
         port: listener.port,
         security_protocol: listener.protocol.id(),
     }
-}
-
-/// This machine's name, for listeners on all interfaces.
-fn host_name() -> String {
-    let name = rustix::system::uname();
-    name.nodename().to_string_lossy().into_owned()
 }

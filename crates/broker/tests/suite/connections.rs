@@ -41,3 +41,17 @@ fn connections_of_one_address_are_limited_from_the_change_on_and_after_a_restart
     only.call("ApiVersions", 0, &json!({})).unwrap();
     assert!(!is_served(node.client()));
 }
+
+#[test]
+fn a_connection_beyond_a_listeners_limit_waits_until_the_limit_is_raised() {
+    const LIMIT: &str = "listener.name.plaintext.max.connections";
+    let node = Node::start();
+    let mut first = node.client();
+    set(&mut first, LIMIT, "1");
+    let mut second = node.client();
+    // ApiVersions v0 with correlation id 1 and no client id.
+    second.send_bytes(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).unwrap();
+    assert_eq!(second.next_event(Duration::from_millis(300)).unwrap(), Event::Silent);
+    set(&mut first, LIMIT, "2");
+    assert!(matches!(second.next_event(Duration::from_secs(60)).unwrap(), Event::Frame(_)));
+}

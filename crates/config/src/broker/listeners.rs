@@ -86,6 +86,31 @@ pub(super) fn advertised(config: &BrokerConfig) -> Result<Vec<Listener>, ConfigE
     Ok(all.into_iter().filter(|l| !config.is_controller_listener(&l.name)).collect())
 }
 
+/// The addresses of the controller listeners for other nodes, in the order of `controller.listener.names`. An entry of
+/// `advertised.listeners` wins. For the first listener, this node's entry in `controller.quorum.voters` replaces a wildcard.
+pub(super) fn advertised_controllers(config: &BrokerConfig) -> Result<Vec<Listener>, ConfigError> {
+    let advertised = parse(config, "advertised.listeners", false)?;
+    let mut own_voter = config.voters.iter().find(|voter| voter.id == config.node_id());
+    let is_wildcard = |host: &str| matches!(host, "" | "0.0.0.0");
+    let mut endpoints = Vec::new();
+    for name in config.list("controller.listener.names") {
+        let voter = own_voter.take();
+        let Some(listener) = config.listeners.iter().find(|listener| listener.name == *name) else { continue };
+        let mut endpoint = match (advertised.iter().find(|advertised| advertised.name == *name), voter) {
+            (Some(advertised), _) => advertised.clone(),
+            (None, Some(voter)) if is_wildcard(&listener.host) => {
+                Listener { host: voter.host.clone(), port: voter.port, ..listener.clone() }
+            }
+            (None, _) => listener.clone(),
+        };
+        if is_wildcard(&endpoint.host) {
+            endpoint.host.clear();
+        }
+        endpoints.push(endpoint);
+    }
+    Ok(endpoints)
+}
+
 /// Parses `controller.quorum.voters`; of a repeated id the last entry counts.
 pub(super) fn voters(config: &BrokerConfig) -> Result<Vec<Voter>, ConfigError> {
     let name = "controller.quorum.voters";
@@ -109,7 +134,7 @@ pub(super) fn voters(config: &BrokerConfig) -> Result<Vec<Voter>, ConfigError> {
 pub(super) fn protocol_map(config: &BrokerConfig) -> Result<Vec<(String, SecurityProtocol)>, ConfigError> {
     let key = "listener.security.protocol.map";
     let mut map: Vec<(String, SecurityProtocol)> = Vec::new();
-    for entry in crate::value::parse_list(config.str(key).unwrap_or_default()) {
+    for entry in crate::value::parse_map_entries(config.str(key).unwrap_or_default()) {
         let (name, protocol) = entry.rsplit_once(':').ok_or_else(|| {
             ConfigError::rule(
                 key,
@@ -164,11 +189,8 @@ fn parse(config: &BrokerConfig, key: &str, distinct_ports: bool) -> Result<Vec<L
 /// Name, host and port of `NAME://[host]:port`.
 fn endpoint(text: &str) -> Option<(&str, &str, u16)> {
     let (name, address) = text.split_once("://")?;
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
-    let host_chars = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '%');
-    (!name.is_empty() && host.chars().all(host_chars)).then_some(())?;
-    Some((name, host, port.parse().ok()?))
+    let (host, port) = crate::validator::host_and_port(address)?;
+    (!name.is_empty() && !address.contains('/')).then_some((name, host, port))
 }
 
 /// A port may be shared by one IPv4 and one IPv6 address only.

@@ -67,24 +67,19 @@ pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) 
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
 pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overrides) -> Result<(), AlterError> {
-    let mode = |name: &str| definition::broker().get(name).map(|d| d.update_mode);
-    refuse_names(props, "Cannot update these configs dynamically", |name| mode(name) == Some(UpdateMode::ReadOnly))?;
+    refuse_names(props, "Cannot update these configs dynamically", is_read_only)?;
     refuse_names(
         props,
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         |name| LISTENER_ONLY.contains(&name),
     )?;
-    for (name, text) in props {
-        super::check_value(name, text).map_err(invalid_request)?;
+    // As in Kafka, types are checked with the providers of the same resource only.
+    if let Some((_, error)) = super::resolve(props, props).1.into_iter().next() {
+        return Err(invalid_request(error));
     }
     if !per_broker {
-        let of_listener =
-            |name: &str| super::listener_base(name).is_some_and(|base| !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base));
-        refuse_names(
-            props,
-            "Cannot update these configs at default cluster level, broker id must be specified",
-            |name| mode(name) == Some(UpdateMode::PerBroker) || of_listener(name),
-        )?;
+        let what = "Cannot update these configs at default cluster level, broker id must be specified";
+        refuse_names(props, what, is_per_broker)?;
     }
     let dynamic = config.dynamic().clone();
     let dynamic = match per_broker {
@@ -100,11 +95,37 @@ pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overri
     })
 }
 
+/// Removes the stored entries that [`check_replacement`] would reject on their own, so that they neither take effect nor block
+/// later changes. Returns the reason for each.
+pub(crate) fn remove_invalid(props: &mut Overrides, per_broker: bool) -> Vec<ConfigError> {
+    let (_, mut invalid) = super::resolve(props, props);
+    let misplaced = |name: &&String| {
+        is_read_only(name) || LISTENER_ONLY.contains(&name.as_str()) || (!per_broker && is_per_broker(name))
+    };
+    for name in props.keys().filter(misplaced) {
+        invalid
+            .push((name.clone(), ConfigError::rule(name, format!("{name} cannot be set dynamically at this level"))));
+    }
+    for (name, _) in &invalid {
+        props.remove(name);
+    }
+    invalid.into_iter().map(|(_, error)| error).collect()
+}
+
+fn is_read_only(name: &str) -> bool {
+    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::ReadOnly)
+}
+
+fn is_per_broker(name: &str) -> bool {
+    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::PerBroker)
+        || super::listener_base(name).is_some_and(|base| !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base))
+}
+
 fn invalid_request(error: ConfigError) -> AlterError {
     AlterError::InvalidRequest(error.to_string())
 }
 
-fn refuse_names(props: &Overrides, what: &str, refused: impl Fn(&str) -> bool) -> Result<(), AlterError> {
+pub(crate) fn refuse_names(props: &Overrides, what: &str, refused: impl Fn(&str) -> bool) -> Result<(), AlterError> {
     let names: Vec<&str> = props.keys().map(String::as_str).filter(|name| refused(name)).collect();
     if names.is_empty() {
         return Ok(());

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use milena_config::alter::{self, Change, Edit, Operation, Resource};
-use milena_config::{Overrides, client_metrics, dynamic, group, logger, topic};
+use milena_config::{Overrides, client_metrics, dynamic, effect, group, logger, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::ConfigRecord;
@@ -34,7 +34,7 @@ pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<R
         check_dynamic(view, alteration, edits.as_deref().map_err(ApiError::clone)?)?;
     }
     let changed = ConfigResource { kind: ConfigResourceType(alteration.kind), name: alteration.name.to_string() };
-    let existing = view.image.configs().get(&changed).map(|map| Overrides::clone(map)).unwrap_or_default();
+    let existing = view.image.configs().get(&changed).map(|stored| resource.supported(stored)).unwrap_or_default();
     let changes = if alteration.replaces {
         alter::replace(resource, &existing, &replacement(&edits?))
     } else {
@@ -149,6 +149,6 @@ fn check_outcome(
         Resource::Group => Ok(group::validate(view.config, &new)?),
         Resource::ClientMetrics => Ok(client_metrics::validate(name, &new)?),
         // The node that decides is registered, and no other one gets here.
-        Resource::Broker => Ok(()),
+        Resource::Broker => Ok(effect::check_changes(view.config, existing, changes)?),
     }
 }

@@ -298,3 +298,53 @@ fn too_many_records_refuse_every_resource() {
     let (records, response) = incremental_alter_configs(node().view(), &request);
     assert!(records.is_empty() && response.responses.iter().all(|r| r.error_code == 44));
 }
+
+/// Stores a config without validation, as an older Kafka did.
+fn store(node: &mut Node, resource_type: i8, resource: &'static str, name: &'static str, value: &'static str) {
+    let record = milena_protocol::messages::ConfigRecord {
+        resource_type,
+        resource_name: resource.into(),
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    node.commit(&[record.into()]);
+}
+
+#[test]
+fn a_stored_key_that_kafka_removed_blocks_no_change_and_cannot_be_set() {
+    let mut node = node();
+    store(&mut node, 2, "t", "message.format.version", "2.8-IV1");
+    store(&mut node, 32, "g", "removed", "1");
+    store(&mut node, 16, "m", "removed", "1");
+    let changes: [(i8, &str, Edits); 3] = [
+        (2, "t", &[("retention.ms", 0, Some("5")), ("message.downconversion.enable", 1, None)]),
+        (32, "g", &[("consumer.session.timeout.ms", 0, Some("50000"))]),
+        (16, "m", &[("interval.ms", 0, Some("1000"))]),
+    ];
+    assert_eq!(incremental(&mut node, &changes), vec![(0, String::new()); 3]);
+    let set_again = incremental(&mut node, &[(2, "t", &[("message.format.version", 0, Some("2.8-IV1"))])]);
+    assert_eq!(set_again, [(40, "Unknown topic config name: message.format.version".to_owned())]);
+}
+
+#[test]
+fn a_broker_change_that_only_kafka_would_act_on_is_rejected() {
+    let mut node = node();
+    store(&mut node, 4, "1", "background.threads", "12");
+    let ignored: Edits = &[
+        ("listeners", 0, Some("PLAINTEXT://:9094,CONTROLLER://:9093")),
+        ("num.network.threads", 0, Some("4")),
+        ("listener.name.plaintext.num.network.threads", 0, Some("4")),
+        ("metric.reporters", 0, Some("com.example.Reporter")),
+    ];
+    let message = "Cannot update these configs dynamically, because the change would have no effect: \
+                   [listener.name.plaintext.num.network.threads, listeners, metric.reporters, num.network.threads]";
+    assert_eq!(incremental(&mut node, &[(4, "1", ignored)]), [(42, message.to_owned())]);
+    let harmless: Edits = &[
+        ("background.threads", 0, Some("12")),
+        ("num.network.threads", 0, Some("3")),
+        ("leader.replication.throttled.rate", 0, Some("1000")),
+        ("listener.name.plaintext.max.connections", 0, Some("5")),
+    ];
+    assert_eq!(legacy(&mut node, &[(4, "1", harmless)])[0].0, 0);
+    assert_eq!(incremental(&mut node, &[(4, "1", &[("background.threads", 1, None)])])[0].0, 0);
+}

@@ -44,7 +44,7 @@ pub struct Format {
     #[command(flatten)]
     settings: settings::Arguments,
     /// The cluster's id; a random one when not given.
-    #[arg(long, short = 't', value_name = "ID")]
+    #[arg(long, short = 't', value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
     /// Leaves formatted directories alone instead of failing.
     #[arg(long, short = 'g')]

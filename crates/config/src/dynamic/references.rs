@@ -1,0 +1,49 @@
+//! References to config providers in dynamic values. The metadata log keeps the reference, and the node resolves it at every
+//! change of its configuration.
+
+use super::{check_value, definition_of};
+use crate::Overrides;
+use crate::definition::ConfigType;
+use crate::effect;
+use crate::error::ConfigError;
+use crate::providers::{Providers, is_provider_setting};
+
+/// Resolves and validates `values` with the providers that `settings` configure. Returns the valid entries, and the name and
+/// error of each other one. An error shows the reference, not the value that it resolved to.
+pub(crate) fn resolve(values: &Overrides, settings: &Overrides) -> (Overrides, Vec<(String, ConfigError)>) {
+    let mut providers = None;
+    let mut resolve_one = |name: &str, written: &String| {
+        let mut value = written.clone();
+        if is_provider_setting(name) || (written.contains("${") && takes_references(name)) {
+            let providers = providers.get_or_insert_with(|| Providers::new(settings));
+            let providers = providers.as_mut().map_err(|error| error.clone())?;
+            if takes_references(name) {
+                value = providers.resolve(name, written)?.value;
+            }
+        }
+        match check_value(name, &value) {
+            Ok(()) => Ok(value),
+            Err(error) if value == *written => Err(error),
+            Err(error) => Err(error.redacted(written)),
+        }
+    };
+    let (mut valid, mut errors) = (Overrides::new(), Vec::new());
+    for (name, written) in values {
+        match resolve_one(name, written) {
+            Ok(value) => drop(valid.insert(name.clone(), value)),
+            Err(error) => errors.push((name.clone(), error)),
+        }
+    }
+    (valid, errors)
+}
+
+/// Text that the node does not act on stays unresolved. Otherwise any client could read the node's files and environment by
+/// setting such a key and describing it.
+fn takes_references(name: &str) -> bool {
+    definition_of(name).is_some_and(|definition| match definition.kind {
+        ConfigType::Boolean | ConfigType::Int | ConfigType::Short | ConfigType::Long | ConfigType::Double => true,
+        ConfigType::String | ConfigType::List | ConfigType::Class | ConfigType::Password => {
+            definition.name == name && !is_provider_setting(name) && effect::follows_changes(definition)
+        }
+    })
+}
