@@ -15,6 +15,17 @@ pub use decompressor::{Decompressor, Output};
 use crate::Compression;
 use std::ops::RangeInclusive;
 
+/// How strictly a body is decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The body is about to be stored. It is accepted only if Kafka's Java decoders can read it.
+    Produced,
+    /// The body is in a log already. Whatever can be decoded is accepted, so that no stored record becomes unreadable.
+    Stored,
+    /// As `Stored`, and the LZ4 header checksum is ignored: clients of message format 0 computed it wrongly (KIP-57).
+    Format0,
+}
+
 /// A body that cannot be compressed or decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {

@@ -1,8 +1,9 @@
 //! Record batch v2: views, builder, compression, checksum.
 //!
-//! What lives here: everything that reads or writes the bytes of a record batch (magic 2). What does not: segments, indexes,
-//! producer state, and the error codes that a broker answers with.
+//! What lives here: everything that reads or writes the bytes of a record batch (magic 2), and the reader of message formats 0 and 1
+//! ([`legacy`]). What does not: segments, indexes, producer state, and the error codes that a broker answers with.
 
+mod any_batch;
 mod batch;
 mod batch_mut;
 mod builder;
@@ -11,6 +12,7 @@ mod control;
 mod crc;
 mod error;
 pub mod layout;
+pub mod legacy;
 mod rebuild;
 mod record;
 mod record_error;
@@ -18,6 +20,7 @@ mod split;
 pub mod validate;
 pub mod varint;
 
+pub use any_batch::{AnyBatch, AnyBatches, any_batches};
 pub use batch::{Batch, Compression, TimestampType, add_sequence};
 pub use batch_mut::BatchMut;
 pub use builder::{BatchBuilder, BuildError, HeaderSource};

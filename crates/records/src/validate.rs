@@ -4,7 +4,7 @@
 
 mod usual;
 
-use crate::compression::Pieces;
+use crate::compression::{Mode, Pieces};
 use crate::record_error::{RecordError, RecordFault};
 use crate::{Batch, CompressionError, Decompressor, varint};
 
@@ -51,6 +51,7 @@ pub struct RecordShape {
 /// # Errors
 /// [`RecordError`] at the first record that cannot be read, at a missing one, at bytes behind the last one. Memory stays small
 /// whatever the body expands to; more than the decompressor's limit is an error, and so is a longer record than it allows.
+/// A body that Kafka's Java decoders cannot read is an error too, even if [`Batch::records`] can.
 pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSummary, RecordError> {
     let (min_timestamp, max_timestamp) = if batch.count() > 0 { (i64::MAX, i64::MIN) } else { (-1, -1) };
     let summary = WalkSummary {
@@ -112,7 +113,7 @@ fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit
     let codec = batch.codec()?;
     let count = batch.checked_count()?;
     let max_size = decompressor.max_record_size();
-    match decompressor.open(codec, batch.body()) {
+    match decompressor.open(Mode::Produced, codec, batch.body()) {
         None => walk_plain(batch.body(), count, visit),
         Some(pieces) => walk_compressed(Window::new(pieces), count, max_size, visit),
     }

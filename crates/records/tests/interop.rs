@@ -1,5 +1,7 @@
 //! Batches made by Apache Kafka's own classes (tests/java/GoldenBatches.java made tests/data) are read here, and ours are read there.
 
+mod legacy;
+
 use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor, batches, validate};
 use std::path::{Path, PathBuf};
 
@@ -152,5 +154,65 @@ fn a_compressor_in_use_builds_the_same_as_a_new_one() {
         let (once, mut again) = (builder.clone().build().unwrap(), Vec::new());
         builder.finish(&mut compressor, &mut again).unwrap();
         assert!(once == again, "{codec:?}");
+    }
+}
+
+/// Kafka's decoder reads this only because a length overflows to 0; the snappy format does not allow it.
+const READ_BY_OVERFLOW: &str = "snappy literal length of 2^32";
+
+/// The cases of `frames.tsv`: name, whether it is to be accepted, and the batch. A Kafka broker stores a few bodies that its Java
+/// consumer cannot read; Milena rejects those too.
+fn frames() -> Vec<(String, bool, Vec<u8>)> {
+    let case = |line: &str| {
+        let &[name, codec, count, broker, consumer, hex] = &line.split('\t').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        let mut bytes = BatchBuilder::new().build().unwrap();
+        bytes.extend((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()));
+        let length = bytes.len() as i32 - 12;
+        bytes[8..12].copy_from_slice(&length.to_be_bytes());
+        bytes[22] = codec.parse().unwrap();
+        bytes[60] = count.parse().unwrap();
+        (name.to_owned(), (broker, consumer) == ("reads", "reads") && name != READ_BY_OVERFLOW, bytes)
+    };
+    include_str!("data/frames.tsv").lines().skip(1).map(case).collect()
+}
+
+fn is_readable(batch: &Batch<'_>, decompressor: &mut Decompressor) -> bool {
+    batch.records(decompressor).is_ok_and(|mut records| records.all(|record| record.is_ok()))
+}
+
+#[test]
+fn a_compressed_body_is_accepted_exactly_when_kafka_reads_it_and_is_then_readable() {
+    let (frames, mut decompressor) = (frames(), Decompressor::new(16 << 20));
+    assert!(frames.len() > 180);
+    let mut wrong = Vec::new();
+    for (name, expected, bytes) in &frames {
+        let batch = Batch::parse(bytes).unwrap();
+        let accepted = validate::walk(&batch, &mut decompressor);
+        if accepted.is_ok() != *expected || (*expected && !is_readable(&batch, &mut decompressor)) {
+            wrong.push(format!("{name}: {accepted:?}"));
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
+}
+
+#[test]
+fn stored_batches_stay_readable_although_kafka_cannot_read_them() {
+    let (frames, mut decompressor) = (frames(), Decompressor::new(16 << 20));
+    for name in [
+        "zstd window of 256 MiB",
+        "zstd window of 256 MiB, content size 100000",
+        "zstd window of 256 MiB in the second frame",
+        "zstd block above 128 KiB",
+        "zstd match far beyond the window",
+        "lz4 missing content checksum",
+        "lz4 empty block first",
+        "lz4 empty block between records",
+        "lz4 empty block in a value",
+        "snappy trailing 82534e41505059000000000000000000",
+    ] {
+        let (_, accepted, bytes) = frames.iter().find(|frame| frame.0 == name).unwrap();
+        assert!(!accepted && is_readable(&Batch::parse(bytes).unwrap(), &mut decompressor), "{name}");
     }
 }

@@ -1,11 +1,11 @@
 //! The reusable decompressor: its output buffer with the byte limit, and the choice of the codec's stream. A stream gives one piece
 //! at a time, so the same code fills a buffer with the whole body or walks over it in a small window.
 
-use super::CompressionError;
 use super::gzip::{GzipContext, GzipStream};
 use super::lz4::Lz4Stream;
 use super::snappy::SnappyStream;
 use super::zstd::{ZstdContext, ZstdStream};
+use super::{CompressionError, Mode};
 use crate::Compression;
 
 /// A larger buffer is given back to the system before the next use.
@@ -69,7 +69,16 @@ impl Decompressor {
     /// # Errors
     /// [`CompressionError::LimitExceeded`] as soon as the limit is passed; [`CompressionError::Malformed`].
     pub fn decompress<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Result<&'r [u8], CompressionError> {
-        let Some(Pieces { mut stream, output, .. }) = self.open(codec, body) else { return Ok(body) };
+        self.decompress_as(Mode::Stored, codec, body)
+    }
+
+    pub(crate) fn decompress_as<'r>(
+        &'r mut self,
+        mode: Mode,
+        codec: Compression,
+        body: &'r [u8],
+    ) -> Result<&'r [u8], CompressionError> {
+        let Some(Pieces { mut stream, output, .. }) = self.open(mode, codec, body) else { return Ok(body) };
         stream.append_all(output)?;
         Ok(output.filled())
     }
@@ -80,17 +89,27 @@ impl Decompressor {
     /// # Errors
     /// As [`decompress`](Self::decompress).
     pub fn append(&mut self, codec: Compression, body: &[u8], output: &mut Output) -> Result<(), CompressionError> {
+        self.append_as(Mode::Stored, codec, body, output)
+    }
+
+    pub(crate) fn append_as(
+        &mut self,
+        mode: Mode,
+        codec: Compression,
+        body: &[u8],
+        output: &mut Output,
+    ) -> Result<(), CompressionError> {
         (output.produced, output.limit) = (0, self.limit);
-        match stream(codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd) {
+        match stream(mode, codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd) {
             Some(mut stream) => stream.append_all(output),
             None => output.copy(body),
         }
     }
 
     /// The pieces of `body`; `None` when it is not compressed.
-    pub(crate) fn open<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Option<Pieces<'r>> {
+    pub(crate) fn open<'r>(&'r mut self, mode: Mode, codec: Compression, body: &'r [u8]) -> Option<Pieces<'r>> {
         self.output.start(self.limit);
-        let stream = stream(codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd)?;
+        let stream = stream(mode, codec, body, &mut self.gzip, &mut self.snappy, &mut self.zstd)?;
         Some(Pieces { stream, output: &mut self.output, stored: None })
     }
 
@@ -103,6 +122,7 @@ impl Decompressor {
 
 /// The stream of `body`; `None` when it is not compressed.
 fn stream<'r>(
+    mode: Mode,
     codec: Compression,
     body: &'r [u8],
     gzip: &'r mut GzipContext,
@@ -112,9 +132,9 @@ fn stream<'r>(
     match codec {
         Compression::None => None,
         Compression::Gzip => Some(Stream::Gzip(GzipStream::new(gzip, body))),
-        Compression::Snappy => Some(Stream::Snappy(SnappyStream::new(snappy, body))),
-        Compression::Lz4 => Some(Stream::Lz4(Lz4Stream::new(body))),
-        Compression::Zstd => Some(Stream::Zstd(ZstdStream::new(zstd, body))),
+        Compression::Snappy => Some(Stream::Snappy(SnappyStream::new(snappy, body, mode))),
+        Compression::Lz4 => Some(Stream::Lz4(Lz4Stream::new(body, mode))),
+        Compression::Zstd => Some(Stream::Zstd(ZstdStream::new(zstd, body, mode))),
     }
 }
 

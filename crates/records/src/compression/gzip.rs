@@ -14,6 +14,8 @@ const PIECE: usize = 64 << 10;
 const MAGIC: [u8; 3] = [0x1f, 0x8b, 8];
 const HEADER: usize = 10;
 const TRAILER: usize = 8;
+/// Java's reader ignores up to so many bytes after a member, even if they begin with a header. No member is that short.
+const IGNORED_TAIL: usize = HEADER + TRAILER;
 const HEADER_CRC: u8 = 0x02;
 const EXTRA: u8 = 0x04;
 const NAME: u8 = 0x08;
@@ -103,7 +105,7 @@ impl<'a> GzipStream<'a> {
             return Err(malformed("length in the trailer does not fit"));
         }
         self.input = &self.input[TRAILER..];
-        match header_length(self.input) {
+        match header_length(self.input).filter(|_| self.input.len() > IGNORED_TAIL) {
             Some(length) => self.begin_member(length),
             None => self.state = State::End,
         }

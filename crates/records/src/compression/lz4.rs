@@ -1,9 +1,12 @@
 //! LZ4 frames as Kafka's clients write them: independent blocks of up to 64 KiB, no checksums but the header's. Read are also larger
 //! blocks, a content size, block checksums (compared) and a content checksum (skipped, as Kafka does); linked blocks, dictionaries and
 //! a wrong header checksum are refused. Bytes behind the end mark are ignored.
+//!
+//! Kafka's reader fails if an announced content checksum is missing, and takes a block that decompresses to nothing for the end of the
+//! data. [`Mode::Produced`] therefore rejects the former, and data after the latter.
 
 use super::decompressor::{Output, Piece};
-use super::{CompressionError, four_bytes};
+use super::{CompressionError, Mode, four_bytes};
 use crate::Compression;
 use lz4::block::CompressionMode;
 use twox_hash::XxHash32;
@@ -16,6 +19,7 @@ const VERSION: u8 = 0x40;
 const INDEPENDENT_BLOCKS: u8 = 0x20;
 const BLOCK_CHECKSUM: u8 = 0x10;
 const CONTENT_SIZE: u8 = 0x08;
+const CONTENT_CHECKSUM: u8 = 0x04;
 const RESERVED_OR_DICTIONARY: u8 = 0x03;
 /// Block maximum of 64 KiB in the block descriptor byte.
 const DESCRIPTOR_64_KIB: u8 = 0x40;
@@ -32,21 +36,35 @@ fn malformed(what: &'static str) -> CompressionError {
 #[derive(Debug)]
 pub(super) struct Lz4Stream<'a> {
     input: &'a [u8],
+    mode: Mode,
     frame: Option<Frame>,
+    after_empty_block: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Frame {
     max_block: usize,
     block_checksums: bool,
+    content_checksum: bool,
 }
 
 impl<'a> Lz4Stream<'a> {
-    pub(super) fn new(input: &'a [u8]) -> Lz4Stream<'a> {
-        Lz4Stream { input, frame: None }
+    pub(super) fn new(input: &'a [u8], mode: Mode) -> Lz4Stream<'a> {
+        Lz4Stream { input, mode, frame: None, after_empty_block: false }
     }
 
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
+        let after_empty_block = self.after_empty_block;
+        match self.block(output) {
+            Err(CompressionError::Malformed { .. }) if after_empty_block => Ok(None),
+            Ok(Some(_)) if after_empty_block && !self.after_empty_block && self.mode == Mode::Produced => {
+                Err(malformed("data follows an empty block"))
+            }
+            piece => piece,
+        }
+    }
+
+    fn block(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
         let frame = match self.frame {
             Some(frame) => frame,
             None => {
@@ -57,6 +75,9 @@ impl<'a> Lz4Stream<'a> {
         let size = u32::from_le_bytes(four_bytes(self.input, 0).ok_or(malformed("end mark is missing"))?);
         let length = (size & !STORED) as usize;
         if length == 0 {
+            if self.mode == Mode::Produced && frame.content_checksum && self.input.len() < 4 + CHECKSUM {
+                return Err(malformed("content checksum is missing"));
+            }
             return Ok(None);
         }
         if length > frame.max_block {
@@ -71,10 +92,12 @@ impl<'a> Lz4Stream<'a> {
             }
             self.input = &self.input[CHECKSUM..];
         }
-        if size & STORED != 0 {
-            return Ok(Some(Piece::Stored(block)));
-        }
-        decompress_block(block, frame.max_block, output).map(|()| Some(Piece::Appended))
+        let (piece, is_empty) = match size & STORED {
+            0 => (Piece::Appended, decompress_block(block, frame.max_block, output)? == 0),
+            _ => (Piece::Stored(block), false),
+        };
+        self.after_empty_block = is_empty;
+        Ok(Some(piece))
     }
 
     fn header(&mut self) -> Result<Frame, CompressionError> {
@@ -99,11 +122,15 @@ impl<'a> Lz4Stream<'a> {
         };
         let end = if flags & CONTENT_SIZE == 0 { 6 } else { 14 };
         let checksum = *self.input.get(end).ok_or(cut)?;
-        if header_checksum(&self.input[4..end]) != checksum {
+        if self.mode != Mode::Format0 && header_checksum(&self.input[4..end]) != checksum {
             return Err(malformed("header checksum does not fit"));
         }
         self.input = &self.input[end + 1..];
-        Ok(Frame { max_block, block_checksums: flags & BLOCK_CHECKSUM != 0 })
+        Ok(Frame {
+            max_block,
+            block_checksums: flags & BLOCK_CHECKSUM != 0,
+            content_checksum: flags & CONTENT_CHECKSUM != 0,
+        })
     }
 }
 
@@ -112,12 +139,13 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
     XxHash32::oneshot(0, descriptor).to_le_bytes()[1]
 }
 
-fn decompress_block(block: &[u8], max_block: usize, output: &mut Output) -> Result<(), CompressionError> {
+/// Returns the decompressed length.
+fn decompress_block(block: &[u8], max_block: usize, output: &mut Output) -> Result<usize, CompressionError> {
     let exceeded = output.exceeded();
     let space = output.space(max_block);
     let (whole, size) = (space.len() == max_block, space.len() as i32);
     match lz4::block::decompress_to_buffer(block, Some(size), space) {
-        Ok(length) => output.advance(length),
+        Ok(length) => output.advance(length).map(|()| length),
         Err(_) if whole => Err(malformed("block cannot be decompressed")),
         Err(_) => Err(exceeded),
     }

@@ -2,7 +2,7 @@
 //! big-endian length and a raw block. Java's client writes and expects xerial; raw is read too.
 
 use super::decompressor::Output;
-use super::{CompressionError, four_bytes};
+use super::{CompressionError, Mode, four_bytes};
 use crate::Compression;
 
 const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
@@ -21,6 +21,7 @@ fn malformed(what: &'static str) -> CompressionError {
 pub(crate) struct SnappyStream<'a> {
     decoder: &'a mut snap::raw::Decoder,
     input: &'a [u8],
+    mode: Mode,
     state: State,
 }
 
@@ -32,8 +33,8 @@ enum State {
 }
 
 impl<'a> SnappyStream<'a> {
-    pub(super) fn new(decoder: &'a mut snap::raw::Decoder, input: &'a [u8]) -> SnappyStream<'a> {
-        SnappyStream { decoder, input, state: State::Start }
+    pub(super) fn new(decoder: &'a mut snap::raw::Decoder, input: &'a [u8], mode: Mode) -> SnappyStream<'a> {
+        SnappyStream { decoder, input, mode, state: State::Start }
     }
 
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
@@ -51,11 +52,7 @@ impl<'a> SnappyStream<'a> {
         // Fewer than four bytes behind the last chunk are no chunk and no error for the xerial library.
         let Some(length) = four_bytes(self.input, 0) else { return Ok(false) };
         if length == XERIAL_MAGIC[..4] {
-            return if self.take_xerial_header() {
-                Ok(true)
-            } else {
-                Err(malformed("header within the chunks is cut"))
-            };
+            return self.next_stream();
         }
         let length = usize::try_from(i32::from_be_bytes(length)).map_err(|_| malformed("chunk length is negative"))?;
         let chunk = self.input[4..].get(..length).ok_or(malformed("chunk is cut"))?;
@@ -64,7 +61,20 @@ impl<'a> SnappyStream<'a> {
         Ok(true)
     }
 
-    /// Takes a header away if one stands here. Kafka reads bodies of every version that a header can name.
+    /// Skips the header of a concatenated stream as the xerial library does: only here does it check the version, and only if the rest
+    /// of the magic is right.
+    fn next_stream(&mut self) -> Result<bool, CompressionError> {
+        let (header, rest) =
+            self.input.split_at_checked(XERIAL_HEADER).ok_or(malformed("header within the chunks is cut"))?;
+        self.input = rest;
+        let version = four_bytes(header, XERIAL_MAGIC.len()).map(i32::from_be_bytes);
+        if self.mode == Mode::Produced && header.starts_with(&XERIAL_MAGIC) && version < Some(XERIAL_VERSION) {
+            return Err(malformed("unsupported version in a concatenated stream"));
+        }
+        Ok(true)
+    }
+
+    /// Takes a header away if one stands here, whatever its version is.
     fn take_xerial_header(&mut self) -> bool {
         let header = self.input.split_at_checked(XERIAL_HEADER).filter(|(header, _)| header[..8] == XERIAL_MAGIC);
         let Some((_, rest)) = header else { return false };

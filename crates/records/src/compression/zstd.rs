@@ -1,15 +1,25 @@
 //! Zstandard frames: any number of them, skippable ones included. A body of moderate size is decompressed in one go into the output
 //! buffer, which needs no window of its own; a larger one in pieces.
+//!
+//! Kafka uses zstd's streaming decoder, which checks more than the single-call one: the window is at most 128 MiB, and no block is
+//! larger than the window or 128 KiB. [`Mode::Produced`] therefore uses the streaming decoder too.
 
-use super::CompressionError;
 use super::decompressor::Output;
+use super::{CompressionError, Mode};
 use crate::Compression;
-use zstd_safe::{CCtx, CParameter, DCtx, InBuffer, OutBuffer, ResetDirective};
+use zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 pub(super) const DEFAULT_LEVEL: i32 = 3;
 pub(super) const MIN_LEVEL: i32 = -131_072;
 
 const PIECE: usize = 128 << 10;
+/// Size of Kafka's output buffer. The streaming decoder skips its checks for a frame whose declared size fits into the buffer, so a
+/// produced frame begins with a piece of the same size.
+const KAFKA_PIECE: usize = 16 << 10;
+/// Size of Kafka's input buffer. Its reader ignores an incomplete last frame if another frame ended in the last buffer that it read.
+const KAFKA_INPUT: usize = (128 << 10) + 3;
+/// Bit of the frame header descriptor: there is no window descriptor, and the window is the content size.
+const SINGLE_SEGMENT: u8 = 0x20;
 /// Up to here one call without a window is faster; beyond, both cost the same and pieces need less memory.
 const ONE_CALL: usize = 2 << 20;
 /// A context whose window has grown beyond this is dropped after use.
@@ -19,14 +29,65 @@ fn malformed(what: &'static str) -> CompressionError {
     CompressionError::Malformed { codec: Compression::Zstd, what }
 }
 
+const BROKEN: CompressionError =
+    CompressionError::Malformed { codec: Compression::Zstd, what: "frame cannot be decompressed" };
+
 /// The decompression context, made at first use.
 #[derive(Default)]
-pub(super) struct ZstdContext(Option<DCtx<'static>>);
+pub(super) struct ZstdContext {
+    decoder: Option<DCtx<'static>>,
+    /// Largest window that the decoder has allocated a buffer for, bytes.
+    largest_window: u64,
+}
 
 impl std::fmt::Debug for ZstdContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ZstdContext").field(&self.0.as_ref().map(|context| context.sizeof())).finish()
+        f.debug_tuple("ZstdContext").field(&self.decoder.as_ref().map(|decoder| decoder.sizeof())).finish()
     }
+}
+
+impl ZstdContext {
+    /// The decoder, ready for a new frame. With `in_place` it keeps no window and refers back to its output instead.
+    fn reset(&mut self, in_place: bool) -> Result<&mut DCtx<'static>, CompressionError> {
+        let failed = CompressionError::Failed { codec: Compression::Zstd };
+        let decoder = match &mut self.decoder {
+            Some(decoder) => decoder,
+            none => none.insert(DCtx::try_create().ok_or(failed)?),
+        };
+        decoder.reset(ResetDirective::SessionOnly).map_err(|_| failed)?;
+        decoder.set_parameter(DParameter::StableOutBuffer(in_place)).map_err(|_| failed)?;
+        Ok(decoder)
+    }
+
+    /// Decompresses `input` straight into `space`, with the checks of the streaming decoder. Returns the decompressed length.
+    fn stream_in_place(&mut self, input: &[u8], space: &mut [u8]) -> Result<usize, CompressionError> {
+        let (decoder, mut space) = (self.reset(true)?, OutBuffer::around(space));
+        // Given a whole frame at once, the decoder would skip its checks.
+        let (first, rest) = input.split_at(input.len().min(1));
+        let mut missing = 0;
+        for part in [first, rest] {
+            let mut part = InBuffer::around(part);
+            while part.pos() < part.src.len() {
+                missing = decoder.decompress_stream(&mut space, &mut part).map_err(|_| BROKEN)?;
+            }
+        }
+        if missing == 0 { Ok(space.pos()) } else { Err(malformed("frame is cut")) }
+    }
+}
+
+/// The window that the frame at the start of `bytes` declares (RFC 8878, 3.1.1.1.2); `None` if it declares none.
+fn window_size(bytes: &[u8]) -> Option<u64> {
+    let &[descriptor, window, ..] = bytes.strip_prefix(&zstd_safe::MAGICNUMBER.to_le_bytes())? else { return None };
+    let base = 1 << (10 + (window >> 3));
+    (descriptor & SINGLE_SEGMENT == 0).then(|| base + base / 8 * u64::from(window & 7))
+}
+
+/// Whether Kafka's verdict on `input` is that of [`ZstdContext::stream_in_place`]: it is one frame, too long to skip the checks, and
+/// no match in it can reach beyond the window.
+fn can_check_in_place(input: &[u8], bound: usize) -> bool {
+    zstd_safe::find_frame_compressed_size(input) == Ok(input.len())
+        && bound > KAFKA_PIECE
+        && window_size(input).is_none_or(|window| bound as u64 <= window)
 }
 
 /// A body on its way through the decoder.
@@ -34,7 +95,12 @@ impl std::fmt::Debug for ZstdContext {
 pub(crate) struct ZstdStream<'a> {
     context: &'a mut ZstdContext,
     input: &'a [u8],
+    mode: Mode,
     state: State,
+    /// Bytes of the body in Kafka's last input buffer.
+    last_buffer: usize,
+    /// A frame has ended within those bytes.
+    may_be_cut: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +114,9 @@ enum State {
 }
 
 impl<'a> ZstdStream<'a> {
-    pub(super) fn new(context: &'a mut ZstdContext, input: &'a [u8]) -> ZstdStream<'a> {
-        ZstdStream { context, input, state: State::Start }
+    pub(super) fn new(context: &'a mut ZstdContext, input: &'a [u8], mode: Mode) -> ZstdStream<'a> {
+        let last_buffer = input.len().saturating_sub(1) % KAFKA_INPUT + 1;
+        ZstdStream { context, input, mode, state: State::Start, last_buffer, may_be_cut: false }
     }
 
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
@@ -61,42 +128,57 @@ impl<'a> ZstdStream<'a> {
     }
 
     fn start(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
-        if self.context.0.as_ref().is_some_and(|context| context.sizeof() > RETAINED_CONTEXT) {
-            self.context.0 = None;
+        if self.context.decoder.as_ref().is_some_and(|decoder| decoder.sizeof() > RETAINED_CONTEXT) {
+            *self.context = ZstdContext::default();
         }
-        let context = match &mut self.context.0 {
-            Some(context) => context,
-            none => none.insert(DCtx::try_create().ok_or(CompressionError::Failed { codec: Compression::Zstd })?),
-        };
         let bound = zstd_safe::decompress_bound(self.input).ok().and_then(|bound| usize::try_from(bound).ok());
-        let Some(bound) = bound.filter(|bound| *bound <= ONE_CALL.min(output.room())) else {
-            context.reset(ResetDirective::SessionOnly).map_err(|_| malformed("context cannot be reset"))?;
-            self.state = State::Pieces { within_frame: false };
-            return Ok(true);
+        let written = match (bound.filter(|bound| *bound <= ONE_CALL.min(output.room())), self.mode) {
+            (Some(bound), Mode::Produced) if can_check_in_place(self.input, bound) => {
+                self.context.stream_in_place(self.input, output.space(bound))?
+            }
+            (Some(bound), Mode::Stored | Mode::Format0) => {
+                let space = output.space(bound);
+                match self.context.reset(false)?.decompress(space, self.input) {
+                    Ok(written) => written,
+                    // Only the streaming decoder reads empty compressed blocks.
+                    Err(_) => self.context.stream_in_place(self.input, space)?,
+                }
+            }
+            _ => return self.start_pieces(bound).map(|()| true),
         };
-        let written = context
-            .decompress(output.space(bound), self.input)
-            .map_err(|_| malformed("frame cannot be decompressed"))?;
         output.advance(written)?;
         self.state = State::End;
         Ok(true)
+    }
+
+    fn start_pieces(&mut self, bound: Option<usize>) -> Result<(), CompressionError> {
+        let size = bound.map_or(u64::MAX, |bound| bound as u64);
+        let window = window_size(self.input).unwrap_or(size);
+        // The buffer of an earlier, larger window would let matches reach further back than Kafka's does.
+        if self.mode == Mode::Produced && window < size.min(self.context.largest_window) {
+            *self.context = ZstdContext::default();
+        }
+        self.context.largest_window = self.context.largest_window.max(window.min(size));
+        self.state = State::Pieces { within_frame: false };
+        self.context.reset(false).map(drop)
     }
 
     fn piece(&mut self, within_frame: bool, output: &mut Output) -> Result<bool, CompressionError> {
         if self.input.is_empty() && !within_frame {
             return Ok(false);
         }
-        let context = self.context.0.as_mut().expect("made by start, which comes first");
+        let decoder = self.context.decoder.as_mut().expect("made by start, which comes first");
         let mut input = InBuffer::around(self.input);
-        let mut space = OutBuffer::around(output.space(PIECE));
-        let hint =
-            context.decompress_stream(&mut space, &mut input).map_err(|_| malformed("frame cannot be decompressed"))?;
+        let size = if self.mode == Mode::Produced && !within_frame { KAFKA_PIECE } else { PIECE };
+        let mut space = OutBuffer::around(output.space(size));
+        let hint = decoder.decompress_stream(&mut space, &mut input).map_err(|_| BROKEN)?;
         let (read, written) = (input.pos(), space.pos());
         self.input = &self.input[read..];
         output.advance(written)?;
         if read == 0 && written == 0 && hint != 0 {
-            return Err(malformed("frame is cut"));
+            return if self.may_be_cut { Ok(false) } else { Err(malformed("frame is cut")) };
         }
+        self.may_be_cut |= hint == 0 && self.input.len() < self.last_buffer;
         self.state = State::Pieces { within_frame: hint != 0 };
         Ok(true)
     }
