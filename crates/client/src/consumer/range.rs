@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_protocol::messages::fetch_response::AbortedTransaction;
-use milena_records::{Batch, Compression, Decompressor, EndTransaction, Output, RecordError, batches};
+use milena_records::legacy::LegacyMessage;
+use milena_records::{AnyBatch, Batch, Compression, Decompressor, EndTransaction, Output, RecordError, any_batches};
 
 use super::records::{ConsumerRecords, Data, Entry, Field, Pool, place};
 use crate::error::Corruption;
@@ -89,7 +90,7 @@ impl Range {
     /// # Errors
     /// When there are bytes, but no whole batch.
     pub(super) fn new(bytes: Bytes, aborted: Option<&[AbortedTransaction]>) -> Result<Option<(Self, End)>, Corruption> {
-        let mut all = batches(&bytes);
+        let mut all = any_batches(&bytes);
         let mut end = None;
         for batch in all.by_ref() {
             match batch {
@@ -121,7 +122,7 @@ impl Range {
             return Ok(self.next_of_rest(decoder));
         }
         let mut portion: Option<Portion> = None;
-        while let Some(batch) = batches(&self.bytes[self.at..]).next().transpose()? {
+        while let Some(batch) = any_batches(&self.bytes[self.at..]).next().transpose()? {
             let filling = portion.get_or_insert_with(|| decoder.begin(&batch, &self.bytes, from));
             if decoder.is_full(filling, &batch) {
                 break;
@@ -184,24 +185,24 @@ impl Decoder {
         self.pool.put_data(portion.data);
     }
 
-    fn begin(&self, batch: &Batch<'_>, bytes: &Bytes, from: i64) -> Portion {
+    fn begin(&self, batch: &AnyBatch<'_>, bytes: &Bytes, from: i64) -> Portion {
         let data =
             if is_compressed(batch) { Data::Decompressed(self.pool.output()) } else { Data::Fetched(bytes.clone()) };
         Portion { data, index: self.pool.index(), size: 0, end: End { offset: from, leader_epoch: -1 } }
     }
 
     /// Whether a batch has to wait for the next portion.
-    fn is_full(&self, portion: &Portion, batch: &Batch<'_>) -> bool {
-        let count = batch.count().unsigned_abs() as usize;
+    fn is_full(&self, portion: &Portion, batch: &AnyBatch<'_>) -> bool {
+        let count = batch.as_batch().map_or(1, |batch| batch.count().unsigned_abs() as usize);
         let other_kind = is_compressed(batch) != matches!(portion.data, Data::Decompressed(_));
         let enough = portion.size >= PORTION || portion.index.len() + count > self.max_records;
-        !batch.is_control() && (other_kind || (enough && !portion.index.is_empty()))
+        !is_control(batch) && (other_kind || (enough && !portion.index.is_empty()))
     }
 
     /// Adds a batch's records to a portion, or nothing of it.
     fn read(
         &mut self,
-        batch: &Batch<'_>,
+        batch: &AnyBatch<'_>,
         aborted: Option<&mut Aborted>,
         from: i64,
         portion: &mut Portion,
@@ -209,29 +210,30 @@ impl Decoder {
         if self.check_crcs {
             batch.verify_crc()?;
         }
-        let is_aborted = aborted.is_some_and(|aborted| aborted.has(batch));
+        let is_aborted = aborted.zip(batch.as_batch()).is_some_and(|(aborted, batch)| aborted.has(batch));
         let end =
             End { offset: batch.next_offset().max(portion.end.offset), leader_epoch: batch.partition_leader_epoch() };
-        if !is_aborted && !batch.is_control() && batch.next_offset() > from {
+        if !is_aborted && !is_control(batch) && batch.next_offset() > from {
             self.add_records(batch, from, portion)?;
         }
         portion.end = end;
         Ok(())
     }
 
-    fn add_records(&mut self, batch: &Batch<'_>, from: i64, portion: &mut Portion) -> Result<(), Corruption> {
+    fn add_records(&mut self, batch: &AnyBatch<'_>, from: i64, portion: &mut Portion) -> Result<(), Corruption> {
         let before = portion.index.len();
         let added = match &mut portion.data {
             Data::Fetched(bytes) => {
                 portion.size += batch.size();
-                index(batch, batch.body(), bytes, from, &mut portion.index)
+                let body = batch.as_batch().map_or(batch.bytes(), Batch::body);
+                self.index(batch, body, bytes, from, &mut portion.index)
             }
             Data::Decompressed(output) => {
                 let output = Arc::get_mut(output).expect("nobody else has it before it is given");
                 let start = output.filled().len();
-                let added = self.decompress(batch, output).and_then(|()| {
+                let added = self.decompress(batch, output).map_err(Corruption::from).and_then(|()| {
                     let data = output.filled();
-                    index(batch, &data[start..], data, from, &mut portion.index)
+                    self.index(batch, &data[start..], data, from, &mut portion.index)
                 });
                 if added.is_err() {
                     output.truncate(start);
@@ -243,22 +245,85 @@ impl Decoder {
         if added.is_err() {
             portion.index.truncate(before);
         }
-        Ok(added?)
+        added
     }
 
-    fn decompress(&mut self, batch: &Batch<'_>, output: &mut Output) -> Result<(), RecordError> {
-        let codec = batch.compression().ok_or(RecordError::UnknownCodec(batch.attributes() & 0x07))?;
-        Ok(self.decompressor.append(codec, batch.body(), output)?)
+    fn decompress(&mut self, batch: &AnyBatch<'_>, output: &mut Output) -> Result<(), RecordError> {
+        match batch {
+            AnyBatch::Batch(batch) => {
+                let codec = batch.compression().ok_or(RecordError::UnknownCodec(batch.attributes() & 0x07))?;
+                Ok(self.decompressor.append(codec, batch.body(), output)?)
+            }
+            AnyBatch::Legacy(message) => message.decompress(&mut self.decompressor, output),
+        }
+    }
+
+    /// Adds the records of a batch's body, which is a part of `data`, to an index.
+    fn index(
+        &self,
+        batch: &AnyBatch<'_>,
+        body: &[u8],
+        data: &[u8],
+        from: i64,
+        index: &mut Vec<Entry>,
+    ) -> Result<(), Corruption> {
+        match batch {
+            AnyBatch::Batch(batch) => Ok(index_batch(batch, body, data, from, index)?),
+            AnyBatch::Legacy(message) => self.index_legacy(message, body, data, from, index),
+        }
+    }
+
+    fn index_legacy(
+        &self,
+        message: &LegacyMessage<'_>,
+        body: &[u8],
+        data: &[u8],
+        from: i64,
+        index: &mut Vec<Entry>,
+    ) -> Result<(), Corruption> {
+        let header = message.header();
+        for record in message.records_of(body)? {
+            let record = record?;
+            if record.offset < from {
+                continue;
+            }
+            if self.check_crcs && header.is_wrapper() {
+                record.message.verify_crc()?;
+            }
+            index.push(Entry {
+                offset: record.offset,
+                timestamp: record.timestamp,
+                key: Field::of(record.key, data),
+                value: Field::of(record.value, data),
+                headers_at: 0,
+                headers: 0,
+                leader_epoch: -1,
+                timestamp_type: header.timestamp_type(),
+            });
+        }
+        Ok(())
     }
 }
 
-fn is_compressed(batch: &Batch<'_>) -> bool {
-    batch.compression() != Some(Compression::None)
+fn is_compressed(batch: &AnyBatch<'_>) -> bool {
+    match batch {
+        AnyBatch::Batch(batch) => batch.compression() != Some(Compression::None),
+        AnyBatch::Legacy(message) => message.header().is_wrapper(),
+    }
 }
 
-/// Adds the records of a batch's body, which is a part of `data`, to an index.
-fn index(batch: &Batch<'_>, body: &[u8], data: &[u8], from: i64, index: &mut Vec<Entry>) -> Result<(), RecordError> {
-    let (timestamp_type, leader_epoch) = (batch.timestamp_type(), batch.partition_leader_epoch());
+fn is_control(batch: &AnyBatch<'_>) -> bool {
+    batch.as_batch().is_some_and(Batch::is_control)
+}
+
+fn index_batch(
+    batch: &Batch<'_>,
+    body: &[u8],
+    data: &[u8],
+    from: i64,
+    index: &mut Vec<Entry>,
+) -> Result<(), RecordError> {
+    let (timestamp_type, leader_epoch) = (Some(batch.timestamp_type()), batch.partition_leader_epoch());
     for record in batch.records_of(body)? {
         let record = record?;
         let offset = record.offset(batch);

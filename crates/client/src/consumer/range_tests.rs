@@ -43,6 +43,32 @@ fn portions(range: &mut Range, from: i64, max_records: usize) -> Vec<(i64, usize
 }
 
 #[test]
+fn messages_of_formats_0_and_1_are_read_as_kafka_reads_them_from_any_offset() {
+    let log = include_bytes!("../../../records/tests/data/legacy.log");
+    let expected = include_str!("../../../records/tests/data/legacy.tsv");
+    let offset_of = |line: &str| line.split('\t').next().unwrap().parse::<i64>().unwrap();
+    for (from, max_records) in (0..64).zip([1, 3, 500].into_iter().cycle()) {
+        let (mut range, end) = range(&[log.to_vec(), log[..20].to_vec()], Some(&[]));
+        assert_eq!(end, End { offset: 64, leader_epoch: -1 });
+        let (mut decoder, mut lines) = (Decoder::new(true, max_records, 1 << 20), Vec::new());
+        while let Some(portion) = range.next(from, &mut decoder).unwrap() {
+            assert!(portion.index.len() <= max_records);
+            for record in &decoder.finish(portion, TopicPartition::new("t", 0)) {
+                let [key, value] = [record.key, record.value].map(|it| String::from_utf8_lossy(it.unwrap_or(b"null")));
+                lines.push(format!("{}\t{}\t{key}\t{value}", record.offset, record.timestamp));
+                let has_append_time = record.timestamp_type == milena_records::TimestampType::LogAppendTime;
+                assert_eq!((record.has_timestamp_type, has_append_time), (record.offset >= 19, record.offset >= 48));
+                assert_eq!((record.leader_epoch, record.headers.iter().count()), (None, 0));
+            }
+        }
+        assert_eq!(lines, expected.lines().filter(|line| offset_of(line) >= from).collect::<Vec<_>>());
+    }
+    let mut damaged = log.to_vec();
+    damaged[22] ^= 1;
+    assert!(range(&[damaged], None).0.next(0, &mut Decoder::new(true, 500, 1 << 20)).is_err());
+}
+
+#[test]
 fn a_batch_that_is_cut_off_is_left_out_and_records_before_the_position_are_passed_over() {
     let (first, second) = (batch(BatchBuilder::new(), 0, 10), batch(BatchBuilder::new(), 10, 10));
     let (mut range, end) = range(&[first.clone(), second[..500].to_vec()], None);

@@ -19,6 +19,9 @@ pub struct ConsumerRecord<'a> {
     pub timestamp: i64,
     /// Whose stamp that is.
     pub timestamp_type: TimestampType,
+    /// False for message format 0 (Kafka before 0.10), which has no timestamps: `timestamp` is then -1, and `timestamp_type` is
+    /// `CreateTime` in place of Java's `NO_TIMESTAMP_TYPE`.
+    pub has_timestamp_type: bool,
     /// Epoch of the leader that wrote it; `None` where the server does not tell.
     pub leader_epoch: Option<i32>,
     /// Its key.
@@ -39,7 +42,7 @@ pub(super) struct Entry {
     pub(super) headers_at: u32,
     pub(super) headers: u32,
     pub(super) leader_epoch: i32,
-    pub(super) timestamp_type: TimestampType,
+    pub(super) timestamp_type: Option<TimestampType>,
 }
 
 /// A part of the bytes; null when its length is negative.
@@ -216,7 +219,8 @@ fn view<'a>(entry: &Entry, data: &'a [u8]) -> ConsumerRecord<'a> {
     ConsumerRecord {
         offset: entry.offset,
         timestamp: entry.timestamp,
-        timestamp_type: entry.timestamp_type,
+        timestamp_type: entry.timestamp_type.unwrap_or_default(),
+        has_timestamp_type: entry.timestamp_type.is_some(),
         leader_epoch: (entry.leader_epoch >= 0).then_some(entry.leader_epoch),
         key: entry.key.get(data),
         value: entry.value.get(data),

@@ -235,10 +235,11 @@ impl Walk<'_> {
 
 /// The largest timestamp of a batch's records; -1 without any.
 fn newest(log: &LogFile, entry: &Entry, decompressor: &mut Decompressor) -> Result<i64> {
-    if entry.magic < MAGIC {
-        return legacy::Message::read(log, entry)?.timestamp();
-    }
     let mut bytes = log.bytes(entry)?;
+    if entry.magic < MAGIC {
+        let mut records = legacy::view(&bytes, entry)?.records(decompressor)?;
+        return records.try_fold(-1, |newest, record| Ok(record?.timestamp.max(newest)));
+    }
     bytes[16] = MAGIC.cast_unsigned();
     let batch = Batch::parse(&bytes)?;
     if batch.count() == 0 {

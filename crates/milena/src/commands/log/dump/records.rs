@@ -88,13 +88,7 @@ struct Dumper<'d> {
 impl Dumper<'_> {
     fn batch(&mut self, entry: &Entry, out: &mut dyn Write, findings: &mut Findings) -> Result<()> {
         if entry.magic < MAGIC {
-            let record = legacy::Message::read(self.file, entry)?;
-            record.write_batch(entry, out)?;
-            if self.options.deep {
-                self.follow(record.offset(), findings);
-                record.write_record(self.options, self.parser, out)?;
-            }
-            return Ok(());
+            return self.legacy_message(entry, out, findings);
         }
         let mut header = self.file.header(entry)?;
         let mut bytes = batch_line(view(&mut header)?, entry, self.file, out)?;
@@ -122,6 +116,37 @@ impl Dumper<'_> {
         Ok(())
     }
 
+    fn legacy_message(&mut self, entry: &Entry, out: &mut dyn Write, findings: &mut Findings) -> Result<()> {
+        let bytes = self.file.bytes(entry)?;
+        let message = legacy::view(&bytes, entry)?;
+        legacy::batch_line(&message, entry, out)?;
+        if !self.options.deep {
+            return Ok(());
+        }
+        let path = self.path;
+        let place = || format!("{} at position {}", path.display(), entry.position);
+        let mut decompressor = std::mem::replace(&mut self.decompressor, Decompressor::new(0));
+        for record in message.records(&mut decompressor).with_context(place)? {
+            let record = record.with_context(place)?;
+            self.follow(record.offset, findings);
+            if self.options.metadata {
+                legacy::metadata(&message, &record, out)?;
+            }
+            self.key_and_value(record.offset, record.key, record.value, out)?;
+            writeln!(out)?;
+        }
+        self.decompressor = decompressor;
+        Ok(())
+    }
+
+    fn key_and_value(&self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>, out: &mut dyn Write) -> Result<()> {
+        if !self.options.contents {
+            return Ok(());
+        }
+        let prefix = if self.options.metadata { " " } else { "| " };
+        contents(&self.parser.parse(offset, key, value)?, prefix, out)
+    }
+
     /// Notes a gap in front of this record.
     fn follow(&mut self, offset: i64, findings: &mut Findings) {
         if offset != self.last.wrapping_add(1) {
@@ -142,10 +167,8 @@ impl Dumper<'_> {
         if self.options.metadata {
             metadata(batch, record, out)?;
         }
-        if self.options.contents && !batch.is_control() {
-            let prefix = if self.options.metadata { " " } else { "| " };
-            let shown = self.parser.parse(offset, record.key, record.value)?;
-            contents(&shown, prefix, out)?;
+        if !batch.is_control() {
+            self.key_and_value(offset, record.key, record.value, out)?;
         }
         writeln!(out)?;
         Ok(())
@@ -155,7 +178,7 @@ impl Dumper<'_> {
 /// Key and value of a record as text.
 pub(super) type Shown = (Option<String>, Option<String>);
 
-pub(super) fn contents((key, value): &Shown, mut prefix: &str, out: &mut dyn Write) -> Result<()> {
+fn contents((key, value): &Shown, mut prefix: &str, out: &mut dyn Write) -> Result<()> {
     if let Some(key) = key {
         write!(out, "{prefix}key: {key}")?;
         prefix = " ";
@@ -205,7 +228,7 @@ pub(super) fn codec_name(codec: Option<Compression>, attributes: i16) -> Result<
     codec.map(Compression::name).ok_or_else(|| anyhow!("Unknown compression type id: {}", attributes & 7))
 }
 
-fn time_name(kind: TimestampType) -> &'static str {
+pub(super) fn time_name(kind: TimestampType) -> &'static str {
     match kind {
         TimestampType::CreateTime => "CreateTime",
         TimestampType::LogAppendTime => "LogAppendTime",
