@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use milena_records::{Batch, BatchError, BuildError, RecordError, batches};
+use milena_records::{AnyBatch, Batch, BatchError, BuildError, RecordError, any_batches};
 use parking_lot::Mutex;
 
 pub(crate) use chunks::Source;
@@ -164,6 +164,8 @@ struct Round<'c> {
     version: &'c Version,
     map: OffsetMap,
     transactions: Transactions,
+    /// Tombstones of formats 0 and 1 have no delete horizon. They stay if their segment was modified after this, ms since 1970.
+    legacy_horizon_ms: i64,
     stats: Stats,
 }
 
@@ -174,6 +176,12 @@ impl Round<'_> {
 
     fn source(&self, base_offset: i64) -> Result<Source, CleanError> {
         self.log.lock().source(self.version, base_offset)?.ok_or(CleanError::GivenUp)
+    }
+
+    /// Modification time of a segment's file, ms since 1970.
+    fn modified_ms(&self, source: &Source) -> Result<i64, CleanError> {
+        let disk = std::sync::Arc::clone(self.log.lock().disk());
+        Ok(disk.modified_ms(&source.path).context("reading the modification time of", &source.path)?)
     }
 
     /// A segment from where its dirty part begins.
@@ -230,8 +238,13 @@ impl Cleaner {
             version,
             map: OffsetMap::new(task.first_dirty, self.config.map_bytes, self.config.load_factor),
             transactions: Transactions::new(aborted_between(log, task.first_dirty, task.end)?),
+            legacy_horizon_ms: i64::MIN,
             stats: Stats::default(),
         };
+        if let Some(last_clean) = segments.iter().rfind(|segment| segment.base_offset < task.first_dirty) {
+            let modified_ms = round.modified_ms(&round.source(last_clean.base_offset)?)?;
+            round.legacy_horizon_ms = modified_ms.saturating_sub(task.delete_retention_ms);
+        }
         self.chunk = vec![0; self.config.buffer_bytes.max(LEAST_BUFFER)];
         self.bench.decompressor.set_max_record_size(task.max_record_bytes);
         self.build_map(&mut round, &segments[first..])?;
@@ -265,15 +278,15 @@ impl Cleaner {
                 }
                 round.stats.map_bytes_read += len as u64;
                 round.go_on(len)?;
-                let mut position = start;
-                for batch in batches(&self.chunk[..len]) {
-                    let batch = batch.map_err(|error| source.corrupt(position, error))?;
-                    source.check(&batch, position)?;
+                let (mut position, mut converted) = (start, Vec::new());
+                for entry in any_batches(&self.chunk[..len]) {
+                    let entry = entry.map_err(|error| source.corrupt(position, error))?;
+                    let batch = source.check(&entry, position, &mut self.bench.decompressor, &mut converted)?;
                     let mapped = map_batch(round, &mut self.bench, &batch);
                     if !mapped.map_err(|fault| source.corrupt(position, fault))? {
                         return Ok(());
                     }
-                    position += batch.size() as u64;
+                    position += entry.size() as u64;
                 }
             }
             let next = dirty.get(at + 1).map_or(round.task.end, |next| next.base_offset);
@@ -318,6 +331,7 @@ impl Cleaner {
         for segment in group {
             let mut source = round.source(segment.base_offset)?;
             let high_watermark = round.host.high_watermark();
+            let keeps_legacy_tombstones = round.modified_ms(&source)? > round.legacy_horizon_ms;
             loop {
                 let start = source.position;
                 let len = source.read(&mut self.chunk)?;
@@ -331,15 +345,21 @@ impl Cleaner {
                     now_ms: round.task.now_ms,
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
+                    keeps_legacy_tombstones,
                     producers: &producers,
                 };
-                let mut at = 0;
-                for batch in batches(&self.chunk[..len]) {
+                let (mut at, mut converted) = (0, Vec::new());
+                for entry in any_batches(&self.chunk[..len]) {
                     let position = start + at as u64;
-                    let batch = batch.map_err(|error| source.corrupt(position, error))?;
-                    source.check(&batch, position)?;
+                    let entry = entry.map_err(|error| source.corrupt(position, error))?;
+                    let batch = source.check(&entry, position, &mut self.bench.decompressor, &mut converted)?;
+                    let legacy_codec = match entry {
+                        AnyBatch::Batch(_) => None,
+                        AnyBatch::Legacy(message) => message.header().compression(),
+                    };
                     let (transactions, stats) = (&mut round.transactions, &mut round.stats);
-                    let kept = rules.judge(&batch, transactions, &mut self.bench, stats, &mut self.rewritten);
+                    let kept =
+                        rules.judge(&batch, legacy_codec, transactions, &mut self.bench, stats, &mut self.rewritten);
                     match kept.map_err(|fault| source.corrupt(position, fault))? {
                         Kept::Nothing => {}
                         Kept::Verbatim => {
@@ -352,7 +372,7 @@ impl Cleaner {
                             push(&mut self.pieces, Piece::Rewritten(range));
                         }
                     }
-                    at += batch.size();
+                    at += entry.size();
                 }
                 let written = self.write_pieces(target)?;
                 round.go_on(len + written)?;

@@ -5,8 +5,8 @@ use std::io;
 
 use crc_fast::{CrcAlgorithm, Digest};
 use milena_io::File;
-use milena_records::layout::{ATTRIBUTES_AT, BATCH_OVERHEAD, MAGIC, MAGIC_AT};
-use milena_records::{Batch, EndTransaction};
+use milena_records::layout::{ATTRIBUTES_AT, BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC, MAGIC_AT};
+use milena_records::{Batch, EndTransaction, legacy};
 
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, Result};
@@ -15,7 +15,6 @@ use crate::names::Home;
 use crate::producers::{ProducerBatch, Producers};
 use crate::scan::Header;
 use crate::segment::{Indexes, Segment};
-use crate::text::counted;
 
 /// Bytes read at once.
 const BUFFER: usize = 256 << 10;
@@ -33,7 +32,8 @@ pub(crate) struct Rebuilt {
     pub(crate) read: u64,
     /// Why reading stopped before the end of the file.
     pub(crate) reason: Option<String>,
-    /// Offsets are missing between or inside of the batches: compaction has been here.
+    /// Offsets are missing between or inside of the batches: compaction has been here. A wrapper of several messages counts too, since its
+    /// header does not tell.
     pub(crate) has_gaps: bool,
 }
 
@@ -168,18 +168,16 @@ pub(crate) fn sound_behind(file: &dyn File, from: u64, end: u64, least: i64) -> 
     let mut window = Window { file, buf, start: 0, len: 0 };
     let mut left_to_sum = (end - from).saturating_mul(MOST_SUMMED);
     let Some(mut at) = skip_hole(file, from)? else { return Ok(false) };
-    while at + BATCH_OVERHEAD as u64 <= end {
+    while at + legacy::HEADER_SIZE as u64 <= end {
         let bytes = window.at(at, BATCH_OVERHEAD)?;
-        let magic = bytes.iter().skip(MAGIC_AT).position(|byte| byte.cast_signed() == MAGIC);
-        let Some(ahead) = magic else {
-            let behind = at + (bytes.len() - MAGIC_AT) as u64;
+        let Some(ahead) = find_header(bytes, least) else {
+            let behind = at + bytes.len().saturating_sub(MAGIC_AT).max(1) as u64;
             let Some(next) = skip_hole(file, behind)? else { return Ok(false) };
             at = next;
             continue;
         };
         at += ahead as u64;
-        let header = window.at(at, BATCH_OVERHEAD)?.first_chunk().filter(|_| at > from);
-        let header = header.and_then(|bytes| Header::parse(bytes, at, end).ok());
+        let header = Header::parse(window.at(at, BATCH_OVERHEAD)?, at, end).ok().filter(|_| at > from);
         if let Some(header) = header.filter(|header| header.base_offset >= least) {
             let Some(left) = left_to_sum.checked_sub(header.size) else { return Ok(true) };
             left_to_sum = left;
@@ -192,10 +190,25 @@ pub(crate) fn sound_behind(file: &dyn File, from: u64, end: u64, least: i64) -> 
     Ok(false)
 }
 
-/// Where the first batch at or behind `at` may begin: its magic is not zero. A preallocated file is a hole for the most part.
+/// The first position in `bytes` at which a header may begin. A magic of 0 or 1 is too common to go by, so the offset must be near `least`
+/// and the length must not be zero.
+fn find_header(bytes: &[u8], least: i64) -> Option<usize> {
+    let near = least..=least.saturating_add(i64::from(i32::MAX));
+    let mut rest = bytes;
+    while let [o0, o1, o2, o3, o4, o5, o6, o7, l0, l1, l2, l3, _, _, _, _, magic, ..] = *rest {
+        let is_legacy =
+            magic < 2 && l0 | l1 | l2 | l3 != 0 && near.contains(&i64::from_be_bytes([o0, o1, o2, o3, o4, o5, o6, o7]));
+        if is_legacy || magic == MAGIC as u8 {
+            return Some(bytes.len() - rest.len());
+        }
+        rest = &rest[1..];
+    }
+    None
+}
+
+/// Where the first batch at or behind `at` may begin: its length is not zero. A preallocated file is a hole for the most part.
 fn skip_hole(file: &dyn File, at: u64) -> io::Result<Option<u64>> {
-    let magic = MAGIC_AT as u64;
-    Ok(file.skip_hole(at + magic)?.map(|data| at.max(data - magic)))
+    Ok(file.skip_hole(at)?.map(|data| at.max(data.saturating_sub(LOG_OVERHEAD as u64))))
 }
 
 /// The base offset that stands at `position`, if the header of a batch may begin there.
@@ -203,8 +216,8 @@ pub(crate) fn peek_base_offset(window: &mut Window<'_>, position: u64, end: u64)
     if position >= end {
         return Ok(None);
     }
-    let bytes = window.at(position, BATCH_OVERHEAD)?.first_chunk();
-    Ok(bytes.and_then(|bytes| Header::parse(bytes, position, end).ok()).map(|header| header.base_offset))
+    let bytes = window.at(position, BATCH_OVERHEAD)?;
+    Ok(Header::parse(bytes, position, end).ok().map(|header| header.base_offset))
 }
 
 /// Reads the batch at `position` and checks length, magic and checksum. The inner error says what is wrong with it.
@@ -213,19 +226,20 @@ pub(crate) fn check_batch(
     position: u64,
     end: u64,
 ) -> io::Result<std::result::Result<Header, String>> {
-    let Some(bytes) = window.at(position, BATCH_OVERHEAD)?.first_chunk() else {
-        let left = counted(end - position, "byte is", "bytes are");
-        return Ok(Err(format!("{left} left, less than a batch header")));
-    };
+    let bytes = window.at(position, BATCH_OVERHEAD)?;
     let header = match Header::parse(bytes, position, end) {
         Ok(header) => header,
-        Err(_) if bytes.iter().all(|byte| *byte == 0) => {
+        Err(_) if bytes.starts_with(&[0; BATCH_OVERHEAD]) => {
             return Ok(Err("zeros: reserved space, never written".to_owned()));
         }
         Err(reason) => return Ok(Err(reason)),
     };
-    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    let mut at = position + ATTRIBUTES_AT as u64;
+    let (algorithm, from) = match header.is_legacy() {
+        true => (CrcAlgorithm::Crc32IsoHdlc, legacy::CRC_FROM),
+        false => (CrcAlgorithm::Crc32Iscsi, ATTRIBUTES_AT),
+    };
+    let mut digest = Digest::new(algorithm);
+    let mut at = position + from as u64;
     while at < header.end() {
         let left = (header.end() - at) as usize;
         let bytes = window.at(at, 1)?;
@@ -238,7 +252,8 @@ pub(crate) fn check_batch(
     }
     let computed = digest.finalize() as u32;
     if computed != header.crc {
-        return Ok(Err(format!("CRC is {:#010x} in the header, {computed:#010x} over the bytes", header.crc)));
+        let format = if header.is_legacy() { format!(" of magic {}", header.magic) } else { String::new() };
+        return Ok(Err(format!("CRC is {:#010x} in the header{format}, {computed:#010x} over the bytes", header.crc)));
     }
     Ok(Ok(header))
 }

@@ -2,14 +2,20 @@
 
 use std::io;
 
-use milena_io::File;
+use milena_io::{File, FileExt};
 use milena_records::layout::{
-    ATTRIBUTES_AT, BASE_SEQUENCE_AT, BATCH_OVERHEAD, CONTROL_BIT, COUNT_AT, CRC_AT, LAST_OFFSET_DELTA_AT,
+    ATTRIBUTES_AT, BASE_SEQUENCE_AT, BATCH_OVERHEAD, CODEC_MASK, CONTROL_BIT, COUNT_AT, CRC_AT, LAST_OFFSET_DELTA_AT,
     LEADER_EPOCH_AT, LENGTH_AT, LOG_OVERHEAD, MAGIC, MAGIC_AT, MAX_TIMESTAMP_AT, PRODUCER_EPOCH_AT, PRODUCER_ID_AT,
     TRANSACTIONAL_BIT,
 };
-use milena_records::{Batch, EndTransaction};
+use milena_records::legacy::{self, LegacyHeader};
+use milena_records::{AnyBatch, Batch, EndTransaction};
 
+use crate::recover::{Window, check_batch};
+use crate::text::counted;
+
+/// Attribute bits that Kafka set in formats 0 and 1: gzip, snappy or LZ4, and the timestamp type.
+const LEGACY_ATTRIBUTES: i16 = 0x0b;
 /// Bytes read at once; a walk usually ends within the bytes of one index interval.
 const CHUNK: usize = 4096;
 /// Bytes from which on a batch is long: more than short ones leave between two index entries, by default.
@@ -19,13 +25,16 @@ const GLANCE: usize = 192;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
 pub(crate) const MOST_MARKER: usize = 512;
 
-/// The fields of a batch's header that a log needs, and where the batch is.
+/// The fields of a batch's header that a log needs, and where the batch is. A message of format 0 or 1 counts as a batch without producer
+/// and leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Where the batch begins in the file, bytes.
     pub(crate) position: u64,
     /// Size of the whole batch, bytes.
     pub(crate) size: u64,
+    pub(crate) magic: i8,
+    /// The last offset in a [wrapper](Self::is_wrapper), whose first one takes [decompressing](HeaderScan::first_offset).
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
     pub(crate) leader_epoch: i32,
@@ -44,6 +53,16 @@ impl Header {
         self.position + self.size
     }
 
+    /// A message of format 0 or 1.
+    pub(crate) fn is_legacy(&self) -> bool {
+        self.magic < MAGIC
+    }
+
+    /// A compressed message of format 0 or 1.
+    pub(crate) fn is_wrapper(&self) -> bool {
+        self.is_legacy() && self.attributes & CODEC_MASK != 0
+    }
+
     /// Offsets are missing inside of the batch: compaction has been here.
     pub(crate) fn has_gap(&self) -> bool {
         i64::from(self.count) <= self.last_offset - self.base_offset
@@ -51,12 +70,12 @@ impl Header {
 
     /// Belongs to a transaction.
     pub(crate) fn is_transactional(&self) -> bool {
-        self.attributes & TRANSACTIONAL_BIT != 0
+        !self.is_legacy() && self.attributes & TRANSACTIONAL_BIT != 0
     }
 
     /// Holds a marker, no records of a producer.
     pub(crate) fn is_control(&self) -> bool {
-        self.attributes & CONTROL_BIT != 0
+        !self.is_legacy() && self.attributes & CONTROL_BIT != 0
     }
 
     /// Only such a batch is worth looking into.
@@ -64,16 +83,27 @@ impl Header {
         self.is_control() && self.producer_id >= 0 && self.size <= MOST_MARKER as u64
     }
 
-    /// Reads a header whose batch must end at or before `end`, the end of the file. The error says what is wrong.
-    pub(crate) fn parse(bytes: &[u8; BATCH_OVERHEAD], position: u64, end: u64) -> Result<Header, String> {
-        let length = i32::from_be_bytes(field(bytes, LENGTH_AT));
-        let magic = bytes[MAGIC_AT].cast_signed();
+    /// Reads a header whose batch must end at or before `end`, the end of the file. `bytes` hold [`BATCH_OVERHEAD`] bytes or all that are left.
+    /// The error says what is wrong.
+    pub(crate) fn parse(bytes: &[u8], position: u64, end: u64) -> Result<Header, String> {
+        let too_few =
+            || format!("{} left, less than a batch header", counted(bytes.len() as u64, "byte is", "bytes are"));
+        let start: &[u8; legacy::HEADER_SIZE] = bytes.first_chunk().ok_or_else(too_few)?;
+        let length = i32::from_be_bytes(field(start, LENGTH_AT));
+        let magic = start[MAGIC_AT].cast_signed();
+        let is_legacy = (0..MAGIC).contains(&magic);
+        if !is_legacy && bytes.len() < BATCH_OVERHEAD {
+            return Err(too_few());
+        }
         let size = i64::from(length) + LOG_OVERHEAD as i64;
-        if size < BATCH_OVERHEAD as i64 {
+        if size < if is_legacy { legacy::HEADER_SIZE } else { BATCH_OVERHEAD } as i64 {
             return Err(format!("batch length field {length} is too small"));
         }
         if size as u64 > end - position {
             return Err(format!("a batch of {size} bytes where {} are left", end - position));
+        }
+        if is_legacy {
+            return Header::of_legacy(LegacyHeader::read(start), position, size as u64);
         }
         if magic != MAGIC {
             return Err(format!("magic {magic}"));
@@ -87,6 +117,7 @@ impl Header {
         Ok(Header {
             position,
             size: size as u64,
+            magic,
             base_offset,
             last_offset,
             leader_epoch: i32::from_be_bytes(field(bytes, LEADER_EPOCH_AT)),
@@ -97,6 +128,27 @@ impl Header {
             producer_id: i64::from_be_bytes(field(bytes, PRODUCER_ID_AT)),
             producer_epoch: i16::from_be_bytes(field(bytes, PRODUCER_EPOCH_AT)),
             base_sequence: i32::from_be_bytes(field(bytes, BASE_SEQUENCE_AT)),
+        })
+    }
+
+    fn of_legacy(message: LegacyHeader, position: u64, size: u64) -> Result<Header, String> {
+        if !(0..i64::MAX).contains(&message.offset) {
+            return Err(format!("offset {}", message.offset));
+        }
+        Ok(Header {
+            position,
+            size,
+            magic: message.magic,
+            base_offset: message.offset,
+            last_offset: message.offset,
+            leader_epoch: -1,
+            crc: message.crc,
+            attributes: message.attributes,
+            max_timestamp: message.timestamp,
+            count: 1,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
         })
     }
 }
@@ -147,11 +199,8 @@ impl<'f> HeaderScan<'f> {
             return Ok(None);
         }
         let left = self.end - self.position;
-        if left < BATCH_OVERHEAD as u64 {
-            return Err(corrupt(format!("{left} bytes are left, less than a batch header")));
-        }
         let ahead = (self.position - self.chunk_at) as usize;
-        let within = if ahead + BATCH_OVERHEAD <= self.chunk_len {
+        let within = if ahead + left.min(BATCH_OVERHEAD as u64) as usize <= self.chunk_len {
             ahead
         } else {
             let want = left.min(if self.expected_size >= LONG { GLANCE } else { CHUNK } as u64) as usize;
@@ -159,11 +208,36 @@ impl<'f> HeaderScan<'f> {
             self.chunk_at = self.position;
             0
         };
-        let bytes = self.chunk[..self.chunk_len].get(within..).and_then(|rest| rest.first_chunk());
-        let bytes = bytes.ok_or_else(|| corrupt("the file ends inside of a batch header".to_owned()))?;
-        let header = Header::parse(bytes, self.position, self.end).map_err(corrupt)?;
+        let header = Header::parse(&self.chunk[within..self.chunk_len], self.position, self.end).map_err(corrupt)?;
+        // Most likely a record batch whose magic is damaged. Its offsets would be wrong, so the checksum decides.
+        if header.is_legacy() && header.attributes & !LEGACY_ATTRIBUTES != 0 {
+            self.check(&header).map_err(ScanError::Io)?.map_err(corrupt)?;
+        }
         (self.position, self.expected_size) = (header.end(), header.size);
         Ok(Some(header))
+    }
+
+    fn check(&self, header: &Header) -> io::Result<Result<Header, String>> {
+        check_batch(&mut Window::new(self.file, header.size), header.position, self.end)
+    }
+
+    /// The first offset of a batch. A wrapper is read and decompressed for it.
+    pub(crate) fn first_offset(&self, header: &Header) -> io::Result<i64> {
+        if !header.is_wrapper() || self.check(header)?.is_err() {
+            return Ok(header.base_offset);
+        }
+        let mut bytes = vec![0; header.size as usize];
+        self.file.read_exact_at(&mut bytes, header.position)?;
+        Ok(AnyBatch::first(&bytes).map_or(header.base_offset, |wrapper| wrapper.base_offset()))
+    }
+
+    /// Whether an index entry for `offset` may point at this batch, so that no earlier batch holds that offset. In formats 0 and 1 Kafka
+    /// indexed whole appends, by their first offset or, in later versions, by their last.
+    pub(crate) fn fits_index_entry(&self, header: &Header, offset: i64) -> bool {
+        if header.last_offset == offset || !header.is_legacy() {
+            return header.last_offset == offset;
+        }
+        matches!(self.check(header), Ok(Ok(_))) && self.first_offset(header).is_ok_and(|first| first <= offset)
     }
 
     /// What the batch of `header` says if it is a transaction marker.

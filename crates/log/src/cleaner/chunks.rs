@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_io::File;
-use milena_records::{Batch, BatchError, batches};
+use milena_records::{AnyBatch, Batch, BatchError, Decompressor, any_batches};
 
 use crate::error::{IoContext, LogError, Result};
 
@@ -60,8 +60,23 @@ impl Source {
         }
     }
 
-    /// Checks a batch that stands at `position`: its offsets are no other batch's, and its bytes are what was written.
-    pub(super) fn check(&mut self, batch: &Batch<'_>, position: u64) -> Result<()> {
+    /// Checks an entry that stands at `position`: its offsets are no other entry's, and its bytes are what was written. Returns it as a record
+    /// batch; a message of format 0 or 1 is converted into `converted`.
+    pub(super) fn check<'b>(
+        &mut self,
+        entry: &AnyBatch<'b>,
+        position: u64,
+        decompressor: &mut Decompressor,
+        converted: &'b mut Vec<u8>,
+    ) -> Result<Batch<'b>> {
+        entry.verify_crc().map_err(|error| self.corrupt(position, error))?;
+        let batch = match entry {
+            AnyBatch::Batch(batch) => *batch,
+            AnyBatch::Legacy(message) => {
+                *converted = message.to_batch(decompressor).map_err(|error| self.corrupt(position, error))?;
+                Batch::parse(converted)?
+            }
+        };
         let (base, last) = (batch.base_offset(), batch.last_offset());
         let Range { start, end } = self.offsets;
         if base < start || last < base || last >= end {
@@ -70,13 +85,13 @@ impl Source {
             return Err(self.corrupt(position, reason));
         }
         self.offsets.start = last + 1;
-        batch.verify_crc().map_err(|error| self.corrupt(position, error))
+        Ok(batch)
     }
 }
 
 /// Bytes of the whole batches that `bytes` begin with, and why there are no more.
 fn whole(bytes: &[u8]) -> (usize, Option<BatchError>) {
-    let mut walk = batches(bytes);
+    let mut walk = any_batches(bytes);
     let error = walk.find_map(std::result::Result::err);
     (walk.position(), error)
 }

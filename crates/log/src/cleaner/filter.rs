@@ -2,9 +2,11 @@
 //! are those of Kafka's `Cleaner` and `MemoryRecords.filterTo`.
 
 use std::collections::HashMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
-use milena_records::{Batch, BatchBuilder, BatchMut, Compression, Compressor, ControlType, Decompressor, Record};
+use milena_records::{
+    Batch, BatchBuilder, BatchMut, Compression, Compressor, ControlType, Decompressor, Record, Records,
+};
 
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
@@ -28,6 +30,8 @@ pub(super) struct Rules<'c> {
     pub(super) delete_retention_ms: i64,
     /// As of the beginning of the group.
     pub(super) high_watermark: i64,
+    /// Whether tombstones of formats 0 and 1 stay in this segment.
+    pub(super) keeps_legacy_tombstones: bool,
     /// The producers that are still known, by their ids.
     pub(super) producers: &'c HashMap<i64, LastWritten>,
 }
@@ -72,11 +76,35 @@ pub(super) fn control_kind(batch: &Batch<'_>) -> Result<Option<ControlType>, Bat
     Ok(first.map(|record| record.key.and_then(ControlType::from_key).unwrap_or(ControlType::LeaderChange)))
 }
 
+/// Adds the records that stay to a batch that spans these offset deltas of `batch`.
+fn push_kept(
+    builder: &mut BatchBuilder,
+    batch: &Batch<'_>,
+    mut records: Records<'_>,
+    stays: &[bool],
+    deltas: &RangeInclusive<i32>,
+) -> Result<(), BatchFault> {
+    builder.set_base_offset(batch.base_offset() + i64::from(*deltas.start()));
+    for stays in stays {
+        if !stays {
+            records.pass_over();
+        } else if let Some(record) = records.next().transpose()? {
+            builder.push_record(record.offset_delta - deltas.start(), record.timestamp(batch), &record);
+        }
+    }
+    builder.set_last_offset_delta(deltas.end() - deltas.start());
+    Ok(())
+}
+
 impl Rules<'_> {
     /// Decides about one batch, whose offsets and checksum are checked; what is to be written instead of it is appended to `out`.
+    ///
+    /// `legacy_codec` is set if the batch was converted from a message of format 0 or 1. Such a batch is always rewritten, in format 2 with that
+    /// codec (KIP-724).
     pub(super) fn judge(
         &self,
         batch: &Batch<'_>,
+        legacy_codec: Option<Compression>,
         transactions: &mut Transactions,
         bench: &mut Workbench,
         stats: &mut Stats,
@@ -99,44 +127,57 @@ impl Rules<'_> {
         }
         let records = batch.records(&mut bench.decompressor)?;
         let (mut kept, mut tombstones) = (0, false);
+        let (mut first_delta, mut last_delta) = (None, 0);
+        let keeps_tombstones = match legacy_codec {
+            Some(_) => self.keeps_legacy_tombstones,
+            None => batch.delete_horizon().is_none_or(|horizon| self.now_ms < horizon),
+        };
         bench.stays.clear();
         self.map.look_up(batch, records.clone(), |record, superseded| {
-            let stays = !discard && (control || self.stays(batch, record, superseded, stats));
+            let stays = !discard && (control || self.stays(batch, record, superseded, keeps_tombstones, stats));
             bench.stays.push(stays);
-            kept += usize::from(stays);
-            tombstones |= stays && record.value.is_none();
+            if stays {
+                kept += 1;
+                tombstones |= record.value.is_none();
+                (first_delta, last_delta) = (first_delta.or(Some(record.offset_delta)), record.offset_delta);
+            }
         })?;
         stats.messages_read += bench.stays.len() as u64;
         stats.messages_written += kept as u64;
-        if kept == 0 {
+        let Some(first_delta) = first_delta else {
             return if header_stays { self.header_only(batch, bench, out) } else { Ok(Kept::Nothing) };
-        }
+        };
         let horizon = match batch.delete_horizon() {
             None if tombstones || (dead && control) => Some(self.now_ms.saturating_add(self.delete_retention_ms)),
-            horizon if kept < bench.stays.len() => horizon,
+            horizon if kept < bench.stays.len() || legacy_codec.is_some() => horizon,
             _ => return Ok(Kept::Verbatim),
         };
         let mut builder = std::mem::take(&mut bench.builder).like(batch);
         if let Some(horizon) = horizon {
             builder = builder.delete_horizon(horizon);
         }
-        let mut records = records;
-        for stays in &bench.stays {
-            if !stays {
-                records.pass_over();
-            } else if let Some(record) = records.next().transpose()? {
-                builder.push_record(record.offset_delta, record.timestamp(batch), &record);
-            }
+        let mut deltas = 0..=batch.last_offset_delta();
+        if let Some(codec) = legacy_codec {
+            // There are no sequence numbers to preserve, so the batch spans only the records that stay.
+            deltas = first_delta..=if header_stays { *deltas.end() } else { last_delta };
+            builder = builder.compression(codec, codec.default_level());
         }
+        push_kept(&mut builder, batch, records, &bench.stays, &deltas)?;
         assert_eq!(usize::try_from(builder.count()), Ok(kept), "both walks meet the same records");
-        builder.set_last_offset_delta(batch.last_offset_delta());
         let start = out.len();
         let size = builder.finish(&mut bench.compressor, out)?;
         bench.builder = builder;
         Ok(Kept::Rewritten(start..start + size))
     }
 
-    fn stays(&self, batch: &Batch<'_>, record: &Record<'_>, superseded: bool, stats: &mut Stats) -> bool {
+    fn stays(
+        &self,
+        batch: &Batch<'_>,
+        record: &Record<'_>,
+        superseded: bool,
+        keeps_tombstones: bool,
+        stats: &mut Stats,
+    ) -> bool {
         if record.offset(batch) > self.map.latest_offset() {
             return true;
         }
@@ -144,7 +185,7 @@ impl Rules<'_> {
             stats.invalid_messages += 1;
             return false;
         }
-        let wanted = record.value.is_some() || batch.delete_horizon().is_none_or(|horizon| self.now_ms < horizon);
+        let wanted = record.value.is_some() || keeps_tombstones;
         wanted && !superseded
     }
 
@@ -187,11 +228,24 @@ mod tests {
             assert!(map.put_all(batch, batch.records(&mut Decompressor::new(1 << 20)).unwrap(), &mut 0).unwrap());
             map.cover(batch.last_offset());
         }
-        let rules =
-            Rules { map: &map, now_ms: 0, delete_retention_ms: 0, high_watermark: 9, producers: &HashMap::new() };
+        let rules = Rules {
+            map: &map,
+            now_ms: 0,
+            delete_retention_ms: 0,
+            high_watermark: 9,
+            keeps_legacy_tombstones: true,
+            producers: &HashMap::new(),
+        };
         let (mut unpacks_nothing, mut stats) = (Workbench::new(0), Stats::default());
         let mut judge = |batch| {
-            rules.judge(batch, &mut Transactions::new(Vec::new()), &mut unpacks_nothing, &mut stats, &mut Vec::new())
+            rules.judge(
+                batch,
+                None,
+                &mut Transactions::new(Vec::new()),
+                &mut unpacks_nothing,
+                &mut stats,
+                &mut Vec::new(),
+            )
         };
         assert_eq!(judge(&old).unwrap(), Kept::Nothing);
         assert!(judge(&new).is_err());

@@ -1,7 +1,7 @@
 //! A copy of a log in another log directory: how it grows, and how it takes the log's place. The copy's directory has the suffix `-future`
 //! until then.
 
-use milena_records::batches;
+use milena_records::any_batches;
 
 use super::Log;
 use crate::error::{IoContext, Result};
@@ -32,7 +32,7 @@ impl Log {
     /// As [`append_as_follower`](Self::append_as_follower); [`LogError::Malformed`](crate::LogError::Malformed) for a batch with a wrong checksum.
     pub fn append_copy(&mut self, bytes: &[u8], now_ms: i64) -> Result<usize> {
         let (mut whole, mut first) = (0, self.log_end_offset);
-        for batch in batches(bytes).map_while(std::result::Result::ok) {
+        for batch in any_batches(bytes).map_while(std::result::Result::ok) {
             batch.verify_crc()?;
             if whole == 0 {
                 first = batch.base_offset();

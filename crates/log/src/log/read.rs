@@ -183,7 +183,8 @@ impl Read<'_> {
         Err(LogError::Corrupt { path: missing.path, position: missing.size, reason })
     }
 
-    /// The first batch of a segment whose last offset is at or after `offset`, and its base offset.
+    /// The first batch of a segment whose last offset is at or after `offset`, and its base offset. For a wrapper that is only a lower
+    /// bound, the segment's.
     fn locate(&self, end: End, at: usize, offset: i64) -> Result<Option<(Start, i64)>> {
         let segment = &self.segments[at];
         let Some(header) = segment.locate(self.home, offset)? else { return Ok(None) };
@@ -197,7 +198,7 @@ impl Read<'_> {
         if let Some(recent) = self.recent {
             recent.found(end, start);
         }
-        Ok(Some((start, header.base_offset)))
+        Ok(Some((start, if header.is_wrapper() { segment.base_offset } else { header.base_offset })))
     }
 
     /// The offset behind the last one that segment number `at` can hold.

@@ -2,7 +2,7 @@
 //! looked into. A search may take long: it reads, and decompresses.
 
 use milena_io::FileExt;
-use milena_records::{Batch, Decompressor, Record};
+use milena_records::{AnyBatch, Decompressor};
 
 use super::{Log, LogView, Segment};
 use crate::error::{IoContext, LogError, Result};
@@ -53,14 +53,28 @@ impl LogView {
         decompressor: &mut Decompressor,
     ) -> Result<Option<TimestampOffset>> {
         for segment in &self.segments {
-            if segment.size == 0 || segment.newest(&self.home)?.timestamp < timestamp {
+            if segment.size == 0 || self.largest_timestamp(segment)? < timestamp {
                 continue;
             }
             if let Some(found) = self.first_in(segment, timestamp, decompressor)? {
                 return Ok(Some(found));
             }
+            // As in Kafka: the record that is asked for may be one of those without a timestamp, and a later offset would skip it.
+            if segment.newest(&self.home)?.timestamp < 0 {
+                break;
+            }
         }
         Ok(None)
+    }
+
+    /// The largest timestamp of a segment, ms since 1970. Without one, as in format 0, it is the modification time of the file.
+    pub(super) fn largest_timestamp(&self, segment: &Segment) -> Result<i64> {
+        let newest = segment.newest(&self.home)?.timestamp;
+        if newest >= 0 {
+            return Ok(newest);
+        }
+        let path = segment.path(&self.home);
+        self.home.disk.modified_ms(&path).context("reading the modification time of", &path)
     }
 
     fn first_in(
@@ -78,9 +92,7 @@ impl LogView {
             if header.max_timestamp < timestamp {
                 continue;
             }
-            let wanted = |record: &Record<'_>, batch: &Batch<'_>| {
-                record.timestamp(batch) >= timestamp && record.offset(batch) >= self.log_start_offset
-            };
+            let wanted = |time: i64, offset: i64| time >= timestamp && offset >= self.log_start_offset;
             if let Some(found) = self.record_in(segment, &header, decompressor, wanted)? {
                 return Ok(Some(found));
             }
@@ -89,7 +101,7 @@ impl LogView {
     }
 
     /// The record with the largest timestamp of all up to the log end, the first of them. Where no record has a timestamp it is the first
-    /// one, if its own is the -1 that says so. Records below the log start count, as in Kafka.
+    /// one, if its own is the -1 that says so. Records below the log start count, and records of format 0 do not, as in Kafka.
     ///
     /// # Errors
     /// As [`offset_for_timestamp`](Self::offset_for_timestamp).
@@ -103,30 +115,38 @@ impl LogView {
         }
         let Some((segment, newest)) = largest else { return Ok(None) };
         let Some(header) = segment.locate(&self.home, newest.offset)? else { return Ok(None) };
-        let wanted = |record: &Record<'_>, batch: &Batch<'_>| record.timestamp(batch) == batch.max_timestamp();
+        let wanted = |time: i64, _| header.magic > 0 && time == header.max_timestamp;
         self.record_in(segment, &header, decompressor, wanted)
     }
 
-    /// The first record of a batch that is wanted.
+    /// The first record of a batch whose timestamp and offset are wanted.
     fn record_in(
         &self,
         segment: &Segment,
         header: &Header,
         decompressor: &mut Decompressor,
-        wanted: impl Fn(&Record<'_>, &Batch<'_>) -> bool,
+        wanted: impl Fn(i64, i64) -> bool,
     ) -> Result<Option<TimestampOffset>> {
         let path = segment.path(&self.home);
         let bad = |reason| LogError::BadRecord { path: path.clone(), position: header.position, reason };
         let mut bytes = vec![0; header.size as usize];
         segment.file(&self.home)?.read_exact_at(&mut bytes, header.position).context("reading", &path)?;
-        let batch = Batch::parse(&bytes)?;
-        for record in batch.records(decompressor).map_err(bad)? {
-            let record = record.map_err(bad)?;
-            if wanted(&record, &batch) {
-                let (timestamp, offset) = (record.timestamp(&batch), record.offset(&batch));
-                return Ok(Some(TimestampOffset { timestamp, offset, leader_epoch: header.leader_epoch }));
-            }
-        }
-        Ok(None)
+        let pick = |timestamp, offset| {
+            wanted(timestamp, offset).then_some(TimestampOffset {
+                timestamp,
+                offset,
+                leader_epoch: header.leader_epoch,
+            })
+        };
+        let found = match AnyBatch::first(&bytes)? {
+            AnyBatch::Batch(batch) => batch.records(decompressor).map_err(bad)?.find_map(|record| {
+                record.map(|record| pick(record.timestamp(&batch), record.offset(&batch))).transpose()
+            }),
+            AnyBatch::Legacy(message) => message
+                .records(decompressor)
+                .map_err(bad)?
+                .find_map(|record| record.map(|record| pick(record.timestamp, record.offset)).transpose()),
+        };
+        found.transpose().map_err(bad)
     }
 }

@@ -38,7 +38,8 @@ impl Log {
     pub fn view_since(&self, timestamp: Option<i64>) -> LogView {
         let least = timestamp.unwrap_or(i64::MIN);
         let may_have = |segment: &&Segment| {
-            segment.size > 0 && segment.known_newest().is_none_or(|newest| newest.timestamp >= least)
+            segment.size > 0
+                && segment.known_newest().is_none_or(|newest| newest.timestamp >= least || newest.timestamp < 0)
         };
         self.view(self.segments.iter().filter(may_have).cloned().collect(), self.log_end_offset)
     }

@@ -36,6 +36,8 @@ struct Walk {
     next_offset: i64,
     position: u64,
     batches: u64,
+    /// A batch of format 2 was met.
+    has_record_batches: bool,
     /// The epoch whose contradiction was told.
     told_epoch: Option<i32>,
 }
@@ -87,6 +89,7 @@ impl Partition<'_> {
             next_offset: base,
             position: 0,
             batches: 0,
+            has_record_batches: false,
             told_epoch: None,
         };
         let walked = self.walk(&path, &mut walk, next, is_last);
@@ -185,7 +188,7 @@ impl Partition<'_> {
         let behind = counted(size - walk.position, "byte", "bytes");
         let mut bytes = [0; BATCH_OVERHEAD];
         let read = file.read_at(&mut bytes, walk.position).context("reading", path)?;
-        let header = (read == bytes.len()).then(|| Header::parse(&bytes, walk.position, size).ok()).flatten();
+        let header = Header::parse(&bytes[..read], walk.position, size).ok();
         let next = header.filter(|_| !torn);
         let what = match (self.condition, next) {
             (_, Some(bad)) => {
@@ -235,26 +238,28 @@ impl Partition<'_> {
         self.epoch(path, walk, batch);
         let mended = self.is_mended(is_last);
         if let Some(mut cursor) = walk.offsets.take() {
-            self.offset_entries(&mut cursor, batch, mended);
+            self.offset_entries(&mut cursor, batch, walk.next_offset, mended);
             walk.offsets = Some(cursor);
         }
         if let Some(mut cursor) = walk.times.take() {
-            self.time_entries(&mut cursor, batch, mended);
+            self.time_entries(&mut cursor, batch, walk.next_offset, mended);
             walk.times = Some(cursor);
         }
         if batch.max_timestamp > walk.newest.timestamp {
             walk.newest = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
         }
+        walk.has_record_batches |= !batch.is_legacy();
         walk.next_offset = walk.next_offset.max(batch.last_offset + 1);
         walk.position = batch.end();
         walk.batches += 1;
     }
 
-    /// Entries up to and with this batch.
-    fn offset_entries(&mut self, cursor: &mut Cursor<OffsetEntry>, batch: &Header, mended: bool) {
+    /// Entries up to and with this batch, whose offsets are at least `least`. In formats 0 and 1 an entry names the first or the last offset
+    /// of a whole append, depending on Kafka's version.
+    fn offset_entries(&mut self, cursor: &mut Cursor<OffsetEntry>, batch: &Header, least: i64, mended: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.position <= batch.position) {
             let what = match entry.position == batch.position {
-                true if entry.offset == batch.last_offset => None,
+                true if entry.offset == batch.last_offset || (batch.is_legacy() && entry.offset >= least) => None,
                 true => Some(format!("offset {} where the batch ends at {}", entry.offset, batch.last_offset)),
                 false => Some(format!("no batch begins at byte {}, to which it points", entry.position)),
             };
@@ -265,10 +270,10 @@ impl Partition<'_> {
         }
     }
 
-    /// Entries up to and with this batch.
-    fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, mended: bool) {
+    /// Entries up to and with this batch, whose offsets are at least `least`. An entry may name any message inside of a wrapper.
+    fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, least: i64, mended: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.offset <= batch.last_offset) {
-            let what = match entry.offset == batch.last_offset {
+            let what = match entry.offset == batch.last_offset || (batch.is_wrapper() && entry.offset >= least) {
                 true if entry.timestamp == batch.max_timestamp => None,
                 true => Some(format!("timestamp {} where the batch has {}", entry.timestamp, batch.max_timestamp)),
                 false => Some(format!("offset {} is the last one of no batch", entry.offset)),
@@ -376,7 +381,9 @@ impl Partition<'_> {
             self.found(&cursor.path, Some(cursor.position()), !mended, what);
         }
         let last = cursor.last().map_or(-1, |entry| entry.timestamp);
-        if !is_last && last < walk.newest.timestamp {
+        // Kafka 0.10.0 wrote timestamps but no time index; later versions create an empty one.
+        let predates_index = cursor.last().is_none() && !walk.has_record_batches;
+        if !is_last && !predates_index && last < walk.newest.timestamp {
             let what = format!("ends with timestamp {last}; the segment has {}", walk.newest.timestamp);
             self.problem(&cursor.path, None, what);
         }
