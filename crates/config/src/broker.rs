@@ -328,6 +328,14 @@ impl BrokerConfig {
         max_connections_per_ip_overrides(self).unwrap_or_default()
     }
 
+    /// `group.consumer.assignors`, with the short names of the assignors that it names by class.
+    pub fn consumer_assignors(&self) -> Vec<String> {
+        self.list("group.consumer.assignors")
+            .iter()
+            .map(|name| built_in_assignor(name).unwrap_or(name).to_owned())
+            .collect()
+    }
+
     /// Value of a listener's setting: `listener.name.{name}.{key}`, else `key` itself.
     pub fn for_listener(&self, listener: &str, key: &str) -> Value {
         let prefixed = format!("listener.name.{}.{key}", listener.to_lowercase());
@@ -372,6 +380,15 @@ impl BrokerConfig {
     /// Number of an INT, SHORT or LONG key.
     pub fn integer(&self, name: &str) -> Option<i64> {
         self.value(name).integer()
+    }
+}
+
+/// The short name of an assignor that Kafka ships, given that name or its class.
+pub(crate) fn built_in_assignor(name: &str) -> Option<&'static str> {
+    match name {
+        "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some("uniform"),
+        "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some("range"),
+        _ => None,
     }
 }
 
@@ -446,9 +463,13 @@ fn parse_values(raw: &Overrides) -> (BTreeMap<&'static str, Value>, Vec<ConfigEr
             }
         }
     }
-    for (name, text) in raw {
-        let listed = definition::broker().get(name).is_some();
-        errors.extend(if listed { None } else { dynamic::check_value(name, text).err() });
+    // Kafka reads a prefixed value only for a listener that it has.
+    let listeners = if let Some(Value::List(listeners)) = values.get("listeners") { &listeners[..] } else { &[] };
+    for (listener, _) in listeners.iter().filter_map(|listener| listener.split_once("://")) {
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
+        for (name, text) in raw.iter().filter(|(name, _)| name.starts_with(&prefix)) {
+            errors.extend(dynamic::check_value(name, text).err().map(|error| error.with_name(name)));
+        }
     }
     (values, errors)
 }

@@ -43,6 +43,13 @@ impl ConfigError {
         Self::Rule { name: name.to_owned(), message: message.into() }
     }
 
+    /// The same error about the setting `new`.
+    pub(crate) fn with_name(mut self, new: &str) -> Self {
+        let (Self::Invalid { name, .. } | Self::Missing { name } | Self::Rule { name, .. }) = &mut self;
+        new.clone_into(name);
+        self
+    }
+
     /// The same error with `reference` in place of the value that it resolved to, which may be a secret.
     pub(crate) fn redacted(self, reference: &str) -> Self {
         match self {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::broker::BrokerConfig;
+use crate::broker::{BrokerConfig, built_in_assignor};
 use crate::definition;
 use crate::dynamic;
 use crate::effect;
@@ -239,7 +239,14 @@ impl Settings {
         let told = told.map(|Setting { value, origin }| Warning {
             message: format!("clients are told advertised.listeners={value} ({origin}), whatever --listen says"),
         });
-        unknown.chain(told).chain(self.notes.iter().cloned()).collect()
+        unknown.chain(told).chain(self.custom_assignors()).chain(self.notes.iter().cloned()).collect()
+    }
+
+    fn custom_assignors(&self) -> impl Iterator<Item = Warning> {
+        let names = self.get("group.consumer.assignors").map(|setting| value::parse_list(&setting.value));
+        names.into_iter().flatten().filter(|name| built_in_assignor(name).is_none()).map(|name| Warning {
+            message: format!("group.consumer.assignors: {name} is not available; uniform is used in its place"),
+        })
     }
 
     /// One warning for the names whose values ask for something that does not happen here, for a node that starts.
@@ -247,6 +254,8 @@ impl Settings {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
         let has_no_effect = |(name, setting): &(&str, &Setting)| match dynamic::listener_base(name) {
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| effect::is_listener_limit(config, name)),
+            // Without a file, `log.dirs` has a built-in value.
+            None if *name == "log.dir" => !self.has_file || self.get("log.dirs").is_some(),
             None => is_idle(name, setting),
         };
         let idle: Vec<&str> = self.iter().filter(has_no_effect).map(|(name, _)| name).collect();

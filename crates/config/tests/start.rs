@@ -151,3 +151,29 @@ fn the_controller_advertises_the_address_that_kafka_does() {
     assert_eq!(advertised("0.0.0.0", ""), ":2");
     assert_eq!(advertised("[::]", ""), ":::2");
 }
+
+#[test]
+fn a_prefixed_value_is_validated_only_for_a_listener_that_exists() {
+    assert!(BrokerConfig::load(&settings("listener.name.ssl.ssl.client.auth=")).is_ok());
+    let errors = BrokerConfig::load(&settings("listener.name.plaintext.max.connections=x")).unwrap_err();
+    assert_eq!(
+        errors[0].to_string(),
+        "Invalid value x for configuration listener.name.plaintext.max.connections: Not a number of type INT (f, line 6)"
+    );
+}
+
+#[test]
+fn a_log_dir_that_log_dirs_hides_is_reported() {
+    assert_eq!(warnings(settings("log.dir=/a")), [""; 0]);
+    assert_eq!(warnings(settings("log.dir=/a\nlog.dirs=/b")), ["without effect: log.dir"]);
+    let mut without_file = Settings::new();
+    without_file.override_flag("log.dir=/a").unwrap();
+    assert_eq!(warnings(without_file), ["without effect: log.dir"]);
+}
+
+#[test]
+fn an_assignor_may_be_named_by_its_class() {
+    let settings = settings("group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor,a.B");
+    assert_eq!(BrokerConfig::load(&settings).unwrap().consumer_assignors(), ["range", "a.B"]);
+    assert_eq!(warnings(settings), ["group.consumer.assignors: a.B is not available; uniform is used in its place"]);
+}

@@ -193,3 +193,22 @@ pub fn run_client<T, E: From<Error>>(
     runtime.shutdown_background();
     outcome
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_latin1_client_file_and_flags_use_the_providers_of_the_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = b"client.id=caf\xe9-${env:CARGO_PKG_NAME}\nconfig.providers=env\n\
+                     config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+        std::fs::write(&file, text).unwrap();
+        let mut properties = properties_in(file.path()).unwrap();
+        assert_eq!(properties[0].1, "café-milena");
+        properties.push(("client.id".to_owned(), "${env:CARGO_PKG_NAME}".to_owned()));
+        let connection = Connection::of_properties("tool", properties).unwrap();
+        let ids: Vec<_> = connection.properties().filter(|(name, _)| *name == "client.id").collect();
+        assert_eq!(ids, [("client.id", "milena")]);
+    }
+}

@@ -247,7 +247,12 @@ fn a_controller_alone_is_refused_an_address_for_clients() {
 
 /// A broker with the topic `t`.
 fn broker() -> Server {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&["env", "-u", "MILENA_LOG"]);
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&[
+        "env",
+        "--default-signal=INT",
+        "-u",
+        "MILENA_LOG",
+    ]);
     let server = options.set("offsets.topic.num.partitions", "1").set("log.retention.ms", "-1").start().unwrap();
     let topics = json!([{"name": "t", "numPartitions": 1, "replicationFactor": 1}]);
     ask(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}), "/topics/0");
