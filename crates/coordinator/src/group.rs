@@ -8,6 +8,8 @@
 //! | `classic` | groups whose members assign partitions among themselves |
 //! | `consumer` | groups whose partitions the coordinator assigns |
 //! | `join`, `sync`, `leave`, `timeouts` | what members of classic groups ask for, and what their silence means |
+//! | `other` | share groups and Streams groups that Apache Kafka has stored |
+//! | `events` | log lines |
 //! | `admin` | ListGroups, DescribeGroups, DeleteGroups, OffsetDelete |
 
 mod admin;
@@ -15,11 +17,13 @@ mod api;
 pub mod classic;
 mod commit;
 pub mod consumer;
+mod events;
 mod expire;
 mod fetch;
 mod join;
 mod leave;
 mod offsets;
+mod other;
 mod sync;
 mod timeouts;
 
@@ -39,9 +43,11 @@ pub use classic::State;
 use classic::{ClassicGroup, Identity};
 use commit::Origin;
 use consumer::ConsumerGroup;
+use events::Timeout;
 pub use fetch::{FetchedGroup, FetchedOffset};
 pub use join::check_join;
 use offsets::{CommittedOffset, Offsets};
+use other::OtherGroup;
 
 pub(crate) type GroupCx<'c, 'i> = Cx<'c, 'i, Groups>;
 
@@ -55,8 +61,10 @@ const OFFSET_COMMITS: [i16; 2] = [0, 1];
 pub struct Groups {
     /// Classic groups, and those that only keep offsets.
     groups: BTreeMap<Arc<str>, ClassicGroup>,
-    /// Consumer groups. No id is on both sides.
+    /// Consumer groups.
     consumers: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// Share groups and Streams groups. No id is in two of the three maps.
+    others: BTreeMap<Arc<str>, OtherGroup>,
     offsets: Offsets,
     replayed_commits: u64,
 }
@@ -103,6 +111,8 @@ pub enum Timer {
         /// The member.
         member: Arc<str>,
     },
+    /// The members of a share group or a Streams group expire.
+    OtherSessions(Arc<str>),
     /// Offsets that are no longer kept are looked for.
     Expiry,
 }
@@ -122,8 +132,8 @@ pub enum After {
     Joined(consumer::Joined),
     /// A consumer group has become a classic one, and something else has happened.
     Downgraded(consumer::Downgraded, Box<After>),
-    /// A group came into being.
-    Created(Arc<str>),
+    /// A classic group was created, possibly in place of a Streams group.
+    Created(Arc<str>, Option<OtherGroup>),
     /// The leader's assignment was stored.
     Assigned(sync::Assigned),
     /// A static member took the place of its predecessor.
@@ -150,7 +160,7 @@ impl Groups {
 
     /// How many groups there are.
     pub fn len(&self) -> usize {
-        self.groups.len() + self.consumers.len()
+        self.groups.len() + self.consumers.len() + self.others.len()
     }
 
     /// No groups.
@@ -171,6 +181,7 @@ impl Groups {
         let value: GroupMetadataValue<'_> = decode(value, version)?;
         let id: Arc<str> = key.group.into();
         self.consumers.remove(&id);
+        self.others.remove(&id);
         self.groups.insert(Arc::clone(&id), ClassicGroup::from_record(id, &value));
         Ok(())
     }
@@ -189,7 +200,7 @@ impl Groups {
             return Ok(());
         };
         let value: OffsetCommitValue<'_> = decode(value, version)?;
-        if !self.groups.contains_key(&*group) && !self.consumers.contains_key(&*group) {
+        if self.is_group_empty(&group).is_none() {
             // A group that only keeps offsets has no record of its own.
             let id: Arc<str> = Arc::from(&*group);
             self.groups.insert(Arc::clone(&id), ClassicGroup::simple(id));
@@ -215,7 +226,8 @@ impl Engine for Groups {
         match record.kind {
             GROUP_METADATA => self.replay_group(record),
             kind if OFFSET_COMMITS.contains(&kind) => self.replay_commit(record),
-            _ => self.replay_consumers(record).map(drop),
+            _ if self.replay_consumers(record)? => Ok(()),
+            _ => self.replay_other(record),
         }
     }
 
@@ -228,6 +240,9 @@ impl Engine for Groups {
             group.loaded(cx);
         }
         for (id, group) in &self.consumers {
+            group.loaded(id, cx);
+        }
+        for (id, group) in &self.others {
             group.loaded(id, cx);
         }
         self.remove_orphans(cx);
@@ -264,16 +279,16 @@ impl Engine for Groups {
             Timer::Sync(group) => self.sync_timeout(&group, cx),
             Timer::ConsumerSession { group, member } => self.consumer_session_timeout(&group, &member, cx),
             Timer::Revocation { group, member } => self.revocation_timeout(&group, &member, cx),
-            Timer::ClassicJoin { group, member } | Timer::ClassicSync { group, member } => {
-                self.classic_timeout(&group, &member, cx);
-            }
+            Timer::ClassicJoin { group, member } => self.classic_timeout(&group, &member, Timeout::Join, cx),
+            Timer::ClassicSync { group, member } => self.classic_timeout(&group, &member, Timeout::Sync, cx),
+            Timer::OtherSessions(group) => self.expire_other_sessions(&group),
             Timer::Expiry => self.expire(cx),
         }
     }
 
     fn settle(&mut self, after: After, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
         match (after, outcome) {
-            (After::Nothing | After::Created(_), Ok(())) | (After::Nothing, Err(_)) => {}
+            (After::Nothing | After::Created(..), Ok(())) | (After::Nothing, Err(_)) => {}
             (After::Commit(ticket, response), outcome) => {
                 cx.reply(ticket, Reply::Commit(response.or_failed(outcome)));
             }
@@ -286,7 +301,7 @@ impl Engine for Groups {
                 }
                 self.settle(*after, outcome, cx);
             }
-            (After::Created(group), Err(error)) => self.not_created(&group, error, cx),
+            (After::Created(group, replaced), Err(error)) => self.not_created(&group, replaced, error, cx),
             (After::Assigned(assigned), outcome) => self.assigned(assigned, outcome, cx),
             (After::Replaced(replaced), outcome) => self.replaced(replaced, outcome, cx),
             (After::Left(ticket, response), outcome) => cx.reply(ticket, Reply::Leave(response.or_failed(outcome))),

@@ -65,8 +65,10 @@ fn described<'r>(
             return DescribedGroup { group_id: id.as_ref().into(), error_code: error.0, ..Default::default() };
         }
     };
+    let message = group.error_message.take();
     if version >= FIRST_NOT_FOUND_VERSION && group.group_state == DEAD {
-        let error = ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
+        let message = message.unwrap_or_else(|| format!("Group {id} not found.").into());
+        let error = ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message);
         (group.error_code, group.error_message) = (error.code.0, error.message);
     } else {
         group.authorized_operations = authorized_operations::group(asked_for_operations);

@@ -12,7 +12,7 @@ use milena_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use super::api::{ListFilter, Reply};
 use super::consumer::CONSUMER;
 use super::expire::offset_key;
-use super::{After, GroupCx, Groups};
+use super::{After, GroupCx, Groups, events};
 use crate::engine::Ticket;
 
 /// State of a group that does not exist.
@@ -38,14 +38,27 @@ impl Groups {
             .consumers
             .iter()
             .filter(|(_, group)| admits(filter.states, group.state()) && admits(filter.types, CONSUMER));
-        let listed = listed.chain(consumers.map(|(id, group)| group.listed(id))).collect();
+        let others = self
+            .others
+            .iter()
+            .filter(|(_, group)| admits(filter.states, group.state()) && admits(filter.types, group.type_name()));
+        let listed = listed.chain(consumers.map(|(id, group)| group.listed(id)));
+        let listed = listed.chain(others.map(|(id, group)| group.listed(id))).collect();
         cx.reply_when_committed(ticket, Reply::List(listed));
     }
 
     pub(super) fn describe(&self, ticket: Ticket, id: &str, cx: &mut GroupCx<'_, '_>) {
         let described = match self.groups.get(id) {
             Some(group) => group.describe(),
-            None => DescribedGroup { group_id: id.to_owned().into(), group_state: DEAD.into(), ..Default::default() },
+            None => DescribedGroup {
+                group_id: id.to_owned().into(),
+                group_state: DEAD.into(),
+                error_message: self
+                    .others
+                    .contains_key(id)
+                    .then(|| format!("Group {id} is not a classic group.").into()),
+                ..Default::default()
+            },
         };
         cx.reply_when_committed(ticket, Reply::Describe(described));
     }
@@ -55,11 +68,14 @@ impl Groups {
         let error = match self.is_group_empty(id) {
             None => ErrorCode::GROUP_ID_NOT_FOUND,
             Some(false) => ErrorCode::NON_EMPTY_GROUP,
+            // Its state in `__share_group_state` would be left behind.
+            Some(true) if self.is_share_group(id) => ErrorCode::GROUP_ID_NOT_FOUND,
             Some(true) => {
                 for (topic, partition) in self.offsets.keys_of_group(id) {
                     records.remove(&offset_key(id, topic, partition));
                 }
                 self.remove_group(id, &mut records);
+                events::group_deleted(id, "DeleteGroups request");
                 ErrorCode::NONE
             }
         };
@@ -72,7 +88,9 @@ impl Groups {
         let id = &*request.group_id;
         let refused = match self.groups.get(id) {
             Some(group) => (!group.may_delete_offsets()).then_some(ErrorCode::NON_EMPTY_GROUP),
-            None => (!self.consumers.contains_key(id)).then_some(ErrorCode::GROUP_ID_NOT_FOUND),
+            None => {
+                (self.is_group_empty(id).is_none() || self.is_share_group(id)).then_some(ErrorCode::GROUP_ID_NOT_FOUND)
+            }
         };
         if let Some(error) = refused {
             let response = OffsetDeleteResponse { error_code: error.0, ..Default::default() };

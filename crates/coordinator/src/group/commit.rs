@@ -143,6 +143,10 @@ impl Groups {
                 _ => group.may_commit(&request.member_id, epoch, version),
             };
         }
+        if let Some(group) = self.others.get(&*request.group_id) {
+            let in_transaction = matches!(origin, Origin::Transaction { .. });
+            return group.may_commit(epoch, in_transaction && is_unnamed).map(|()| None);
+        }
         match (self.groups.get(&*request.group_id), origin) {
             (Some(_), Origin::Transaction { .. }) if is_unnamed => Ok(None),
             (Some(group), Origin::Transaction { .. }) => group.may_commit_in_transaction(who, epoch).map(|()| None),

@@ -8,7 +8,8 @@ use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 use super::api::{DeletedTopics, Reply};
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, Writing};
-use super::{After, GroupCx, Groups, Timer};
+use super::other::OtherGroup;
+use super::{After, GroupCx, Groups, Timer, events};
 use crate::engine::Ticket;
 use crate::records::Records;
 
@@ -25,6 +26,7 @@ impl Groups {
         for id in self.groups.keys().chain(self.consumers.keys()) {
             if self.expire_group(id, now_ms, retention_ms, &mut records) && self.is_group_empty(id) == Some(true) {
                 self.remove_group(id, &mut records);
+                events::group_deleted(id, "it has no members and no offsets");
             }
         }
         if !records.is_empty() {
@@ -39,7 +41,7 @@ impl Groups {
         // Those of a consumer group age from their commit on, unless it reads their topic.
         let kept_since = self.groups.get(id).map_or(Some(None), ClassicGroup::offsets_kept_since);
         let Some(kept_since) = kept_since else { return false };
-        let mut all = true;
+        let (mut all, mut count) = (true, 0);
         for (topic, partitions) in topics {
             let subscribed = self.is_subscribed(id, topic);
             for (partition, committed) in partitions {
@@ -51,7 +53,11 @@ impl Groups {
                     records.remove(&offset_key(id, topic, *partition));
                 }
                 all &= expired;
+                count += usize::from(expired);
             }
+        }
+        if count > 0 {
+            events::offsets_expired(id, count);
         }
         all && !self.offsets.has_open_transaction(id)
     }
@@ -59,20 +65,24 @@ impl Groups {
     /// Whether a group has no members; `None` when it does not exist.
     pub(super) fn is_group_empty(&self, id: &str) -> Option<bool> {
         let classic = self.groups.get(id).map(ClassicGroup::is_empty);
-        classic.or_else(|| self.consumers.get(id).map(ConsumerGroup::is_empty))
+        let consumer = || self.consumers.get(id).map(ConsumerGroup::is_empty);
+        classic.or_else(consumer).or_else(|| self.others.get(id).map(OtherGroup::is_empty))
     }
 
     /// Whether a group reads a topic.
     pub(super) fn is_subscribed(&self, id: &str, topic: &str) -> bool {
         self.groups.get(id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.consumers.get(id).is_some_and(|group| group.is_subscribed_to(topic))
+            // The topology of a Streams group is not read, so its members may read any topic.
+            || self.others.get(id).is_some_and(|group| !group.is_empty())
     }
 
     /// Adds the tombstones of a group without members.
     pub(super) fn remove_group(&self, id: &str, records: &mut Records) {
-        match self.consumers.get(id) {
-            Some(group) => Writing { group: id, records }.remove_group(group, std::iter::empty()),
-            None => records.remove(&group_key(id)),
+        match (self.consumers.get(id), self.others.get(id)) {
+            (Some(group), _) => Writing { group: id, records }.remove_group(group, std::iter::empty()),
+            (None, Some(group)) => group.remove_streams_group(id, records),
+            (None, None) => records.remove(&group_key(id)),
         }
     }
 
@@ -98,12 +108,8 @@ impl Groups {
     pub(super) fn topics_deleted(&self, ticket: Ticket, topics: DeletedTopics<'_>, cx: &mut GroupCx<'_, '_>) {
         let mut records = cx.records().splittable();
         let deleted: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
-        for group in self.offsets.groups() {
-            for (topic, partition) in self.offsets.keys_of_group(group) {
-                if deleted.contains(topic) {
-                    records.remove(&offset_key(group, topic, partition));
-                }
-            }
+        for (group, topic, partition) in self.offsets.keys_of_topics(&deleted) {
+            records.remove(&offset_key(group, topic, partition));
         }
         cx.write(records, After::Deleted(ticket, Reply::TopicsDeleted));
     }

@@ -70,8 +70,9 @@ impl Groups {
         cx: &mut GroupCx<'_, '_>,
     ) {
         let id = &*group.group_id;
-        let checked =
-            self.consumers.get(id).map(|known| known.may_fetch(group.member_id.as_deref(), group.member_epoch));
+        let (member, epoch) = (group.member_id.as_deref(), group.member_epoch);
+        let checked = self.consumers.get(id).map(|known| known.may_fetch(member, epoch));
+        let checked = checked.or_else(|| self.others.get(id).map(|known| known.may_fetch(member, epoch)));
         if let Some(Err(error)) = checked {
             return cx.reply(ticket, Reply::Fetch(FetchedGroup { error, topics: Vec::new() }));
         }

@@ -1,5 +1,6 @@
 //! JoinGroup: who becomes a member, and when that means a rebalance.
 
+use std::fmt::Arguments;
 use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
@@ -7,7 +8,8 @@ use milena_protocol::messages::JoinGroupRequest;
 
 use super::api::{GroupSettings, Join, Reply};
 use super::classic::{ClassicGroup, Member, Protocols, State, refused_join, refused_sync};
-use super::consumer::ConsumerGroup;
+use super::events::ClientReason;
+use super::other::OtherGroup;
 use super::{After, GroupCx, Groups, Timer, identity, stamp};
 use crate::engine::Ticket;
 
@@ -55,25 +57,36 @@ impl Groups {
         if self.consumers.get(&*join.request.group_id).is_some_and(|group| !group.is_empty()) {
             return self.classic_joins(ticket, join, cx);
         }
+        if self.others.get(&*join.request.group_id).is_some_and(|group| !group.yields_to_classic()) {
+            return cx.reply(ticket, Reply::Join(refused_join("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+        }
         if !member.is_empty() {
             return cx.reply(ticket, Reply::Join(refused_join(member, ErrorCode::UNKNOWN_MEMBER_ID)));
         }
         let id: Arc<str> = Arc::from(&*join.request.group_id);
         let mut group = ClassicGroup::new(Arc::clone(&id), stamp(cx.now()));
         let mut records = cx.records();
-        if self.consumers.get(&id).is_some_and(ConsumerGroup::is_empty) {
+        if self.is_group_empty(&id) == Some(true) {
             self.remove_group(&id, &mut records);
             self.consumers.remove(&id);
         }
+        let replaced = self.others.remove(&id);
         // The record is of the group as it comes into being, before anybody has joined.
         group.put(|_| &[], &mut records);
         group.handle_join(ticket, join, cx);
         self.groups.insert(Arc::clone(&id), group);
-        cx.write_state(records, After::Created(id));
+        cx.write_state(records, After::Created(id, replaced));
     }
 
     /// A new group's record could not be written: it is as if it had never been.
-    pub(super) fn not_created(&mut self, id: &str, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
+    pub(super) fn not_created(
+        &mut self,
+        id: &Arc<str>,
+        replaced: Option<OtherGroup>,
+        error: ErrorCode,
+        cx: &mut GroupCx<'_, '_>,
+    ) {
+        self.others.extend(replaced.map(|group| (Arc::clone(id), group)));
         let Some(mut group) = self.groups.remove(id) else { return };
         for member in group.member_ids() {
             group.answer_join(&member, refused_join("", error), cx);
@@ -188,7 +201,7 @@ impl ClassicGroup {
             is_new: true,
         });
         self.start_session(&id, NEW_MEMBER_JOIN_TIMEOUT_MS, cx);
-        self.rebalance_with_members(cx);
+        self.rebalance_with_members(format_args!("member {id} joined{}", ClientReason(&request.reason)), cx);
     }
 
     /// A member joins again.
@@ -209,7 +222,11 @@ impl ClassicGroup {
         }
         self.update(member, protocols, request);
         self.await_join(member, ticket, cx);
-        self.rebalance_with_members(cx);
+        let how = if unchanged { "as the leader" } else { "with changed metadata" };
+        self.rebalance_with_members(
+            format_args!("member {member} rejoined {how}{}", ClientReason(&request.reason)),
+            cx,
+        );
     }
 
     fn update(&mut self, member: &str, protocols: Protocols, request: &JoinGroupRequest<'_>) {
@@ -256,7 +273,10 @@ impl ClassicGroup {
             }
             // The leader may be assigning to the old id.
             State::Stable | State::CompletingRebalance => {
-                let none = self.prepare_rebalance(cx);
+                let none = self.prepare_rebalance(
+                    format_args!("static member {instance} rejoined{}", ClientReason(&join.request.reason)),
+                    cx,
+                );
                 debug_assert!(none.is_none(), "a group with a member is not empty");
             }
             State::PreparingRebalance | State::Empty => {
@@ -266,8 +286,8 @@ impl ClassicGroup {
         }
     }
 
-    fn rebalance_with_members(&mut self, cx: &mut GroupCx<'_, '_>) {
-        let none = self.rebalance(cx);
+    fn rebalance_with_members(&mut self, reason: Arguments<'_>, cx: &mut GroupCx<'_, '_>) {
+        let none = self.rebalance(reason, cx);
         debug_assert!(none.is_none(), "a group with a member is not empty");
     }
 

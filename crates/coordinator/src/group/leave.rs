@@ -9,6 +9,7 @@ use milena_protocol::messages::{HeartbeatRequest, HeartbeatResponse, LeaveGroupR
 
 use super::api::Reply;
 use super::classic::{ClassicGroup, State, refused_join, refused_sync};
+use super::events::{self, ClientReason};
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
 
@@ -53,11 +54,11 @@ impl Groups {
             let outcome = group.let_go(member, cx);
             left.push(answer(member, outcome.err().unwrap_or(ErrorCode::NONE)));
         }
-        let has_left = left.iter().any(|member| member.error_code == 0);
-        let emptied = match group.state() {
-            State::Stable | State::CompletingRebalance | State::PreparingRebalance if has_left => group.rebalance(cx),
-            _ => None,
-        };
+        let first = request.members.iter().zip(&left).find(|(_, outcome)| outcome.error_code == 0);
+        let emptied = first.filter(|_| group.state() != State::Empty).and_then(|(member, _)| {
+            let name = member.group_instance_id.as_ref().unwrap_or(&member.member_id);
+            group.rebalance(format_args!("member {name} left{}", ClientReason(&member.reason)), cx)
+        });
         let response = Response(left);
         match emptied {
             Some(records) => cx.write_state(records, After::Left(ticket, response)),
@@ -101,6 +102,7 @@ impl ClassicGroup {
         self.answer_join(&id, refused_join("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.answer_sync(&id, refused_sync(ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.remove(&id);
+        events::member_left(self.id(), &id);
         Ok(())
     }
 }

@@ -193,6 +193,23 @@ impl Offsets {
             .collect()
     }
 
+    /// Group, topic and partition of all committed and pending offsets of `topics`. Each group costs a lookup for each of
+    /// its own topics or for each of `topics`, whichever are fewer.
+    pub(super) fn keys_of_topics(&self, topics: &BTreeSet<&str>) -> BTreeSet<(&str, &str, i32)> {
+        let mut keys = BTreeSet::new();
+        for (group, own) in self.pending.values().chain([&self.committed]).flat_map(|groups| &groups.0) {
+            let found: Vec<_> = if own.len() < topics.len() {
+                own.iter().filter(|(topic, _)| topics.contains(&***topic)).collect()
+            } else {
+                topics.iter().filter_map(|topic| own.get_key_value(*topic)).collect()
+            };
+            for (topic, partitions) in found {
+                keys.extend(partitions.keys().map(|partition| (&**group, &**topic, *partition)));
+            }
+        }
+        keys
+    }
+
     /// The groups that have offsets, committed or about to be.
     pub(super) fn groups(&self) -> BTreeSet<&str> {
         self.committed.0.keys().chain(self.open.keys()).map(|group| &**group).collect()

@@ -24,6 +24,9 @@ impl Groups {
         if self.consumers.contains_key(&*request.group_id) {
             return self.classic_syncs(ticket, request, cx);
         }
+        if self.others.contains_key(&*request.group_id) {
+            return cx.reply(ticket, Reply::Sync(refused_sync(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+        }
         let checked = match self.group(&request.group_id) {
             Some(group) if !group.is_empty() => group.check_sync(request).map(|()| group),
             _ => Err(ErrorCode::UNKNOWN_MEMBER_ID),
@@ -65,7 +68,7 @@ impl Groups {
             }
             Err(error) => {
                 group.refuse_assignment(error, cx);
-                let emptied = group.rebalance(cx);
+                let emptied = group.rebalance(format_args!("storing the assignment failed with {}", error.name()), cx);
                 debug_assert!(emptied.is_none(), "a group with members is not empty");
             }
         }

@@ -3,6 +3,7 @@
 use milena_protocol::ErrorCode;
 
 use super::classic::{ClassicGroup, State, refused_join, refused_sync};
+use super::events::{self, Timeout};
 use super::{After, GroupCx, Groups};
 use crate::records::Records;
 
@@ -39,11 +40,12 @@ impl ClassicGroup {
         if self.member(id)?.is_excused() {
             return None;
         }
+        events::member_expired(self.id(), id, Timeout::Session);
         self.answer_join(id, refused_join("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.answer_sync(id, refused_sync(ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.remove(id);
         match self.state() {
-            State::Stable | State::CompletingRebalance => self.rebalance(cx),
+            State::Stable | State::CompletingRebalance => self.rebalance(format_args!("member {id} expired"), cx),
             State::PreparingRebalance => self.after_removal(cx),
             State::Empty => None,
         }

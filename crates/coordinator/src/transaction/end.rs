@@ -74,6 +74,10 @@ impl Transactions {
             };
         }
         let mut next = decided(known, State::PrepareAbort, bumps, fresh_id, cx.now().wall_ms);
+        if asker.is_none() {
+            let (transactional_id, producer_id, timeout_ms) = (&**id, known.producer.id, known.timeout_ms);
+            tracing::info!(transactional_id, producer_id, timeout_ms, "transaction aborted by timeout");
+        }
         if !bumps {
             next.producer.epoch += 1;
             next.last_epoch = NO_EPOCH;

@@ -1,5 +1,6 @@
 //! From one generation of a classic group to the next: members join, the leader assigns, members fetch their assignment.
 
+use std::fmt::Arguments;
 use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
@@ -8,7 +9,8 @@ use milena_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use super::{ClassicGroup, InitialRebalance, Member, State};
 use crate::engine::Ticket;
 use crate::group::api::Reply;
-use crate::group::{GroupCx, Timer, stamp};
+use crate::group::events::Timeout;
+use crate::group::{GroupCx, Timer, events, stamp};
 use crate::records::Records;
 
 impl ClassicGroup {
@@ -20,7 +22,7 @@ impl ClassicGroup {
         }
         if self.members.len() > cx.settings().max_size {
             // Nobody has joined, so nothing completes at once.
-            self.prepare_rebalance(cx);
+            self.prepare_rebalance(format_args!("the group has more members than group.max.size"), cx);
         }
     }
 
@@ -47,15 +49,20 @@ impl ClassicGroup {
     }
 
     /// Something that the assignment depends on has changed. The record of an empty group comes back, if it became one.
-    pub(in crate::group) fn rebalance(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
+    pub(in crate::group) fn rebalance(&mut self, reason: Arguments<'_>, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         match self.state {
             State::PreparingRebalance => self.maybe_complete_join(cx),
-            State::Empty | State::CompletingRebalance | State::Stable => self.prepare_rebalance(cx),
+            State::Empty | State::CompletingRebalance | State::Stable => self.prepare_rebalance(reason, cx),
         }
     }
 
     /// Begins to wait for members to join.
-    pub(in crate::group) fn prepare_rebalance(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
+    pub(in crate::group) fn prepare_rebalance(
+        &mut self,
+        reason: Arguments<'_>,
+        cx: &mut GroupCx<'_, '_>,
+    ) -> Option<Records> {
+        events::classic_rebalance_started(&self.id, self.generation, reason);
         if self.state == State::CompletingRebalance {
             self.refuse_assignment(ErrorCode::REBALANCE_IN_PROGRESS, cx);
         }
@@ -114,6 +121,7 @@ impl ClassicGroup {
         let late = self.members.values().filter(|member| member.join.is_none() && member.instance.is_none());
         let late: Vec<_> = late.map(|member| Arc::clone(&member.id)).collect();
         for member in late {
+            events::member_expired(&self.id, &member, Timeout::Join);
             self.remove(&member);
             self.end_session(&member, cx);
         }
@@ -126,6 +134,7 @@ impl ClassicGroup {
         self.protocol_name = self.select_protocol();
         self.subscribed = self.read_subscriptions();
         self.pending_syncs.clear();
+        events::classic_rebalance_completed(&self.id, self.generation, self.members.len());
         if self.members.is_empty() {
             self.enter(State::Empty, cx);
             let mut records = cx.records();
@@ -236,10 +245,11 @@ impl ClassicGroup {
             return None;
         }
         for member in late {
+            events::member_expired(&self.id, &member, Timeout::Sync);
             self.remove(&member);
             self.end_session(&member, cx);
         }
-        self.prepare_rebalance(cx)
+        self.prepare_rebalance(format_args!("members did not send SyncGroup in time"), cx)
     }
 
     /// The assignment stands: every member that waits for it gets its own.

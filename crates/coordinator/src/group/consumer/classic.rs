@@ -17,7 +17,7 @@ use super::{ConsumerGroup, Writing, member_id, start_session_of};
 use crate::engine::Ticket;
 use crate::group::api::{Join, Reply};
 use crate::group::classic::{CONSUMER, Identity, Protocols, refused_join, refused_sync};
-use crate::group::{After, GroupCx, Groups, Timer, identity, leave};
+use crate::group::{After, GroupCx, Groups, Timer, events, identity, leave};
 
 /// A JoinGroup that waits for its records.
 #[derive(Debug)]
@@ -180,6 +180,7 @@ impl Groups {
         for member in &request.members {
             let outcome = group.leaving(member).map(|known| {
                 if !gone.contains(known) {
+                    events::member_left(id, known);
                     gone.push(Arc::clone(known));
                 }
             });
@@ -190,7 +191,7 @@ impl Groups {
             return cx.reply_when_committed(ticket, Reply::Leave(response.or_failed(Ok(()))));
         }
         let mut records = cx.records();
-        let downgraded = group.drop_members(id, &gone, &mut records, cx);
+        let downgraded = group.drop_members(id, &gone, "left", &mut records, cx);
         write(records, downgraded, After::Left(ticket, response), cx);
     }
 }

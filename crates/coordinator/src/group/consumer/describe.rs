@@ -23,11 +23,12 @@ const CONSUMER_MEMBER: i8 = 1;
 
 impl Groups {
     pub(in crate::group) fn describe_consumers(&self, ticket: Ticket, id: &str, cx: &mut GroupCx<'_, '_>) {
+        let problem = if self.others.contains_key(id) { "is not a consumer group" } else { "not found" };
         let described = match self.consumers.get(id) {
             Some(group) => group.describe(id, &*cx.settings().metadata),
             None => DescribedGroup {
                 error_code: ErrorCode::GROUP_ID_NOT_FOUND.0,
-                error_message: Some(clipped(format!("Group {id} not found.")).into()),
+                error_message: Some(clipped(format!("Group {id} {problem}.")).into()),
                 group_id: id.to_owned().into(),
                 ..Default::default()
             },

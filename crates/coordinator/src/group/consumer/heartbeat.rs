@@ -55,6 +55,9 @@ impl Groups {
         let request = &heartbeat.request;
         let mut records = cx.records();
         let outcome = check(heartbeat, cx).and_then(|()| match request.member_epoch {
+            _ if self.others.contains_key(&*request.group_id) => {
+                Err((ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {} is not a consumer group.", request.group_id)))
+            }
             LEAVE | LEAVE_FOR_NOW => self.consumer_leaves(request, &mut records, cx),
             _ => self.consumer_beats(heartbeat, &mut records, cx),
         });

@@ -9,6 +9,7 @@ use super::heartbeat::{LEAVE_FOR_NOW, Outcome, Refusal, is_static_member};
 use super::member::{Member, MemberState, Owned};
 use super::migrate::{Downgraded, write};
 use super::{ConsumerGroup, Writing};
+use crate::group::events::{self, Timeout};
 use crate::group::{After, GroupCx, Groups, Timer};
 use crate::records::Records;
 
@@ -35,7 +36,8 @@ impl Groups {
             Writing { group: id, records }.current(&left);
             None
         } else {
-            group.drop_members(id, &[Arc::clone(&member.id)], records, cx)
+            events::member_left(id, &member.id);
+            group.drop_members(id, &[Arc::clone(&member.id)], "left", records, cx)
         };
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member.id.to_string().into()),
@@ -47,36 +49,46 @@ impl Groups {
 
     /// A member was not heard of for too long.
     pub(in crate::group) fn consumer_session_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
-        self.drop_late(id, member, |_| true, cx);
+        self.drop_late(id, member, Timeout::Session, |_| true, cx);
     }
 
     /// A member has not given up in time what it was told to.
     pub(in crate::group) fn revocation_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
         let is_late = |member: &Member| member.state == MemberState::UnrevokedPartitions && member.classic.is_none();
-        self.drop_late(id, member, is_late, cx);
+        self.drop_late(id, member, Timeout::Revocation, is_late, cx);
     }
 
     /// A member of the classic protocol has not joined, or synced, in time.
-    pub(in crate::group) fn classic_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
-        self.drop_late(id, member, |member| member.classic.is_some(), cx);
+    pub(in crate::group) fn classic_timeout(&self, id: &str, member: &str, timeout: Timeout, cx: &mut GroupCx<'_, '_>) {
+        self.drop_late(id, member, timeout, |member| member.classic.is_some(), cx);
     }
 
-    fn drop_late(&self, id: &str, member: &str, is_late: impl Fn(&Member) -> bool, cx: &mut GroupCx<'_, '_>) {
+    fn drop_late(
+        &self,
+        id: &str,
+        member: &str,
+        timeout: Timeout,
+        is_late: impl Fn(&Member) -> bool,
+        cx: &mut GroupCx<'_, '_>,
+    ) {
         let Some((id, group)) = self.consumers.get_key_value(id) else { return };
         if let Some(member) = group.members.get(member).filter(|member| is_late(member)) {
+            events::member_expired(id, &member.id, timeout);
             let mut records = cx.records();
-            let downgraded = group.drop_members(id, &[Arc::clone(&member.id)], &mut records, cx);
+            let downgraded = group.drop_members(id, &[Arc::clone(&member.id)], "expired", &mut records, cx);
             write(records, downgraded, After::Nothing, cx);
         }
     }
 }
 
 impl ConsumerGroup {
-    /// Writes a group without these members; a classic one, when only members of that protocol stay.
+    /// Writes a group without these members; a classic one, when only members of that protocol stay. `gone` is not empty;
+    /// `how` is the verb for the log.
     pub(super) fn drop_members(
         &self,
         id: &Arc<str>,
         gone: &[Arc<str>],
+        how: &str,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Option<Downgraded> {
@@ -94,6 +106,7 @@ impl ConsumerGroup {
         }
         let hash = self.hash_of(self.members_with(None, gone), &*cx.settings().metadata);
         writing.epoch(self.epoch + 1, hash);
+        events::consumer_rebalance_started(id, self.epoch + 1, format_args!("member {} {how}", gone[0]));
         if self.members.len() == gone.len() {
             writing.target_epoch(self.epoch + 1, 0);
         }

@@ -56,7 +56,7 @@ impl Groups {
             group.renew_session(&member, cx);
         }
         if rebalances {
-            let emptied = group.rebalance(cx);
+            let emptied = group.rebalance(format_args!("the group changed to the classic protocol"), cx);
             timeouts::write_emptied(emptied, cx);
         }
     }

@@ -262,6 +262,7 @@ impl Groups {
     fn consumer_group(&mut self, id: &str) -> &mut ConsumerGroup {
         self.groups.remove(id);
         if !self.consumers.contains_key(id) {
+            self.others.remove(id);
             self.consumers.insert(id.into(), ConsumerGroup::new());
         }
         self.consumers.get_mut(id).expect("it was just inserted")

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::member::Member;
 use super::{ConsumerGroup, Metadata, Resolved, Writing};
 use crate::expression::whole_match;
-use crate::group::{After, GroupCx, Groups};
+use crate::group::{After, GroupCx, Groups, events};
 
 /// Expressions are looked up again at most this often, ms.
 const MIN_INTERVAL_MS: i64 = 10_000;
@@ -70,6 +70,8 @@ impl Groups {
         let hash = resolved.hash_of(group.members.values(), &*metadata);
         if differ || hash != group.metadata_hash {
             writing.epoch(group.epoch + 1, hash);
+            let reason = format_args!("the topics that match its regular expressions changed");
+            events::consumer_rebalance_started(id, group.epoch + 1, reason);
         }
         if !records.is_empty() {
             cx.write(records, After::Nothing);

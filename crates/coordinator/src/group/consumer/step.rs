@@ -13,6 +13,7 @@ use super::assign::Partitions;
 use super::heartbeat::{JOIN, LEAVE_FOR_NOW, Refusal, check_epoch, is_static_member, unknown_member};
 use super::member::{Member, Target};
 use super::{ConsumerGroup, Metadata, Writing, regex};
+use crate::group::events;
 
 /// One request's way.
 pub(super) struct Step<'s> {
@@ -120,14 +121,27 @@ impl<'s> Step<'s> {
         let wanted = ConsumerGroup::assignor(self.group.members.values()).unwrap_or(&default);
         let wants = ConsumerGroup::assignor(self.group.members_with(Some(after), gone)).unwrap_or(&default);
         let names_changed = before.names != after.names;
-        let mut bumps =
-            self.is_upgraded || names_changed || (expression_changed && known_expression) || wanted != wants;
+        let subscription_changed = names_changed || (expression_changed && known_expression);
+        let mut bumps = self.is_upgraded || subscription_changed || wanted != wants;
+        let member = &after.id;
+        let reason = if self.is_upgraded {
+            format_args!("the group changed to the consumer protocol")
+        } else if is_new {
+            format_args!("member {member} joined")
+        } else if subscription_changed {
+            format_args!("member {member} changed its subscription")
+        } else if bumps {
+            format_args!("the assignor changed to {wants}")
+        } else {
+            format_args!("the metadata of its subscribed topics changed")
+        };
         if bumps || self.group.compared_version != Some(self.metadata.version()) {
             let hash = self.group.hash_of(self.group.members_with(Some(after), gone), self.metadata);
             bumps |= hash != self.group.metadata_hash;
             if bumps {
                 self.epoch = self.group.epoch + 1;
                 self.writing.epoch(self.epoch, hash);
+                events::consumer_rebalance_started(self.writing.group, self.epoch, reason);
             }
         }
         Ok(names_changed || expression_changed)
@@ -174,6 +188,7 @@ impl<'s> Step<'s> {
             }
         }
         self.writing.target_epoch(self.epoch, now_ms);
+        events::target_assignment_computed(self.writing.group, self.epoch, targets.len());
         (self.epoch, targets.remove(&member.id).unwrap_or_default())
     }
 }
