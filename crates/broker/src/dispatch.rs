@@ -9,6 +9,7 @@ use crate::decided;
 use crate::handlers::{api_versions, produce};
 use crate::registry::{self, Api, Handler};
 use crate::request::{Call, Header, OwnedRequest, Refusal};
+use crate::request_log::{self, LoggedRequest};
 use crate::services::Services;
 use crate::session::Peer;
 use crate::storage::Fatal;
@@ -32,7 +33,10 @@ impl Dispatch {
     }
 
     fn serve_one(&self, frame: &mut [u8], peer: &Peer, replies: &mut Replies<'_>) -> Result<(), Refusal> {
-        let (header, body_at) = Header::parse(frame)?;
+        let (mut header, body_at) = Header::parse(frame)?;
+        if request_log::is_enabled() {
+            header.logged = Some(LoggedRequest::begin(&header, frame.len(), peer));
+        }
         let call = Call { header, body: &frame[body_at..], peer, claim: None };
         let api = match find(&call.header, self.unstable) {
             Ok(api) => api,
@@ -64,7 +68,7 @@ impl Dispatch {
     }
 
     /// Takes the Produce requests at the front together; `false` when there are none.
-    fn serve_produce(&self, frames: &mut Frames<'_>, replies: &mut Replies<'_>) -> Result<bool, Refusal> {
+    fn serve_produce(&self, frames: &mut Frames<'_>, peer: &Peer, replies: &mut Replies<'_>) -> Result<bool, Refusal> {
         let mut taken = reused!(&'static mut [u8]);
         while taken.len() < MOST_TAKEN_TOGETHER && frames.peek().is_some_and(is_produce) {
             taken.extend(frames.take());
@@ -72,7 +76,7 @@ impl Dispatch {
         if taken.is_empty() {
             return Ok(false);
         }
-        produce::serve(&mut taken, &self.services, replies)?;
+        produce::serve(&mut taken, peer, &self.services, replies)?;
         Ok(true)
     }
 }
@@ -123,7 +127,7 @@ impl Service for Dispatch {
     }
 
     fn serve(&self, peer: &mut Peer, frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
-        let served = match self.serve_produce(frames, replies) {
+        let served = match self.serve_produce(frames, peer, replies) {
             Ok(false) => frames.take().map_or(Ok(()), |frame| self.serve_one(frame, peer, replies)),
             Ok(true) => Ok(()),
             Err(refusal) => Err(refusal),

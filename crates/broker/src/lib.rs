@@ -26,6 +26,8 @@ pub mod fetch_sessions;
 pub mod flusher;
 /// One file for each API.
 pub mod handlers;
+/// Log levels, by the names of Kafka's loggers.
+pub mod log_levels;
 /// Checkpoints, retention and deletions, on the side.
 pub mod maintenance;
 /// Who copies logs to other log directories.
@@ -48,6 +50,8 @@ pub mod replica_directories;
 pub mod replicas;
 /// A request as handlers meet it.
 pub mod request;
+/// One log line for each request.
+pub mod request_log;
 /// Removal of the segments that are due.
 pub mod retention;
 /// What handlers may ask for.

@@ -2,6 +2,7 @@
 //! the handler's.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use milena_net::{Claim, Outgoing, Replies};
 use milena_protocol::messages::ResponseHeader;
@@ -11,6 +12,7 @@ use milena_protocol::{
 };
 
 use crate::controller::ControllerError;
+use crate::request_log::LoggedRequest;
 use crate::session::Peer;
 
 /// What a request says about itself.
@@ -24,6 +26,8 @@ pub struct Header<'a> {
     pub correlation_id: i32,
     /// The client's name for itself.
     pub client_id: Option<Cow<'a, str>>,
+    /// Its entry in the request log, if that is enabled.
+    pub logged: Option<Arc<LoggedRequest>>,
 }
 
 impl<'a> Header<'a> {
@@ -47,7 +51,12 @@ impl<'a> Header<'a> {
 
     /// A header with these fields.
     pub fn new(key: ApiKey, version: i16, correlation_id: i32, client_id: Option<Cow<'a, str>>) -> Self {
-        Self { key, version, correlation_id, client_id }
+        Self { key, version, correlation_id, client_id, logged: None }
+    }
+
+    /// The header for a deferred response: without the client id, so it borrows nothing.
+    pub fn detached(&self) -> Header<'static> {
+        Header { logged: self.logged.clone(), ..Header::new(self.key, self.version, self.correlation_id, None) }
     }
 }
 
@@ -108,6 +117,9 @@ pub fn answer<'r, M: Message<'r>>(
     let mut writer = Writer { buf: std::mem::take(&mut out.bytes), gaps: std::mem::take(&mut *gaps) };
     let written = write(header, &mut writer, response);
     (out.bytes, *gaps) = (writer.buf, writer.gaps);
+    if let (Some(logged), Ok(())) = (&header.logged, &written) {
+        logged.responded(|visit| response.for_each_error_code(visit));
+    }
     written.map(|()| gaps)
 }
 
@@ -130,9 +142,8 @@ impl OwnedRequest {
     /// Copies a request out of its connection's buffer. As long as there is the copy, it counts among received bytes, and so does what is
     /// decoded of it.
     pub fn new(call: &Call<'_>, replies: &Replies<'_>) -> Self {
-        let Header { key, version, correlation_id, ref client_id } = call.header;
-        let client_id = client_id.as_deref().map(|id| Cow::Owned(id.to_owned()));
-        let header = Header { key, version, correlation_id, client_id };
+        let client_id = call.header.client_id.as_deref().map(|id| Cow::Owned(id.to_owned()));
+        let header = Header { client_id, ..call.header.detached() };
         Self { header, body: call.body.into(), peer: call.peer.clone(), claim: replies.claim(call.body.len()) }
     }
 
@@ -140,7 +151,7 @@ impl OwnedRequest {
     pub fn call(&self) -> Call<'_> {
         let client_id = self.header.client_id.as_deref().map(Cow::Borrowed);
         Call {
-            header: Header { client_id, ..self.header },
+            header: Header { client_id, ..self.header.detached() },
             body: &self.body,
             peer: &self.peer,
             claim: Some(&self.claim),

@@ -34,13 +34,26 @@ pub fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Res
     let removed = partition.change_log_start(|log| log.remove_segments(removal, &mut deleted));
     partition.flush_finished_soon();
     storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
-    let (below_start, by_size, by_age, log_start) =
-        (due.below_start, due.by_size, due.by_age, partition.log_start_offset());
-    tracing::info!(%partition, below_start, by_size, by_age, log_start, "old segments are deleted");
+    if removed.is_ok() {
+        log_deletion(partition, &due);
+    }
     match removed {
         // Deleted meanwhile, as a whole.
         Err(_) if partition.is_retired() => Ok(Due::default()),
         removed => removed.map(|()| due),
+    }
+}
+
+/// Logs one line for each reason for which segments were deleted.
+fn log_deletion(partition: &Partition, due: &Due) {
+    let (config, log_start_offset) = (&partition.settings().log, partition.log_start_offset());
+    let reasons = [
+        (due.below_start, "below the log start offset".to_owned()),
+        (due.by_size, format!("the log is larger than retention.bytes={}", config.retention_bytes)),
+        (due.by_age, format!("older than retention.ms={}", config.retention_ms)),
+    ];
+    for (segments, reason) in reasons.into_iter().filter(|(segments, _)| *segments > 0) {
+        tracing::info!(%partition, segments, log_start_offset, %reason, "segments deleted");
     }
 }
 

@@ -56,7 +56,7 @@ impl<R> Answer<R> {
         if let Self::Now(answer) = self {
             return replies.try_ready(|out| write(&call.header, answer, out));
         }
-        let header = Header::new(call.header.key, call.header.version, call.header.correlation_id, None);
+        let header = call.header.detached();
         let reply = async move {
             let answer = self.get().await;
             frame(|out| write(&header, answer, out)).unwrap_or_else(|refusal| Reply::close(refusal.to_string()))

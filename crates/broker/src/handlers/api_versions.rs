@@ -53,7 +53,7 @@ pub fn unsupported(call: &Call<'_>, out: &mut Outgoing) -> Result<(), Refusal> {
         api_keys: vec![advertised(&API, false)],
         ..Default::default()
     };
-    let header = Header::new(call.header.key, 0, call.header.correlation_id, None);
+    let header = Header { version: 0, ..call.header.detached() };
     answer(&header, out, &response)?;
     Ok(())
 }

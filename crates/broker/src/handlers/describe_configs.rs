@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_config::describe::{self, Entry, Options, Synonym};
-use milena_config::{BrokerConfig, Overrides, logger};
+use milena_config::{BrokerConfig, Overrides};
 use milena_controller::{ApiError, validate_topic_name};
 use milena_metadata::{ConfigResource, ConfigResourceType, Image};
 use milena_net::{Outgoing, Replies};
@@ -14,18 +14,14 @@ use milena_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use milena_protocol::{ApiKey, ErrorCode};
-use tracing::level_filters::LevelFilter;
 
-use crate::dispatch;
 use crate::registry::{Api, Handler};
 use crate::request::{Call, OwnedRequest, Refusal, Room};
 use crate::services::Services;
+use crate::{dispatch, log_levels};
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_CONFIGS, 1..=4, Handler::Either(serve));
-
-/// The one logger that is told of: it stands for the program.
-const ROOT_LOGGER: &str = logger::ROOT;
 
 /// Most resources that are described at once.
 const MOST_AT_ONCE: usize = 16;
@@ -132,8 +128,8 @@ impl Described<'_> {
             }
             ConfigResourceType::BROKER_LOGGER => {
                 self.check_broker(name, "")?;
-                let level = LevelFilter::current().to_string().to_uppercase();
-                Ok(describe::loggers([(ROOT_LOGGER, level.as_str())], options))
+                let levels = log_levels::describe();
+                Ok(describe::loggers(levels.iter().map(|(name, level)| (*name, level.as_str())), options))
             }
             ConfigResourceType::CLIENT_METRICS if name.is_empty() => {
                 Err(invalid("Client metrics subscription name must not be empty"))

@@ -8,7 +8,7 @@ use milena_protocol::messages::DescribeQuorumRequest;
 use milena_protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node as NodeAddress, PartitionData, ReplicaState, TopicData,
 };
-use milena_protocol::{ApiKey, ErrorCode};
+use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_raft::{Voter, VoterSet};
 
 use crate::registry::{Api, Handler};
@@ -19,14 +19,21 @@ use crate::services::Services;
 pub const API: Api = Api::new(ApiKey::DESCRIBE_QUORUM, 0..=2, Handler::Now(handle));
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// First version with directory ids and the voters' endpoints. The encoder does not drop them in older versions.
+const FIRST_DIRECTORY_VERSION: i16 = 2;
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
     let request: DescribeQuorumRequest<'_> = call.request()?;
     let provenance = services.image().provenance();
-    call.answer(
-        out,
-        &response(&request, provenance, services.node.id, &services.live.voting.load().voters, services.clock.now_ms()),
-    )
+    let voting = services.live.voting.load();
+    let mut response = response(&request, provenance, services.node.id, &voting.voters, services.clock.now_ms());
+    if call.header.version < FIRST_DIRECTORY_VERSION {
+        response.nodes.clear();
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        let voters = partitions.flat_map(|partition| &mut partition.current_voters);
+        voters.for_each(|voter| voter.replica_directory_id = Uuid::ZERO);
+    }
+    call.answer(out, &response)
 }
 
 fn response<'r>(

@@ -13,6 +13,7 @@ mod plan;
 mod records;
 mod repeats;
 mod reply;
+mod trace;
 mod verify;
 mod wait;
 
@@ -20,8 +21,11 @@ use milena_net::Replies;
 use milena_protocol::ApiKey;
 
 use crate::registry::{Api, Handler};
-use crate::request::Refusal;
+use crate::replicas::Topics;
+use crate::request::{Header, Refusal};
+use crate::request_log::{self, LoggedRequest};
 use crate::services::Services;
+use crate::session::Peer;
 
 use plan::Plan;
 use records::Work;
@@ -34,10 +38,19 @@ pub const API: Api = Api::new(ApiKey::PRODUCE, 3..=13, Handler::Produce).adverti
 /// # Errors
 /// The first request that gets no answer; those before it are answered. Behind one whose bytes are no request nothing is
 /// looked at; behind one with acks=0 that failed, batches may have been written that are not answered.
-pub fn serve(frames: &mut [&mut [u8]], services: &Services, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+pub fn serve(
+    frames: &mut [&mut [u8]],
+    peer: &Peer,
+    services: &Services,
+    replies: &mut Replies<'_>,
+) -> Result<(), Refusal> {
     let (topics, now_ms) = (services.replicas.topics(), services.clock.now_ms());
     let mut plan = Plan::take();
-    let checked = frames.iter().try_for_each(|frame| check::request(frame, &topics, &mut plan));
+    let checked = if request_log::is_enabled() {
+        frames.iter().try_for_each(|frame| check_logged(frame, peer, &topics, &mut plan))
+    } else {
+        frames.iter().try_for_each(|frame| check::request(frame, &topics, &mut plan))
+    };
     if plan.requests.iter().any(|request| request.transactional_id.is_some()) {
         let always_verify = services.config().transaction_partition_verification_enable();
         verify::verify(frames, &mut plan, &services.coordinators, always_verify, now_ms);
@@ -56,4 +69,13 @@ pub fn serve(frames: &mut [&mut [u8]], services: &Services, replies: &mut Replie
     }
     plan.put_back();
     checked
+}
+
+/// Checks a request and begins its entry in the request log.
+#[cold]
+fn check_logged(frame: &[u8], peer: &Peer, topics: &Topics, plan: &mut Plan) -> Result<(), Refusal> {
+    let logged = LoggedRequest::begin(&Header::parse(frame)?.0, frame.len(), peer);
+    check::request(frame, topics, plan)?;
+    plan.requests.last_mut().expect("the check has added the request").logged = Some(logged);
+    Ok(())
 }

@@ -1,14 +1,15 @@
 //! `milena start`.
 
+mod logging;
+
 use std::fmt;
-use std::io::{self, Write};
+use std::io::Write;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 use milena_broker::broker::{Broker, check_supported};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tracing_subscriber::EnvFilter;
 
 use crate::failure::usage;
 use crate::settings;
@@ -30,8 +31,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         return Err(usage!("`{file}`: a file is given as `milena start --config {file}`"));
     }
     let began = Instant::now();
-    let filter = filter(std::env::var("MILENA_LOG").ok().as_deref())?;
-    tracing_subscriber::fmt().with_env_filter(filter).with_target(false).log_internal_errors(false).init();
+    logging::init(std::env::var("MILENA_LOG").ok().as_deref())?;
     let (settings, config) = arguments.settings.load()?;
     check_supported(&config)?;
     let without_effect = settings.without_effect().map(|warning| warning.message);
@@ -49,14 +49,6 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     broker.stop()?;
     say(format_args!("milena: stopped in order; the next start has nothing to recover"));
     Ok(ExitCode::SUCCESS)
-}
-
-/// What is logged: what `MILENA_LOG` says, or all but details.
-fn filter(directives: Option<&str>) -> Result<EnvFilter> {
-    let directives = directives.filter(|directives| !directives.is_empty()).unwrap_or("info");
-    EnvFilter::try_new(directives).with_context(|| {
-        format!("MILENA_LOG={directives}: expected a level, or module=level, separated by commas, such as milena_net=debug,info")
-    })
 }
 
 /// Each partition and each connection holds a file open: raises the limit to what the system allows, as a JVM does.
@@ -98,21 +90,5 @@ fn tell(broker: &Broker, data_dirs: &str, began: Instant) {
 
 /// A line on standard output. Where nobody reads it any more, or its disk is full, the broker goes on without.
 fn say(line: fmt::Arguments<'_>) {
-    let _ = writeln!(io::stdout(), "{line}");
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_no_filter_of_log_lines_is_refused() {
-        for good in [None, Some(""), Some("debug"), Some("milena_net=debug,info")] {
-            assert!(filter(good).is_ok(), "{good:?}");
-        }
-        for bad in ["foo=bar=x", "milena_net=loud"] {
-            let error = crate::failure::message(&filter(Some(bad)).unwrap_err());
-            assert!(error.starts_with(&format!("MILENA_LOG={bad}: expected a level")), "{error}");
-        }
-    }
+    let _ = logging::LogLine.write_all(format!("{line}\n").as_bytes());
 }

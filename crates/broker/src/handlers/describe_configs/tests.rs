@@ -63,10 +63,10 @@ fn groups_and_client_metrics_have_defaults_whatever_their_name() {
 }
 
 #[test]
-fn a_broker_has_its_settings_and_one_logger() {
+fn a_broker_has_its_settings_and_loggers() {
     assert_eq!(ask(vec![resource(4, "1", &["auto.create.topics.enable"])]), ["0 auto.create.topics.enable=true@5"]);
     assert_eq!(ask(vec![resource(4, "", &[])]), ["0"]);
-    assert!(ask(vec![resource(8, "1", &[])])[0].starts_with("0 root="));
+    assert!(ask(vec![resource(8, "1", &["root"])])[0].starts_with("0 root="));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::fetch_sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL
 use crate::partition::{Isolation, TopicIdentity};
 use crate::replicas::{HostedTopic, Topics};
 use crate::request::{Call, Header, Refusal};
+use crate::request_log::LoggedRequest;
 use crate::services::Services;
 
 /// First version with sessions.
@@ -35,6 +36,8 @@ pub(super) struct Fetch {
     pub node_id: i32,
     /// Comes back with the response.
     pub correlation_id: i32,
+    /// Its entry in the request log.
+    pub logged: Option<Arc<LoggedRequest>>,
     /// How long it may wait.
     pub max_wait: Duration,
     /// How many bytes it waits for.
@@ -54,7 +57,7 @@ pub(super) struct Fetch {
 impl Fetch {
     /// The header to respond with.
     pub(super) fn header(&self) -> Header<'static> {
-        Header::new(ApiKey::FETCH, self.version, self.correlation_id, None)
+        Header { logged: self.logged.clone(), ..Header::new(ApiKey::FETCH, self.version, self.correlation_id, None) }
     }
 
     /// Whether the isolation level is none that exists. Kafka looks at it only when there is a partition to read from.
@@ -113,6 +116,7 @@ pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Refusa
         version,
         node_id: services.node.id,
         correlation_id: call.header.correlation_id,
+        logged: call.header.logged.clone(),
         max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
         min_bytes: i64::from(request.min_bytes.min(max_bytes)),
         max_bytes: i64::from(max_bytes),

@@ -267,6 +267,7 @@ mod tests {
             version: 12,
             node_id: 1,
             correlation_id: 1,
+            logged: None,
             max_wait: Duration::from_secs(9),
             min_bytes: 1,
             max_bytes: 1 << 20,

@@ -7,6 +7,7 @@ use milena_protocol::{ErrorCode, reused};
 
 use super::plan::{Part, Plan};
 use super::records::{self, Accepted, Tools, Work};
+use super::trace::AppendTrace;
 
 /// Appends the batches that are pending and notes their offsets. False when that is too much `work`: then the last batches
 /// of some partitions are still pending.
@@ -76,8 +77,12 @@ fn append_group(
     for (at, accepted) in &mut *good {
         taken.extend(batches[*at].take().map(|received| accepted.stored(received, append_time)));
     }
+    let trace = AppendTrace::begin(&partition, &taken);
     let appended = partition.append_as_leader(&mut taken, &guards, now_ms);
     drop(stamping);
+    if let (Some(trace), Ok(appended)) = (trace, &appended) {
+        trace.end(&partition, &taken, appended);
+    }
     let offsets = reused!(i64).with(taken.iter().map(|batch| base_offset(batch)));
     drop(taken);
     match appended {

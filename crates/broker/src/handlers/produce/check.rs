@@ -20,6 +20,9 @@ const FIRST_ZSTD_VERSION: i16 = 7;
 /// First version that names topics by id.
 pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 
+/// An error for every partition of a request, with its message.
+type RequestError = (ErrorCode, Option<&'static str>);
+
 /// Checks one request and adds it to the plan.
 ///
 /// # Errors
@@ -30,30 +33,39 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
     let (first, first_topic) = (plan.parts.len(), plan.topics.len());
     // A topic without partitions is not answered.
     let asked = body.topic_data.iter().filter(|topic| !topic.partition_data.is_empty());
+    let mut has_null_records = false;
     for (answer, topic) in asked.enumerate() {
-        add_topic(topic, answer, header.version, frame, topics, plan);
+        has_null_records |= add_topic(topic, answer, header.version, frame, topics, plan);
     }
     if repeats::are_in(&body.topic_data) {
         repeats::mark(&mut plan.topics[first_topic..], &mut plan.parts);
     }
     let parts = &mut plan.parts[first..];
-    check_leading_headers(parts, frame, body.transactional_id.is_some());
-    let mut is_transactional = false;
-    for part in parts {
-        is_transactional |= check_part(part, frame, header.version, body.acks);
-    }
+    let checked = match check_leading_headers(parts, frame, body.transactional_id.is_some()) {
+        Ok(()) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
+        Ok(()) => check_parts(parts, frame, header.version, body.acks),
+        Err(error) => Err(error),
+    };
+    let is_transactional = checked.unwrap_or_else(|(error, message)| {
+        for part in parts {
+            (part.error, part.message, part.log_start_offset) = (error, message, -1);
+        }
+        false
+    });
     plan.requests.push(Request {
         version: header.version,
         correlation_id: header.correlation_id,
         acks: body.acks,
         transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
         topics: first_topic..plan.topics.len(),
+        logged: None,
     });
     body.recycle();
     Ok(())
 }
 
-/// Finds the partitions of one topic of a request; `answer` is the place of its answer.
+/// Finds the partitions of one topic of a request; `answer` is the place of its answer. True when the records of a
+/// partition that is served here are null.
 fn add_topic(
     topic: &TopicProduceData<'_>,
     answer: usize,
@@ -61,13 +73,14 @@ fn add_topic(
     frame: &[u8],
     topics: &Topics,
     plan: &mut Plan,
-) {
+) -> bool {
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
     let found = if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.name) };
     let unknown = if by_id { ErrorCode::UNKNOWN_TOPIC_ID } else { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
-    let start = plan.parts.len();
+    let (start, mut has_null_records) = (plan.parts.len(), false);
     for data in &topic.partition_data {
         let served = found.ok_or(unknown).and_then(|topic| topic.served(data.index));
+        has_null_records |= data.records.is_none() && served.is_ok();
         let batch = place_in(frame, data.records.as_ref());
         plan.parts.push(Part::new(plan.requests.len(), batch, data.index, served.cloned()));
     }
@@ -76,6 +89,7 @@ fn add_topic(
         None => TopicName::Unknown(topic.name.to_string()),
     };
     plan.topics.push(Topic { name, id: topic.topic_id, parts: start..plan.parts.len(), answer });
+    has_null_records
 }
 
 /// Where a partition's records stand in the frame; null and empty ones stand nowhere.
@@ -83,29 +97,64 @@ fn place_in(frame: &[u8], records: Option<&Records<'_>>) -> Range<usize> {
     records.filter(|records| !records.is_empty()).and_then(|records| records.range_in(frame)).unwrap_or(0..0)
 }
 
-/// Kafka looks at the first headers of the partitions until one is transactional; one that can't be read before that
-/// fails the whole request.
-fn check_leading_headers(parts: &mut [Part], frame: &[u8], has_transactional_id: bool) {
-    let failure = parts.iter().find_map(|part| match batches(&frame[part.batch.clone()]).next() {
-        Some(Err(BatchError::LengthTooSmall { .. } | BatchError::UnknownMagic(_))) => {
-            Some((ErrorCode::CORRUPT_MESSAGE, Some("A batch header can't be read")))
-        }
-        Some(Ok(batch)) if batch.is_transactional() && has_transactional_id => Some((ErrorCode::NONE, None)),
-        Some(Ok(batch)) if batch.is_transactional() => Some((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None)),
-        _ => None,
-    });
-    if let Some((error, message)) = failure.filter(|(error, _)| *error != ErrorCode::NONE) {
-        for part in parts {
-            part.error = ErrorCode::NONE;
-            part.refuse(error, message);
+/// Checks the partitions of a request; true when one has a transactional batch.
+///
+/// # Errors
+/// An error that fails the whole request.
+fn check_parts(parts: &mut [Part], frame: &[u8], version: i16, acks: i16) -> Result<bool, RequestError> {
+    let (mut is_transactional, mut producer) = (false, None);
+    for part in parts {
+        let Some(batch) = check_part(part, frame, version, acks)?.filter(Batch::is_transactional) else { continue };
+        is_transactional = true;
+        let own = (batch.producer_id(), batch.producer_epoch());
+        if batch.producer_id() >= 0 && *producer.get_or_insert(own) != own {
+            let message = "The transactional batches have more than one producer id or epoch";
+            return Err((ErrorCode::INVALID_PRODUCER_ID_MAPPING, Some(message)));
         }
     }
+    Ok(is_transactional)
 }
 
-/// Checks what one partition is given. True for a batch of a transaction that passed.
-fn check_part(part: &mut Part, frame: &[u8], version: i16, acks: i16) -> bool {
-    let Some(partition) = part.partition.clone().filter(|_| part.is_good()) else { return false };
-    match sole_batch(&frame[part.batch.clone()], version) {
+/// Kafka reads the first header of each partition until one is transactional.
+///
+/// # Errors
+/// A header before that one is unreadable, or the request lacks a transactional id.
+fn check_leading_headers(parts: &[Part], frame: &[u8], has_transactional_id: bool) -> Result<(), RequestError> {
+    for part in parts {
+        let bytes = &frame[part.batch.clone()];
+        let is_transactional = match batches(bytes).next() {
+            Some(Err(BatchError::LengthTooSmall { .. } | BatchError::UnknownMagic(_))) => {
+                return Err((ErrorCode::CORRUPT_MESSAGE, Some("A batch header can't be read")));
+            }
+            Some(Err(BatchError::BelowOverhead { .. })) => has_transactional_flag(bytes),
+            Some(Ok(batch)) => batch.is_transactional(),
+            _ => false,
+        };
+        if is_transactional {
+            return has_transactional_id.then_some(()).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the flag of a batch that is too short to be parsed.
+fn has_transactional_flag(bytes: &[u8]) -> bool {
+    bytes.get(22).is_some_and(|attributes| attributes & 0x10 != 0)
+}
+
+/// Checks the records of one partition; returns its batch if there is exactly one.
+///
+/// # Errors
+/// Those of [`check_first_header`].
+fn check_part<'f>(
+    part: &mut Part,
+    frame: &'f [u8],
+    version: i16,
+    acks: i16,
+) -> Result<Option<Batch<'f>>, RequestError> {
+    let Some(partition) = part.partition.clone().filter(|_| part.is_good()) else { return Ok(None) };
+    let bytes = &frame[part.batch.clone()];
+    match sole_batch(bytes, version) {
         Ok(batch) => {
             part.batch.end = part.batch.start + batch.size();
             if !(-1..=1).contains(&acks) {
@@ -115,12 +164,29 @@ fn check_part(part: &mut Part, frame: &[u8], version: i16, acks: i16) -> bool {
             } else if !batch.is_transactional() {
                 check_batch(part, &batch, &partition);
             }
-            part.error == ErrorCode::NONE && batch.is_transactional()
+            Ok(Some(batch))
         }
         Err(error) => {
             part.refuse(error, None);
-            false
+            check_first_header(bytes, version).map(|()| None)
         }
+    }
+}
+
+/// Kafka reads some fields of every header before it appends to any partition.
+///
+/// # Errors
+/// The header ends before the producer's fields, or names an unknown codec in a version that checks for zstd.
+fn check_first_header(bytes: &[u8], version: i16) -> Result<(), RequestError> {
+    const PRODUCER_ID_END: usize = 51;
+    const BASE_SEQUENCE_END: usize = 57;
+    let needed = if has_transactional_flag(bytes) { BASE_SEQUENCE_END } else { PRODUCER_ID_END };
+    match batches(bytes).next() {
+        Some(Err(BatchError::BelowOverhead { size })) if size < needed => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
+        Some(Ok(batch)) if version < FIRST_ZSTD_VERSION && batch.compression().is_none() => {
+            Err((ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -144,7 +210,7 @@ fn sole_batch(bytes: &[u8], version: i16) -> Result<Batch<'_>, ErrorCode> {
         )) => return Err(ErrorCode::CORRUPT_MESSAGE),
         _ => return Err(ErrorCode::INVALID_RECORD),
     };
-    if batch.compression() == Some(Compression::Zstd) && version < FIRST_ZSTD_VERSION {
+    if version < FIRST_ZSTD_VERSION && matches!(batch.compression(), Some(Compression::Zstd) | None) {
         return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
     }
     match found.next() {

@@ -9,6 +9,7 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::records::{RejectedRecord, Rejection};
 use crate::partition::{Partition, TopicIdentity};
+use crate::request_log::LoggedRequest;
 
 /// Most parts that the room of a plan is kept for.
 const MOST_KEPT: usize = 4096;
@@ -84,6 +85,8 @@ pub(super) struct Request {
     pub transactional_id: Option<Box<str>>,
     /// Its topics, as positions in [`Plan::topics`].
     pub topics: Range<usize>,
+    /// Its entry in the request log.
+    pub logged: Option<Arc<LoggedRequest>>,
 }
 
 /// A topic of a request.

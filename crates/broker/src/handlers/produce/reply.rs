@@ -38,6 +38,9 @@ pub(super) fn later(request: &Request, plan: &Plan) -> Reply {
 
 fn silence(request: &Request, plan: &Plan) -> Result<(), Refusal> {
     let mut parts = plan.topics(request).iter().flat_map(|topic| &plan.parts[topic.parts.clone()]);
+    if let Some(logged) = &request.logged {
+        logged.responded(|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
+    }
     let failed = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced);
     failed.map_or(Ok(()), |part| Err(Refusal::SilentFailure(part.error.name())))
 }
@@ -45,7 +48,8 @@ fn silence(request: &Request, plan: &Plan) -> Result<(), Refusal> {
 fn put(request: &Request, plan: &Plan, out: &mut Outgoing) -> Result<(), Refusal> {
     let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
     let response = ProduceResponse { responses, ..Default::default() };
-    let header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);
+    let mut header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);
+    header.logged.clone_from(&request.logged);
     put_answer(&header, out, &response)?;
     response.recycle();
     Ok(())

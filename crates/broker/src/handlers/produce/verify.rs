@@ -78,7 +78,7 @@ fn begin(part: &mut Part, batch: &[u8], support: Support, now_ms: i64) -> Option
     }
 }
 
-/// Asks the coordinator once for all that begins with one request.
+/// Asks the coordinator once for all that begins with one request. Its batches were checked to have one producer.
 fn ask(
     request: &Request,
     topics: &[Topic],
@@ -94,9 +94,7 @@ fn ask(
     let names: Vec<(usize, &str)> = names.filter(|(at, _)| wanted.next_if_eq(at).is_some()).collect();
     let partitions: Vec<(Str<'_>, i32)> = names.iter().map(|(at, name)| ((*name).into(), parts[*at].index)).collect();
     let verified = coordinators.verify(&Begin { id, producer: *producer, support }, &partitions);
-    for ((at, own), error) in begun.iter().zip(verified) {
-        // Kafka takes all batches of a request for those of one producer.
-        let error = if own == producer { error } else { ErrorCode::INVALID_PRODUCER_ID_MAPPING };
+    for ((at, _), error) in begun.iter().zip(verified) {
         let message = match error {
             ErrorCode::NONE => continue,
             ErrorCode::INVALID_TXN_STATE => Some(NOT_ADDED),

@@ -72,6 +72,9 @@ async fn answer(plan: Arc<Mutex<Plan>>, request: usize, _claim: Rc<Claim>) -> Re
     while !plan.lock().await.settle(request) {
         waiting.changed().await;
     }
-    let plan = plan.lock().await;
-    reply::later(&plan.requests[request], &plan)
+    let mut plan = plan.lock().await;
+    let reply = reply::later(&plan.requests[request], &plan);
+    // The plan lives on until its last request is answered.
+    plan.requests[request].logged = None;
+    reply
 }

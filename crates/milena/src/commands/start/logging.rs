@@ -1,0 +1,84 @@
+//! The broker's log on standard output: its filter, and the escaping of its lines.
+
+use std::io::{self, Write};
+
+use anyhow::{Context, Result};
+use milena_broker::log_levels::{self, LogLevels};
+use tracing_subscriber::EnvFilter;
+
+/// Installs the subscriber, with the levels of `MILENA_LOG`. They can be changed while the broker runs.
+pub(super) fn init(directives: Option<&str>) -> Result<()> {
+    let (levels, filter) = filter(directives)?;
+    let builder = tracing_subscriber::fmt().with_target(false).log_internal_errors(false).with_writer(|| LogLine);
+    let builder = builder.with_env_filter(filter).with_filter_reloading();
+    let handle = builder.reload_handle();
+    builder.init();
+    log_levels::install(levels, move |directives| {
+        handle.reload(EnvFilter::new(directives)).expect("the global subscriber is never dropped");
+    });
+    Ok(())
+}
+
+fn filter(directives: Option<&str>) -> Result<(LogLevels, EnvFilter)> {
+    let directives = directives.filter(|directives| !directives.is_empty()).unwrap_or("info");
+    let levels = LogLevels::parse(directives);
+    let filter = EnvFilter::try_new(levels.directives()).with_context(|| {
+        format!("MILENA_LOG={directives}: expected a level, or module=level, separated by commas, such as milena_net=debug,info")
+    })?;
+    Ok((levels, filter))
+}
+
+/// Writes each buffer as one line of standard output; the subscriber passes a whole event at once. Text from clients
+/// therefore cannot forge a line or control the terminal, whichever message contains it.
+pub(super) struct LogLine;
+
+impl Write for LogLine {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        io::stdout().write_all(escaped(&String::from_utf8_lossy(bytes)).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
+/// The line with a newline at its end only. Control characters, line separators and controls of the text direction are
+/// written as in a Rust string.
+fn escaped(line: &str) -> String {
+    let mut out = String::with_capacity(line.len() + 1);
+    for c in line.strip_suffix('\n').unwrap_or(line).chars() {
+        if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            out.extend(c.escape_default());
+        } else {
+            out.push(c);
+        }
+    }
+    out + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_no_filter_of_log_lines_is_refused() {
+        let kafka = "WARN,kafka.network.RequestChannel$=DEBUG,kafka=FATAL";
+        for good in [None, Some(""), Some("debug"), Some("milena_net=debug,info"), Some("[span]=debug"), Some(kafka)] {
+            assert!(filter(good).is_ok(), "{good:?}");
+        }
+        for bad in ["foo=bar=x", "milena_net=loud"] {
+            let error = crate::failure::message(&filter(Some(bad)).unwrap_err());
+            assert!(error.starts_with(&format!("MILENA_LOG={bad}: expected a level")), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_control_characters_are_escaped() {
+        assert_eq!(
+            escaped("a\r\n\t\u{1b}[2J\u{9b}\u{2028}\u{202e}\n\n"),
+            r"a\r\n\t\u{1b}[2J\u{9b}\u{2028}\u{202e}\n".to_owned() + "\n"
+        );
+        assert_eq!(escaped("größe=\"日本\" a\\b\n"), "größe=\"日本\" a\\b\n");
+    }
+}
