@@ -1,5 +1,6 @@
 //! AddRaftVoter. v1: when the answer comes. A quorum of one takes in nobody: it has no connections to other controllers.
 
+use milena_controller::ApiError;
 use milena_net::Outgoing;
 use milena_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use milena_protocol::{ApiKey, ErrorCode};
@@ -15,8 +16,8 @@ pub const API: Api = Api::new(ApiKey::ADD_RAFT_VOTER, 0..=1, Handler::Now(handle
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
     let request: AddRaftVoterRequest<'_> = call.request()?;
-    let refused = refusal(&request, &services.node.cluster_id, &services.live.voting.load());
-    let (error_code, error_message) = (refused.0.0, Some(refused.1.into()));
+    let (code, message) = refusal(&request, &services.node.cluster_id, &services.live.voting.load());
+    let (error_code, error_message) = (code.0, ApiError::new(code, message).message);
     call.answer(out, &AddRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 

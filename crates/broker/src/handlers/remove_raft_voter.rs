@@ -1,5 +1,6 @@
 //! RemoveRaftVoter. The only voter stays one.
 
+use milena_controller::ApiError;
 use milena_net::Outgoing;
 use milena_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use milena_protocol::{ApiKey, ErrorCode};
@@ -17,8 +18,8 @@ pub(super) type Refused = (ErrorCode, String);
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
     let request: RemoveRaftVoterRequest<'_> = call.request()?;
-    let refused = refusal(&request, &services.node.cluster_id, &services.live.voting.load());
-    let (error_code, error_message) = (refused.0.0, Some(refused.1.into()));
+    let (code, message) = refusal(&request, &services.node.cluster_id, &services.live.voting.load());
+    let (error_code, error_message) = (code.0, ApiError::new(code, message).message);
     call.answer(out, &RemoveRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
