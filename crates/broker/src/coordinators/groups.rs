@@ -117,7 +117,7 @@ impl Metadata for Cluster {
     }
 
     fn assignors(&self) -> Vec<String> {
-        self.config.list("group.consumer.assignors").to_vec()
+        self.config.consumer_assignors()
     }
 
     fn group_config(&self, id: &str, name: &str) -> i64 {

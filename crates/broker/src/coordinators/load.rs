@@ -6,7 +6,7 @@ use std::time::Instant;
 use milena_coordinator::{LoadError, Loader};
 use milena_io::FileExt;
 use milena_log::LogError;
-use milena_records::{BatchError, batches};
+use milena_records::{AnyBatch, Batch, BatchError, Decompressor, RebuildError, any_batches};
 
 use super::coordinator::CoordinatorEngine;
 use super::shard::Shard;
@@ -24,6 +24,8 @@ enum Failure {
     Read(#[from] std::io::Error),
     #[error("the batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
+    #[error("the message at offset {offset}: {error}")]
+    Legacy { offset: i64, error: RebuildError },
     #[error(transparent)]
     Replay(#[from] LoadError),
     #[error("the coordinator has ended")]
@@ -57,7 +59,7 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>) -> Result<(Loader<E>, u64), Fail
     let partition = &shard.partition;
     let chunk = usize::try_from(shard.load_buffer_bytes()).unwrap_or(1);
     let mut loader = Loader::new(E::empty(), MAX_DECOMPRESSED_BYTES);
-    let mut buffer = Vec::new();
+    let (mut buffer, mut decompressor) = (Vec::new(), Decompressor::new(MAX_DECOMPRESSED_BYTES));
     let (mut offset, end, mut bytes) = {
         let log = partition.log();
         (log.log_start_offset(), log.log_end_offset(), 0)
@@ -70,7 +72,7 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>) -> Result<(Loader<E>, u64), Fail
         buffer.resize(slice.len, 0);
         slice.file.read_exact_at(&mut buffer, slice.position)?;
         let before = offset;
-        for batch in batches(&buffer) {
+        for batch in any_batches(&buffer) {
             // The last one of a piece may be cut; it comes again.
             let batch = match batch {
                 Ok(batch) => batch,
@@ -79,7 +81,7 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>) -> Result<(Loader<E>, u64), Fail
             };
             batch.verify_crc().map_err(|error| Failure::Batch { offset: batch.base_offset(), error })?;
             if batch.last_offset() >= offset {
-                loader.replay(&batch)?;
+                replay(&mut loader, &batch, &mut decompressor)?;
             }
             offset = batch.next_offset().max(offset);
             bytes += batch.size() as u64;
@@ -89,4 +91,20 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>) -> Result<(Loader<E>, u64), Fail
         }
     }
     Ok((loader, bytes))
+}
+
+/// Replays a batch. A message of format 0 or 1 is converted first.
+fn replay<E: CoordinatorEngine>(
+    loader: &mut Loader<E>,
+    batch: &AnyBatch<'_>,
+    decompressor: &mut Decompressor,
+) -> Result<(), Failure> {
+    match batch {
+        AnyBatch::Batch(batch) => Ok(loader.replay(batch)?),
+        AnyBatch::Legacy(message) => {
+            let offset = batch.last_offset();
+            let bytes = message.to_batch(decompressor).map_err(|error| Failure::Legacy { offset, error })?;
+            Ok(loader.replay(&Batch::parse(&bytes).expect("a batch that was just built"))?)
+        }
+    }
 }

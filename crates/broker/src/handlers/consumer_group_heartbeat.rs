@@ -24,7 +24,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
         return Answer::Now(Err(ErrorCode::UNSUPPORTED_VERSION)).send(call, replies, write);
     }
     let group = request.group_id.clone();
-    let client_host = format!("/{}", call.peer.remote.ip());
+    let client_host = format!("/{}", milena_net::address::java_text(call.peer.remote.ip()));
     let heartbeat = ConsumerHeartbeat {
         request,
         client_id: call.header.client_id.as_deref().unwrap_or_default(),

@@ -38,7 +38,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
         return Answer::Now(Ok(Reply::Join(refused))).send(call, replies, write);
     }
     let group = request.group_id.clone();
-    let client_host = format!("/{}", call.peer.remote.ip());
+    let client_host = format!("/{}", milena_net::address::java_text(call.peer.remote.ip()));
     let join = Join {
         request,
         client_id,
