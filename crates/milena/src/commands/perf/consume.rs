@@ -53,7 +53,8 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     run_client(&connection, async |client| {
         let mut known = client.consumer();
         super::super::check_known(&properties, "a consumer", |key, value| known.property(key, value))?;
-        let mut consumer = client.consumer().properties(connection.properties())?.build()?;
+        let mut consumer =
+            client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let partitions = partitions(client, &arguments.topics).await?;
         let mut ends = Ends::of(&mut consumer, &partitions).await?;
         let mut there = 0;

@@ -55,7 +55,8 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
             Ok(sends.property(key, value)? || reads.property(key, value)?)
         })?;
         let producer = client.producer().max_block(patience).properties(connection.properties())?.build()?;
-        let consumer = client.consumer().properties(connection.properties())?.build()?;
+        let consumer =
+            client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let trips = RoundTrips::begin(client, producer, consumer, &arguments.topic).await;
         let mut trips = trips.with_context(|| format!("topic {}", arguments.topic))?;
         let mut figures = Figures { latencies: Latencies::new(), progress: Progress::new(arguments.records) };
