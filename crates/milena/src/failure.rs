@@ -18,6 +18,7 @@ use milena_protocol::ErrorCode;
 use ErrorCode as E;
 
 use crate::holder;
+use crate::output::escape;
 
 /// A command line that makes no sense.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +29,11 @@ pub struct Usage(pub String);
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Missing(pub String);
+
+/// Independent errors, printed one per line.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.join("; "))]
+pub struct Several(pub Vec<String>);
 
 /// An error about the command line, from a format string and its arguments.
 macro_rules! usage {
@@ -81,10 +87,14 @@ fn client_error(error: &anyhow::Error) -> Option<&Error> {
 
 /// The error for people: the causes in one line, and what to do in the next.
 pub fn text(error: &anyhow::Error) -> String {
-    let mut text = format!("milena: {}\n", message(error));
+    let line = |message: &String| format!("milena: {}\n", escape(message));
+    let mut text = match error.downcast_ref() {
+        Some(Several(messages)) => messages.iter().map(line).collect(),
+        None => line(&message(error)),
+    };
     let of_client = || client_error(error).and_then(advice).map(str::to_owned);
     if let Some(advice) = of_client().or_else(|| advice_on_this_machine(error)) {
-        text += &format!("  {advice}\n");
+        text += &format!("  {}\n", escape(&advice));
     }
     text
 }
@@ -201,5 +211,15 @@ mod tests {
         let lock = std::fs::File::create(dir.path().join(".lock")).unwrap();
         assert_eq!(holder::holder(dir.path()), None);
         drop(lock);
+    }
+
+    #[test]
+    fn each_error_takes_one_line() {
+        assert_eq!(
+            text(&Any::msg("a\nmilena: b").context("group \x1b[2J")),
+            "milena: group \\u001b[2J: a\\nmilena: b\n"
+        );
+        let several = Several(vec!["a\n".to_owned(), "b".to_owned()]);
+        assert_eq!(text(&several.into()), "milena: a\\n\nmilena: b\n");
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod json;
 pub mod lines;
+pub mod text;
 
 use std::borrow::Cow;
 
@@ -79,6 +80,12 @@ impl Sink {
             Self::Transaction(transaction) => transaction.send(record).await,
         }
     }
+}
+
+/// The producer's `max.request.size`, which no record can exceed.
+pub fn max_request_size<'p>(properties: impl Iterator<Item = (&'p str, &'p str)>) -> usize {
+    let given = properties.filter(|(key, _)| *key == "max.request.size").last();
+    given.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(1 << 20)
 }
 
 /// Text in which `\t`, `\n`, `\r`, `\0`, `\\` and `\x1f` stand for the characters that they name. Any other backslash is

@@ -6,12 +6,14 @@ use std::io::{self, Write};
 use serde_json::Value;
 use serde_json::ser::{CharEscape, Formatter, Serializer};
 
+use crate::output::escape;
+
 /// A number that may be missing.
 pub fn optional_long(value: Option<i64>) -> String {
     value.map_or_else(|| "OptionalLong.empty".to_owned(), |value| format!("OptionalLong[{value}]"))
 }
 
-/// JSON in one line.
+/// JSON in one line, without characters that a terminal acts on.
 pub fn json(value: &Value) -> String {
     let mut out = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut out, Jackson);
@@ -19,7 +21,7 @@ pub fn json(value: &Value) -> String {
     if serde::Serialize::serialize(value, &mut serializer).is_err() {
         out.clear();
     }
-    String::from_utf8(out).unwrap_or_default()
+    escape(&String::from_utf8_lossy(&out)).into_owned()
 }
 
 /// How Jackson differs from others: capital letters in `\u001F`, and Java's text of floating point numbers.
@@ -80,6 +82,7 @@ mod tests {
     fn numbers_and_control_characters_are_written_as_by_java() {
         let value = json!({"b": [1e7, 1.5e-4, 50000.0, 123456789.5, -0.0, f64::from_bits(1)], "a": "\u{1f}\n\"é/"});
         assert_eq!(json(&value), r#"{"b":[1.0E7,1.5E-4,50000.0,1.234567895E8,-0.0,4.9E-324],"a":"\u001F\n\"é/"}"#);
+        assert_eq!(json(&json!("\u{9b}\u{202e}")), r#""\u009b\u202e""#);
     }
 
     #[test]

@@ -36,6 +36,7 @@ mod transactions;
 mod verifiable_producer;
 
 use std::borrow::Cow;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -44,7 +45,7 @@ use milena_io::{Clock, RealClock};
 
 use self::options::{Flag, Misuse, Options};
 use crate::connect::{self, Connection, Properties, properties_in};
-use crate::output::{print, print_error};
+use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
 
 /// The version of Kafka whose tools these are.
@@ -116,11 +117,28 @@ struct Thrown {
     message: String,
     /// Whether it comes out of an admin client's future, within the future's own exception.
     of_future: bool,
+    /// The input file and line that caused it.
+    location: Option<String>,
 }
 
 impl Thrown {
-    fn new(class: &'static str, message: impl Into<String>) -> Self {
-        Self { class: Cow::Borrowed(class), message: message.into(), of_future: false }
+    /// Escapes the message, which may quote names and values.
+    fn new(class: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
+        Self { class: class.into(), message: escape(&message.into()).into_owned(), of_future: false, location: None }
+    }
+
+    /// With a message whose line feeds and tabs are meant.
+    fn with_layout(class: &'static str, message: String) -> Self {
+        Self { message, ..Self::new(class, "") }
+    }
+
+    fn at(self, location: String) -> Self {
+        Self { location: Some(location), ..self }
+    }
+
+    /// As the cause of a `RuntimeException`.
+    fn wrapped(self) -> Self {
+        Self { message: self.text(), class: java::RUNTIME.into(), ..self }
     }
 
     /// An argument that makes no sense.
@@ -209,6 +227,15 @@ fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Prop
     Ok(properties)
 }
 
+/// The entries of a properties file that is not a client's, and whose references to config providers stay as they are.
+fn literal_properties(path: &str) -> Result<Properties, Thrown> {
+    let entries = milena_config::properties::read(Path::new(path)).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => Thrown::new(java::NO_SUCH_FILE, path),
+        _ => Thrown::new(java::IO_EXCEPTION, format!("{path}: {error}")),
+    })?;
+    Ok(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
+}
+
 /// `key=value`, each; a value that is missing is empty.
 fn pairs(texts: &[&str]) -> Properties {
     let pair = |text: &&str| {
@@ -254,7 +281,15 @@ fn end(outcome: Result<(), Ended>, flags: &[Flag], thrown: impl FnOnce(Thrown) -
             print(&format!("{VERSION}\n"));
             ExitCode::SUCCESS
         }
-        Err(Ended::Thrown(exception)) => thrown(exception).into(),
+        Err(Ended::Thrown(mut exception)) => {
+            let location = exception.location.take();
+            let code = thrown(exception);
+            // In place of Java's stack trace, so that Kafka's message stays as scripts know it.
+            if let Some(location) = location {
+                print_error(&format!("\tat {}\n", escape(&location)));
+            }
+            code.into()
+        }
         Err(Ended::Stopped(signal)) => signal.code().into(),
     }
 }

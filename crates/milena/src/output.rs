@@ -3,10 +3,17 @@
 //! A command hands over rows of JSON values under named columns, or one value; the three forms say the same. Keys and
 //! types of JSON and YAML are stable; the table may change.
 
-use std::fmt::Write as _;
+mod escape;
+mod yaml;
+
 use std::io::{self, IsTerminal, Write as _};
 
+use comfy_table::CellAlignment;
 use serde_json::{Map, Value};
+
+use self::escape::escape_except_layout;
+pub use self::escape::{Cell, column_width, escape};
+use self::yaml::yaml;
 
 /// How to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -73,46 +80,37 @@ impl Table {
 
     /// The columns, as wide as their widest value; numbers are on the right. Ends with a line feed.
     pub fn text(&self, colours: bool) -> String {
-        let cells: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(plain).collect()).collect();
-        let right = |column: usize| {
-            !self.rows.is_empty() && self.rows.iter().all(|row| row[column].is_number() || row[column].is_null())
-        };
-        let width = |column: usize| {
-            let cells = cells.iter().map(|row| row[column].chars().count());
-            cells.chain([self.columns[column].len()]).max().unwrap_or(0)
-        };
-        let shape: Vec<(usize, bool)> = (0..self.shown).map(|column| (width(column), right(column))).collect();
-        let headings: Vec<String> = self.columns.iter().map(|name| name.replace('_', "-").to_uppercase()).collect();
-        let heading = line(&headings, &shape);
-        let mut text = if colours { format!("\x1b[1m{heading}\x1b[0m\n") } else { format!("{heading}\n") };
-        for row in &cells {
-            text += &line(row, &shape);
-            text.push('\n');
+        let mut table = comfy_table::Table::new();
+        table.load_style(comfy_table::presets::NOTHING);
+        table.set_header(self.columns[..self.shown].iter().map(|name| name.replace('_', "-").to_uppercase()));
+        table.add_rows(self.rows.iter().map(|row| row[..self.shown].iter().map(plain)));
+        for (index, column) in table.column_iter_mut().enumerate() {
+            column.set_padding((0, 2));
+            if self.rows.iter().all(|row| row[index].is_number() || row[index].is_null()) {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
         }
-        text
+        let line = |(index, line): (usize, String)| match line.trim_end() {
+            heading if colours && index == 0 => format!("\x1b[1m{heading}\x1b[0m\n"),
+            line => format!("{line}\n"),
+        };
+        table.lines().enumerate().map(line).collect()
     }
 }
 
-/// Cells beside each other, two spaces between them, nothing behind the last.
-fn line(cells: &[String], shape: &[(usize, bool)]) -> String {
-    let mut text = String::new();
-    for (cell, (width, right)) in cells.iter().zip(shape) {
-        let _ = if *right { write!(text, "{cell:>width$}  ") } else { write!(text, "{cell:<width$}  ") };
-    }
-    text.trim_end().to_owned()
-}
-
-/// A value without quotes; what is absent is a dash, a list has commas.
+/// A value without quotes, escaped; what is absent is a dash, a list has commas.
 fn plain(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => escape(text).into_owned(),
         Value::Array(items) if items.is_empty() => "-".to_owned(),
         Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(","),
-        Value::Object(fields) => {
-            fields.iter().map(|(name, value)| format!("{name}={}", plain(value))).collect::<Vec<_>>().join(",")
-        }
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, value)| format!("{}={}", escape(name), plain(value)))
+            .collect::<Vec<_>>()
+            .join(","),
         other => other.to_string(),
     }
 }
@@ -132,7 +130,7 @@ impl Output {
     /// Prints a table, or its rows for programs.
     pub fn table(self, table: &Table) {
         match self.format {
-            Format::Table => print(&table.text(self.colours)),
+            Format::Table => print_raw(&table.text(self.colours)),
             _ => self.value(&table.value()),
         }
     }
@@ -150,7 +148,7 @@ impl Output {
     /// A line for people, who do not see JSON.
     pub fn note(self, line: &str) {
         if self.is_table() {
-            print(&format!("{line}\n"));
+            print(&format!("{}\n", escape(line)));
         }
     }
 }
@@ -161,8 +159,18 @@ fn names_and_values(fields: &Map<String, Value>) -> String {
     fields.iter().map(|(name, value)| format!("{:<width$}  {}\n", name.replace('_', " "), plain(value))).collect()
 }
 
-/// Text on standard output. Where nobody reads it any more there is nothing to say; where it does not fit, the process ends.
+/// Text on standard output, escaped except for line feeds and tabs. Callers [`escape`] names and values that may hold those.
 pub fn print(text: &str) {
+    print_raw(&escape_except_layout(text));
+}
+
+/// Text that a program must read back unchanged. It is escaped only for a terminal.
+pub fn print_data(text: &str) {
+    if io::stdout().is_terminal() { print(text) } else { print_raw(text) }
+}
+
+/// A closed pipe is ignored; any other write error ends the process.
+fn print_raw(text: &str) {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -173,65 +181,9 @@ pub fn print(text: &str) {
     }
 }
 
-/// Text on standard error.
+/// As [`print`], on standard error.
 pub fn print_error(text: &str) {
-    let _ = io::stderr().lock().write_all(text.as_bytes());
-}
-
-/// The value as a YAML document.
-fn yaml(value: &Value) -> String {
-    let mut text = String::new();
-    block(value, 0, &mut text);
-    text
-}
-
-/// A value that stands on lines of its own, indented by so many spaces.
-fn block(value: &Value, indent: usize, text: &mut String) {
-    match value {
-        Value::Array(items) if !items.is_empty() => {
-            for item in items {
-                let start = text.len();
-                block(item, indent + 2, text);
-                // The item's first line begins with a dash in place of two of its spaces.
-                text.replace_range(start + indent..=start + indent, "-");
-            }
-        }
-        Value::Object(fields) if !fields.is_empty() => {
-            for (name, value) in fields {
-                let _ = write!(text, "{:indent$}{}:", "", scalar(&Value::String(name.clone())));
-                if is_block(value) {
-                    text.push('\n');
-                    block(value, indent + 2, text);
-                } else {
-                    let _ = writeln!(text, " {}", scalar(value));
-                }
-            }
-        }
-        other => {
-            let _ = writeln!(text, "{:indent$}{}", "", scalar(other));
-        }
-    }
-}
-
-fn is_block(value: &Value) -> bool {
-    match value {
-        Value::Array(items) => !items.is_empty(),
-        Value::Object(fields) => !fields.is_empty(),
-        _ => false,
-    }
-}
-
-/// A value on one line. JSON is YAML; only text that cannot be taken for anything else goes without its quotes.
-fn scalar(value: &Value) -> String {
-    let Value::String(text) = value else { return value.to_string() };
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/');
-    let reserved = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
-    let begins = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_' || c == '/');
-    if begins && text.chars().all(is_plain) && !reserved.contains(&text.to_ascii_lowercase().as_str()) {
-        text.clone()
-    } else {
-        value.to_string()
-    }
+    let _ = io::stderr().lock().write_all(escape_except_layout(text).as_bytes());
 }
 
 #[cfg(test)]
@@ -265,12 +217,18 @@ mod tests {
     }
 
     #[test]
-    fn yaml_is_quoted_where_it_could_be_taken_for_something_else() {
-        let value = json!([{ "name": "a.b-c", "n": 1, "nested": { "x": [1, "no", "1.5", ""], "y": [] } }, "z: \n", {}]);
-        let expected = "- name: a.b-c\n  \"n\": 1\n  nested:\n    x:\n      - 1\n      - \"no\"\n      - \"1.5\"\n      - \"\"\n    \
-            \"y\": []\n- \"z: \\n\"\n- {}\n";
-        assert_eq!(yaml(&value), expected);
-        assert_eq!(yaml(&json!([])), "[]\n");
+    fn cells_are_escaped_and_wide_characters_align() {
+        let mut table = Table::new(["group", "lag"]);
+        table.row([json!("注文注文"), json!(1)]);
+        table.row([json!(["a\n\x1b"]), json!(20)]);
+        assert_eq!(table.text(false), "GROUP      LAG\n注文注文     1\na\\n\\u001b   20\n");
+    }
+
+    #[test]
+    fn the_longest_name_loses_no_character() {
+        let mut table = Table::new(["group", "state"]);
+        table.row([json!("\x07".repeat(32_767)), json!("Empty")]);
+        assert_eq!(table.text(false).matches('7').count(), 32_767);
     }
 
     #[test]

@@ -12,7 +12,9 @@ use regex_lite::Regex;
 use crate::connect::{self, run_client};
 use crate::failure::usage;
 use crate::input::lines::Layout;
-use crate::input::{Sink, unescape};
+use crate::input::text::Mode;
+use crate::input::{Sink, max_request_size, unescape};
+use crate::settings::warn;
 use job::{Defaults, Job, Reading};
 
 const EXAMPLES: &str = "\
@@ -49,7 +51,7 @@ pub struct Arguments {
     /// What stands for a key or a value that is null
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
-    /// Makes the whole content of a file one record's value, instead of standard input; can be given many times
+    /// Makes the whole content of a file one record's value, byte for byte; - is standard input; can be given many times
     #[arg(long, short, value_name = "FILE")]
     file: Vec<PathBuf>,
     /// The key of every record that does not have its own
@@ -74,9 +76,11 @@ pub struct Arguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 enum Format {
-    /// One record a line, as text.
+    /// One record a line, as text: without a byte order mark or the CR of CRLF, and UTF-16 converted to UTF-8.
     #[default]
     Lines,
+    /// One record a line, byte for byte up to the line feed.
+    Raw,
     /// One JSON object a line.
     Json,
 }
@@ -107,7 +111,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             false => Sink::Producer(producer.clone()),
         };
         let defaults = Defaults { key: arguments.key.as_deref(), headers: &headers, partition: arguments.partition };
-        let job = Job::new(&topic, defaults, &producer, sink)?;
+        let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
         let outcome = arguments.read(&job).await;
         let ended = job.close(arguments.at.output(), outcome).await;
         // What was sent has its end already.
@@ -119,6 +123,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 impl Arguments {
     async fn read(&self, job: &Job<'_>) -> Result<()> {
         if !self.file.is_empty() {
+            if self.format == Format::Json || self.key_separator.is_some() || self.headers_delimiter.is_some() {
+                warn("--file sends each file as one value, unparsed; use `< FILE` for one record a line");
+            }
             return job.files(&self.file).await;
         }
         let reading = match self.format {
@@ -126,7 +133,8 @@ impl Arguments {
                 return Err(usage!("--format json: key and headers are in the objects; there are no separators"));
             }
             Format::Json => Reading::Json,
-            Format::Lines => Reading::Lines(self.layout()?),
+            Format::Lines => Reading::Lines(self.layout()?, Mode::Text),
+            Format::Raw => Reading::Lines(self.layout()?, Mode::Raw),
         };
         job.standard_input(&reading).await
     }

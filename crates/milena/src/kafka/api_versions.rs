@@ -8,7 +8,7 @@ use milena_protocol::{api_info, apis};
 
 use super::options::Flag;
 use super::{Ended, ask, end, java, need, read};
-use crate::output::{print, print_error};
+use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to retrieve broker version information.";
 
@@ -40,7 +40,7 @@ pub async fn print_all(admin: &Admin) -> Result<(), Ended> {
             Ok(served) => versions(&served),
             Err(error) => format!("ERROR: {}", java::thrown(&error).text()),
         };
-        print(&format!("{} -> {told}\n", node(&broker)));
+        print(&format!("{} -> {told}\n", escape(&node(&broker))));
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::{Ended, Thrown, api_versions, connection};
 use crate::connect;
-use crate::output::{print, print_error};
+use crate::output::{Cell, column_width, escape, print, print_error};
 
 const SERVER: Flag =
     Flag::value("bootstrap-server", "A list of host/port pairs to use for establishing the connection.").short("b");
@@ -64,7 +64,7 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
     let file = options.value("command-config")?.or(options.value("config")?);
     connect::run(&connection(options, file)?, async |admin| match command {
         "cluster-id" => {
-            print(&format!("Cluster ID: {}\n", admin.describe_cluster().await?.id));
+            print(&format!("Cluster ID: {}\n", escape(&admin.describe_cluster().await?.id)));
             Ok(())
         }
         "unregister" => unregistered("Broker", id, admin.unregister_broker(id).await),
@@ -99,12 +99,11 @@ fn unregistered(what: &str, id: i32, outcome: Result<(), Error>) -> Result<(), E
 
 /// Brokers with their state, or controllers, which have none.
 fn endpoints(nodes: &[BrokerDescription], controllers: bool) -> String {
-    let widest =
-        |least: usize, cell: fn(&BrokerDescription) -> usize| nodes.iter().map(cell).max().unwrap_or(0).max(least);
-    let host_width = widest(9, |node| node.host.chars().count());
-    let rack_width = widest(10, |node| node.rack.as_ref().map_or(4, |rack| rack.chars().count()));
+    let host_width = column_width(9, nodes.iter().map(|node| &*node.host));
+    let rack_width = column_width(10, nodes.iter().filter_map(|node| node.rack.as_deref()));
     let mut text = String::new();
     let mut line = |id: &str, host: &str, port: &str, rack: &str, state: &str, kind: &str| {
+        let (host, rack) = (Cell(host), Cell(rack));
         let state = if controllers { String::new() } else { format!("{state:<10} ") };
         let _ = writeln!(text, "{id:<10} {host:<host_width$} {port:<10} {rack:<rack_width$} {state}{kind:<15}");
     };

@@ -5,11 +5,10 @@ use std::process::ExitCode;
 
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ResourceType};
 use milena_client::{Admin, Error};
-use milena_config::properties;
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, read, refuse};
-use crate::output::{print, print_error};
+use super::{Ended, Thrown, ask, end, java, literal_properties, read, refuse};
+use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
                      client-metrics or group";
@@ -74,7 +73,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
         } else {
             let line = arguments.join(" ");
             let (_, text) = thrown.caught();
-            print_error(&format!("Error while executing config command with args '{line}'\n{text}\n"));
+            print_error(&format!("Error while executing config command with args '{}'\n{text}\n", escape(&line)));
         }
         1
     })
@@ -229,9 +228,7 @@ fn check_names(options: &Options, entity: &Entity) -> Result<(), Ended> {
 fn added(options: &Options) -> Result<BTreeMap<String, String>, Ended> {
     let mut added = BTreeMap::new();
     if let Some(path) = options.value("add-config-file")? {
-        let text = std::fs::read_to_string(path).map_err(|_| Thrown::new(java::NO_SUCH_FILE, path))?;
-        let properties = properties::parse(&text).map_err(|error| Thrown::argument(error.to_string()))?;
-        added.extend(properties.into_iter().map(|property| (property.name, property.value)));
+        added.extend(literal_properties(path)?);
     }
     if let Some(text) = options.value("add-config")? {
         added.extend(pairs(text)?);
@@ -319,7 +316,7 @@ async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: Resou
     let asked = match entity.names.first() {
         Some(name) => {
             if !all && !name.is_empty() && !names(admin, kind).await?.contains(name) {
-                let singular = entity.singular();
+                let (singular, name) = (entity.singular(), escape(name));
                 print(&format!("The {singular} '{name}' doesn't exist and doesn't have dynamic config.\n"));
                 return Ok(());
             }
@@ -338,7 +335,7 @@ async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: Resou
             format!("Default configs for {} in the cluster are:\n", entity.kind())
         } else {
             let which = if all { "All" } else { "Dynamic" };
-            format!("{which} configs for {} {name} are:\n", entity.singular())
+            format!("{which} configs for {} {} are:\n", entity.singular(), escape(&name))
         };
         let lines: String = entries(admin, kind, &name, all).await?.iter().map(line).collect();
         print(&(text + &lines));
@@ -355,10 +352,10 @@ fn line(entry: &ConfigEntry) -> String {
         .collect();
     format!(
         "  {}={} sensitive={} synonyms={{{}}}\n",
-        entry.name,
-        value(&entry.value),
+        escape(&entry.name),
+        escape(&value(&entry.value)),
         entry.sensitive,
-        synonyms.join(", ")
+        escape(&synonyms.join(", "))
     )
 }
 
@@ -390,7 +387,7 @@ async fn alter(
     if name.is_empty() {
         print(&format!("Completed updating default config for {} in the cluster.\n", entity.kind()));
     } else {
-        print(&format!("Completed updating config for {} {name}.\n", entity.singular()));
+        print(&format!("Completed updating config for {} {}.\n", entity.singular(), escape(&name)));
     }
     Ok(())
 }

@@ -3,14 +3,13 @@
 mod formatter;
 mod reader;
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use super::options::{Flag, Options};
-use super::{Ended, end, java, need, one_of, pairs, properties, read_with};
-use crate::connect::{Connection, Properties, properties_in, run_client};
-use crate::output::{print, print_error};
+use super::{Ended, end, java, literal_properties, need, one_of, pairs, properties, read_with};
+use crate::connect::{Connection, Properties, run_client};
+use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
 use formatter::Formatter;
 use reader::{Reader, Wanted};
@@ -149,7 +148,7 @@ fn check_group(options: &Options, properties: &Properties) -> Result<(), Ended> 
         }
         [_] => Ok(()),
         _ => {
-            let ids = groups.iter().map(|id| format!("'{id}'")).collect::<Vec<_>>().join(", ");
+            let ids = groups.iter().map(|id| format!("'{}'", escape(id))).collect::<Vec<_>>().join(", ");
             Err(Ended::Usage(format!(
                 "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
                  '--consumer.config') do not match. Detected group ids: {ids}"
@@ -187,7 +186,7 @@ fn formatter(options: &Options) -> Result<Formatter, Ended> {
     }
     let mut properties = Properties::new();
     if let Some(path) = options.value("formatter-config")? {
-        properties.extend(properties_in(Path::new(path)).map_err(|error| java::config(&error))?);
+        properties.extend(literal_properties(path)?);
     }
     for (option, key) in [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")] {
         properties.extend(options.value(option)?.map(|class| (key.to_owned(), class.to_owned())));

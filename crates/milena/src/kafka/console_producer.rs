@@ -5,15 +5,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use milena_client::{Error, Producer};
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::line_reader;
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, check_servers, end, java, need, properties, read_with};
+use super::{Ended, Thrown, check_servers, end, java, literal_properties, need, properties, read_with};
 use crate::connect::{Connection, Properties, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::input::lines::Layout;
-use crate::input::{Draft, Sink};
+use crate::input::text::{self, LineReader, Mode};
+use crate::input::{Draft, Sink, max_request_size};
 use crate::output::{print, print_error};
 use crate::signal::Signal;
 
@@ -51,8 +51,6 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// Bytes that are read at once.
-const CHUNK: usize = 256 << 10;
 /// How long the end of a producer is waited for whose records have theirs.
 const CLOSING: Duration = Duration::from_secs(1);
 
@@ -105,7 +103,8 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     run_client(&connection, async |client| {
         let producer = client.producer().properties(connection.properties())?.build()?;
         let sink = Sink::Producer(producer.clone());
-        let console = Console { sink, topic, layout, sync: options.has("sync"), waiting: Deliveries::new() };
+        let max_line = text::MAX_BYTES.max(max_request_size(connection.properties()));
+        let console = Console { sink, topic, layout, max_line, sync: options.has("sync"), waiting: Deliveries::new() };
         let outcome = console.all_lines(&producer).await;
         producer.close(CLOSING).await;
         outcome
@@ -130,7 +129,8 @@ fn check_deprecated(options: &Options) -> Result<(), Ended> {
 }
 
 fn reader_properties(options: &Options) -> Result<Properties, Ended> {
-    properties(options, &["reader-config"], &["reader-property", "property"])
+    let file = options.value("reader-config")?.map(literal_properties).transpose()?.unwrap_or_default();
+    Ok([file, properties(options, &[], &["reader-property", "property"])?].concat())
 }
 
 /// The producer's settings: an option wins over a setting, and a setting over the option's default.
@@ -164,6 +164,7 @@ struct Console<'c> {
     sink: Sink,
     topic: &'c str,
     layout: Layout,
+    max_line: usize,
     /// Whether each record is waited for.
     sync: bool,
     waiting: Deliveries<Sizes>,
@@ -191,22 +192,22 @@ impl Console<'_> {
 
     async fn lines(&self) -> Result<(), Ended> {
         let prompt = stdin().is_terminal() && stdout().is_terminal();
-        let mut input = BufReader::with_capacity(CHUNK, tokio::io::stdin());
-        let (mut bytes, mut number) = (Vec::new(), 0);
+        let mut input = LineReader::new(tokio::io::stdin(), Mode::Text, self.max_line);
+        let mut number = 0;
         loop {
             if prompt {
                 print(">");
             }
-            bytes.clear();
-            let length = input.read_until(b'\n', &mut bytes).await;
-            let length = length.map_err(|error| Thrown::new(java::KAFKA_EXCEPTION, error.to_string()))?;
-            if length == 0 {
-                return Ok(());
-            }
-            for line in line_reader::lines(&String::from_utf8_lossy(&bytes)) {
-                number += 1;
-                let draft = self.layout.read(line.as_bytes());
-                self.send(draft.map_err(|flaw| line_reader::thrown(flaw, &self.layout, line, number))?).await?;
+            let block = input.next_block().await;
+            let block =
+                block.map_err(|error| Thrown::new(java::KAFKA_EXCEPTION, format!("standard input: {error}")))?;
+            let Some(block) = block else { return Ok(()) };
+            for (_, bytes) in block.lines() {
+                for line in line_reader::lines(&String::from_utf8_lossy(bytes)) {
+                    number += 1;
+                    let draft = self.layout.read(line.as_bytes());
+                    self.send(draft.map_err(|flaw| line_reader::thrown(flaw, &self.layout, line, number))?).await?;
+                }
             }
         }
     }

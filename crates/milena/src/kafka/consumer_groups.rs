@@ -1,6 +1,7 @@
 //! kafka-consumer-groups. Here are its options and actions; what a description looks like and how offsets are reset lie below.
 
 mod describe;
+mod offsets_csv;
 mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use milena_protocol::ErrorCode;
 use super::options::{Flag, Misuse, Options};
 use super::{Ended, Thrown, connection, end, java, need, read, refuse};
 use crate::connect;
-use crate::output::{print, print_error};
+use crate::output::{Cell, column_width, escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, \
                      or reset consumer group offsets.";
@@ -190,12 +191,12 @@ async fn list(admin: &Admin, options: &Options) -> Result<(), Ended> {
 
 fn listing(groups: &[GroupListing], with_type: bool, with_state: bool) -> String {
     if !with_type && !with_state {
-        return groups.iter().map(|group| format!("{}\n", group.id)).collect();
+        return groups.iter().map(|group| format!("{}\n", escape(&group.id))).collect();
     }
-    let width = groups.iter().map(|group| group.id.chars().count()).max().unwrap_or(0).max(15) + 10;
+    let width = column_width(15, groups.iter().map(|group| &*group.id)) + 10;
     let mut text = String::new();
     let mut line = |id: &str, kind: &str, state: &str| {
-        let _ = write!(text, "{id:<width$}");
+        let _ = write!(text, "{:<width$}", Cell(id));
         if with_type {
             let _ = write!(text, " {kind:<20}");
         }
@@ -216,6 +217,7 @@ async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
     let groups = chosen(admin, options).await?;
     let (mut deleted, mut failed) = (Vec::new(), String::new());
     for (group, outcome) in admin.delete_groups(&groups).await? {
+        let group = escape(&group);
         match outcome {
             Ok(()) => deleted.push(format!("'{group}'")),
             Err(error) => {
@@ -273,7 +275,7 @@ async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), Ended> {
 
 fn deleted_offsets(group: &str, failed: Option<ErrorCode>, results: &Deleted) -> String {
     let mut text = match failed {
-        None => format!("Request succeeded for deleting offsets from group {group}.\n"),
+        None => format!("Request succeeded for deleting offsets from group {}.\n", escape(group)),
         Some(
             code @ (ErrorCode::INVALID_GROUP_ID
             | ErrorCode::GROUP_ID_NOT_FOUND
@@ -287,9 +289,9 @@ fn deleted_offsets(group: &str, failed: Option<ErrorCode>, results: &Deleted) ->
         ) => "\nError: Encountered some partition-level error, see the follow-up details.\n".to_owned(),
         Some(code) => format!("\nError: Encountered some unknown error: {}\n", code.name()),
     };
-    let width = results.keys().map(|partition| partition.topic.chars().count()).max().unwrap_or(0).max(15);
+    let width = column_width(15, results.keys().map(|partition| &*partition.topic));
     let mut line = |topic: &str, partition: &str, status: &str| {
-        let _ = write!(text, "\n{topic:<width$} {partition:<10} {status:<15}");
+        let _ = write!(text, "\n{:<width$} {partition:<10} {status:<15}", Cell(topic));
     };
     line("TOPIC", "PARTITION", "STATUS");
     let mut results: Vec<_> = results.iter().collect();

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use milena_client::admin::TopicPartition;
-use serde_json::Value;
 
+use super::json::JsonFile;
 use super::options::Flag;
 use super::{Ended, Thrown, ask, end, java, need, read};
 use crate::output::{print, print_error};
@@ -26,7 +26,7 @@ const FLAGS: &[Flag] = &[
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
     end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("Exception in thread \"main\" {}\n", thrown.text()));
+        print_error(&format!("{}\n{}\n", thrown.message, thrown.text()));
         1
     })
 }
@@ -35,8 +35,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     let options = read(FLAGS, ABOUT, arguments)?;
     need(&options, &["bootstrap-server", "offset-json-file"])?;
     let file = options.value("offset-json-file")?.unwrap_or_default();
-    let text = std::fs::read_to_string(file).map_err(|_| Thrown::new(java::NO_SUCH_FILE, file))?;
-    let wanted = parse(&text)?;
+    let wanted = parse(&JsonFile::read(file)?)?;
     ask(&options, async |admin| {
         print("Executing records delete operation\n");
         let outcomes = admin.delete_records(wanted).await;
@@ -51,31 +50,25 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     })
 }
 
-fn parse(text: &str) -> Result<Vec<(TopicPartition, i64)>, Thrown> {
-    let bad = |message: &str| Thrown::new(java::ADMIN_OPERATION, message);
-    let json: Value = serde_json::from_str(text).map_err(|_| bad("The input string is not a valid JSON"))?;
-    match json.get("version").map_or(Some(1), Value::as_i64) {
-        Some(1) => {}
-        other => return Err(bad(&format!("Not supported version field value {}", other.unwrap_or_default()))),
-    }
-    let partitions = json.get("partitions").ok_or_else(|| bad("Missing partitions field"))?;
+fn parse(file: &JsonFile) -> Result<Vec<(TopicPartition, i64)>, Thrown> {
+    let root = file.root(|_| "The input string is not a valid JSON".to_owned())?;
+    let object = root.object()?;
+    object.check_version()?;
+    let partitions = object.get("partitions");
+    let partitions = partitions.ok_or_else(|| root.error(java::TOOL_OPERATION, "Missing partitions field"))?;
     let mut wanted = BTreeMap::new();
-    let mut twice = Vec::new();
-    for entry in partitions.as_array().into_iter().flatten() {
-        let field = |name: &str| entry.get(name).ok_or_else(|| bad(&format!("No such field exists: `{name}`")));
-        let topic = field("topic")?.as_str().ok_or_else(|| bad("topic is not a string"))?;
-        let partition = field("partition")?.as_i64().and_then(|number| i32::try_from(number).ok());
-        let partition = TopicPartition::new(topic, partition.ok_or_else(|| bad("partition is not a number"))?);
-        let offset = field("offset")?.as_i64().ok_or_else(|| bad("offset is not a number"))?;
-        if wanted.insert(partition.clone(), offset).is_some() {
+    let (mut twice, mut first_duplicate) = (Vec::new(), None);
+    for entry in partitions.array()? {
+        let fields = entry.object()?;
+        let partition = TopicPartition::new(fields.need("topic")?.text()?, fields.need("partition")?.int()?);
+        if wanted.insert(partition.clone(), fields.need("offset")?.long()?).is_some() {
             twice.push(partition.to_string());
+            first_duplicate.get_or_insert(entry);
         }
     }
-    if twice.is_empty() {
-        return Ok(wanted.into_iter().collect());
-    }
+    let Some(entry) = first_duplicate else { return Ok(wanted.into_iter().collect()) };
     let message = format!("Offset json file contains duplicate topic partitions: {}", twice.join(","));
-    Err(Thrown::new(java::ADMIN_COMMAND_FAILED, message))
+    Err(entry.error(java::ADMIN_COMMAND_FAILED, message))
 }
 
 #[cfg(test)]
@@ -84,12 +77,14 @@ mod tests {
 
     #[test]
     fn a_file_names_offsets_of_partitions() {
+        let parse = |text| parse(&JsonFile::of(text));
         let parsed = parse(r#"{"partitions":[{"topic":"a","partition":1,"offset":7}],"version":1}"#);
         assert_eq!(parsed, Ok(vec![(TopicPartition::new("a", 1), 7)]));
         let message = |text| parse(text).unwrap_err().message;
         assert_eq!(message("nothing"), "The input string is not a valid JSON");
         assert_eq!(message(r#"{"version":2}"#), "Not supported version field value 2");
         assert_eq!(message("{}"), "Missing partitions field");
+        assert_eq!(message(r#"{"partitions":{}}"#), "Expected JSON array, received {}");
         let twice = r#"{"partitions":[{"topic":"a","partition":1,"offset":7},{"topic":"a","partition":1,"offset":8}]}"#;
         assert_eq!(message(twice), "Offset json file contains duplicate topic partitions: a-1");
     }

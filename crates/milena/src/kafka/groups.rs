@@ -7,7 +7,7 @@ use milena_client::admin::GroupListing;
 
 use super::options::{Flag, Options};
 use super::{Ended, Thrown, ask, end, java, read_with, refuse};
-use crate::output::{print, print_error};
+use crate::output::{Cell, column_width, print, print_error};
 
 const ABOUT: &str = "This tool helps to list groups of all types.";
 const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
@@ -99,9 +99,10 @@ fn table(groups: &[GroupListing]) -> String {
         .iter()
         .map(|group| [group.id.clone(), java::group_type(&group.kind), group.protocol_type.clone()])
         .collect();
-    let width = rows.iter().flatten().map(|cell| cell.chars().count()).max().unwrap_or(0).max(20);
+    let width = column_width(20, rows.iter().flatten().map(String::as_str));
     let mut text = format!("{:<width$} {:<width$} {:<width$}\n", "GROUP", "TYPE", "PROTOCOL");
-    for [id, kind, protocol] in rows {
+    for row in &rows {
+        let [id, kind, protocol] = row.each_ref().map(|cell| Cell(cell));
         let _ = writeln!(text, "{id:<width$} {kind:<width$} {protocol:<width$} ");
     }
     text

@@ -48,10 +48,7 @@ pub fn class(code: ErrorCode) -> String {
 /// The exception that an admin client's future throws.
 pub fn thrown(error: &Error) -> Thrown {
     let thrown = match error {
-        Error::Broker { code, message } => {
-            let message = message.as_deref().unwrap_or(code.text()).to_owned();
-            Thrown { class: class(*code).into(), message, of_future: true }
-        }
+        Error::Broker { code, message } => Thrown::new(class(*code), message.as_deref().unwrap_or(code.text())),
         Error::Timeout { what, .. } => {
             Thrown::new(TIMEOUT, format!("Timed out waiting for a node assignment. Call: {}", call(what)))
         }
@@ -66,10 +63,7 @@ pub fn thrown(error: &Error) -> Thrown {
 /// The exception with which a producer's record fails.
 pub fn send_error(error: &Error, topic: &str) -> Thrown {
     match error {
-        Error::Broker { code, message } => {
-            let message = message.as_deref().unwrap_or(code.text()).to_owned();
-            Thrown { class: class(*code).into(), message, of_future: false }
-        }
+        Error::Broker { code, message } => Thrown::new(class(*code), message.as_deref().unwrap_or(code.text())),
         Error::Timeout { what, after, .. } if what.starts_with("metadata") => {
             let message = format!("Topic {topic} not present in metadata after {} ms.", after.as_millis());
             Thrown::new(TIMEOUT, message)
@@ -176,6 +170,8 @@ mod tests {
         );
         let told = milena_client::check(36, Some("Topic 't' already exists.")).unwrap_err();
         assert_eq!(thrown(&told).message, "Topic 't' already exists.");
+        let quoting = milena_client::check(69, Some("Group a\nb not found.")).unwrap_err();
+        assert_eq!(thrown(&quoting).message, r"Group a\nb not found.");
     }
 
     #[test]

@@ -1,78 +1,179 @@
-//! JSON files as Kafka's tools read them, and the words in which they say what is wrong.
+//! The JSON files of Kafka's tools. An error has Kafka's message, and adds the file and the line.
 
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::{Thrown, java};
+use crate::input::json::Fields;
+use crate::input::text;
+
+/// The text of a JSON file.
+#[derive(Debug)]
+pub struct JsonFile {
+    name: String,
+    text: String,
+}
 
 /// A value in a file.
 #[derive(Debug, Clone, Copy)]
-pub struct Json<'v>(pub &'v Value);
+pub struct Json<'f> {
+    file: &'f JsonFile,
+    /// A slice of the file's text, which gives the value's position.
+    raw: &'f str,
+}
 
 /// An object in a file.
-#[derive(Debug, Clone, Copy)]
-pub struct Object<'v>(&'v Map<String, Value>);
+#[derive(Debug)]
+pub struct Object<'f> {
+    whole: Json<'f>,
+    fields: BTreeMap<String, Json<'f>>,
+}
 
-impl<'v> Json<'v> {
-    /// An object.
-    pub fn object(self) -> Result<Object<'v>, Thrown> {
-        self.0.as_object().map(Object).ok_or_else(|| self.unexpected("Expected JSON object, received"))
+impl JsonFile {
+    /// Reads a file, or standard input for `-`.
+    pub fn read(path: &str) -> Result<Self, Thrown> {
+        let name = text::name(Path::new(path));
+        match text::read(Path::new(path)) {
+            Ok(text) => Ok(Self { name, text }),
+            Err(error) => {
+                Err(Thrown::new(java::IO_EXCEPTION, format!("Unable to read file {path}"))
+                    .at(format!("{name}: {error}")))
+            }
+        }
+    }
+
+    /// A file named `test.json`.
+    #[cfg(test)]
+    pub fn of(text: &str) -> Self {
+        Self { name: "test.json".to_owned(), text: text.to_owned() }
+    }
+
+    /// The top-level value. `invalid` gives the tool's message for a syntax error.
+    pub fn root(&self, invalid: impl FnOnce(&serde_json::Error) -> String) -> Result<Json<'_>, Thrown> {
+        let raw: &RawValue = serde_json::from_str(&self.text).map_err(|error| {
+            let cause = crate::input::json::describe(&error);
+            Thrown::new(java::TOOL_OPERATION, invalid(&error)).at(format!(
+                "{}: line {}: {cause}",
+                self.name,
+                error.line()
+            ))
+        })?;
+        Ok(Json { file: self, raw: raw.get() })
+    }
+}
+
+impl<'f> Json<'f> {
+    /// An object. A field with two different values is an error.
+    pub fn object(self) -> Result<Object<'f>, Thrown> {
+        let Fields(all) = serde_json::from_str(self.raw).map_err(|_| self.unexpected("JSON object,"))?;
+        let mut fields = BTreeMap::<String, Self>::new();
+        for (name, raw) in all {
+            let value = Self { raw: raw.get(), ..self };
+            if fields.get(&name).is_some_and(|earlier| earlier.raw != value.raw) {
+                return Err(value.error(java::JSON_MAPPING, format!("Duplicate field `{name}`")));
+            }
+            fields.insert(name, value);
+        }
+        Ok(Object { whole: self, fields })
     }
 
     /// The values of a list.
-    pub fn array(self) -> Result<impl Iterator<Item = Json<'v>>, Thrown> {
-        let values = self.0.as_array().ok_or_else(|| self.unexpected("Expected JSON array, received"))?;
-        Ok(values.iter().map(Json))
+    pub fn array(self) -> Result<impl Iterator<Item = Json<'f>>, Thrown> {
+        let values: Vec<&RawValue> = serde_json::from_str(self.raw).map_err(|_| self.unexpected("JSON array,"))?;
+        Ok(values.into_iter().map(move |raw| Self { raw: raw.get(), ..self }))
     }
 
     /// A text.
-    pub fn text(self) -> Result<&'v str, Thrown> {
-        self.0.as_str().ok_or_else(|| self.unexpected("Expected `String` value, received"))
+    pub fn text(self) -> Result<String, Thrown> {
+        self.scalar("`String` value,")
     }
 
     /// A number of 32 bits.
     pub fn int(self) -> Result<i32, Thrown> {
-        let number = self.0.as_i64().and_then(|number| i32::try_from(number).ok());
-        number.ok_or_else(|| self.unexpected("Expected `Integer` value, received"))
+        self.scalar("`Integer` value,")
     }
 
-    fn unexpected(self, what: &str) -> Thrown {
-        mapping(format!("{what} {}", self.0))
+    /// A number of 64 bits.
+    pub fn long(self) -> Result<i64, Thrown> {
+        self.scalar("`Long` value,")
+    }
+
+    /// An exception about this value.
+    pub fn error(self, class: &'static str, message: impl Into<String>) -> Thrown {
+        let JsonFile { name, text } = self.file;
+        let line = text::line_at(text.as_bytes(), self.raw.as_ptr().addr() - text.as_ptr().addr());
+        Thrown::new(class, message).at(format!("{name}: line {line}"))
+    }
+
+    fn scalar<T: DeserializeOwned>(self, expected: &str) -> Result<T, Thrown> {
+        serde_json::from_str(self.raw).map_err(|_| self.unexpected(expected))
+    }
+
+    fn unexpected(self, expected: &str) -> Thrown {
+        let compact = serde_json::from_str::<Value>(self.raw).map(|value| value.to_string());
+        self.error(
+            java::JSON_MAPPING,
+            format!("Expected {expected} received {}", compact.as_deref().unwrap_or(self.raw)),
+        )
     }
 }
 
-impl<'v> Object<'v> {
+impl<'f> Object<'f> {
     /// A field that may be missing.
-    pub fn get(self, name: &str) -> Option<Json<'v>> {
-        self.0.get(name).map(Json)
+    pub fn get(&self, name: &str) -> Option<Json<'f>> {
+        self.fields.get(name).copied()
     }
 
     /// A field that must be there.
-    pub fn need(self, name: &str) -> Result<Json<'v>, Thrown> {
-        self.get(name).ok_or_else(|| mapping(format!("No such field exists: `{name}`")))
+    pub fn need(&self, name: &str) -> Result<Json<'f>, Thrown> {
+        self.get(name).ok_or_else(|| self.whole.error(java::JSON_MAPPING, format!("No such field exists: `{name}`")))
     }
-}
 
-fn mapping(message: String) -> Thrown {
-    Thrown::new(java::JSON_MAPPING, message)
+    /// Checks that the field `version` is 1 or missing.
+    pub fn check_version(&self) -> Result<(), Thrown> {
+        let Some(version) = self.get("version") else { return Ok(()) };
+        match version.int()? {
+            1 => Ok(()),
+            other => Err(version.error(java::TOOL_OPERATION, format!("Not supported version field value {other}"))),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
+    fn failure<T>(result: Result<T, Thrown>) -> String {
+        let thrown = result.err().unwrap();
+        format!("{} at {}", thrown.message, thrown.location.unwrap())
+    }
+
     #[test]
-    fn what_is_not_expected_is_told_with_its_value() {
-        let value = json!({ "topic": 5, "partition": "x" });
-        let object = Json(&value).object().unwrap();
-        let message = |result: Result<(), Thrown>| result.unwrap_err().message;
-        assert_eq!(message(object.need("topic").unwrap().text().map(drop)), "Expected `String` value, received 5");
-        assert_eq!(
-            message(object.need("partition").unwrap().int().map(drop)),
-            "Expected `Integer` value, received \"x\""
-        );
-        assert_eq!(message(object.need("replicas").map(drop)), "No such field exists: `replicas`");
-        assert_eq!(message(Json(&json!(1)).object().map(drop)), "Expected JSON object, received 1");
+    fn an_unexpected_value_is_reported_with_its_line() {
+        let file = JsonFile::of("\n{ \"topic\": 5,\r\n\n \"partition\": \"x\", \"dirs\": [\n[ 1 ]] }");
+        let object = file.root(ToString::to_string).unwrap().object().unwrap();
+        let field = |name| object.need(name).unwrap();
+        assert_eq!(failure(field("topic").text()), "Expected `String` value, received 5 at test.json: line 2");
+        assert_eq!(failure(field("partition").int()), "Expected `Integer` value, received \"x\" at test.json: line 4");
+        assert_eq!(failure(object.need("replicas")), "No such field exists: `replicas` at test.json: line 2");
+        let item = field("dirs").array().unwrap().next().unwrap();
+        assert_eq!(failure(item.object()), "Expected JSON object, received [1] at test.json: line 5");
+    }
+
+    #[test]
+    fn a_syntax_error_is_reported_with_its_line() {
+        let file = JsonFile::of("{\"a\": [\n1,\n]}");
+        assert!(failure(file.root(|_| "Invalid".to_owned())).starts_with("Invalid at test.json: line 3: column 1: "));
+    }
+
+    #[test]
+    fn a_field_with_two_values_is_an_error() {
+        let file = JsonFile::of("{\"offset\": 5,\n\"offset\": 0}");
+        let object = file.root(ToString::to_string).unwrap().object();
+        assert_eq!(failure(object), "Duplicate field `offset` at test.json: line 2");
     }
 }

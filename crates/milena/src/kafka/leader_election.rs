@@ -6,9 +6,8 @@ use std::process::ExitCode;
 use milena_client::admin::{ElectionType, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
-use serde_json::Value;
 
-use super::json::Json;
+use super::json::{Json, JsonFile};
 use super::options::{Flag, Options};
 use super::{Ended, Thrown, ask, end, java, read, refuse};
 use crate::output::{print, print_error};
@@ -88,35 +87,29 @@ fn check(options: &Options) -> Result<(), Ended> {
 /// The partitions that are named; `None` for all of them.
 fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, Ended> {
     if let Some(path) = options.value("path-to-json-file")? {
-        let text = std::fs::read_to_string(path);
-        let text = text
-            .map_err(|_| Thrown::new(java::RUNTIME, format!("{}: Unable to read file {path}", java::IO_EXCEPTION)))?;
-        return Ok(Some(parse(&text)?));
+        return Ok(Some(parse(&JsonFile::read(path).map_err(Thrown::wrapped)?)?));
     }
     let partition: Option<i32> = options.number("partition")?;
     let named = options.value("topic")?.zip(partition);
     Ok(named.map(|(topic, partition)| vec![TopicPartition::new(topic, partition)]))
 }
 
-fn parse(text: &str) -> Result<Vec<TopicPartition>, Thrown> {
-    let bad = |message: String| Thrown::new(java::TOOL_OPERATION, message);
+fn parse(file: &JsonFile) -> Result<Vec<TopicPartition>, Thrown> {
+    let root = file.root(|_| "Replica election data is empty".to_owned())?;
     // What the tool does not expect it wraps.
-    let wrapped = |thrown: Thrown| Thrown::new(java::RUNTIME, thrown.text());
-    let file: Value = serde_json::from_str(text).map_err(|_| bad("Replica election data is empty".to_owned()))?;
-    let listed = Json(&file).object().map_err(wrapped)?.get("partitions");
-    let listed = listed.ok_or_else(|| bad("Replica election data is missing \"partitions\" field".to_owned()))?;
-    let (mut partitions, mut twice) = (BTreeSet::new(), BTreeSet::new());
-    for entry in listed.array().map_err(wrapped)? {
-        let partition = partition(entry).map_err(wrapped)?;
+    let listed = root.object().map_err(Thrown::wrapped)?.get("partitions");
+    let missing = || root.error(java::TOOL_OPERATION, "Replica election data is missing \"partitions\" field");
+    let (mut partitions, mut twice, mut first_duplicate) = (BTreeSet::new(), BTreeSet::new(), None);
+    for entry in listed.ok_or_else(missing)?.array().map_err(Thrown::wrapped)? {
+        let partition = partition(entry).map_err(Thrown::wrapped)?;
         if !partitions.insert(partition.clone()) {
             twice.insert(partition.to_string());
+            first_duplicate.get_or_insert(entry);
         }
     }
-    if twice.is_empty() {
-        return Ok(partitions.into_iter().collect());
-    }
+    let Some(entry) = first_duplicate else { return Ok(partitions.into_iter().collect()) };
     let twice = twice.into_iter().collect::<Vec<_>>().join(", ");
-    Err(bad(format!("Replica election data contains duplicate partitions: [{twice}]")))
+    Err(entry.error(java::TOOL_OPERATION, format!("Replica election data contains duplicate partitions: [{twice}]")))
 }
 
 fn partition(entry: Json<'_>) -> Result<TopicPartition, Thrown> {
@@ -177,6 +170,7 @@ mod tests {
 
     #[test]
     fn a_file_names_partitions_each_once() {
+        let parse = |text| parse(&JsonFile::of(text));
         let parsed = parse(r#"{"partitions":[{"topic":"b","partition":1},{"topic":"a","partition":0}]}"#).unwrap();
         assert_eq!(parsed, [TopicPartition::new("a", 0), TopicPartition::new("b", 1)]);
         let message = |text| parse(text).unwrap_err().message;

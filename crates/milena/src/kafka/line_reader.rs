@@ -61,14 +61,12 @@ pub fn thrown(flaw: Flaw, layout: &Layout, line: &str, number: u64) -> Thrown {
         }
         Flaw::NotText => unreachable!("the line is text"),
     };
-    Thrown::new(java::KAFKA_EXCEPTION, message)
+    Thrown::with_layout(java::KAFKA_EXCEPTION, message)
 }
 
-/// A line as Java reads it: it ends with `\n`, `\r` or both, and what is not UTF-8 is replaced. Given is what stands up to a
-/// `\n`; it may hold several lines.
-pub fn lines(text: &str) -> impl Iterator<Item = &str> {
-    let text = text.strip_suffix('\n').unwrap_or(text);
-    text.strip_suffix('\r').unwrap_or(text).split('\r')
+/// Splits a line further, because Java also ends lines at a lone `\r`.
+pub fn lines(line: &str) -> impl Iterator<Item = &str> {
+    line.split('\r')
 }
 
 #[cfg(test)]
@@ -103,10 +101,8 @@ mod tests {
     #[test]
     fn lines_end_as_in_java() {
         let read = |text| lines(text).collect::<Vec<_>>();
-        assert_eq!(read("a\n"), ["a"]);
-        assert_eq!(read("a\r\n"), ["a"]);
-        assert_eq!(read("a\rb\r\r\n"), ["a", "b", ""]);
-        assert_eq!(read("\n"), [""]);
+        assert_eq!(read("a\rb\r"), ["a", "b", ""]);
+        assert_eq!(read(""), [""]);
         assert_eq!(read("a"), ["a"]);
     }
 }

@@ -3,6 +3,7 @@
 mod stats;
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::{Ended, Thrown, java, metrics};
 use crate::connect::{Connection, Properties, properties_in, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::input::Sink;
+use crate::input::text;
 use crate::output::{print, print_error};
 use crate::perf::Pace;
 use stats::Stats;
@@ -69,6 +71,9 @@ const PARSER: Parser = Parser {
 const DEFAULT_TRANSACTION_MS: i64 = 3000;
 /// How long the end of a producer is waited for whose records have theirs.
 const CLOSING: Duration = Duration::from_secs(1);
+/// Largest payload file; all of it is kept in memory.
+const MAX_PAYLOAD_BYTES: usize = 1 << 30;
+const NO_PAYLOADS: &str = "File does not exist or empty file provided.";
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
@@ -239,12 +244,22 @@ fn payloads(values: &Values) -> Result<Payloads, Ended> {
     let Some(file) = values.get("payload-file") else { return Ok(Payloads::Monotonic) };
     let path = std::path::absolute(file).unwrap_or_else(|_| Path::new(file).to_owned());
     print(&format!("Reading payloads from: {}\n", path.display()));
-    let bytes = std::fs::read(&path).ok().filter(|bytes| !bytes.is_empty());
-    let bytes = bytes.ok_or_else(|| Thrown::argument("File does not exist or empty file provided."))?;
-    let delimiter = values.get("payload-delimiter").filter(|text| *text != "\\n").unwrap_or("\n");
-    let payloads = split(&String::from_utf8_lossy(&bytes), delimiter)?;
+    let delimiter = values.get("payload-delimiter").filter(|text| !["\\n", "\n"].contains(text)).unwrap_or("\r?\n");
+    let payloads = split(&payload_text(Path::new(file))?, delimiter)?;
+    if payloads.is_empty() {
+        return Err(Thrown::argument(NO_PAYLOADS).into());
+    }
     print(&format!("Number of records read: {}\n", payloads.len()));
     Ok(Payloads::Given(payloads))
+}
+
+/// The text of the payload file, in which invalid UTF-8 is replaced.
+fn payload_text(path: &Path) -> Result<String, Thrown> {
+    match text::read_bytes(path, MAX_PAYLOAD_BYTES).and_then(|bytes| text::decode(&bytes)) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(Thrown::argument(NO_PAYLOADS)),
+        Err(error) => Err(Thrown::new(java::IO_EXCEPTION, format!("{}: {error}", text::name(path)))),
+    }
 }
 
 /// As a `Scanner` splits: a delimiter at the beginning or at the end has nothing before or behind it.

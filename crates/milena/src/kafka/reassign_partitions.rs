@@ -15,6 +15,7 @@ use milena_client::admin::{Outcomes, Reassignment, TopicPartition};
 use milena_protocol::ErrorCode;
 
 use self::plan::Plan;
+use super::json::JsonFile;
 use super::options::{Flag, Options};
 use super::{Ended, Thrown, ask, end, java, need, read};
 use crate::output::print;
@@ -90,7 +91,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
 const TERSE: &str = "org.apache.kafka.tools.TerseException";
 
 fn terse(message: String) -> Ended {
-    Thrown::new(TERSE, message).into()
+    Thrown::with_layout(TERSE, message).into()
 }
 
 fn execute(arguments: &[String]) -> Result<(), Ended> {
@@ -129,24 +130,22 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
             Ok(())
         }),
         "execute" => {
-            let text = file(&options, "reassignment-json-file")?;
-            ask(&options, async |admin| start(admin, &Plan::to_execute(&text)?, &options).await)
+            let file = file(&options, "reassignment-json-file")?;
+            ask(&options, async |admin| start(admin, &Plan::to_execute(&file)?, &options).await)
         }
         "verify" => {
-            let text = file(&options, "reassignment-json-file")?;
-            ask(&options, async |admin| verify(admin, &Plan::parse(&text)?, &options).await)
+            let file = file(&options, "reassignment-json-file")?;
+            ask(&options, async |admin| verify(admin, &Plan::parse(&file)?, &options).await)
         }
         _ => {
-            let text = file(&options, "reassignment-json-file")?;
-            ask(&options, async |admin| cancel(admin, &Plan::parse(&text)?, &options).await)
+            let file = file(&options, "reassignment-json-file")?;
+            ask(&options, async |admin| cancel(admin, &Plan::parse(&file)?, &options).await)
         }
     }
 }
 
-fn file(options: &Options, name: &str) -> Result<String, Ended> {
-    let path = options.value(name)?.unwrap_or_default();
-    let unread = |_| Thrown::new(java::IO_EXCEPTION, format!("Unable to read file {path}"));
-    Ok(std::fs::read_to_string(path).map_err(unread)?)
+fn file(options: &Options, name: &str) -> Result<JsonFile, Ended> {
+    Ok(JsonFile::read(options.value(name)?.unwrap_or_default())?)
 }
 
 /// `1,2,3`.

@@ -1,14 +1,14 @@
 //! The table that most of Kafka's tools print.
 
+use crate::output::{Cell, column_width};
+
 /// Columns as wide as their widest cell, a tab behind each.
 pub fn table(headers: &[&str], rows: Vec<Vec<String>>) -> String {
-    let widest = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.chain([headers[column].len()]).max().unwrap_or(0)
-    };
+    let widest = |column: usize| column_width(headers[column].len(), rows.iter().map(|row| &*row[column]));
     let widths: Vec<usize> = (0..headers.len()).map(widest).collect();
     let line = |cells: Vec<&str>| {
-        let cells: String = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}\t")).collect();
+        let cells: String =
+            cells.iter().zip(&widths).map(|(cell, width)| format!("{:<width$}\t", Cell(cell))).collect();
         cells + "\n"
     };
     let lines: String = rows.iter().map(|row| line(row.iter().map(String::as_str).collect())).collect();

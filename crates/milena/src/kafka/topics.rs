@@ -12,7 +12,7 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::options::{Flag, Options};
 use super::{Ended, Thrown, ask, end, java, need, read, refuse};
-use crate::output::{print, print_error};
+use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to create, delete, describe, or change a topic.";
 const ACTIONS: [&str; 5] = ["list", "describe", "create", "alter", "delete"];
@@ -387,7 +387,7 @@ impl Report {
                 text,
                 "\tPartitionCount: {}\tReplicationFactor: {factor}\tConfigs: {}",
                 topic.partitions.len(),
-                own.join(",")
+                escape(&own.join(","))
             );
         }
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, stderr, stdin};
-use std::path::PathBuf;
+use std::io::{self, IsTerminal, stderr, stdin};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,18 +12,19 @@ use anyhow::{Context, Result, anyhow, bail};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_client::{Error, Producer, Topic};
 use milena_log::counted;
+use rustix::fs::{Access, FileType, SeekFrom};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::Stdin;
 
 use crate::commands::check_partition;
 use crate::deliveries::{Deliveries, Outcome};
+use crate::failure::usage;
 use crate::input::lines::{Flaw, Layout};
+use crate::input::text::{self, Block, LineReader, Mode};
 use crate::input::{self, Draft, Sink};
 use crate::output::{Output, print_error};
 use crate::signal::Signal;
 
-/// Bytes that are read at once.
-const CHUNK: usize = 256 << 10;
 /// How many records there are between two looks at the progress bar.
 const STEP: u64 = 256;
 /// How long a transaction waits for a signal after its input: Ctrl-C ends the writer of a pipe too, which may be noticed first.
@@ -32,16 +33,26 @@ const LATE_SIGNAL: Duration = Duration::from_millis(100);
 /// How records stand in lines.
 pub enum Reading {
     /// As text.
-    Lines(Layout),
+    Lines(Layout, Mode),
     /// As JSON objects.
     Json,
 }
 
 impl Reading {
-    fn read<'l>(&self, line: &'l [u8]) -> Result<Draft<'l>, String> {
+    /// `None` for a blank line, unless that is a valid record.
+    fn read<'l>(&self, line: &'l [u8]) -> Result<Option<Draft<'l>>, String> {
+        // Concatenated files have a byte order mark at the start of a later line.
+        let unmarked = line.strip_prefix(text::BOM).unwrap_or(line);
+        match self.record(if matches!(self, Self::Json) { unmarked } else { line }) {
+            Err(_) if unmarked.trim_ascii().is_empty() => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    }
+
+    fn record<'l>(&self, line: &'l [u8]) -> Result<Draft<'l>, String> {
         match self {
             Self::Json => input::json::read(line),
-            Self::Lines(layout) => layout.read(line).map_err(|flaw| match flaw {
+            Self::Lines(layout, _) => layout.read(line).map_err(|flaw| match flaw {
                 Flaw::NoHeadersDelimiter => {
                     let text = layout.headers_delimiter.as_deref().unwrap_or_default();
                     format!("there is no {text:?} behind the headers")
@@ -93,6 +104,7 @@ pub struct Job<'j> {
     topic: &'j Topic,
     defaults: Defaults<'j>,
     producer: &'j Producer,
+    max_request_size: usize,
     sink: Sink,
     bar: ProgressBar,
     deliveries: Deliveries<()>,
@@ -104,9 +116,15 @@ impl<'j> Job<'j> {
     ///
     /// # Errors
     /// A partition that the topic does not have.
-    pub fn new(topic: &'j Topic, defaults: Defaults<'j>, producer: &'j Producer, sink: Sink) -> Result<Self> {
+    pub fn new(
+        topic: &'j Topic,
+        defaults: Defaults<'j>,
+        producer: &'j Producer,
+        max_request_size: usize,
+        sink: Sink,
+    ) -> Result<Self> {
         let (deliveries, tally) = (Deliveries::new(), RefCell::default());
-        let job = Self { topic, defaults, producer, sink, bar: bar(), deliveries, tally };
+        let job = Self { topic, defaults, producer, max_request_size, sink, bar: bar(), deliveries, tally };
         job.check(defaults.partition)?;
         Ok(job)
     }
@@ -118,7 +136,7 @@ impl<'j> Job<'j> {
     /// Sends each line of standard input.
     ///
     /// # Errors
-    /// A line that is no record; what was before it was sent.
+    /// A line that is not a record. From a file nothing was sent; from a pipe, the lines that arrived in earlier reads.
     pub async fn standard_input(&self, reading: &Reading) -> Result<()> {
         if stdin().is_terminal() && stderr().is_terminal() {
             print_error("each line is a record; Ctrl-D ends\n");
@@ -126,16 +144,29 @@ impl<'j> Job<'j> {
         self.to_the_end(self.lines(reading)).await
     }
 
-    /// Sends each file as the value of one record.
+    /// Sends each file, or standard input for `-`, unchanged as the value of one record.
     ///
     /// # Errors
-    /// A file that can't be read; those before it were sent.
+    /// A file that is missing, unreadable or too large. All regular files are checked before the first is sent.
     pub async fn files(&self, paths: &[PathBuf]) -> Result<()> {
+        if paths.iter().filter(|path| text::is_stdin(path)).count() > 1 {
+            return Err(usage!("--file -: standard input can be read only once"));
+        }
+        let reading = |path: &Path| format!("reading {}", text::name(path));
+        for path in paths.iter().filter(|path| !text::is_stdin(path)) {
+            self.check_file(path).with_context(|| reading(path))?;
+        }
         self.to_the_end(async {
             for path in paths {
-                let value = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+                // On another thread, so that a signal ends the wait for a pipe.
+                let (owned, limit) = (path.clone(), self.max_request_size);
+                let value = match tokio::task::spawn_blocking(move || text::read_bytes(&owned, limit)).await? {
+                    Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(self.too_large()),
+                    value => value.map_err(Into::into),
+                };
+                let value = value.with_context(|| reading(path))?;
                 let draft = Draft { value: Some(Cow::Borrowed(&value)), ..Draft::default() };
-                self.send(draft).await.with_context(|| path.display().to_string())?;
+                self.send(draft).await.with_context(|| text::name(path))?;
             }
             Ok(())
         })
@@ -162,27 +193,80 @@ impl<'j> Job<'j> {
         outcome
     }
 
+    /// Does not open the file, which would consume a named pipe.
+    fn check_file(&self, path: &Path) -> Result<()> {
+        let metadata = std::fs::metadata(path)?;
+        if metadata.is_dir() {
+            return Err(io::Error::from(rustix::io::Errno::ISDIR).into());
+        }
+        rustix::fs::access(path, Access::READ_OK).map_err(io::Error::from)?;
+        if metadata.len() > self.max_request_size as u64 { Err(self.too_large()) } else { Ok(()) }
+    }
+
+    fn too_large(&self) -> anyhow::Error {
+        anyhow!("the record is larger than max.request.size ({} bytes); -X sets another limit", self.max_request_size)
+    }
+
+    /// Checks as much input as possible before it sends any: all of a file, or what has arrived from a pipe. A transaction
+    /// needs no such check, because a bad line aborts it.
     async fn lines(&self, reading: &Reading) -> Result<()> {
-        let mut input = BufReader::with_capacity(CHUNK, tokio::io::stdin());
-        let mut line = Vec::new();
-        for number in 1u64.. {
-            line.clear();
-            let length = input.read_until(b'\n', &mut line).await.context("reading standard input")?;
-            if length == 0 || self.tally.borrow().failed.is_some() {
-                break;
+        let checked = matches!(self.sink, Sink::Transaction(_)) || self.check_redirected_file(reading).await?;
+        let mut input = self.reader(reading);
+        while let Some(block) = input.next_block().await.context("reading standard input")? {
+            if !checked {
+                self.check_block(reading, block)?;
             }
-            let text = line.strip_suffix(b"\n").unwrap_or(&line);
-            let draft = reading.read(text).map_err(|why| anyhow!("line {number}: {why}"))?;
-            self.send(draft).await.with_context(|| format!("line {number}"))?;
+            for (number, line) in block.lines() {
+                if self.tally.borrow().failed.is_some() {
+                    return Ok(());
+                }
+                if let Some(draft) = self.draft(reading, number, line)? {
+                    self.send(draft).await.with_context(|| format!("line {number}"))?;
+                }
+            }
         }
         Ok(())
+    }
+
+    fn reader(&self, reading: &Reading) -> LineReader<Stdin> {
+        let mode = match reading {
+            Reading::Lines(_, mode) => *mode,
+            Reading::Json => Mode::Text,
+        };
+        // JSON escapes and base64 make a line longer than its record.
+        LineReader::new(tokio::io::stdin(), mode, text::MAX_BYTES.max(self.max_request_size.saturating_mul(2)))
+    }
+
+    /// If standard input is a regular file, checks all its lines, rewinds it and returns true.
+    async fn check_redirected_file(&self, reading: &Reading) -> Result<bool> {
+        let is_file = rustix::fs::fstat(stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
+        let Some(start) = rustix::fs::tell(stdin()).ok().filter(|_| is_file) else { return Ok(false) };
+        let mut input = self.reader(reading);
+        while let Some(block) = input.next_block().await.context("reading standard input")? {
+            self.check_block(reading, block)?;
+        }
+        rustix::fs::seek(stdin(), SeekFrom::Start(start)).context("rewinding standard input")?;
+        Ok(true)
+    }
+
+    fn check_block(&self, reading: &Reading, block: Block<'_>) -> Result<()> {
+        block.lines().try_for_each(|(number, line)| self.draft(reading, number, line).map(drop))
+    }
+
+    /// The record of a line, if the topic and the producer can take it.
+    fn draft<'l>(&self, reading: &Reading, number: u64, line: &'l [u8]) -> Result<Option<Draft<'l>>> {
+        let checked = || {
+            let Some(draft) = reading.read(line).map_err(anyhow::Error::msg)? else { return Ok(None) };
+            self.check(draft.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
+            if draft.len() > self.max_request_size { Err(self.too_large()) } else { Ok(Some(draft)) }
+        };
+        checked().with_context(|| format!("line {number}"))
     }
 
     async fn send<'d>(&'d self, mut draft: Draft<'d>) -> Result<()> {
         if draft.key.is_none() {
             draft.key = self.defaults.key.map(|key| Cow::Borrowed(key.as_bytes()));
         }
-        self.check(draft.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
         draft.partition = draft.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));
         draft.headers.insert_many(0, self.defaults.headers.iter().map(header));

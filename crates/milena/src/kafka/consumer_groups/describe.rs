@@ -8,7 +8,7 @@ use milena_client::{Admin, CoordinatorKind};
 
 use super::super::options::Options;
 use super::super::{Ended, Thrown, java};
-use crate::output::{print, print_error};
+use crate::output::{Cell, column_width, escape, print, print_error};
 
 /// Runs the action.
 pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
@@ -44,7 +44,7 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
 
 /// Says what is special about a group's state; whether there is anything to be shown.
 fn has_rows(group: &GroupDescription, rows: usize) -> Result<bool, Thrown> {
-    let id = &group.id;
+    let id = escape(&group.id);
     match group.state.as_str() {
         "Dead" => {
             print(&format!("\nError: Consumer group '{id}' does not exist.\n"));
@@ -133,20 +133,16 @@ fn number<T: ToString>(number: Option<T>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
-fn widest<'t>(least: usize, texts: impl Iterator<Item = &'t str>) -> usize {
-    texts.map(|text| text.chars().count()).max().unwrap_or(0).max(least)
-}
-
 fn offsets(group: &str, rows: &[Row], verbose: bool) -> String {
     let topic = |row: &Row| row.partition.as_ref().map_or("-".to_owned(), |partition| partition.topic.to_string());
     let topics: Vec<String> = rows.iter().map(topic).collect();
-    let group_width = widest(15, [group].into_iter());
-    let topic_width = widest(15, topics.iter().map(String::as_str));
-    let consumer_width = widest(15, rows.iter().map(|row| row.consumer.as_str()));
-    let host_width = widest(15, rows.iter().map(|row| row.host.as_str()));
+    let group_width = column_width(15, [group]);
+    let topic_width = column_width(15, topics.iter().map(String::as_str));
+    let consumer_width = column_width(15, rows.iter().map(|row| row.consumer.as_str()));
+    let host_width = column_width(15, rows.iter().map(|row| row.host.as_str()));
     let mut text = String::new();
     let mut line = |cells: [&str; 10]| {
-        let [group, topic, partition, epoch, offset, end, lag, consumer, host, client] = cells;
+        let [group, topic, partition, epoch, offset, end, lag, consumer, host, client] = cells.map(Cell);
         let epoch = if verbose { format!("{epoch:<15} ") } else { String::new() };
         let _ = write!(
             text,
@@ -195,16 +191,16 @@ fn members(group: &GroupDescription, verbose: bool) -> String {
     let with_instances = instances.iter().any(|instance| !instance.is_empty());
     let has = |upgraded: bool| all.iter().any(|member| member.upgraded == Some(upgraded));
     let migrating = has(true) && has(false);
-    let group_width = widest(15, [group.id.as_str()].into_iter().filter(|_| !all.is_empty()));
-    let id_width = widest(15, all.iter().map(|member| member.id.as_str()));
-    let instance_width = widest(17, instances.iter().map(String::as_str));
-    let host_width = widest(15, all.iter().map(|member| member.host.as_str()));
-    let client_width = widest(15, all.iter().map(|member| member.client_id.as_str()));
-    let current_width = widest(20, current.iter().map(String::as_str));
-    let target_width = widest(20, target.iter().map(String::as_str));
+    let group_width = column_width(15, [group.id.as_str()].into_iter().filter(|_| !all.is_empty()));
+    let id_width = column_width(15, all.iter().map(|member| member.id.as_str()));
+    let instance_width = column_width(17, instances.iter().map(String::as_str));
+    let host_width = column_width(15, all.iter().map(|member| member.host.as_str()));
+    let client_width = column_width(15, all.iter().map(|member| member.client_id.as_str()));
+    let current_width = column_width(20, current.iter().map(String::as_str));
+    let target_width = column_width(20, target.iter().map(String::as_str));
     let mut text = "\n".to_owned();
-    let mut line = |[id, member, instance, host, client, count, epoch, now, target_epoch, then, upgraded]: [&str;
-                        11]| {
+    let mut line = |cells: [&str; 11]| {
+        let [id, member, instance, host, client, count, epoch, now, target_epoch, then, upgraded] = cells.map(Cell);
         let _ = write!(text, "{id:<group_width$} {member:<id_width$} ");
         if with_instances {
             let _ = write!(text, "{instance:<instance_width$} ");
@@ -269,15 +265,16 @@ fn assignment(partitions: &[TopicPartition]) -> String {
 }
 
 fn state(group: &GroupDescription, coordinator: &str, verbose: bool) -> String {
-    let group_width = widest(15, [group.id.as_str()].into_iter());
-    let coordinator_width = widest(25, [coordinator].into_iter());
+    let group_width = column_width(15, [group.id.as_str()]);
+    let coordinator_width = column_width(25, [coordinator]);
     let mut text = String::new();
-    let mut line = |[id, coordinator, assignor, state, epoch, target, members]: [&str; 7]| {
+    let mut line = |cells: [&str; 7]| {
+        let [id, coordinator, assignor, state, epoch, target, members] = cells.map(Cell);
         let _ = write!(text, "\n{id:<group_width$} {coordinator:<coordinator_width$} {assignor:<20} {state:<20} ");
         if verbose {
             let _ = write!(text, "{epoch:<15} {target:<25} ");
         }
-        text.push_str(members);
+        let _ = write!(text, "{members}");
     };
     line([
         "GROUP",
@@ -382,5 +379,16 @@ g-classic       127.0.0.1:29092  (1)      range                Stable           
     fn a_state_has_its_coordinator() {
         assert_eq!(state(&group(), "127.0.0.1:29092  (1)", false), STATE);
         assert!(state(&group(), "x", true).contains("GROUP-EPOCH     TARGET-ASSIGNMENT-EPOCH   #MEMBERS"));
+    }
+
+    #[test]
+    fn names_that_clients_choose_are_escaped() {
+        let name = "a\n\t\x1b";
+        let member = GroupMember { client_id: name.into(), instance_id: Some(name.into()), ..member(name) };
+        let group = GroupDescription { id: name.into(), assignor: name.into(), members: vec![member], ..group() };
+        let (consumer, client) = (name.to_owned(), name.to_owned());
+        let row = Row { partition: None, committed: None, end: None, consumer, host: "h".into(), client };
+        let tables = [members(&group, true), state(&group, "c", true), offsets(name, &[row], true)];
+        assert_eq!(tables.map(|table| table.matches(r"a\n\t\u001b").count()), [4, 2, 3]);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::path::Path;
 
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
@@ -9,15 +10,14 @@ use milena_protocol::ErrorCode;
 
 use super::super::options::Options;
 use super::super::{Ended, Thrown, java, refuse};
-use crate::output::{print, print_error};
+use super::offsets_csv::{self, Plan, Row};
+use crate::input::text;
+use crate::output::{Cell, column_width, escape, print, print_data, print_error};
 use crate::reset::{self, Goal};
 
 /// The options of which one says where to.
 const SCENARIOS: [&str; 8] =
     ["to-offset", "shift-by", "to-datetime", "by-duration", "to-earliest", "to-latest", "to-current", "from-file"];
-
-/// New offsets of each group.
-type Plan = BTreeMap<String, BTreeMap<TopicPartition, i64>>;
 
 /// Checks the options of this action.
 pub fn check(options: &Options) -> Result<(), Ended> {
@@ -40,9 +40,14 @@ pub fn check(options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// Runs the action.
+/// Runs the action. Every group is planned before the first is changed.
 pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
     let groups = super::chosen(admin, options).await?;
+    let single = options.values("group").len() == 1;
+    let given = match options.value("from-file")? {
+        Some(path) => from_file(admin, Path::new(path), &groups, single).await?,
+        None => Plan::new(),
+    };
     let mut plan = Plan::new();
     for (group, described) in admin.describe_groups(&groups).await? {
         let state = match described {
@@ -51,26 +56,48 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
             Err(error) => return Err(error.into()),
         };
         let offsets = if ["Empty", "Dead"].contains(&state.as_str()) {
-            of_group(admin, options, &group).await?
+            of_group(admin, options, &group, &given).await?
         } else {
             print(&format!(
-                "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is \
-                 {state}.\n"
+                "\nError: Assignments can only be reset if the group '{}' is inactive, but the current state is \
+                 {state}.\n",
+                escape(&group)
             ));
             BTreeMap::new()
         };
         plan.insert(group, offsets);
     }
-    let single = options.values("group").len() == 1;
-    print(&if options.has("export") { csv(&plan, single) } else { table(&plan) });
+    if options.has("execute") {
+        commit(admin, &plan).await?;
+    }
+    match options.has("export") {
+        true => print_data(&offsets_csv::write(&plan, single)),
+        false => print(&table(&plan)),
+    }
     Ok(())
 }
 
-/// The new offsets of a group, which with `--execute` it has then.
-async fn of_group(admin: &Admin, options: &Options, group: &str) -> Result<BTreeMap<TopicPartition, i64>, Ended> {
+async fn commit(admin: &Admin, plan: &Plan) -> Result<(), Ended> {
+    for (group, offsets) in plan.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+        let offsets: Vec<(TopicPartition, CommittedOffset)> =
+            offsets.iter().map(|(partition, offset)| (partition.clone(), CommittedOffset::at(*offset))).collect();
+        for (_, changed) in admin.alter_offsets(group, &offsets).await? {
+            changed?;
+        }
+    }
+    Ok(())
+}
+
+/// The new offsets of a group. `given` holds those of `--from-file`.
+async fn of_group(
+    admin: &Admin,
+    options: &Options,
+    group: &str,
+    given: &Plan,
+) -> Result<BTreeMap<TopicPartition, i64>, Ended> {
     let partitions = partitions(admin, options, group).await?;
     check_exist(admin, &partitions).await?;
-    let goal = goal(options, group)?;
+    let goal = goal(options, group, given)?;
     let outcome = reset::plan(admin, group, partitions, &goal).await.map_err(|refused| match refused {
         reset::Refused::NeverCommitted(partition) => Ended::from(Thrown::argument(format!(
             "Cannot shift offset for partition {partition} since there is no current committed offset"
@@ -82,16 +109,6 @@ async fn of_group(admin: &Admin, options: &Options, group: &str) -> Result<BTree
             "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.\n",
             partition.partition, partition.topic
         ));
-    }
-    if options.has("execute") {
-        let offsets: Vec<(TopicPartition, CommittedOffset)> = outcome
-            .offsets
-            .iter()
-            .map(|(partition, offset)| (partition.clone(), CommittedOffset::at(*offset)))
-            .collect();
-        for (_, changed) in admin.alter_offsets(group, &offsets).await? {
-            changed?;
-        }
     }
     Ok(outcome.offsets)
 }
@@ -154,7 +171,7 @@ async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(),
     Ok(())
 }
 
-fn goal(options: &Options, group: &str) -> Result<Goal, Ended> {
+fn goal(options: &Options, group: &str, given: &Plan) -> Result<Goal, Ended> {
     let scenario = SCENARIOS.into_iter().find(|scenario| options.has(scenario));
     let text = |name: &str| Ok::<_, Ended>(options.value(name)?.unwrap_or_default());
     let bad = |message: String| Ended::from(Thrown::new(java::PARSE_EXCEPTION, message));
@@ -166,7 +183,10 @@ fn goal(options: &Options, group: &str) -> Result<Goal, Ended> {
         Some("to-earliest") => Goal::Listed(OffsetSpec::Earliest),
         Some("to-latest") => Goal::Listed(OffsetSpec::Latest),
         Some("to-current") => Goal::Current,
-        Some(_) => Goal::Given(from_file(text("from-file")?, options, group)?),
+        Some(_) => Goal::Given(given.get(group).cloned().unwrap_or_else(|| {
+            print(&format!("\nError: No reset plan for group {} found.\n", escape(group)));
+            BTreeMap::new()
+        })),
         None => {
             let all: Vec<String> = SCENARIOS.iter().map(|scenario| format!("[{scenario}]")).collect();
             let message =
@@ -176,57 +196,47 @@ fn goal(options: &Options, group: &str) -> Result<Goal, Ended> {
     })
 }
 
-/// Lines of `topic,partition,offset`, or with the group in front.
-fn from_file(path: &str, options: &Options, group: &str) -> Result<BTreeMap<TopicPartition, i64>, Ended> {
-    let text = std::fs::read_to_string(path).map_err(|error| Thrown::new(java::IO_EXCEPTION, error.to_string()))?;
-    let single = options.values("group").len() == 1;
-    let plan = read_csv(&text, single.then_some(group))
-        .ok_or_else(|| Thrown::new(java::IO_EXCEPTION, format!("{path} has lines that are no offsets")))?;
-    let found = plan.get(group);
-    if found.is_none() {
-        print(&format!("\nError: No reset plan for group {group} found.\n"));
-    }
-    Ok(found.cloned().unwrap_or_default())
-}
-
-fn read_csv(text: &str, group: Option<&str>) -> Option<Plan> {
+/// The offsets that a CSV file has for `groups`. `single` says that the command line names exactly one.
+async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) -> Result<Plan, Ended> {
+    let name = text::name(path);
+    let invalid = |cause: String| Thrown::new(java::IO_EXCEPTION, format!("{name}: {cause}"));
+    let text = text::read(path).map_err(|error| invalid(error.to_string()))?;
+    let mut rows = offsets_csv::read(&text, groups.first().filter(|_| single).map(String::as_str)).map_err(invalid)?;
+    let groups: BTreeSet<&String> = groups.iter().collect();
+    rows.retain(|row| groups.contains(&row.group));
+    let topics: BTreeSet<String> = rows.iter().map(|row| row.partition.topic.to_string()).collect();
+    let topics: BTreeMap<_, _> = admin.describe_topics(&Vec::from_iter(topics)).await?.into_iter().collect();
     let mut plan = Plan::new();
-    for line in text.lines().filter(|line| !line.is_empty()) {
-        let fields: Vec<&str> = line.split(',').map(|field| field.trim_matches('"')).collect();
-        let (group, topic, partition, offset) = match (&fields[..], group) {
-            (&[topic, partition, offset], Some(group)) => (group, topic, partition, offset),
-            (&[group, topic, partition, offset], _) => (group, topic, partition, offset),
-            _ => return None,
-        };
-        let partition = TopicPartition::new(topic, partition.parse().ok()?);
-        plan.entry(group.to_owned()).or_default().insert(partition, offset.parse().ok()?);
-    }
-    Some(plan)
-}
-
-fn csv(plan: &Plan, single: bool) -> String {
-    let mut text = String::new();
-    for (group, offsets) in plan {
-        let group =
-            if group.contains(['"', ',', ' ']) { format!("\"{}\"", group.replace('"', "\"\"")) } else { group.clone() };
-        for (partition, offset) in offsets {
-            if !single {
-                let _ = write!(text, "{group},");
+    for Row { line, group, partition, offset } in rows {
+        let location = || format!("{name}: line {line}");
+        let count = match &topics[&*partition.topic] {
+            Ok(topic) => topic.partitions.len(),
+            Err(error) => {
+                return Err(java::thrown(error).at(format!("{}: topic {}", location(), partition.topic)).into());
             }
-            let _ = writeln!(text, "{},{},{offset}", partition.topic, partition.partition);
+        };
+        if !usize::try_from(partition.partition).is_ok_and(|index| index < count) {
+            let message = format!("The partitions \"{partition}\" do not exist");
+            return Err(Thrown::new(java::UNKNOWN_TOPIC, message).at(location()).into());
+        }
+        if offset < 0 {
+            return Err(Thrown::argument("Invalid negative offset").at(location()).into());
+        }
+        let earlier = plan.entry(group).or_default().insert(partition.clone(), offset);
+        // The last row wins, as in Kafka.
+        if let Some(earlier) = earlier.filter(|earlier| *earlier != offset) {
+            print_error(&format!("WARN: {}: offset {offset} replaces {earlier} for {partition}\n", location()));
         }
     }
-    text.push('\n');
-    text
+    Ok(plan)
 }
 
 fn table(plan: &Plan) -> String {
-    let length = |text: &str| text.chars().count();
-    let group_width = plan.keys().map(|group| length(group)).max().unwrap_or(0).max(15);
-    let topics = plan.values().flat_map(|offsets| offsets.keys().map(|partition| length(&partition.topic)));
-    let topic_width = topics.max().unwrap_or(0).max(15);
+    let group_width = column_width(15, plan.keys().map(String::as_str));
+    let topic_width = column_width(15, plan.values().flat_map(BTreeMap::keys).map(|partition| &*partition.topic));
     let mut text = String::new();
-    let mut line = |[group, topic, partition, offset]: [&str; 4]| {
+    let mut line = |cells: [&str; 4]| {
+        let [group, topic, partition, offset] = cells.map(Cell);
         let _ = write!(text, "\n{group:<group_width$} {topic:<topic_width$} {partition:<10} {offset}");
     };
     if !plan.is_empty() {
@@ -255,15 +265,5 @@ mod tests {
             "\nGROUP           TOPIC           PARTITION  NEW-OFFSET\ng-simple        t-none          0          10\n";
         assert_eq!(table(&plan()), expected);
         assert_eq!(table(&Plan::new()), "\n");
-    }
-
-    #[test]
-    fn an_exported_plan_can_be_read() {
-        assert_eq!(csv(&plan(), true), "t-none,0,10\n\n");
-        assert_eq!(csv(&plan(), false), "g-simple,t-none,0,10\n\n");
-        assert_eq!(read_csv(&csv(&plan(), true), Some("g-simple")), Some(plan()));
-        assert_eq!(read_csv(&csv(&plan(), false), None), Some(plan()));
-        assert_eq!(read_csv("a,b\n", Some("g")), None);
-        assert_eq!(read_csv("a,b,c\n", Some("g")), None);
     }
 }

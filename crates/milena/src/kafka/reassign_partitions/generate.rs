@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_client::Admin;
 use milena_client::admin::TopicPartition;
 use milena_io::{RealRng, Rng};
-use serde_json::Value;
 
-use super::super::json::Json;
+use super::super::json::JsonFile;
 use super::plan::{self, twice};
 use super::{Assignment, Ended, Thrown, assignment_of, java, log_dirs};
 use crate::output::print;
@@ -16,9 +15,9 @@ use crate::output::print;
 type Brokers = BTreeMap<i32, Option<String>>;
 
 /// Prints where the topics of a file are and where they could be.
-pub async fn generate(admin: &Admin, text: &str, brokers: &str, racks: bool) -> Result<(), Ended> {
+pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool) -> Result<(), Ended> {
     let wanted = broker_list(brokers)?;
-    let topics = topics(text)?;
+    let topics = topics(file)?;
     let now = assignment_of(admin, &topics).await?;
     let cluster = admin.describe_cluster().await?;
     let chosen = cluster.brokers.into_iter().filter(|broker| wanted.contains(&broker.id));
@@ -59,26 +58,17 @@ fn broker_list(text: &str) -> Result<Vec<i32>, Thrown> {
     Err(Thrown::new(java::TOOL_COMMAND_FAILED, format!("Broker list contains duplicate entries: {twice:?}")))
 }
 
-fn topics(text: &str) -> Result<Vec<String>, Thrown> {
-    let bad = |message: &str| Thrown::new(java::TOOL_OPERATION, message);
-    let file: Value = serde_json::from_str(text).map_err(|_| bad("The input string is not a valid JSON"))?;
-    let file = Json(&file).object()?;
-    match file.get("version").map_or(Ok(1), Json::int)? {
-        1 => {}
-        other => return Err(bad(&format!("Not supported version field value {other}"))),
-    }
-    let mut topics = Vec::new();
-    if let Some(listed) = file.get("topics") {
-        for entry in listed.array()? {
-            topics.push(entry.object()?.need("topic")?.text()?.to_owned());
-        }
-    }
+fn topics(file: &JsonFile) -> Result<Vec<String>, Thrown> {
+    let file = file.root(|_| "The input string is not a valid JSON".to_owned())?.object()?;
+    file.check_version()?;
+    let Some(listed) = file.get("topics") else { return Ok(Vec::new()) };
+    let topics = listed.array()?.map(|entry| entry.object()?.need("topic")?.text()).collect::<Result<Vec<_>, _>>()?;
     let twice: Vec<&str> = twice(topics.iter().map(String::as_str)).into_iter().collect();
     if twice.is_empty() {
         return Ok(topics);
     }
     let message = format!("List of topics to reassign contains duplicate entries: [{}]", twice.join(", "));
-    Err(Thrown::new(java::TOOL_COMMAND_FAILED, message))
+    Err(listed.error(java::TOOL_COMMAND_FAILED, message))
 }
 
 /// The replicas of a topic's partitions: leaders go round the brokers, each round's followers are one further away, and a
@@ -181,6 +171,7 @@ mod tests {
 
     #[test]
     fn a_broker_or_topic_is_named_once() {
+        let topics = |text| topics(&JsonFile::of(text));
         assert_eq!(broker_list("1,2,1").unwrap_err().message, "Broker list contains duplicate entries: [1]");
         assert_eq!(broker_list("1,x").unwrap_err().message, "For input string: \"x\"");
         assert_eq!(topics("x").unwrap_err().message, "The input string is not a valid JSON");

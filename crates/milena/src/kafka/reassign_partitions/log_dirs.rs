@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::plan::Moves;
 use super::{Assignment, Ended, Thrown, commas, java, plural, terse};
-use crate::output::print;
+use crate::output::{escape, print};
 
 /// How long to wait before a move that could not begin is asked for again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -48,7 +48,8 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
                 let Some(to) = open.get(&replica) else { continue };
                 match outcome {
                     Ok(()) => print(&format!(
-                        "Successfully started moving log directory to {to} for replica {} with broker {broker} \n",
+                        "Successfully started moving log directory to {} for replica {} with broker {broker} \n",
+                        escape(to),
                         replica.1
                     )),
                     Err(error) if error.code() == Some(ErrorCode::REPLICA_NOT_AVAILABLE) => {
@@ -80,8 +81,11 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
 /// Tells how far moves are; whether none goes on.
 pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, Ended> {
     let places = places(admin, wanted).await?;
-    let lines: Vec<String> =
-        wanted.iter().zip(&places).map(|((replica, to), place)| status(replica, to, place)).collect();
+    let lines: Vec<String> = wanted
+        .iter()
+        .zip(&places)
+        .map(|((replica, to), place)| escape(&status(replica, to, place)).into_owned())
+        .collect();
     print(&format!("{}\n", lines.join("\n")));
     Ok(places.iter().all(|place| place.future.is_none()))
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use milena_client::admin::TopicPartition;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::super::json::Json;
+use super::super::json::{Json, JsonFile};
 use super::{Assignment, Thrown, commas, java};
 
 /// The log directory that stands for none in particular.
@@ -26,67 +26,63 @@ pub type Moves = BTreeMap<(i32, TopicPartition), String>;
 
 impl Plan {
     /// Reads a file.
-    pub fn parse(text: &str) -> Result<Self, Thrown> {
-        let bad = |message: String| Thrown::new(java::TOOL_OPERATION, message);
-        let file: Value = serde_json::from_str(text)
-            .map_err(|error| bad(format!("com.fasterxml.jackson.core.JsonParseException: {error}")))?;
-        let file = Json(&file).object()?;
-        match file.get("version").map_or(Ok(1), Json::int)? {
-            1 => {}
-            other => return Err(bad(format!("Not supported version field value {other}"))),
-        }
+    pub fn parse(file: &JsonFile) -> Result<Self, Thrown> {
+        Self::of_entries(&entries(file)?.1)
+    }
+
+    fn of_entries(entries: &[Json<'_>]) -> Result<Self, Thrown> {
         let mut plan = Self::default();
-        let Some(partitions) = file.get("partitions") else { return Ok(plan) };
-        for entry in partitions.array()? {
-            plan.add(entry)?;
-        }
+        entries.iter().try_for_each(|entry| plan.add(*entry))?;
         Ok(plan)
     }
 
     fn add(&mut self, entry: Json<'_>) -> Result<(), Thrown> {
-        let entry = entry.object()?;
-        let topic = entry.need("topic")?.text()?;
-        let partition = TopicPartition::new(topic, entry.need("partition")?.int()?);
-        let replicas = entry.need("replicas")?.array()?.map(Json::int).collect::<Result<Vec<i32>, _>>()?;
-        let dirs = match entry.get("log_dirs") {
-            Some(dirs) => dirs.array()?.map(Json::text).collect::<Result<Vec<&str>, _>>()?,
-            None => vec![ANY; replicas.len()],
+        let fields = entry.object()?;
+        let partition = TopicPartition::new(fields.need("topic")?.text()?, fields.need("partition")?.int()?);
+        let replicas = fields.need("replicas")?.array()?.map(Json::int).collect::<Result<Vec<i32>, _>>()?;
+        let dirs = match fields.get("log_dirs") {
+            Some(dirs) => dirs.array()?.map(Json::text).collect::<Result<Vec<String>, _>>()?,
+            None => vec![ANY.to_owned(); replicas.len()],
         };
         if dirs.len() != replicas.len() {
             let message = format!(
                 "Size of replicas list {replicas:?} is different from size of log dirs list [{}] for partition {partition}",
                 dirs.join(", ")
             );
-            return Err(Thrown::new(java::TOOL_COMMAND_FAILED, message));
+            return Err(entry.error(java::TOOL_COMMAND_FAILED, message));
         }
         let chosen = replicas.iter().zip(dirs).filter(|(_, dir)| *dir != ANY);
-        self.log_dirs.extend(chosen.map(|(broker, dir)| ((*broker, partition.clone()), dir.to_owned())));
+        self.log_dirs.extend(chosen.map(|(broker, dir)| ((*broker, partition.clone()), dir)));
         self.partitions.push((partition, replicas));
         Ok(())
     }
 
     /// Reads a file that shall be executed: something is in it, and nothing twice.
-    pub fn to_execute(text: &str) -> Result<Self, Thrown> {
-        let plan = Self::parse(text)?;
-        let bad = |message: String| Err(Thrown::new(java::TOOL_COMMAND_FAILED, message));
+    pub fn to_execute(file: &JsonFile) -> Result<Self, Thrown> {
+        let (root, entries) = entries(file)?;
+        let plan = Self::of_entries(&entries)?;
+        let bad = |index: usize, message: String| Err(entries[index].error(java::TOOL_COMMAND_FAILED, message));
         if plan.partitions.is_empty() {
-            return bad("Partition reassignment list cannot be empty".to_owned());
+            return Err(root.error(java::TOOL_COMMAND_FAILED, "Partition reassignment list cannot be empty"));
         }
-        if plan.partitions.iter().any(|(_, replicas)| replicas.is_empty()) {
-            return bad("Partition replica list cannot be empty".to_owned());
+        if let Some(index) = plan.partitions.iter().position(|(_, replicas)| replicas.is_empty()) {
+            return bad(index, "Partition replica list cannot be empty".to_owned());
         }
         let twice = twice(plan.partitions.iter().map(|(partition, _)| partition));
-        if !twice.is_empty() {
-            return bad(format!("Partition reassignment contains duplicate topic partitions: {}", commas(twice)));
+        if let Some(index) = plan.partitions.iter().rposition(|(partition, _)| twice.contains(partition)) {
+            return bad(
+                index,
+                format!("Partition reassignment contains duplicate topic partitions: {}", commas(twice)),
+            );
         }
-        let repeated = plan.partitions.iter().filter_map(|(partition, replicas)| {
+        let repeated = plan.partitions.iter().enumerate().filter_map(|(index, (partition, replicas))| {
             let twice = self::twice(replicas);
-            (!twice.is_empty()).then(|| format!("{partition} contains multiple entries for {}", commas(twice)))
+            (!twice.is_empty()).then(|| (index, format!("{partition} contains multiple entries for {}", commas(twice))))
         });
-        let repeated: Vec<String> = repeated.collect();
-        if !repeated.is_empty() {
+        let (indexes, repeated): (Vec<usize>, Vec<String>) = repeated.unzip();
+        if let Some(&index) = indexes.first() {
             let message = format!("Partition replica lists may not contain duplicate entries: {}", repeated.join(". "));
-            return bad(message);
+            return bad(index, message);
         }
         Ok(plan)
     }
@@ -96,6 +92,15 @@ impl Plan {
         let topics: BTreeSet<&str> = self.partitions.iter().map(|(partition, _)| &*partition.topic).collect();
         topics.into_iter().map(str::to_owned).collect()
     }
+}
+
+/// The top-level object of a file, and the entries of its `partitions`.
+fn entries(file: &JsonFile) -> Result<(Json<'_>, Vec<Json<'_>>), Thrown> {
+    let root = file.root(|error| format!("com.fasterxml.jackson.core.JsonParseException: {error}"))?;
+    let object = root.object()?;
+    object.check_version()?;
+    let entries = object.get("partitions").map(Json::array).transpose()?;
+    Ok((root, entries.into_iter().flatten().collect()))
 }
 
 /// What is there more than once.
@@ -136,7 +141,7 @@ mod tests {
     fn a_file_names_brokers_and_directories() {
         let text =
             r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any","/d"]}]}"#;
-        let plan = Plan::to_execute(text).unwrap();
+        let plan = Plan::to_execute(&JsonFile::of(text)).unwrap();
         let partition = TopicPartition::new("t", 0);
         assert_eq!(plan.partitions, [(partition.clone(), vec![1, 2])]);
         assert_eq!(plan.log_dirs, Moves::from([((2, partition.clone()), "/d".to_owned())]));
@@ -145,7 +150,7 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused_with_kafkas_words() {
-        let message = |text: &str| Plan::to_execute(text).unwrap_err().message;
+        let message = |text: &str| Plan::to_execute(&JsonFile::of(text)).unwrap_err().message;
         assert_eq!(message(r#"{"version":2}"#), "Not supported version field value 2");
         assert_eq!(message("{}"), "Partition reassignment list cannot be empty");
         assert_eq!(message(r#"{"partitions":[{"topic":"t"}]}"#), "No such field exists: `partition`");

@@ -1,5 +1,8 @@
 //! Commands and tools that go on until somebody stops them: what they have done by then, and what they leave.
 
+mod escaping;
+mod input;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -33,6 +36,16 @@ fn command(server: &Server, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
     command.env("MILENA_BOOTSTRAP_SERVERS", &address);
     command.args(line.replace("{at}", &format!("--bootstrap-server {address}")).split_whitespace());
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+/// As [`command`], started by `env` with an option that sets how a signal is inherited.
+fn under_env(option: &str, server: &Server, line: &str) -> Command {
+    let inner = command(server, line);
+    let mut command = Command::new("env");
+    command.arg(option).arg(inner.get_program()).args(inner.get_args());
+    command.env("MILENA_BOOTSTRAP_SERVERS", server.addr().to_string());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -121,7 +134,7 @@ fn a_second_signal_ends_a_consumer_whose_standard_output_is_blocked() {
     // One record, of which a pipe holds only a part.
     topic(&server, "t", 1, &"x".repeat(900_000));
     for line in ["consume t --from beginning", "kafka-console-consumer {at} --topic t --from-beginning"] {
-        let mut consumer = command(&server, line).spawn().expect("built");
+        let mut consumer = under_env("--default-signal=INT", &server, line).spawn().expect("built");
         let mut out = consumer.stdout.take().expect("a pipe");
         out.read_exact(&mut [0]).expect("it has begun to print");
         kill_process(Pid::from_child(&consumer), Signal::INT).expect("it runs");
@@ -274,7 +287,7 @@ fn what_a_newcomer_tries_is_answered_with_what_to_do() {
 
 #[test]
 fn the_readmes_file_can_be_formatted_and_the_doctor_finds_no_fault_with_it() {
-    let (_, rest) = include_str!("../../../README.md").split_once("```properties\n").expect("a file");
+    let (_, rest) = include_str!("../../../../README.md").split_once("```properties\n").expect("a file");
     let dir = tempfile::tempdir().expect("a folder");
     std::fs::write(dir.path().join("f"), rest.split_once("```").expect("its end").0).expect("room");
     let run = |line: &str| {

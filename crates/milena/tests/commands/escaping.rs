@@ -1,0 +1,67 @@
+//! Names and values with control characters, in everything that prints them.
+
+use super::*;
+
+const NAME: &str = "a\nb\t\x1b[2J\u{9b}\u{202e}";
+const ESCAPED: &str = r"a\nb\t\u001b[2J\u009b\u202e";
+
+/// Both outputs of a command in which `{name}` stands for [`NAME`].
+fn outputs(server: &Server, line: &str) -> String {
+    let template = command(server, line);
+    let mut command = command(server, "");
+    command.args(template.get_args().map(|word| word.to_string_lossy().replace("{name}", NAME)));
+    let output = command.output().expect("built");
+    String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+}
+
+#[test]
+fn names_and_values_are_escaped_in_tables_messages_and_errors() {
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let server = options.set("broker.rack", ESCAPED).start().expect("a broker");
+    topic(&server, "t", 1, "v\n");
+    outputs(&server, "produce t -X transactional.id={name} --file /dev/null");
+    for line in [
+        "group describe {name}",
+        "kafka-consumer-groups {at} --describe --group {name}",
+        "group reset {name} --topic t --to-earliest --execute",
+        "group list",
+        "group describe {name}",
+        "kafka-groups {at} --list",
+        "kafka-consumer-groups {at} --list",
+        "kafka-consumer-groups {at} --list --state",
+        "kafka-consumer-groups {at} --describe --all-groups",
+        "kafka-consumer-groups {at} --describe --all-groups --state",
+        "kafka-consumer-groups {at} --reset-offsets --all-groups --all-topics --to-latest --dry-run",
+        "kafka-configs {at} --alter --group {name} --add-config consumer.session.timeout.ms=50000",
+        "kafka-configs {at} --describe --entity-type groups",
+        "config set topic t retention.ms={name}",
+        "config describe broker 1 --all",
+        "kafka-configs {at} --describe --broker 1 --all",
+        "kafka-topics {at} --create --topic {name}",
+        "txn list",
+        "txn describe {name}",
+        "kafka-transactions {at} list",
+        "cluster",
+        "kafka-cluster list-endpoints {at}",
+        "kafka-broker-api-versions {at}",
+        "kafka-consumer-groups {at} --delete-offsets --group {name} --topic t",
+        "kafka-consumer-groups {at} --delete --group {name}",
+    ] {
+        let text = outputs(&server, line);
+        let is_raw = text.contains("a\nb\t") || text.contains(['\x1b', '\u{9b}', '\u{202e}']);
+        assert!(text.contains(ESCAPED) && !is_raw, "{line}: {text:?}");
+    }
+}
+
+#[test]
+fn json_yaml_and_csv_keep_the_name() {
+    let server = server();
+    topic(&server, "t", 1, "v\n");
+    let reset =
+        "kafka-consumer-groups {at} --reset-offsets --group {name} --group z --topic t --to-latest --execute --export";
+    assert_eq!(outputs(&server, reset), format!("\"{NAME}\",t,0,1\nz,t,0,1\n\n"));
+    let [json, yaml] = ["json", "yaml"].map(|format| outputs(&server, &format!("group describe {{name}} -o {format}")));
+    assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON")[0]["group"], NAME);
+    assert_eq!(yaml_rust2::YamlLoader::load_from_str(&yaml).expect("YAML")[0][0]["group"].as_str(), Some(NAME));
+    assert!(!(json + &yaml).contains(['\x1b', '\u{9b}', '\u{202e}']));
+}
