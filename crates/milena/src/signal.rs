@@ -71,6 +71,14 @@ fn keep_watch() -> watch::Receiver<Option<Signal>> {
     told
 }
 
+/// The mask of ignored signals, with bit 0 for signal 1; empty without `/proc`. `sigaction` would need `unsafe`.
+fn ignored_signals() -> u128 {
+    let status = std::fs::read("/proc/self/status").unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+}
+
 /// Signals that do not end the program by themselves any more.
 pub struct Signals {
     runtime: Runtime,
@@ -78,7 +86,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From now on, none of these is missed.
+    /// From now on, none of these is missed. A signal that the process was started to ignore stays ignored, as `nohup` and a
+    /// shell's background jobs expect.
     ///
     /// # Errors
     /// When no descriptors are left.
@@ -88,7 +97,9 @@ impl Signals {
             let _inside = runtime.enter();
             Ok((signal, unix::signal(SignalKind::from_raw(signal as i32))?))
         };
-        let streams = signals.iter().map(listen).collect::<io::Result<_>>()?;
+        let ignored = ignored_signals();
+        let handled = signals.iter().filter(|&&signal| ignored & (1 << (signal as u8 - 1)) == 0);
+        let streams = handled.map(listen).collect::<io::Result<_>>()?;
         Ok(Self { runtime, streams })
     }
 

@@ -2,6 +2,7 @@
 
 mod escaping;
 mod input;
+mod signals;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
