@@ -328,10 +328,11 @@ impl Cleaner {
         target: &mut Target,
     ) -> Result<(), CleanError> {
         let producers = round.log.lock().last_written();
+        let mut modified_ms = 0;
         for segment in group {
             let mut source = round.source(segment.base_offset)?;
             let high_watermark = round.host.high_watermark();
-            let keeps_legacy_tombstones = round.modified_ms(&source)? > round.legacy_horizon_ms;
+            modified_ms = round.modified_ms(&source)?;
             loop {
                 let start = source.position;
                 let len = source.read(&mut self.chunk)?;
@@ -345,7 +346,7 @@ impl Cleaner {
                     now_ms: round.task.now_ms,
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
-                    keeps_legacy_tombstones,
+                    keeps_legacy_tombstones: modified_ms > round.legacy_horizon_ms,
                     producers: &producers,
                 };
                 let (mut at, mut converted) = (0, Vec::new());
@@ -382,7 +383,7 @@ impl Cleaner {
         if !kept.is_empty() {
             round.log.lock().add_aborted(round.version, target, &kept)?;
         }
-        Ok(target.finish()?)
+        Ok(target.finish(modified_ms)?)
     }
 
     /// Writes what stays of a chunk; returns how many bytes that is.

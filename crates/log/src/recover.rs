@@ -35,6 +35,8 @@ pub(crate) struct Rebuilt {
     /// Offsets are missing between or inside of the batches: compaction has been here. A wrapper of several messages counts too, since its
     /// header does not tell.
     pub(crate) has_gaps: bool,
+    /// The last good batch is of format 0 or 1. The file is then not truncated without need: its modification time may be its records' age.
+    pub(crate) ends_with_legacy: bool,
 }
 
 /// Reads the segment, gives it new indexes in memory and adds to `epochs` what is newer than all in there.
@@ -57,7 +59,14 @@ pub(crate) fn rebuild(
         segment.reset_aborted(home)?;
     }
     let mut newest = TimeEntry { timestamp: -1, offset: base };
-    let mut rebuilt = Rebuilt { next_offset: base, valid: 0, read: segment.size, reason: None, has_gaps: false };
+    let mut rebuilt = Rebuilt {
+        next_offset: base,
+        valid: 0,
+        read: segment.size,
+        reason: None,
+        has_gaps: false,
+        ends_with_legacy: false,
+    };
     let mut last_entry = 0;
     let file = std::sync::Arc::clone(segment.file(home)?);
     let mut window = Window::new(&*file, segment.size);
@@ -99,6 +108,7 @@ pub(crate) fn rebuild(
             }
         }
         rebuilt.has_gaps |= batch.base_offset > rebuilt.next_offset || batch.has_gap();
+        rebuilt.ends_with_legacy = batch.is_legacy();
         rebuilt.next_offset = batch.last_offset + 1;
         rebuilt.valid = batch.end();
     }

@@ -276,7 +276,7 @@ impl Segment {
             // Batches longer than the index interval have an entry each; a wrong guess costs one read.
             scan.expect_size(self.size / (offsets.len() + 1));
             if let Ok(Some(first)) = scan.next()
-                && first.last_offset == entry.offset
+                && scan.fits_index_entry(&first, entry.offset)
             {
                 return self.walk_to(home, &mut scan, first, offset);
             }
@@ -465,6 +465,8 @@ impl Segment {
             self.cut_to_size(home)?;
             return Ok(None);
         };
+        let base_offset = self.scan(home, first.position)?.first_offset(&first).context("reading", &self.path(home))?;
+        let first = Header { base_offset, ..first };
         self.tail = None;
         let indexes = self.indexes_mut(home)?;
         indexes.offsets.truncate_to_offset(home, first.base_offset)?;

@@ -1,6 +1,7 @@
 //! What a log does when nothing goes wrong.
 
 mod common;
+mod legacy;
 
 use common::*;
 use milena_io::{Disk, SimDisk};

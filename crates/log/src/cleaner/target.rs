@@ -172,7 +172,12 @@ impl Target {
     }
 
     /// Stage *clean*: the files are complete and durable, their names are not.
-    pub(super) fn finish(&mut self) -> Result<()> {
+    ///
+    /// The segment takes over the modification time of the last one that it replaces, as in Kafka: that is the age of records without a
+    /// timestamp.
+    pub(super) fn finish(&mut self, modified_ms: i64) -> Result<()> {
+        // Some file systems cannot set times. Such records are then only retained for longer.
+        let _ = self.log.file.set_modified_ms(modified_ms);
         self.push_time()?;
         self.offsets.write_out()?;
         self.times.write_out()?;

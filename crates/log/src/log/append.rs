@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::io::IoSlice;
 
-use milena_records::{Batch, BatchError, BatchMut, batches};
+use milena_records::{AnyBatch, Batch, BatchError, BatchMut, any_batches};
 use smallvec::SmallVec;
 
 use super::recent::Start;
@@ -55,7 +55,7 @@ struct Plan<'c> {
 
 impl Plan<'_> {
     /// Adds a batch; false when it needs a new segment.
-    fn admits(&mut self, batch: &Batch<'_>) -> bool {
+    fn admits(&mut self, batch: &AnyBatch<'_>) -> bool {
         let size = batch.size() as u64;
         let age = match self.first_timestamp {
             Some(first) if first >= 0 => batch.max_timestamp().saturating_sub(first),
@@ -132,7 +132,7 @@ impl Log {
             batch.set_base_offset(next);
             batch.set_partition_leader_epoch(leader_epoch);
             let batch = batch.as_batch();
-            let after = self.admissible(&batch, next)?;
+            let after = self.admissible(&AnyBatch::Batch(batch), next)?;
             match self.judge(&batch, origin, guards.get(at).copied().flatten(), at < last) {
                 Ok(()) => next = after,
                 Err(why) => unwritten.push((at, why)),
@@ -183,7 +183,7 @@ impl Log {
         self.writable()?;
         let mut next = self.log_end_offset;
         let mut slices = Vec::new();
-        for batch in batches(bytes) {
+        for batch in any_batches(bytes) {
             let batch = batch?;
             next = self.admissible(&batch, next)?;
             slices.push(IoSlice::new(batch.bytes()));
@@ -192,10 +192,9 @@ impl Log {
     }
 
     /// Checks a batch with its offsets against the offset that it must not go below; returns the one after it.
-    pub(super) fn admissible(&self, batch: &Batch<'_>, least: i64) -> Result<i64> {
+    pub(super) fn admissible(&self, batch: &AnyBatch<'_>, least: i64) -> Result<i64> {
         let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset());
-        if base_offset < least || batch.last_offset_delta() < 0 || last_offset < base_offset || last_offset == i64::MAX
-        {
+        if base_offset < least || last_offset < base_offset || last_offset == i64::MAX {
             return Err(LogError::OutOfOrder { base_offset, last_offset, log_end_offset: least });
         }
         let segment_bytes = self.config.segment_bytes.min(MAX_SEGMENT_BYTES);
@@ -216,8 +215,9 @@ impl Log {
             return Err(error);
         }
         for bytes in batches {
-            let batch = checked(bytes);
-            if self.epochs.latest() != Some(batch.partition_leader_epoch()) {
+            if let AnyBatch::Batch(batch) = checked(bytes)
+                && self.epochs.latest() != Some(batch.partition_leader_epoch())
+            {
                 self.epochs.assign(batch.partition_leader_epoch(), batch.base_offset());
             }
         }
@@ -317,7 +317,9 @@ impl Log {
             let batch = checked(bytes);
             let size = batch.size() as u64;
             active.note_batch(batch.last_offset(), batch.max_timestamp(), size, self.config.index_interval_bytes);
-            if let Some(aborted) = ProducerBatch::of(&batch).and_then(|batch| self.producers.apply(&batch)) {
+            if let Some(aborted) =
+                batch.as_batch().and_then(ProducerBatch::of).and_then(|batch| self.producers.apply(&batch))
+            {
                 active.note_aborted(aborted);
             }
         }
@@ -415,8 +417,8 @@ fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, Unwritten)]) -> Sm
 }
 
 /// The view of a batch that was checked when the append began.
-fn checked<'a>(bytes: &'a [u8]) -> Batch<'a> {
-    Batch::parse(bytes).expect("the append began by parsing every batch")
+fn checked<'a>(bytes: &'a [u8]) -> AnyBatch<'a> {
+    AnyBatch::first(bytes).expect("the append began by parsing every batch")
 }
 
 /// Reserves space up to `end` and ahead of it. Where that fails the write decides.

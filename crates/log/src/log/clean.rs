@@ -83,7 +83,7 @@ impl LogView {
         if limits.min_lag_ms > 0 {
             let oldest = limits.now_ms.saturating_sub(limits.min_lag_ms);
             for segment in dirty {
-                if segment.newest(&self.home)?.timestamp > oldest {
+                if segment.size > 0 && self.largest_timestamp(segment)? > oldest {
                     uncleanable = uncleanable.min(segment.base_offset);
                     break;
                 }

@@ -292,7 +292,9 @@ impl Loader {
                 self.note_damage(segment, rebuilt.valid, rebuilt.reason.as_ref());
                 self.note_cut(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
                 self.keep_tail(segment, size, rebuilt.next_offset, false)?;
-                segment.cut_to_size(&self.home)?;
+                if rebuilt.valid < size || !rebuilt.ends_with_legacy {
+                    segment.cut_to_size(&self.home)?;
+                }
                 return Ok(Some(rebuilt.next_offset));
             }
             self.note_damage(segment, rebuilt.valid, rebuilt.reason.as_ref());
@@ -327,7 +329,9 @@ impl Loader {
                 segments[at].cut_to_size(&self.home)?;
                 break;
             }
-            segments[at].give_back_reserved(&self.home)?;
+            if !rebuilt.ends_with_legacy {
+                segments[at].give_back_reserved(&self.home)?;
+            }
             if at + 1 < segments.len() {
                 segments[at].finish(&self.home)?;
             }

@@ -2,7 +2,7 @@
 
 use std::io::IoSlice;
 
-use milena_records::{BatchMut, EndTransaction};
+use milena_records::{AnyBatch, BatchMut, EndTransaction};
 
 use super::{Log, Segment, Slice};
 use crate::aborted::AbortedTxn;
@@ -52,7 +52,7 @@ impl Log {
         let mut batch = BatchMut::parse(&mut bytes)?;
         batch.set_base_offset(self.log_end_offset);
         batch.set_partition_leader_epoch(leader_epoch);
-        self.admissible(&batch.as_batch(), self.log_end_offset)?;
+        self.admissible(&AnyBatch::Batch(batch.as_batch()), self.log_end_offset)?;
         self.append_placed(&[IoSlice::new(&bytes)], now_ms).map(|appended| Ok(appended.first_offset))
     }
 
