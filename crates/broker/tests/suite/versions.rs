@@ -1,5 +1,7 @@
 //! What ApiVersions advertises is served, in every version.
 
+mod full_responses;
+
 use milena_broker::registry::APIS;
 use milena_testkit::client::{Event, RawClient};
 use milena_testkit::wire;

@@ -5,6 +5,7 @@ mod consumers;
 mod embedded;
 mod migration;
 mod offsets;
+mod others;
 mod rebalances;
 mod simulation;
 
@@ -71,7 +72,7 @@ impl Metadata for Cluster {
 
     fn group_config(&self, _: &str, name: &str) -> i64 {
         match name {
-            "consumer.session.timeout.ms" => 45_000,
+            "consumer.session.timeout.ms" | "share.session.timeout.ms" | "streams.session.timeout.ms" => 45_000,
             "consumer.heartbeat.interval.ms" => 5_000,
             "consumer.assignment.interval.ms" => 1_000,
             other => panic!("{other}"),

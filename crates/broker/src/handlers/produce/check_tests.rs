@@ -13,6 +13,8 @@ use crate::test_partitions::topic;
 /// An offset of log start that tells that the request came as far as the log.
 const AT_LOG: i64 = 0;
 const BEFORE_LOG: i64 = -1;
+/// Stands for null records.
+const NULL: &[u8] = b"null";
 
 /// A request for partitions 0, 1, … of the topic `t`.
 struct Asked<'a> {
@@ -30,9 +32,10 @@ impl Default for Asked<'_> {
 
 impl Asked<'_> {
     fn frame(&self) -> Vec<u8> {
-        let partition_data = (0..)
-            .zip(self.records)
-            .map(|(index, records)| PartitionProduceData { index, records: Some(Records::Bytes(records)) });
+        let partition_data = (0..).zip(self.records).map(|(index, records)| PartitionProduceData {
+            index,
+            records: (*records != NULL).then_some(Records::Bytes(records)),
+        });
         let data =
             TopicProduceData { name: "t".into(), partition_data: partition_data.collect(), ..Default::default() };
         let request = ProduceRequest {
@@ -184,4 +187,59 @@ fn zstd_needs_version_7_and_spares_the_other_partition() {
         let asked = Asked { version, records: &[&zstd, &good()], ..Default::default() };
         assert_eq!(asked.outcome(), [(code, BEFORE_LOG), (ErrorCode::NONE, BEFORE_LOG)]);
     }
+}
+
+fn transactional(id: i64, epoch: i16) -> Vec<u8> {
+    built(BatchBuilder::new().transactional(true).producer(id, epoch, 0))
+}
+
+/// The first `size` bytes of a batch, with the length field that fits them.
+fn shortened(batch: &[u8], size: u8) -> Vec<u8> {
+    let mut batch = batch[..size.into()].to_vec();
+    batch[8..12].copy_from_slice(&(i32::from(size) - 12).to_be_bytes());
+    batch
+}
+
+#[test]
+fn two_transactional_producers_fail_the_whole_request() {
+    let codes = |second: &[u8], acks| {
+        let records = &[&transactional(1, 0)[..], second, &good()];
+        let outcome = Asked { acks, transactional_id: Some("x"), records, ..Default::default() }.outcome();
+        outcome.iter().map(|(code, _)| code.0).collect::<Vec<_>>()
+    };
+    assert_eq!(codes(&transactional(2, 0), -1), [49; 3]);
+    assert_eq!(codes(&transactional(1, 1), -1), [49; 3]);
+    assert_eq!(codes(&transactional(2, 0), 2), [49; 3]);
+    // The third partition does not exist.
+    assert_eq!(codes(&transactional(1, 0), -1), [0, 0, 3]);
+    assert_eq!(codes(&transactional(-1, -1), -1), [0, 0, 3]);
+    assert_eq!(codes(&built(BatchBuilder::new().producer(2, 0, 0)), -1), [0, 0, 3]);
+    assert_eq!(codes(&[transactional(2, 0), good()].concat(), -1), [0, 87, 3]);
+}
+
+#[test]
+fn a_header_that_ends_before_the_producer_fails_the_whole_request() {
+    for (short, transactional_id, error) in [
+        (shortened(&good(), 26), None, ErrorCode::UNKNOWN_SERVER_ERROR),
+        (shortened(&transactional(1, 0), 32), Some("x"), ErrorCode::UNKNOWN_SERVER_ERROR),
+        (shortened(&transactional(1, 0), 32), None, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
+    ] {
+        let asked = Asked { transactional_id, records: &[&good(), &short], ..Default::default() };
+        assert_eq!(asked.outcome(), [(error, BEFORE_LOG); 2]);
+    }
+}
+
+#[test]
+fn an_unknown_codec_fails_the_whole_request_before_version_7() {
+    let asked = |version| Asked { version, records: &[&good(), &with(22, &[5])], ..Default::default() }.outcome();
+    assert_eq!(asked(6), [(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, BEFORE_LOG); 2]);
+    assert_eq!(asked(7)[0], (ErrorCode::NONE, BEFORE_LOG));
+}
+
+#[test]
+fn null_records_for_a_known_partition_fail_the_whole_request() {
+    let first = |records: &[&[u8]]| Asked { records, ..Default::default() }.outcome()[0].0;
+    assert_eq!(first(&[&good(), NULL]), ErrorCode::INVALID_RECORD);
+    assert_eq!(first(&[&good(), &[]]), ErrorCode::NONE);
+    assert_eq!(first(&[&good(), &good(), NULL]), ErrorCode::NONE);
 }

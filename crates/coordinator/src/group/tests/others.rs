@@ -1,0 +1,153 @@
+//! Names that share groups and Streams groups hold. Record sequences and error codes were observed on Apache Kafka 4.4.0.
+
+use std::collections::BTreeSet;
+
+use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetDeleteRequest};
+use milena_records::{Batch, BatchBuilder, BatchMut};
+
+use super::*;
+use crate::group::{ConsumerHeartbeat, ListFilter};
+use crate::transaction::Producer;
+
+/// Record types of the group `g` with the member `m`; a negative one is a tombstone.
+const SHARE: &[i16] = &[10, 11, 13, 12, 14, 15];
+const EMPTY_SHARE: &[i16] = &[10, 11, 13, 12, 14, 15, -14, -13, -10, 11, 12];
+const STREAMS: &[i16] = &[19, 23, 17, 22];
+const EMPTY_STREAMS: &[i16] = &[19, 23, 17, 22, -22, -21, -19, 17, 20];
+
+/// Appends records as Kafka would have, and loads the log.
+fn load(mut log: TestLog, record_types: &[i16]) -> Group {
+    let mut builder = BatchBuilder::new();
+    for record_type in record_types {
+        let member: &[u8] = if [10, 13, 14, 19, 21, 22].contains(&record_type.abs()) { b"\0\x01m" } else { b"" };
+        let key = [&record_type.abs().to_be_bytes()[..], b"\0\x01g", member].concat();
+        builder.push(0, Some(&key), (*record_type > 0).then_some(&[0, 0][..]), &[]);
+    }
+    let mut batch = builder.build().unwrap();
+    BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset());
+    log.batches.push(batch);
+    Bench::load(log, settings())
+}
+
+fn stored(record_types: &[i16]) -> Group {
+    load(TestLog::new(), record_types)
+}
+
+/// The record types that were written after the first batch.
+fn written(bench: &Group) -> Vec<i16> {
+    let batches = bench.log.batches[1..].iter().map(|batch| Batch::parse(batch).unwrap());
+    let records = batches.flat_map(|batch| batch.plain_records().unwrap().map(Result::unwrap).collect::<Vec<_>>());
+    records.map(|record| i16::from(record.key.unwrap()[1]) * if record.value.is_some() { 1 } else { -1 }).collect()
+}
+
+fn types(bench: &mut Group) -> Vec<String> {
+    let all = BTreeSet::new();
+    let Reply::List(groups) = bench.ask(Request::List(ListFilter { states: &all, types: &all })) else { panic!() };
+    groups.iter().map(|group| format!("{} {}", group.group_type, group.group_state)).collect()
+}
+
+fn request(bench: &mut Group, api: &str) -> i16 {
+    let offsets = |member, epoch| commit_request(member, epoch, "t", &[(0, 5, "")]);
+    let request = match api {
+        "JoinGroup" => {
+            let ticket = join(bench, "");
+            bench.advance(3_000);
+            return joined(bench, ticket).unwrap().error_code;
+        }
+        "SyncGroup" => Request::Sync(SyncGroupRequest { group_id: "g".into(), ..Default::default() }),
+        "ConsumerGroupHeartbeat" => {
+            let request = ConsumerGroupHeartbeatRequest {
+                group_id: "g".into(),
+                member_id: "x".into(),
+                rebalance_timeout_ms: 1000,
+                subscribed_topic_names: Some(vec!["t".into()]),
+                topic_partitions: Some(Vec::new()),
+                ..Default::default()
+            };
+            let heartbeat = ConsumerHeartbeat { request, client_id: "c", client_host: "/h", requires_member_id: true };
+            Request::ConsumerHeartbeat(heartbeat)
+        }
+        "OffsetCommit" => Request::Commit { request: offsets("", -1), version: 8 },
+        "OffsetCommit of a member" => Request::Commit { request: offsets("x", 1), version: 9 },
+        "TxnOffsetCommit" => Request::CommitInTransaction {
+            request: offsets("", -1),
+            version: 3,
+            producer: Producer { id: 1, epoch: 0 },
+        },
+        "OffsetDelete" => Request::DeleteOffsets(OffsetDeleteRequest { group_id: "g".into(), ..Default::default() }),
+        "DeleteGroups" => Request::Delete("g"),
+        other => panic!("{other}"),
+    };
+    match bench.ask(request) {
+        Reply::Sync(response) => response.error_code,
+        Reply::ConsumerHeartbeat(response) => response.error_code,
+        Reply::Commit(topics) => topics[0].partitions[0].error_code,
+        Reply::DeleteOffsets(response) => response.error_code,
+        Reply::Delete(response) => response.error_code,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn requests_for_a_held_name_get_kafkas_errors_and_write_nothing() {
+    for (api, errors) in [
+        ("JoinGroup", [23, 23, 23, 0]),
+        ("SyncGroup", [23; 4]),
+        ("ConsumerGroupHeartbeat", [69; 4]),
+        ("OffsetCommit", [69, 69, 25, 0]),
+        ("OffsetCommit of a member", [69, 69, 25, 25]),
+        ("TxnOffsetCommit", [69, 69, 0, 0]),
+        ("OffsetDelete", [69, 69, 0, 0]),
+        // Kafka deletes an empty share group, together with its state in `__share_group_state`.
+        ("DeleteGroups", [68, 69, 68, 0]),
+    ] {
+        for (group, error) in [SHARE, EMPTY_SHARE, STREAMS, EMPTY_STREAMS].into_iter().zip(errors) {
+            let mut bench = stored(group);
+            assert_eq!(request(&mut bench, api), error, "{api} {group:?}");
+            assert!(error == 0 || written(&bench).is_empty(), "{api} {group:?}");
+        }
+    }
+}
+
+#[test]
+fn tombstones_free_the_name() {
+    for deleted in [[EMPTY_SHARE, &[15, 15, -12, -15, -11]].concat(), [EMPTY_STREAMS, &[-20, -17, -23]].concat()] {
+        assert_eq!(request(&mut stored(&deleted), "ConsumerGroupHeartbeat"), 0);
+    }
+}
+
+#[test]
+fn an_empty_streams_group_becomes_a_classic_group_with_its_offsets() {
+    let mut bench = stored(EMPTY_STREAMS);
+    assert_eq!(request(&mut bench, "OffsetCommit"), 0);
+    bench.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    assert_ne!(request(&mut bench, "JoinGroup"), 0);
+    assert_eq!(types(&mut bench), ["streams Empty"]);
+    bench.log.failure = None;
+    assert_eq!(request(&mut bench, "JoinGroup"), 0);
+    assert_eq!(written(&bench), [1, -20, -17, -23, 2]);
+    let mut bench = bench.restart();
+    assert_eq!((types(&mut bench), fetch(&mut bench, 0)), (vec!["classic Empty".to_owned()], 5));
+}
+
+#[test]
+fn members_expire_and_their_records_go_with_the_group() {
+    let mut bench = stored(STREAMS);
+    bench.advance(44_999);
+    assert_eq!(types(&mut bench), ["streams Stable"]);
+    bench.advance(1);
+    assert_eq!(request(&mut bench, "DeleteGroups"), 0);
+    assert_eq!(written(&bench), [-22, -21, -19, -20, -17, -23]);
+    assert!(types(&mut bench).is_empty());
+}
+
+#[test]
+fn the_offsets_of_a_streams_group_do_not_expire() {
+    // After compaction the offsets can precede all records of their group.
+    let mut bench = bench();
+    assert_eq!(request(&mut bench, "OffsetCommit"), 0);
+    let mut bench = load(bench.log, EMPTY_STREAMS);
+    bench.advance(3 * settings().offsets_retention_ms);
+    assert_eq!((types(&mut bench), fetch(&mut bench, 0)), (vec!["streams Empty".to_owned()], 5));
+    assert_eq!(bench.log.batches.len(), 2);
+}
