@@ -52,7 +52,7 @@ impl LogLevels {
     /// that the filter rejects them.
     pub fn parse(directives: &str) -> Self {
         let mut levels = Self::default();
-        for directive in directives.split(',').filter(|directive| !directive.is_empty()) {
+        for directive in directives.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
             let (name, level) = directive.split_once('=').unwrap_or((ROOT, directive));
             match level_name(level).filter(|_| !name.contains('[')) {
                 Some(level) if name == ROOT || logger::exists(name) => drop(levels.loggers.insert(name.into(), level)),

@@ -181,8 +181,13 @@ fn check_first_header(bytes: &[u8], version: i16) -> Result<(), RequestError> {
     const PRODUCER_ID_END: usize = 51;
     const BASE_SEQUENCE_END: usize = 57;
     let needed = if has_transactional_flag(bytes) { BASE_SEQUENCE_END } else { PRODUCER_ID_END };
+    // A further batch fails only this partition, before those fields are read.
+    let is_last =
+        |size: usize| matches!(batches(&bytes[size..]).next(), None | Some(Err(BatchError::Truncated { .. })));
     match batches(bytes).next() {
-        Some(Err(BatchError::BelowOverhead { size })) if size < needed => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
+        Some(Err(BatchError::BelowOverhead { size })) if size < needed && is_last(size) => {
+            Err((ErrorCode::UNKNOWN_SERVER_ERROR, None))
+        }
         Some(Ok(batch)) if version < FIRST_ZSTD_VERSION && batch.compression().is_none() => {
             Err((ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None))
         }

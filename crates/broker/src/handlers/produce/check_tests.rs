@@ -109,6 +109,7 @@ fn anything_but_one_whole_batch_is_refused() {
     assert_eq!(outcome(&with(16, &[1])), invalid);
     assert_eq!(outcome(&[good(), vec![0; 16]].concat()), corrupt);
     assert_eq!(outcome(&with(8, &48_i32.to_be_bytes())), corrupt);
+    assert_eq!(outcome(&[shortened(&good(), 26), vec![0; 16]].concat()), corrupt);
 }
 
 #[test]
