@@ -120,6 +120,7 @@ fn transaction_timeouts_and_deleted_segments_are_logged() {
 fn every_request_has_one_line_whether_its_response_is_immediate_deferred_or_absent() {
     let server = broker("warn,kafka.request.logger=debug");
     logged(&server, &["DEBUG request completed api=CreateTopics version=7", r#"client_id="test""#, "error=NONE"]);
+    logged(&server, &["api=ApiVersions", "error=NONE"]);
     call(&server, "Produce", 3, &produce_request("missing", 1));
     logged(&server, &["api=Produce version=3", "peer=127.0.0.1:", "time_ms=", "error=UNKNOWN_TOPIC_OR_PARTITION"]);
     let mut client = server.client().unwrap();

@@ -40,6 +40,9 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
     // In every version its header is the correlation id alone.
     out.bytes.extend_from_slice(&call.header.correlation_id.to_be_bytes());
     out.bytes.extend_from_slice(body);
+    if let Some(logged) = &call.header.logged {
+        logged.responded(|visit| visit(ErrorCode::NONE.0));
+    }
     Ok(())
 }
 
