@@ -204,6 +204,10 @@ pub fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: i32) -> Broke
     for error in errors {
         tracing::warn!(%error, "a dynamic setting has no effect");
     }
+    let idle = milena_config::effect::dynamic_without_effect(&config);
+    if !idle.is_empty() {
+        tracing::warn!(?idle, "dynamic settings without effect");
+    }
     config
 }
 

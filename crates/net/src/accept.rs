@@ -34,7 +34,6 @@ pub(crate) async fn run(listener: Listener, shared: Arc<Shared>, outboxes: Arc<[
     let mut turn = 0;
     let mut exhausted = false;
     loop {
-        shared.connections.room().await;
         match socket.accept().await.and_then(|(socket, remote)| Ok((socket.into_std()?, remote))) {
             Ok(_) if shared.connections.total() >= max_connections(open_files_limit(), outboxes.len()) => {
                 if !std::mem::replace(&mut exhausted, true) {
@@ -72,7 +71,7 @@ async fn deal(
 ) {
     // An IPv4 peer of an IPv6 socket.
     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-    let permit = match shared.connections.admit(remote.ip()) {
+    let permit = match shared.connections.acquire(name, remote.ip()).await {
         Ok(permit) => permit,
         Err(max) => {
             return tracing::info!("a connection from {remote} is closed: there are {max} from that address already");
