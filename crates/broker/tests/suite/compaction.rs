@@ -206,3 +206,73 @@ fn a_cleaner_without_a_budget_gets_nowhere_and_goes_on_when_it_is_given_one() {
     alter(&mut client, 4, "", "log.cleaner.io.max.bytes.per.second", "1000000000");
     settles(&mut client, "t", CLEAN);
 }
+
+/// A message of format 0 or 1.
+fn legacy_message(magic: u8, codec: u8, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
+    let mut body = vec![magic, codec];
+    if magic == 1 {
+        body.extend(TIME.to_be_bytes());
+    }
+    for field in [key, value] {
+        body.extend(field.map_or(-1, |field| field.len() as i32).to_be_bytes());
+        body.extend(field.unwrap_or_default());
+    }
+    // The trailer of gzip holds the CRC-32 of its input.
+    let gzip = Codec::Gzip.compress(&body).unwrap();
+    let crc = u32::from_le_bytes(*gzip[gzip.len() - 8..].first_chunk().unwrap());
+    [&offset.to_be_bytes()[..], &(body.len() as i32 + 4).to_be_bytes(), &crc.to_be_bytes(), &body].concat()
+}
+
+/// The offsets that group `g` has committed for the first three partitions of `t`.
+fn committed(client: &mut RawClient) -> Vec<i64> {
+    let body = json!({"groupId": "g", "topics": [{"name": "t", "partitionIndexes": [0, 1, 2]}]});
+    let begun = Instant::now();
+    loop {
+        let response = client.call("OffsetFetch", 7, &body).unwrap();
+        if response["errorCode"] == 0 {
+            let partitions = response["topics"][0]["partitions"].as_array().unwrap();
+            return partitions.iter().map(|partition| partition["committedOffset"].as_i64().unwrap()).collect();
+        }
+        assert!(begun.elapsed() < PATIENCE, "{response}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn offsets_committed_in_message_formats_0_and_1_are_loaded_before_and_after_their_compaction() {
+    let mut node = Node::start_with(&["offsets.topic.num.partitions=1", "log.cleaner.backoff.ms=20"]);
+    let mut client = node.client();
+    create_topic(&mut client, "t", 3, &[]);
+    client.call("FindCoordinator", 3, &json!({"key": "g", "keyType": 0})).unwrap();
+    assert_eq!(committed(&mut client), [-1; 3]);
+    node.stop();
+
+    let commit = |magic: u8, offset, partition: u8, committed: Option<u8>| {
+        let key = [0, magic, 0, 1, b'g', 0, 1, b't', 0, 0, 0, partition];
+        // Value version 0: offset, empty metadata, and a commit time that is far from expiring.
+        let value = committed.map(|committed| [&[0; 9][..], &[committed, 0, 0], &(4 * TIME).to_be_bytes()].concat());
+        legacy_message(magic, 0, offset, Some(&key), value.as_deref())
+    };
+    let inner = [commit(1, 0, 1, Some(6)), commit(1, 1, 2, Some(7)), commit(1, 3, 1, None)].concat();
+    let wrapper = legacy_message(1, 1, 5, None, Some(&Codec::Gzip.compress(&inner).unwrap()));
+    let dir = node.data_dir().join("__consumer_offsets-0");
+    std::fs::remove_dir_all(&dir).unwrap();
+    std::fs::create_dir(&dir).unwrap();
+    let first = dir.join(format!("{:020}.log", 0));
+    std::fs::write(&first, [commit(0, 0, 0, Some(4)), commit(0, 1, 0, Some(5)), wrapper].concat()).unwrap();
+
+    node.start_again();
+    assert_eq!(committed(&mut node.client()), [5, -1, 7]);
+    node.stop();
+    // A later segment lets the cleaner take the first one.
+    std::fs::write(dir.join(format!("{:020}.log", 6)), []).unwrap();
+    node.start_again();
+    let begun = Instant::now();
+    while !std::fs::read(&first).is_ok_and(|bytes| bytes[16] == 2) {
+        assert!(begun.elapsed() < PATIENCE, "the segment is not compacted");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    node.stop();
+    node.start_again();
+    assert_eq!(committed(&mut node.client()), [5, -1, 7]);
+}

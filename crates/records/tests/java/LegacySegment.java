@@ -1,5 +1,6 @@
 // A log segment in message formats 0 and 1, written by Apache Kafka's own classes, with Kafka's reading of it.
 // java -cp '<libs>/*' LegacySegment.java <dir>     writes legacy.log, legacy.tsv and legacy-compacted.log
+// legacy.dump is the output of kafka-dump-log --print-data-log for legacy.log, without its first line.
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -53,3 +53,21 @@ pub(super) fn metadata(message: &LegacyMessage<'_>, record: &LegacyRecord<'_>, o
     )?;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::Findings;
+    use super::super::decoders::{Decoder, Parser};
+    use super::super::records::{Options, dump};
+
+    #[test]
+    fn messages_and_wrappers_are_printed_as_kafka_prints_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("00000000000000000000.log");
+        std::fs::write(&path, include_bytes!("../../../../../records/tests/data/legacy.log")).unwrap();
+        let options = Options { deep: true, contents: true, metadata: true, max_bytes: i32::MAX };
+        let (parser, mut out) = (Parser::Plain { key: Decoder::Text, value: Decoder::Text }, Vec::new());
+        dump(&path, &options, &parser, &mut out, &mut Findings::default()).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), include_str!("../../../../../records/tests/data/legacy.dump"));
+    }
+}
