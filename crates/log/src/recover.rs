@@ -71,16 +71,8 @@ pub(crate) fn rebuild(
     let file = std::sync::Arc::clone(segment.file(home)?);
     let mut window = Window::new(&*file, segment.size);
     while rebuilt.valid < segment.size {
-        let batch = match check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)? {
-            Ok(batch) if batch.base_offset < rebuilt.next_offset => {
-                Err(format!("base offset {} where {} is the least", batch.base_offset, rebuilt.next_offset))
-            }
-            Ok(batch) if batch.last_offset - base > i64::from(i32::MAX) => {
-                Err(format!("last offset {} is too far from the segment's base", batch.last_offset))
-            }
-            checked => checked,
-        };
-        let batch = match batch {
+        let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;
+        let batch = match batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)) {
             Ok(batch) => batch,
             Err(reason) => {
                 rebuilt.reason = Some(reason);
@@ -115,6 +107,17 @@ pub(crate) fn rebuild(
     segment.size = rebuilt.valid;
     segment.set_indexes(indexes, newest);
     Ok(rebuilt)
+}
+
+/// Checks that a batch begins at or above `least` and fits into the segment that begins at `base`.
+fn check_offsets(batch: Header, base: i64, least: i64) -> std::result::Result<Header, String> {
+    if batch.base_offset < least {
+        return Err(format!("base offset {} where {least} is the least", batch.base_offset));
+    }
+    if batch.last_offset - base > i64::from(i32::MAX) {
+        return Err(format!("last offset {} is too far from the segment's base", batch.last_offset));
+    }
+    Ok(batch)
 }
 
 /// Whether compaction has been in one of these segments, and so in all before it: offsets are missing between or inside of sound batches.
