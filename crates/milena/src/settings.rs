@@ -1,11 +1,13 @@
 //! From flags, environment and file to a configuration.
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use milena_config::{BrokerConfig, Settings, properties};
+
+use crate::failure::Several;
+use crate::output::{escape, print_error};
 
 /// Where the configuration comes from. Flags win over the environment, the environment over the file.
 #[derive(clap::Args)]
@@ -38,8 +40,13 @@ impl Arguments {
         match BrokerConfig::load(&settings) {
             Ok(config) => Ok((settings, config)),
             Err(errors) => {
-                let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
-                bail!("{}", lines.join("\nmilena: "))
+                let mut lines = Vec::new();
+                for mut error in errors {
+                    let advice = error.advice.take();
+                    lines.push(error.to_string());
+                    lines.extend(advice.map(str::to_owned));
+                }
+                Err(Several(lines).into())
             }
         }
     }
@@ -72,5 +79,5 @@ impl Arguments {
 
 /// A warning on standard error, which nobody needs to read.
 pub fn warn(message: &str) {
-    let _ = writeln!(std::io::stderr(), "milena: warning: {message}");
+    print_error(&format!("milena: warning: {}\n", escape(message)));
 }

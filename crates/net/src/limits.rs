@@ -135,24 +135,6 @@ impl Connections {
         let permit = |()| Permit { connections: Arc::clone(self), listener: Arc::clone(listener), ip };
         (!counts.is_full(listener)).then(|| counts.add(listener, ip).map(permit))
     }
-
-    /// Waits until there may be one more.
-    pub(crate) async fn room(&self) {
-        loop {
-            let mut freed = std::pin::pin!(self.room.notified());
-            freed.as_mut().enable();
-            if !lock(&self.counts).is_full("") {
-                return;
-            }
-            freed.await;
-        }
-    }
-
-    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Result<Permit, usize> {
-        let listener = Arc::from("");
-        lock(&self.counts).add(&listener, ip)?;
-        Ok(Permit { connections: Arc::clone(self), listener, ip })
-    }
 }
 
 impl Drop for Permit {

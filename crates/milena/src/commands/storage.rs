@@ -13,6 +13,7 @@ use milena_protocol::messages::UserScramCredentialRecord;
 use milena_quorum::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_raft::VoterEndpoint;
 
+use crate::output::print;
 use crate::settings;
 
 /// What to do.
@@ -75,17 +76,17 @@ pub fn run(command: &Command) -> Result<ExitCode> {
         Command::Format(arguments) => arguments.run(),
         Command::Info(settings) => info(settings),
         Command::RandomUuid => {
-            println!("{}", random_id());
+            print(&format!("{}\n", random_id()));
             Ok(ExitCode::SUCCESS)
         }
         Command::VersionMapping { release_version } => {
-            print!("{}", milena_quorum::version_mapping(release_version.as_deref())?);
+            print(&milena_quorum::version_mapping(release_version.as_deref())?);
             Ok(ExitCode::SUCCESS)
         }
         Command::FeatureDependencies { feature } => {
             let levels = feature.iter().map(|text| milena_quorum::parse_feature(text));
             let levels = levels.collect::<Result<Vec<_>, _>>().map_err(Error::msg)?;
-            print!("{}", milena_quorum::feature_dependencies(&levels)?);
+            print(&milena_quorum::feature_dependencies(&levels)?);
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -96,7 +97,7 @@ fn info(settings: &settings::Arguments) -> Result<ExitCode> {
     let dirs = config.all_dirs();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
     let info = milena_quorum::info(&disk, &dirs);
-    print!("{info}");
+    print(&info.to_string());
     Ok(if info.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -107,7 +108,7 @@ impl Format {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
         let formatted = milena_quorum::format(&disk, &options, &mut RealRng, RealClock::new().now_ms())?;
         for line in formatted.lines {
-            println!("{line}");
+            print(&format!("{line}\n"));
         }
         Ok(ExitCode::SUCCESS)
     }
