@@ -7,7 +7,7 @@ use std::time::Duration;
 use milena_protocol::{ApiKey, ErrorCode};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admin::{ConfigResource, MemberName, NewTopic, OffsetSpec};
+use crate::admin::{ConfigResource, Endpoints, MemberName, NewTopic, OffsetSpec};
 use crate::{Client, Consumer, Error, OffsetReset, Producer, Record, Target, TopicPartition};
 use cluster::{Cluster, Health, TOPIC};
 
@@ -310,6 +310,9 @@ async fn a_group_reads_commits_and_leaves_on_kafka_2_1() {
     }
     assert_eq!(cluster.state().left, ["me", "me"]);
     assert_eq!(client.admin().committed_offsets("g").await.unwrap()[0].1.offset, 2);
+    let mut fixed = client.consumer().group_id("g").set("group.instance.id", "i").unwrap().build().unwrap();
+    fixed.subscribe([TOPIC]).unwrap();
+    assert!(matches!(fixed.recv().await, Err(Error::UnsupportedVersion { api: ApiKey::JOIN_GROUP, .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -317,16 +320,16 @@ async fn admin_calls_fall_back_to_the_versions_of_kafka_2_1() {
     let cluster = Cluster::new(&[1]);
     cluster.state().is_2_1 = true;
     let admin = cluster.client(&[]).admin();
-    assert_eq!(admin.describe_cluster().await.unwrap().brokers.len(), 3);
+    assert_eq!(admin.describe_endpoints(Endpoints::WithFenced).await.unwrap().brokers.len(), 3);
     assert_eq!(admin.list_groups(&[], &["Classic".into()]).await.unwrap().len(), 1);
     assert_eq!(admin.list_groups(&[], &["consumer".into()]).await.unwrap(), []);
     admin.remove_member("g", &MemberName::Id("other".into())).await.unwrap();
     assert_eq!(cluster.state().left, ["other"]);
     admin.delete_topics(&[TOPIC.into()]).await.unwrap();
     assert!(cluster.state().partitions.is_empty());
-    let with_defaults = admin.create_topics(vec![NewTopic::named(TOPIC)], false).await;
-    assert!(matches!(with_defaults, Err(Error::UnsupportedVersion { .. })));
-    let topic = NewTopic { partitions: Some(3), replication_factor: Some(2), ..NewTopic::named(TOPIC) };
-    let created = admin.create_topics(vec![topic], false).await.unwrap().remove(0).1.unwrap();
-    assert_eq!((created.partitions, created.replication_factor), (3, 2));
+    for (partitions, expected) in [(None, 6), (Some(3), 3)] {
+        let topic = NewTopic { partitions, ..NewTopic::named(TOPIC) };
+        let created = admin.create_topics(vec![topic], false).await.unwrap().remove(0).1.unwrap();
+        assert_eq!((created.partitions, created.replication_factor), (expected, 2));
+    }
 }

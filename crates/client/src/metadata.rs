@@ -248,7 +248,9 @@ impl Metadata {
 }
 
 fn topic(name: &str, told: &MetadataResponseTopic<'_>, before: Option<&Topic>, now: Instant) -> Topic {
-    let before = before.filter(|before| before.id == told.topic_id);
+    // Without an id, a lower epoch after an error may be that of a topic that was deleted and created again.
+    let before =
+        before.filter(|before| before.id == told.topic_id && (before.id != Uuid::ZERO || !before.is_expired()));
     let mut partitions: Vec<_> = told.partitions.iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
     for partition in &mut partitions {
@@ -312,6 +314,14 @@ mod tests {
         assert_eq!(metadata.topic("t").unwrap().leader(0), Some(1));
         let metadata = metadata.with((&told(-1, 6), RELIABLE_EPOCHS), false, None, now);
         assert_eq!(metadata.topic("t").unwrap().leader(0), None);
+    }
+
+    #[test]
+    fn an_expired_topic_without_an_id_accepts_a_lower_leader_epoch() {
+        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
+        metadata.topic("t").unwrap().expire();
+        let metadata = metadata.with((&told(2, 0), RELIABLE_EPOCHS), false, None, Instant::now());
+        assert_eq!(metadata.topic("t").unwrap().leader(0), Some(2));
     }
 
     #[test]

@@ -102,14 +102,12 @@ impl Admin {
             })
         });
         match read.await {
-            Err(Error::UnsupportedVersion { .. }) if which == Endpoints::Brokers => {
-                self.describe_cluster_by_metadata().await
-            }
+            Err(Error::UnsupportedVersion { served: None, .. }) => self.describe_cluster_by_metadata().await,
             described => described,
         }
     }
 
-    /// For brokers before Kafka 2.8, which have no DescribeCluster.
+    /// For brokers before Kafka 2.8, which have neither DescribeCluster nor fenced brokers.
     async fn describe_cluster_by_metadata(&self) -> Result<ClusterDescription, Error> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let read = self.client.call(Target::Any, &request).versions(1..).read(|response| {

@@ -18,7 +18,7 @@ use milena_protocol::messages::metadata_response::MetadataResponsePartition;
 use milena_protocol::messages::{MetadataRequest, metadata_request};
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::{Admin, Outcomes};
+use super::{Admin, ConfigResource, Outcomes, ResourceType};
 use crate::call::Target;
 use crate::downgrade;
 use crate::error::{Error, check};
@@ -239,6 +239,35 @@ impl Admin {
     /// # Errors
     /// When the controller does not answer.
     pub async fn create_topics(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+    ) -> Result<Outcomes<String, CreatedTopic>, Error> {
+        match self.send_create_topics(topics.clone(), validate_only).await {
+            Err(Error::UnsupportedVersion { served: Some(_), .. }) => {
+                self.send_create_topics(self.with_cluster_defaults(topics).await?, validate_only).await
+            }
+            created => created,
+        }
+    }
+
+    /// Fills in the controller's defaults for partitions and replicas, which brokers before Kafka 2.4 do not apply themselves.
+    async fn with_cluster_defaults(&self, mut topics: Vec<NewTopic>) -> Result<Vec<NewTopic>, Error> {
+        let controller = self.patiently("Metadata", || self.client.cluster()).await?.controller;
+        let name = controller.ok_or(ErrorCode::NOT_CONTROLLER)?.to_string();
+        let described = self.describe_configs(vec![ConfigResource { kind: ResourceType::Broker, name }], false).await?;
+        let (_, entries) = described.into_iter().next().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        let entries = entries?;
+        let value = |name| entries.iter().find(|entry| entry.name == name)?.value.as_deref();
+        for topic in &mut topics {
+            topic.partitions = topic.partitions.or_else(|| value("num.partitions")?.parse().ok());
+            topic.replication_factor =
+                topic.replication_factor.or_else(|| value("default.replication.factor")?.parse().ok());
+        }
+        Ok(topics)
+    }
+
+    async fn send_create_topics(
         &self,
         topics: Vec<NewTopic>,
         validate_only: bool,

@@ -20,7 +20,7 @@ pub(super) const TOPIC: &str = "t";
 const TOPIC_ID: Uuid = Uuid::from_bytes([1; 16]);
 
 /// The newest versions of Apache Kafka 2.1.1, for the APIs that this cluster serves.
-const KAFKA_2_1: [(ApiKey, i16); 16] = [
+const KAFKA_2_1: [(ApiKey, i16); 17] = [
     (ApiKey::PRODUCE, 7),
     (ApiKey::FETCH, 10),
     (ApiKey::LIST_OFFSETS, 4),
@@ -35,6 +35,7 @@ const KAFKA_2_1: [(ApiKey, i16); 16] = [
     (ApiKey::LIST_GROUPS, 2),
     (ApiKey::CREATE_TOPICS, 3),
     (ApiKey::DELETE_TOPICS, 3),
+    (ApiKey::DESCRIBE_CONFIGS, 2),
     (ApiKey::INIT_PRODUCER_ID, 1),
     (ApiKey::OFFSET_FOR_LEADER_EPOCH, 2),
 ];
@@ -209,6 +210,7 @@ impl Cluster {
                 let topic = create_topics_response::CreatableTopicResult { name: TOPIC.into(), ..Default::default() };
                 send!(CreateTopicsResponse { topics: vec![topic], ..Default::default() });
             }
+            ApiKey::DESCRIBE_CONFIGS => send!(broker_configs()),
             ApiKey::DELETE_TOPICS => {
                 self.state().partitions.clear();
                 send!(DeleteTopicsResponse::default());
@@ -409,6 +411,20 @@ impl State {
         let topics = vec![OffsetFetchResponseTopics { name: TOPIC.into(), topic_id: TOPIC_ID, partitions }];
         let groups = vec![OffsetFetchResponseGroup { group_id: "g".into(), topics, error_code }];
         OffsetFetchResponse { groups, ..Default::default() }
+    }
+}
+
+fn broker_configs() -> DescribeConfigsResponse<'static> {
+    use describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+    let config = |(name, value): (&'static str, &'static str)| DescribeConfigsResourceResult {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    let configs = [("num.partitions", "6"), ("default.replication.factor", "2")].into_iter().map(config).collect();
+    DescribeConfigsResponse {
+        results: vec![DescribeConfigsResult { configs, ..Default::default() }],
+        ..Default::default()
     }
 }
 

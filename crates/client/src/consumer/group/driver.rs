@@ -31,6 +31,8 @@ use crate::unless_dropped::UnlessDropped;
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 /// All versions that a broker may have.
 const ANY: RangeInclusive<i16> = 0..=i16::MAX;
+/// Versions of JoinGroup that have `group.instance.id` (KIP-345).
+const STATIC_JOIN: RangeInclusive<i16> = 5..=i16::MAX;
 /// Versions of ConsumerGroupHeartbeat in which the member makes its id.
 const CONSUMER_HEARTBEAT: RangeInclusive<i16> = 1..=i16::MAX;
 /// First version of Metadata that answers for topic ids without names.
@@ -262,7 +264,8 @@ impl Driver {
         let join = patience.max(self.config.max_poll_interval.saturating_add(JOIN_GRACE));
         let heard = match request {
             Request::Join(request) => {
-                let reply = self.exchange(request, ANY, join).await;
+                let versions = if request.group_instance_id.is_some() { STATIC_JOIN } else { ANY };
+                let reply = self.exchange(request, versions, join).await;
                 reply.map(|reply| self.hear(read(&reply).map(Answer::Join)))
             }
             Request::Sync(request) => {
