@@ -157,8 +157,9 @@ impl Columns {
             TimestampType::CreateTime => "CreateTime",
             TimestampType::LogAppendTime => "LogAppendTime",
         };
+        let stamp = format_args!("{kind}:{}", record.timestamp);
         let columns = [
-            (self.timestamp, format_args!("{kind}:{}", record.timestamp)),
+            (self.timestamp, if record.has_timestamp_type { stamp } else { format_args!("NO_TIMESTAMP") }),
             (self.partition, format_args!("Partition:{}", records.partition())),
             (self.offset, format_args!("Offset:{}", record.offset)),
             (self.delivery, format_args!("Delivery:NOT_PRESENT")),
