@@ -30,7 +30,7 @@ pub struct Usage(pub String);
 #[error("{0}")]
 pub struct Missing(pub String);
 
-/// Independent errors, printed one per line.
+/// Independent errors, printed one per line. An indented entry is advice on the error before it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("; "))]
 pub struct Several(pub Vec<String>);
@@ -88,8 +88,9 @@ fn client_error(error: &anyhow::Error) -> Option<&Error> {
 /// The error for people: the causes in one line, and what to do in the next.
 pub fn text(error: &anyhow::Error) -> String {
     let line = |message: &String| format!("milena: {}\n", escape(message));
+    let entry = |entry: &String| if entry.starts_with("  ") { format!("{}\n", escape(entry)) } else { line(entry) };
     let mut text = match error.downcast_ref() {
-        Some(Several(messages)) => messages.iter().map(line).collect(),
+        Some(Several(messages)) => messages.iter().map(entry).collect(),
         None => line(&message(error)),
     };
     let of_client = || client_error(error).and_then(advice).map(str::to_owned);
@@ -219,7 +220,7 @@ mod tests {
             text(&Any::msg("a\nmilena: b").context("group \x1b[2J")),
             "milena: group \\u001b[2J: a\\nmilena: b\n"
         );
-        let several = Several(vec!["a\n".to_owned(), "b".to_owned()]);
-        assert_eq!(text(&several.into()), "milena: a\\n\nmilena: b\n");
+        let several = Several(vec!["a\n".to_owned(), "  Fix a.".to_owned(), "b".to_owned()]);
+        assert_eq!(text(&several.into()), "milena: a\\n\n  Fix a.\nmilena: b\n");
     }
 }
