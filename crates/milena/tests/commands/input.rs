@@ -59,6 +59,7 @@ fn whole_files_and_raw_lines_keep_every_byte() {
     }
     let expected = format!("[{content}][{content}][\u{feff}a\r][\r][a][]");
     assert_eq!(run(&server, "consume t --from beginning -e -f [%s]"), expected);
+    assert_ends(with_file(&server, "produce t", b"a\rb\r"), 0, "warning: line 1: a CR without LF");
 }
 
 #[test]

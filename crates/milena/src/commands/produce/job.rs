@@ -23,6 +23,7 @@ use crate::input::lines::{Flaw, Layout};
 use crate::input::text::{self, Block, LineReader, Mode};
 use crate::input::{self, Draft, Sink};
 use crate::output::{Output, print_error};
+use crate::settings::warn;
 use crate::signal::Signal;
 
 /// How many records there are between two looks at the progress bar.
@@ -219,6 +220,9 @@ impl<'j> Job<'j> {
             for (number, line) in block.lines() {
                 if self.tally.borrow().failed.is_some() {
                     return Ok(());
+                }
+                if number == 1 && matches!(reading, Reading::Lines(_, Mode::Text)) && line.contains(&b'\r') {
+                    warn("line 1: a CR without LF does not end a line, and stays in the record");
                 }
                 if let Some(draft) = self.draft(reading, number, line)? {
                     self.send(draft).await.with_context(|| format!("line {number}"))?;
