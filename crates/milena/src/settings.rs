@@ -44,7 +44,7 @@ impl Arguments {
                 for mut error in errors {
                     let advice = error.advice.take();
                     lines.push(error.to_string());
-                    lines.extend(advice.map(str::to_owned));
+                    lines.extend(advice.map(|advice| format!("  {advice}")));
                 }
                 Err(Several(lines).into())
             }
