@@ -100,3 +100,22 @@ fn idle_descriptors_make_way_when_none_is_free() {
         assert_eq!(content(&second), "b");
     });
 }
+
+#[test]
+fn an_open_that_stalls_blocks_no_other_path() {
+    alone(|disk, dir| {
+        // Opening a FIFO for reading waits for a writer.
+        let fifo = dir.join("fifo");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, 0o600.into()).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| disk.open(&fifo, OpenMode::Read).unwrap());
+            for _ in 0..200 {
+                let file = create(disk, &dir.join("a"), "a");
+                disk.rename(&dir.join("a"), &dir.join("b")).unwrap();
+                while close_idle_file() {}
+                assert_eq!(content(&file), "a");
+            }
+            std::fs::File::options().write(true).open(&fifo).unwrap();
+        });
+    });
+}

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Condvar, Mutex};
 use rustix::fs::OFlags;
 use rustix::process::{Resource, getrlimit};
 
@@ -20,13 +20,14 @@ use crate::disk::{File, OpenMode, is_out_of_files};
 /// Most descriptors that are kept open, however high the limit is.
 const MAX_OPEN_FILES: usize = 1 << 16;
 
-/// Held shared from reading a path until its file is open, and exclusively while a path changes its meaning.
-static PATHS: RwLock<()> = RwLock::new(());
+/// Notified when a [`PathLock`] is released.
+static UNLOCKED: Condvar = Condvar::new();
 /// Never held during a system call, or while a [`CachedFile`] is dropped.
 static REGISTRY: Mutex<Registry> = Mutex::new(Registry {
     paths: BTreeMap::new(),
     by_path: BTreeSet::new(),
     open: BTreeMap::new(),
+    locked: Vec::new(),
     clock_hand: 0,
     next_id: 0,
 });
@@ -39,6 +40,8 @@ struct Registry {
     by_path: BTreeSet<(Arc<Path>, u64)>,
     /// The handles that hold a descriptor.
     open: BTreeMap<u64, Weak<CachedFile>>,
+    /// The paths of all [`PathLock`]s.
+    locked: Vec<Arc<Path>>,
     clock_hand: u64,
     next_id: u64,
 }
@@ -72,6 +75,34 @@ impl Registry {
     }
 }
 
+/// Keeps a file from being opened while it, or a directory above it, is renamed or removed. Unrelated paths do not wait for each
+/// other, so a stalled disk does not block the others.
+struct PathLock(Vec<Arc<Path>>);
+
+impl PathLock {
+    /// `paths` is called again after each wait.
+    fn new(paths: impl Fn(&Registry) -> Vec<Arc<Path>>) -> Self {
+        let mut registry = REGISTRY.lock();
+        loop {
+            let wanted = paths(&registry);
+            let overlaps =
+                |held: &Arc<Path>| wanted.iter().any(|path| path.starts_with(held) || held.starts_with(path));
+            if !registry.locked.iter().any(overlaps) {
+                registry.locked.extend(wanted.iter().cloned());
+                return Self(wanted);
+            }
+            UNLOCKED.wait(&mut registry);
+        }
+    }
+}
+
+impl Drop for PathLock {
+    fn drop(&mut self) {
+        REGISTRY.lock().locked.retain(|held| !self.0.contains(held));
+        UNLOCKED.notify_all();
+    }
+}
+
 /// The process's soft limit of open files.
 pub fn open_files_limit() -> usize {
     getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
@@ -98,7 +129,7 @@ pub(super) fn evicting<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result
 
 /// Renames a file or directory; handles follow it.
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    let _paths = PATHS.write();
+    let _lock = PathLock::new(|_| vec![from.into(), to.into()]);
     fs::rename(from, to)?;
     if from != to {
         let mut registry = REGISTRY.lock();
@@ -110,7 +141,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Call before a file or directory is removed: its handles must not reopen a later file of the same name.
 pub(super) fn forget(path: &Path) {
-    let _paths = PATHS.write();
+    let _lock = PathLock::new(|_| vec![path.into()]);
     REGISTRY.lock().move_paths(path, None);
 }
 
@@ -128,7 +159,7 @@ pub(super) struct CachedFile {
 
 impl CachedFile {
     pub(super) fn open(path: &Path, mode: OpenMode) -> io::Result<Arc<Self>> {
-        let _paths = PATHS.read();
+        let _lock = PathLock::new(|_| vec![path.into()]);
         let descriptor = Mutex::new(Some(open_descriptor(path, mode)?));
         let reopen_mode = if mode == OpenMode::Read { mode } else { OpenMode::Write };
         let mut registry = REGISTRY.lock();
@@ -153,9 +184,9 @@ impl CachedFile {
 
     #[cold]
     fn reopen(&self) -> io::Result<Option<Arc<fs::File>>> {
-        let _paths = PATHS.read();
-        let Some(path) = REGISTRY.lock().paths.get(&self.id).cloned() else { return Ok(None) };
-        let descriptor = open_descriptor(&path, self.reopen_mode)?;
+        let lock = PathLock::new(|registry| registry.paths.get(&self.id).cloned().into_iter().collect());
+        let Some(path) = lock.0.first() else { return Ok(None) };
+        let descriptor = open_descriptor(path, self.reopen_mode)?;
         REGISTRY.lock().open.insert(self.id, self.this.clone());
         Ok(Some(descriptor))
     }
