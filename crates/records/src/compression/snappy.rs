@@ -71,6 +71,9 @@ impl<'a> SnappyStream<'a> {
         if self.mode == Mode::Produced && header.starts_with(&XERIAL_MAGIC) && version < Some(XERIAL_VERSION) {
             return Err(malformed("unsupported version in a concatenated stream"));
         }
+        if self.mode == Mode::Produced && !header.starts_with(&XERIAL_MAGIC) && !rest.is_empty() {
+            return Err(malformed("a wrong header within the chunks ends the stream for the Java consumer"));
+        }
         Ok(true)
     }
 
