@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use milena_controller::{Records, View};
 use milena_io::Clock;
 use milena_metadata::VersionedRecord;
-use milena_quorum::MetadataLog;
+use milena_quorum::{MetadataLog, QuorumError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::features::{self, Registrations};
@@ -165,7 +165,9 @@ fn commit(
     });
     let Err(error) = committed else { return true };
     tracing::error!(%error, "the metadata log can't be written");
-    if error.is_disk_failure() {
+    // The log has waited a minute for a descriptor and takes no more records.
+    let gave_up = matches!(&error, QuorumError::Log(error) if error.is_out_of_files());
+    if error.is_disk_failure() || gave_up {
         publisher.storage.metadata_failed();
     }
     false

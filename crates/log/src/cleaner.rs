@@ -318,7 +318,11 @@ impl Cleaner {
             (std::sync::Arc::clone(log.disk()), log.dir().to_owned())
         };
         let synced = disk.sync_dir(&dir).context("syncing", &dir);
-        Ok(synced.inspect_err(|_| round.log.lock().poison())?)
+        // Without a descriptor no fsync has failed, and the next flush syncs the directory.
+        if synced.as_ref().is_err_and(|error| !error.is_out_of_files()) {
+            round.log.lock().poison();
+        }
+        Ok(synced?)
     }
 
     fn write_group(

@@ -67,6 +67,11 @@ impl Offsets {
         };
     }
 
+    /// Removes the offset of a partition, and returns it.
+    pub fn remove(&mut self, topic: &str, partition: i32) -> Option<i64> {
+        self.0.get_mut(topic)?.remove(&partition)
+    }
+
     /// Topic, partition and offset, sorted.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i32, i64)> {
         self.0.iter().flat_map(|(topic, partitions)| {

@@ -218,7 +218,9 @@ impl Segment {
             Err(LogError::Corrupt { .. }) => None,
             located => located?,
         };
-        Ok(batch.is_some_and(|batch| batch.base_offset <= entry.offset && batch.max_timestamp == entry.timestamp))
+        // A wrapper's header has only its last offset.
+        let batch = batch.filter(|batch| batch.is_wrapper() || batch.base_offset <= entry.offset);
+        Ok(batch.is_some_and(|batch| batch.max_timestamp == entry.timestamp))
     }
 
     /// As [`newest`](Self::newest), if that is known without looking into the files.
@@ -462,7 +464,8 @@ impl Segment {
     /// Removes the batch that holds `offset` and all behind it. Returns the base offset of the first one removed.
     pub(crate) fn truncate_to_offset(&mut self, home: &Home, offset: i64) -> Result<Option<i64>> {
         let Some(first) = self.locate(home, offset)? else {
-            self.cut_to_size(home)?;
+            // A retry of an interrupted truncation comes here too.
+            self.finish_truncation(home)?;
             return Ok(None);
         };
         let base_offset = self.scan(home, first.position)?.first_offset(&first).context("reading", &self.path(home))?;
@@ -472,17 +475,20 @@ impl Segment {
         indexes.offsets.truncate_to_offset(home, first.base_offset)?;
         indexes.times.truncate_to_offset(home, first.base_offset)?;
         self.truncate_aborted(home, first.base_offset)?;
-        let indexes = self.indexes_mut(home)?;
-        let last = indexes.times.last();
         self.size = first.position;
-        let (file, path) = (self.file(home)?, self.path(home));
-        file.truncate(self.size).context("truncating", &path)?;
-        // What is written here next must not meet what stood here before after a power loss.
-        file.sync_data().context("syncing", &path)?;
-        self.spare = false;
-        self.newest = OnceLock::from(self.newest_after(home, last)?);
         self.indexes_synced = false;
+        self.finish_truncation(home)?;
         Ok(Some(first.base_offset))
+    }
+
+    /// Brings the file and the newest timestamp in line with `size`.
+    fn finish_truncation(&mut self, home: &Home) -> Result<()> {
+        self.cut_to_size(home)?;
+        // What is written here next must not meet what stood here before after a power loss.
+        self.file(home)?.sync_data().context("syncing", &self.path(home))?;
+        let last = self.indexes(home)?.times.last();
+        self.newest = OnceLock::from(self.newest_after(home, last)?);
+        Ok(())
     }
 
     /// The newest timestamp when the time index ends with `last`.

@@ -439,8 +439,13 @@ enum Trouble {
     Failure(FaultKind),
 }
 
-const TROUBLES: [Trouble; 4] =
-    [Trouble::PowerLoss, Trouble::Kill, Trouble::Failure(FaultKind::Io), Trouble::Failure(FaultKind::NoSpace)];
+const TROUBLES: [Trouble; 5] = [
+    Trouble::PowerLoss,
+    Trouble::Kill,
+    Trouble::Failure(FaultKind::Io),
+    Trouble::Failure(FaultKind::NoSpace),
+    Trouble::Failure(FaultKind::OutOfFiles),
+];
 
 /// Crashes, or fails, at step `at` of a cleaning and starts again; the number of steps that it takes when there is no trouble.
 fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
@@ -462,7 +467,10 @@ fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
     let steps = disk.steps() - first;
     disk.fail_at(None);
     match trouble {
-        Trouble::Failure(_) => {
+        Trouble::Failure(kind) => {
+            // A rename needs no descriptor.
+            let is_rename = at.is_some_and(|at| disk.trace()[(first + at - 1) as usize].contains("Rename"));
+            assert!(kind != FaultKind::OutOfFiles || is_rename || !log.lock().is_poisoned());
             let after = seen(&log.lock());
             assert!(after.iter().all(|record| before.contains(record)) && last.iter().all(|it| after.contains(it)));
             if !log.lock().is_poisoned() {

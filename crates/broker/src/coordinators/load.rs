@@ -1,7 +1,7 @@
 //! Reads a partition from its start to its end into an engine.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use milena_coordinator::{LoadError, Loader};
 use milena_io::FileExt;
@@ -14,6 +14,9 @@ use crate::partition::Partition;
 
 /// Most bytes that a batch may decompress to.
 pub(super) const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
+
+/// Pause before a load that found no free descriptor begins again.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Why a partition can't be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +35,16 @@ enum Failure {
     Ended,
 }
 
+impl Failure {
+    fn is_out_of_files(&self) -> bool {
+        match self {
+            Self::Log(error) => error.is_out_of_files(),
+            Self::Read(error) => milena_io::is_out_of_files(error),
+            _ => false,
+        }
+    }
+}
+
 /// Whether there is anything to load.
 pub(super) fn has_records(partition: &Partition) -> bool {
     let log = partition.log();
@@ -41,7 +54,12 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 /// Loads a partition; its engine answers from then on, or never.
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
-    match read(shard) {
+    let mut result = read(shard);
+    while result.as_ref().is_err_and(Failure::is_out_of_files) {
+        std::thread::sleep(RETRY_BACKOFF);
+        result = read(shard);
+    }
+    match result {
         Ok((loader, bytes)) => {
             let took = started.elapsed();
             tracing::info!(%partition, "loaded {} from {bytes} bytes in {took:.1?}", loader.engine().summary());

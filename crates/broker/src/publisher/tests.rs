@@ -145,6 +145,20 @@ fn lines_that_could_not_be_taken_out_go_with_the_next_attempt() {
 }
 
 #[test]
+fn a_start_removes_the_lines_of_an_earlier_topic_before_it_creates_a_partition() {
+    let cluster = checkpointed();
+    cluster.delete(1);
+    cluster.disk.kill_process();
+    let again = Cluster::on(cluster.disk.clone());
+    let settings = PartitionSettings::of_topic(&again.publisher.live.config.load(), &image([]), "t");
+    let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(2) });
+    let wanted = crate::storage::Wanted { topic, index: 0, leader_epoch: 0, settings, directory: id(101) };
+    again.publisher.storage.look().unwrap();
+    again.publisher.storage.open_all(vec![wanted], 1).unwrap();
+    assert_eq!(Checkpoint::ALL.map(|which| again.lines(which).len()), [0; 4]);
+}
+
+#[test]
 fn deleting_a_topic_and_creating_another_writes_no_checkpoint() {
     let cluster = checkpointed();
     let count = || cluster.disk.trace().iter().filter(|step| step.contains("offset-checkpoint")).count();
@@ -187,6 +201,9 @@ fn a_new_partition_is_synced_later_when_no_descriptor_is_free() {
         times: 1,
     });
     cluster.publisher.storage.sync_created();
+    let steps = cluster.disk.steps() as usize;
+    cluster.publisher.storage.sync_created();
+    assert!(cluster.disk.trace()[steps..].iter().any(|step| step.ends_with(&format!("SyncDir {DIR}"))));
     let Publisher { storage, replicas, .. } = cluster.publisher;
     Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
     assert!(milena_log::read_file(&cluster.disk, &Path::new(DIR).join(".kafka_cleanshutdown")).unwrap().is_some());

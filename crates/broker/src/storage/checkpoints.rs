@@ -61,6 +61,21 @@ impl Lines {
 }
 
 impl Storage {
+    /// Removes the offsets of the partitions that a start is about to create: they are those of an earlier log.
+    pub(super) fn forget_missing(&self, lines: &mut [Lines], jobs: &[Job]) -> Result<(), LogError> {
+        let missing: Vec<_> = jobs.iter().filter(|job| job.place.is_none()).map(|job| &job.wanted).collect();
+        for (directory, lines) in self.directories.iter().zip(lines) {
+            for (which, offsets) in Checkpoint::ALL.into_iter().zip(&mut lines.0) {
+                let Some(offsets) = offsets else { continue };
+                let removed = missing.iter().filter_map(|wanted| offsets.remove(&wanted.topic.name, wanted.index));
+                if removed.count() > 0 {
+                    self.pass_failure(directory.index(), directory.files.write_checkpoint(which, offsets))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Takes note of which topics the checkpoints of each directory have lines of, after the partitions that are wanted
     /// have been found. A file that can't be read counts as having a line of an unknown topic, so that it is rewritten.
     pub(super) fn learn_checkpointed(&self, lines: &[Lines], jobs: &[Job]) {

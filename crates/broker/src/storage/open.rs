@@ -107,6 +107,7 @@ impl Storage {
             self.pass_failure(place.directory, aside)?;
         }
         places.future.into_values().flatten().for_each(|place| self.delete_soon(place.path));
+        self.forget_missing(&mut lines, &jobs)?;
         self.learn_checkpointed(&lines, &jobs);
         self.tell_what_is_to_do(&jobs);
         let begun = self.monotonic();

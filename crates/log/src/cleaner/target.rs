@@ -166,6 +166,11 @@ impl Target {
         output.write(&[IoSlice::new(&bytes)])
     }
 
+    /// The entries of its transaction index.
+    pub(crate) fn aborted_entries(&self) -> &[AbortedTxn] {
+        &self.aborted_entries
+    }
+
     /// The segment as it can be read without its names: from the open file, walking over it.
     pub(crate) fn held(&self) -> Segment {
         Segment::held(self.base_offset, self.log.written, &self.log.file, self.newest, &self.aborted_entries)

@@ -222,12 +222,8 @@ impl Log {
         self.segments.splice(range, [Segment::existing(target.base_offset(), target.size())]);
         let loaded = swapped.and_then(|()| self.load_swapped(at, target));
         if loaded.is_err() {
-            self.segments[at] = target.held();
-        }
-        // Only loading the transaction index opens a file, and the held segment has its entries in memory.
-        let loaded = loaded.or_else(|error| if error.is_out_of_files() { Ok(()) } else { Err(error) });
-        if loaded.is_err() {
             self.poison();
+            self.segments[at] = target.held();
         }
         self.recent.clear();
         self.marks.names += 1;
@@ -238,7 +234,13 @@ impl Log {
     /// Takes the transaction index of the segment that was swapped in.
     fn load_swapped(&mut self, at: usize, target: &Target) -> Result<()> {
         if target.suffixes().any(|suffix| suffix == TXN_INDEX) {
-            let loaded = Index::load_sound(&self.home, target.base_offset(), self.segment_end(at))?;
+            let loaded = match Index::load_sound(&self.home, target.base_offset(), self.segment_end(at)) {
+                Err(error) if error.is_out_of_files() => {
+                    target.aborted_entries().iter().for_each(|aborted| self.segments[at].note_aborted(*aborted));
+                    return Ok(());
+                }
+                loaded => loaded?,
+            };
             let path = self.home.segment_file(target.base_offset(), TXN_INDEX);
             let reason = "what was written is not what is read".to_owned();
             self.segments[at].set_aborted(loaded.ok_or(LogError::Corrupt { path, position: 0, reason })?);

@@ -67,7 +67,11 @@ fn read_state(source: &Source<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i
     let mut restored = Restored::default();
     let disk = &*source.home.disk;
     for &offset in useful.iter().rev() {
-        let Ok(bytes) = read_file(disk, &source.home.segment_file(offset, SNAPSHOT)) else { continue };
+        let bytes = match read_file(disk, &source.home.segment_file(offset, SNAPSHOT)) {
+            Ok(bytes) => bytes,
+            Err(error) if error.is_out_of_files() => return Err(error),
+            Err(_) => continue,
+        };
         if let Some(states) = bytes.as_deref().and_then(snapshot::parse) {
             restored.producers = Producers::from_states(states);
             restored.snapshot = Some(offset);

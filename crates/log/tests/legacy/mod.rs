@@ -257,3 +257,15 @@ fn a_tombstone_goes_once_its_segment_is_delete_retention_ms_older_than_the_last_
     // Offsets 4 and 14 are tombstones of the first segment, and no later record has their keys.
     assert_eq!(tombstones, [19, 34, 44, 49, 54]);
 }
+
+#[test]
+fn retention_trusts_a_time_index_entry_that_names_a_message_inside_a_wrapper() {
+    let disk = disk_with(&[0, END]);
+    let newest = records().into_iter().filter(|(offset, _)| (56..=59).contains(offset)).map(|it| it.1).max().unwrap();
+    write_file(&disk, &format!("{:020}.index", 0), &[]);
+    write_file(&disk, &format!("{:020}.timeindex", 0), &[&newest.to_be_bytes()[..], &[0, 0, 0, 57]].concat());
+    disk.set_now_ms(T0 + 1_000_000);
+    write_file(&disk, &format!("{:020}.log", 0), LOG);
+    let (log, _) = open(&disk, &LogConfig { retention_ms: 1000, ..small() }, true, 0);
+    assert_eq!(log.due_segments(END, newest + 1001).unwrap().by_age, 1);
+}

@@ -1,5 +1,6 @@
 //! Commands and tools that go on until somebody stops them: what they have done by then, and what they leave.
 
+mod doctor;
 mod escaping;
 mod input;
 mod signals;

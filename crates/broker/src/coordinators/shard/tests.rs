@@ -5,7 +5,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use milena_config::{BrokerConfig, Settings};
 use milena_coordinator::group::{Groups, Join, Reply, Request};
-use milena_io::{SimClock, SimDisk, StepKind};
+use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_protocol::Uuid;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -138,6 +138,16 @@ fn who_asks_during_the_load_is_told_to_come_again() {
     world.unload();
     assert_eq!(world.offset(), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
     assert_eq!(get(world.commit(id(1), 6)), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    load(&world.shard);
+    assert_eq!(world.offset(), Ok(Some(5)));
+}
+
+#[test]
+fn a_load_that_finds_no_descriptor_is_retried() {
+    let mut world = World::new(&[]);
+    world.commit(id(1), 5);
+    world.unload();
+    world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on: StepKind::Read, path_contains: ".log".into(), times: 2 });
     load(&world.shard);
     assert_eq!(world.offset(), Ok(Some(5)));
 }

@@ -360,10 +360,15 @@ fn a_flush_that_finds_no_descriptor_is_retried() {
         let partition = world.partition(0, &[("flush.messages", "1")]);
         world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on, path_contains: path.into(), times: 3 });
         let end = append(&partition);
+        let deadline = std::time::Instant::now() + Duration::from_secs(60);
         while partition.acknowledges(end).is_none() {
+            assert!(std::time::Instant::now() < deadline, "{on:?}: the flush is not retried");
             world.flusher.retry();
             std::thread::yield_now();
         }
+        let tries =
+            world.disk.trace().into_iter().filter(|step| step.contains(&format!("{on:?} ")) && step.contains(path));
+        assert!(tries.count() > 3, "{on:?}");
         assert_eq!((partition.acknowledges(end), partition.log().flushed_to()), (Some(Ok(())), end), "{on:?}");
         assert_eq!(outcome(&partition, append(&partition)), Ok(()));
     }
