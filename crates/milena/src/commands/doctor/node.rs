@@ -34,8 +34,9 @@ pub(super) fn look(config: Option<PathBuf>, data_dir: Option<String>, findings: 
     }
     match BrokerConfig::load(&settings) {
         Err(errors) => {
-            for error in errors {
-                findings.add(Level::Wrong, "settings", error.to_string(), "The node does not start with that.");
+            for mut error in errors {
+                let advice = error.advice.take().unwrap_or("The node does not start with that.");
+                findings.add(Level::Wrong, "settings", error.to_string(), advice);
             }
         }
         Ok(config) => {
