@@ -245,6 +245,16 @@ async fn a_config_change_follows_a_controller_that_has_moved() {
     assert!(altered.unwrap()[0].1.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_transaction_without_a_coordinator_times_out_and_can_begin_later() {
+    let cluster = Cluster::new(&[1]);
+    cluster.state().coordinator = 9;
+    let producer = cluster.client(&[]).producer().transactional_id("x").build().unwrap();
+    assert!(matches!(within(61, producer.begin()).await, Err(Error::Timeout { .. })));
+    cluster.state().coordinator = 2;
+    drop(within(5, producer.begin()).await.unwrap());
+}
+
 /// Broker 4 replaces all others, and `seed` resolves to it.
 fn replace_brokers(cluster: &Cluster, old: Health) {
     move_leader(cluster, 4);

@@ -125,7 +125,8 @@ impl Producer {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Transaction`] when the producer can't have any more transactions.
+    /// [`Error::Transaction`] when the producer can't have any more transactions. [`Error::Timeout`] when no coordinator gives
+    /// it an epoch within the longer of `max.block.ms` and `default.api.timeout.ms`; the call can then be repeated.
     pub async fn begin(&self) -> Result<Transaction, Error> {
         Transaction::begin(self).await
     }

@@ -8,6 +8,7 @@ use milena_protocol::messages::txn_offset_commit_request::{
 use milena_protocol::messages::{AddOffsetsToTxnRequest, TxnOffsetCommitRequest};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use super::Producer;
 use super::delivery::Delivery;
@@ -232,8 +233,17 @@ impl Transaction {
         if transactions.is_first() {
             producer.wake_sender();
         }
-        transactions.begin().await?;
-        Ok(Self(producer.clone()))
+        let within = producer.0.config.max_block.max(producer.client().config().api_timeout);
+        loop {
+            match timeout(within, transactions.begin()).await {
+                Ok(begun) => return begun.map(|()| Self(producer.clone())),
+                Err(_) if transactions.phase() == Phase::Starting => {
+                    return Err(Error::timeout("InitProducerId at the transaction coordinator", within, None));
+                }
+                // The previous transaction may take any time.
+                Err(_) => {}
+            }
+        }
     }
 
     /// Sends a record as a part of the transaction; as [`Producer::send`].

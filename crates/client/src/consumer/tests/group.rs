@@ -40,7 +40,8 @@ async fn heartbeats_go_out_while_no_metadata_can_be_had() {
     let fake = Fake::new(1, 0, 1, 3);
     fake.0.lock().group.assigned = vec![0];
     // One topic is always looked for.
-    let mut consumer = member(&fake, "consumer", &[TOPIC, "missing"]);
+    let client = quick().retry_backoff(SECOND / 50, SECOND / 50).build_over(Arc::new(fake.clone())).unwrap();
+    let mut consumer = member_with(client.consumer(), "consumer", &[TOPIC, "missing"]);
     receive_all(&fake, &mut consumer, 1).await;
     fake.0.lock().no_metadata = true;
     fake.0.lock().group.heartbeats.clear();
