@@ -21,7 +21,7 @@ pub struct AutoTopics {
 /// How long the same refusal is not told again: who asks for a topic does so many times a second.
 const QUIET: Duration = Duration::from_secs(60);
 /// Refusals that are remembered; clients can name any number of topics.
-const MOST_REFUSALS: usize = 100;
+const MAX_REFUSALS: usize = 100;
 
 /// What was told of topics that are not made: name and code, and when.
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Refusals {
         let key = (name.to_owned(), refusal.code.0);
         let mut told = self.told.lock();
         told.retain(|_, at| now.duration_since(*at) < QUIET);
-        if told.contains_key(&key) || told.len() >= MOST_REFUSALS {
+        if told.contains_key(&key) || told.len() >= MAX_REFUSALS {
             return None;
         }
         told.insert(key, now);
@@ -133,8 +133,8 @@ mod tests {
         assert!(line("a", factor, 0) && !line("a", factor, 59) && line("a", name, 59) && line("b", factor, 59));
         assert!(line("a", factor, 60) && !line("b", factor, 60));
         assert!(!line("c", ErrorCode::TOPIC_ALREADY_EXISTS, 60));
-        let told = (0..2 * MOST_REFUSALS).filter(|topic| line(&topic.to_string(), factor, 200)).count();
-        assert_eq!(told, MOST_REFUSALS);
+        let told = (0..2 * MAX_REFUSALS).filter(|topic| line(&topic.to_string(), factor, 200)).count();
+        assert_eq!(told, MAX_REFUSALS);
         let text = Refusals::default().line("__consumer_offsets", &refusal(factor), began);
         let expected = "Auto topic creation failed for __consumer_offsets with error 'INVALID_REPLICATION_FACTOR': \
                         Unable to replicate.";

@@ -30,7 +30,7 @@ use crate::storage::{OpenReport, Storage};
 use crate::thread_pool::ThreadPool;
 
 /// How long a stop waits for requests in flight.
-const STOP_PATIENCE: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running node.
 pub struct Broker {
@@ -181,7 +181,7 @@ impl Broker {
     /// # Errors
     /// When something can't be written; the next start then recovers.
     pub fn stop(self) -> Result<(), BrokerError> {
-        self.server.stop(STOP_PATIENCE);
+        self.server.stop(STOP_TIMEOUT);
         self.workers.stop();
         self.coordinators.stop();
         self.readers.stop();

@@ -17,7 +17,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention;
-use crate::services::Live;
+use crate::services::MetadataCache;
 use crate::storage::Storage;
 
 use budget::Budget;
@@ -36,7 +36,7 @@ pub struct LogCleaner(Arc<Shared>);
 struct Shared {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
-    live: Arc<Live>,
+    live: Arc<MetadataCache>,
     choices: Choices,
     budget: Mutex<Budget>,
     threads: Mutex<Threads>,
@@ -56,7 +56,7 @@ impl LogCleaner {
     ///
     /// # Errors
     /// When no thread can be started.
-    pub fn start(storage: Arc<Storage>, replicas: Arc<Replicas>, live: Arc<Live>) -> std::io::Result<Self> {
+    pub fn start(storage: Arc<Storage>, replicas: Arc<Replicas>, live: Arc<MetadataCache>) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             storage,
             replicas,
@@ -156,7 +156,7 @@ impl Shared {
         let cleaned = catch_unwind(AssertUnwindSafe(|| self.clean(number, &chosen, now_ms)));
         let outcome = match cleaned {
             Ok(Ok(cleaned)) => {
-                tell(&partition, number, &chosen, &cleaned);
+                log_cleaning(&partition, number, &chosen, &cleaned);
                 true
             }
             Ok(Err(CleanError::GivenUp)) => {
@@ -232,7 +232,7 @@ impl Shared {
     fn delete_old_segments(&self) {
         for partition in self.replicas.topics().partitions().filter(|it| it.settings().log.compact) {
             if !partition.directory().is_offline() && self.choices.take(partition) {
-                retention::delete_old_segments_or_tell(partition, &self.storage);
+                retention::delete_old_segments_or_log(partition, &self.storage);
                 self.choices.release(partition);
             }
         }
@@ -248,7 +248,7 @@ struct AtWork<'c> {
 }
 
 impl Host for AtWork<'_> {
-    fn go_on(&mut self, bytes: u64) -> bool {
+    fn should_continue(&mut self, bytes: u64) -> bool {
         if self.turn_begun.elapsed() >= TURN {
             std::thread::yield_now();
             self.turn_begun = Instant::now();
@@ -280,7 +280,7 @@ impl Host for AtWork<'_> {
 }
 
 /// How much was cleaned, as Kafka tells it.
-fn tell(partition: &Partition, thread: usize, chosen: &Chosen, cleaned: &Cleaned) {
+fn log_cleaning(partition: &Partition, thread: usize, chosen: &Chosen, cleaned: &Cleaned) {
     let stats = &cleaned.stats;
     let mb = |bytes: u64| format!("{:.1}", bytes as f64 / (1 << 20) as f64);
     let part = |of: u64, all: u64| if all == 0 { 0.0 } else { 100.0 * (1.0 - of as f64 / all as f64) };

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::features::{self, Registrations};
 use crate::publisher::Publisher;
 use crate::replica_directories;
-use crate::services::Live;
+use crate::services::MetadataCache;
 use crate::vital;
 
 /// Most changes that wait for their turn.
@@ -101,7 +101,7 @@ impl Controller {
     /// When no thread can be started.
     pub fn start(
         log: MetadataLog,
-        live: Arc<Live>,
+        live: Arc<MetadataCache>,
         publisher: Publisher,
         node: Registrations,
         clock: Arc<dyn Clock>,
@@ -120,7 +120,7 @@ impl Controller {
 
 fn run(
     mut log: MetadataLog,
-    live: &Live,
+    live: &MetadataCache,
     publisher: &Publisher,
     node: &Registrations,
     clock: &dyn Clock,
@@ -133,7 +133,7 @@ fn run(
         let committed = records.is_empty() || commit(&mut log, records, publisher, node, clock.now_ms());
         answer(committed);
         publisher.make_missing();
-        replica_directories::tell(&mut log, publisher, clock.now_ms());
+        replica_directories::report_to_controller(&mut log, publisher, clock.now_ms());
         if let Err(error) = log.maybe_snapshot(clock.now_ms()) {
             tracing::error!(%error, "no snapshot of the metadata could be written");
         }

@@ -25,17 +25,17 @@ use std::thread::JoinHandle;
 use milena_coordinator::group::Groups;
 use milena_coordinator::transaction::Transactions;
 use milena_io::Clock;
-use milena_log::Unwritten;
+use milena_log::ProducerAppendError;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 
 pub use coordinator::Coordinator;
 pub use shard::Answer;
 pub use transactions::MarkerWriter;
-pub use verify::{Begin, Support};
+pub use verify::{Begin, TransactionSupportedOperation};
 
 use crate::replicas::{Replicas, Topics};
-use crate::services::Live;
+use crate::services::MetadataCache;
 use crate::storage::Failures;
 use crate::vital;
 use alarm::Alarm;
@@ -57,7 +57,7 @@ trait HostedCoordinator: Send + Sync {
 
 /// What all engines use.
 struct Shared {
-    live: Arc<Live>,
+    live: Arc<MetadataCache>,
     clock: Arc<dyn Clock>,
     alarm: Alarm,
 }
@@ -85,7 +85,7 @@ pub struct CoordinatorThread {
 
 impl Coordinators {
     /// Coordinators without partitions.
-    pub fn new(live: Arc<Live>, clock: Arc<dyn Clock>, replicas: Arc<Replicas>) -> Self {
+    pub fn new(live: Arc<MetadataCache>, clock: Arc<dyn Clock>, replicas: Arc<Replicas>) -> Self {
         let shared = Arc::new(Shared { live, clock, alarm: Alarm::default() });
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
@@ -157,11 +157,13 @@ impl CoordinatorThread {
 }
 
 /// What a broker answers when a marker, or a batch of a coordinator, may not be written.
-fn marker_error(why: Unwritten) -> ErrorCode {
+fn marker_error(why: ProducerAppendError) -> ErrorCode {
     match why {
-        Unwritten::Duplicate { .. } | Unwritten::OutOfOrderSequence => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-        Unwritten::InvalidProducerEpoch => ErrorCode::INVALID_PRODUCER_EPOCH,
-        Unwritten::InvalidTransactionState => ErrorCode::INVALID_TXN_STATE,
-        Unwritten::CoordinatorFenced => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
+        ProducerAppendError::Duplicate { .. } | ProducerAppendError::OutOfOrderSequence => {
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
+        }
+        ProducerAppendError::InvalidProducerEpoch => ErrorCode::INVALID_PRODUCER_EPOCH,
+        ProducerAppendError::InvalidTransactionState => ErrorCode::INVALID_TXN_STATE,
+        ProducerAppendError::CoordinatorFenced => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
     }
 }

@@ -10,30 +10,30 @@ use milena_protocol::ErrorCode;
 
 use crate::controller::{ControllerError, ControllerHandle};
 use crate::dispatch::frame;
-use crate::request::{Call, OwnedRequest, Refusal};
+use crate::request::{Call, OwnedRequest, RequestError};
 
 /// Decides one request: puts the response onto the buffer and returns the records that it promises.
 ///
 /// # Errors
 /// When the bytes are not such a request or the response can't be said; then no record is written.
-pub type Decide = fn(&Call<'_>, View<'_>, &mut Outgoing) -> Result<Records, Refusal>;
+pub type Decide = fn(&Call<'_>, View<'_>, &mut Outgoing) -> Result<Records, RequestError>;
 
 /// Answers one request with an error for each thing that it asks for.
 ///
 /// # Errors
 /// As for [`Decide`].
-pub type Refuse = fn(&Call<'_>, ErrorCode, &mut Outgoing) -> Result<(), Refusal>;
+pub type Refuse = fn(&Call<'_>, ErrorCode, &mut Outgoing) -> Result<(), RequestError>;
 
 /// Has a request decided and answers it.
 ///
 /// # Errors
-/// Those of `decide`; [`Refusal::Controller`] when nobody is there to decide.
+/// Those of `decide`; [`RequestError::Controller`] when nobody is there to decide.
 pub async fn answer(
     request: OwnedRequest,
     controller: ControllerHandle,
     decide: Decide,
     refuse: Refuse,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, RequestError> {
     let request = Arc::new(request);
     let decided = Arc::clone(&request);
     let change = move |view: View<'_>| {

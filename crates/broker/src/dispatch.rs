@@ -8,7 +8,7 @@ use milena_protocol::{ApiKey, reused};
 use crate::decided;
 use crate::handlers::{api_versions, produce};
 use crate::registry::{self, Api, Handler};
-use crate::request::{Call, Header, OwnedRequest, Refusal};
+use crate::request::{Call, Header, OwnedRequest, RequestError};
 use crate::request_log::{self, LoggedRequest};
 use crate::services::Services;
 use crate::session::Peer;
@@ -16,7 +16,7 @@ use crate::storage::Fatal;
 use crate::thread_pool::ThreadPool;
 
 /// Most Produce requests that are taken together.
-const MOST_TAKEN_TOGETHER: usize = 256;
+const MAX_TAKEN_TOGETHER: usize = 256;
 
 /// The broker as connections see it.
 pub struct Dispatch {
@@ -32,7 +32,7 @@ impl Dispatch {
         Self { services, unstable }
     }
 
-    fn serve_one(&self, frame: &mut [u8], peer: &Peer, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+    fn serve_one(&self, frame: &mut [u8], peer: &Peer, replies: &mut Replies<'_>) -> Result<(), RequestError> {
         let (mut header, body_at) = Header::parse(frame)?;
         if request_log::is_enabled() {
             header.logged = Some(LoggedRequest::begin(&header, frame.len(), peer));
@@ -52,9 +52,9 @@ impl Dispatch {
                 Ok(())
             }
             Handler::Now(handle) => replies.try_ready(|out| handle(&call, &self.services, out)),
-            Handler::Either(handle) => handle(&call, &self.services, replies),
+            Handler::MaybeDeferred(handle) => handle(&call, &self.services, replies),
             Handler::Produce => unreachable!("serve_produce takes every version that is served"),
-            Handler::Decided(decide, refuse) => {
+            Handler::Controller(decide, refuse) => {
                 let request = OwnedRequest::new(&call, replies);
                 later(decided::answer(request, self.services.controller.clone(), decide, refuse), replies);
                 Ok(())
@@ -68,9 +68,14 @@ impl Dispatch {
     }
 
     /// Takes the Produce requests at the front together; `false` when there are none.
-    fn serve_produce(&self, frames: &mut Frames<'_>, peer: &Peer, replies: &mut Replies<'_>) -> Result<bool, Refusal> {
+    fn serve_produce(
+        &self,
+        frames: &mut Frames<'_>,
+        peer: &Peer,
+        replies: &mut Replies<'_>,
+    ) -> Result<bool, RequestError> {
         let mut taken = reused!(&'static mut [u8]);
-        while taken.len() < MOST_TAKEN_TOGETHER && frames.peek().is_some_and(is_produce) {
+        while taken.len() < MAX_TAKEN_TOGETHER && frames.peek().is_some_and(is_produce) {
             taken.extend(frames.take());
         }
         if taken.is_empty() {
@@ -82,7 +87,7 @@ impl Dispatch {
 }
 
 /// Answers when `answer` is there; later requests of the connection wait.
-pub fn later(answer: impl Future<Output = Result<Reply, Refusal>> + 'static, replies: &mut Replies<'_>) {
+pub fn later(answer: impl Future<Output = Result<Reply, RequestError>> + 'static, replies: &mut Replies<'_>) {
     let reply = async move { answer.await.unwrap_or_else(|refusal| Reply::close(refusal.to_string())) };
     replies.later(reply, Pipelining::Hold);
 }
@@ -95,21 +100,21 @@ pub fn hand_over(
     threads: &ThreadPool,
     request: OwnedRequest,
     services: &Arc<Services>,
-    handle: fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), Refusal>,
-) -> impl Future<Output = Result<Reply, Refusal>> + use<> {
+    handle: fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), RequestError>,
+) -> impl Future<Output = Result<Reply, RequestError>> + use<> {
     let (threads, services) = (threads.clone(), Arc::clone(services));
     let answer = move || {
         let mut out = Outgoing::new();
         handle(&request.call(), &services, &mut out).map(|()| out)
     };
-    async move { threads.ask(answer).await.ok_or(Refusal::GivenUp)?.map(Reply::frame) }
+    async move { threads.ask(answer).await.ok_or(RequestError::GivenUp)?.map(Reply::frame) }
 }
 
 /// The API that serves a request.
-fn find(header: &Header<'_>, unstable: bool) -> Result<&'static Api, Refusal> {
+fn find(header: &Header<'_>, unstable: bool) -> Result<&'static Api, RequestError> {
     registry::find(header.key)
         .filter(|api| (*api.versions.start()..=api.newest(unstable)).contains(&header.version))
-        .ok_or(Refusal::Unsupported { key: header.key.0, version: header.version })
+        .ok_or(RequestError::Unsupported { key: header.key.0, version: header.version })
 }
 
 /// Whether a frame is a Produce request of a version that is served.
@@ -148,7 +153,7 @@ impl Service for Dispatch {
 ///
 /// # Errors
 /// Those of `write`.
-pub fn frame(write: impl FnOnce(&mut Outgoing) -> Result<(), Refusal>) -> Result<Reply, Refusal> {
+pub fn frame(write: impl FnOnce(&mut Outgoing) -> Result<(), RequestError>) -> Result<Reply, RequestError> {
     let mut out = Outgoing::new();
     write(&mut out)?;
     Ok(Reply::frame(out))

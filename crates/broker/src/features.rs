@@ -67,7 +67,7 @@ pub fn follow(
     }
     publisher.follow(log.complete_registrations(&node.controller, &node.broker, now_ms)?);
     if version.supports_cordoned_directories() && !before.supports_cordoned_directories() {
-        publisher.storage.cordons_untold();
+        publisher.storage.cordons_unreported();
     }
     Ok(())
 }

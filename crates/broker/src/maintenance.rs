@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::controller::ControllerHandle;
 use crate::replicas::Replicas;
 use crate::retention;
-use crate::services::Live;
+use crate::services::MetadataCache;
 use crate::storage::Storage;
 use crate::vital;
 
@@ -66,7 +66,7 @@ impl Maintenance {
     pub fn start(
         storage: Arc<Storage>,
         replicas: Arc<Replicas>,
-        live: Arc<Live>,
+        live: Arc<MetadataCache>,
         controller: ControllerHandle,
     ) -> std::io::Result<Self> {
         let (wake, woken) = mpsc::sync_channel(1);
@@ -108,7 +108,7 @@ impl Maintenance {
 struct Work {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
-    live: Arc<Live>,
+    live: Arc<MetadataCache>,
     controller: ControllerHandle,
     /// For what is looked after all the time.
     tick: Timer,
@@ -149,7 +149,12 @@ impl Timer {
 }
 
 impl Work {
-    fn new(storage: Arc<Storage>, replicas: Arc<Replicas>, live: Arc<Live>, controller: ControllerHandle) -> Self {
+    fn new(
+        storage: Arc<Storage>,
+        replicas: Arc<Replicas>,
+        live: Arc<MetadataCache>,
+        controller: ControllerHandle,
+    ) -> Self {
         let (config, now) = (live.config.load(), storage.monotonic());
         let delay_ms = config.log_initial_task_delay_ms();
         let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval_ms());
@@ -185,7 +190,7 @@ impl Work {
         self.storage.sync_created();
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
-        if self.storage.has_missing() || self.storage.has_untold() {
+        if self.storage.has_missing() || self.storage.has_unreported() {
             // Partitions are made by the controller's thread, which tries again after each change.
             self.controller.try_change(|_| Vec::new());
         }
@@ -223,7 +228,7 @@ impl Work {
         for partition in self.replicas.topics().partitions() {
             let is_the_cleaners = has_cleaner && partition.settings().log.compact;
             if !is_the_cleaners && !partition.directory().is_offline() {
-                retention::delete_old_segments_or_tell(partition, &self.storage);
+                retention::delete_old_segments_or_log(partition, &self.storage);
             }
         }
     }
@@ -259,7 +264,7 @@ mod tests {
         let (disk, clock, dir) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)), Path::new("/data"));
         disk.create_dir(dir).unwrap();
         let storage = Storage::lock(disk, clock.clone(), vec![(dir.into(), Ok(id(101)))], dir).unwrap();
-        let live = Live {
+        let live = MetadataCache {
             image: ArcSwap::from_pointee(image([]).into()),
             config: ArcSwap::from_pointee(BrokerConfig::load(&Settings::new()).unwrap()),
             voting: ArcSwap::default(),

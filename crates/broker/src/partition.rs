@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
-use milena_log::{Appended, Checkpoint, EpochEnd, Log, LogError, Marker, Unwritten};
+use milena_log::{Appended, Checkpoint, EpochEnd, Log, LogError, Marker, ProducerAppendError};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_net::FileOwner;
 use milena_protocol::{ErrorCode, Uuid};
@@ -130,7 +130,7 @@ impl Partition {
 
     /// Appends whole batches, gives them their offsets in the buffers, and wakes who waits for records. The only replica
     /// is this one, so the high watermark follows at once, or after the flush that `flush.messages` demands: what may be
-    /// acknowledged is known from [`acknowledges`](Self::acknowledges). What an idempotent producer may not write is left out.
+    /// acknowledged is known from [`commit_status`](Self::commit_status). What an idempotent producer may not write is left out.
     /// The `guards` of [`begin_verification`](Self::begin_verification) stand at the places of batches that begin a transaction.
     ///
     /// # Errors
@@ -167,8 +167,11 @@ impl Partition {
     /// `None` when the transaction is open here already.
     ///
     /// # Errors
-    /// [`Unwritten::InvalidProducerEpoch`] when the producer has written here in a later epoch.
-    pub fn begin_verification(&self, start: &VerificationStart) -> Result<Option<VerificationGuard>, Unwritten> {
+    /// [`ProducerAppendError::InvalidProducerEpoch`] when the producer has written here in a later epoch.
+    pub fn begin_verification(
+        &self,
+        start: &VerificationStart,
+    ) -> Result<Option<VerificationGuard>, ProducerAppendError> {
         self.log.lock().begin_verification(start)
     }
 
@@ -176,7 +179,11 @@ impl Partition {
     ///
     /// # Errors
     /// As [`append_as_leader`](Self::append_as_leader). The inner error says why the marker may not be written.
-    pub fn append_marker(self: &Arc<Self>, marker: &Marker, now_ms: i64) -> Result<Result<i64, Unwritten>, LogError> {
+    pub fn append_marker(
+        self: &Arc<Self>,
+        marker: &Marker,
+        now_ms: i64,
+    ) -> Result<Result<i64, ProducerAppendError>, LogError> {
         let appended = self.append_with(|log, leader_epoch| log.append_marker(marker, leader_epoch, now_ms))?;
         Ok(appended.map(|offset| offset + 1))
     }
@@ -383,7 +390,7 @@ impl Partition {
     }
 
     /// Shows what is below `end` and not in an open transaction. Under the log's lock.
-    fn show_to(&self, log: &mut Log, end: i64) {
+    fn set_high_watermark(&self, log: &mut Log, end: i64) {
         self.high_watermark.store(end, Ordering::Release);
         self.last_stable_offset.store(log.last_stable_offset(end), Ordering::Release);
     }

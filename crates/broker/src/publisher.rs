@@ -16,7 +16,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use crate::coordinators::Coordinators;
 use crate::partition::{Partition, TopicIdentity};
 use crate::replicas::Replicas;
-use crate::services::Live;
+use crate::services::MetadataCache;
 use crate::settings::{PartitionSettings, changes_connection_limits, connection_limits};
 use crate::storage::{New, Storage};
 use crate::thread_pool::ThreadPool;
@@ -26,7 +26,7 @@ pub struct Publisher {
     /// `node.id`.
     pub node_id: i32,
     /// What requests see.
-    pub live: Arc<Live>,
+    pub live: Arc<MetadataCache>,
     /// The partitions.
     pub replicas: Arc<Replicas>,
     /// Their files.

@@ -11,13 +11,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::partition::Partition;
-use crate::request::Turns;
+use crate::request::YieldBudget;
 
 /// A place among the waiters of several partitions; given up when dropped.
 pub struct Waiting {
     notify: Arc<Notify>,
     places: Vec<Place>,
-    turns: Turns,
+    turns: YieldBudget,
 }
 
 /// A partition, and the ticket among its waiters.
@@ -36,7 +36,7 @@ impl Waiting {
             (partition, ticket)
         };
         places.extend(partitions.map(join));
-        Self { notify, places, turns: Turns::default() }
+        Self { notify, places, turns: YieldBudget::default() }
     }
 
     /// Comes back when one of them may have changed.
@@ -47,7 +47,7 @@ impl Waiting {
     /// Whether that is so before the deadline. Partitions that change during every look at them put off neither the deadline nor
     /// the other connections of the reactor.
     pub async fn changed_before(&mut self, deadline: Instant) -> bool {
-        self.turns.part().await;
+        self.turns.tick().await;
         Instant::now() < deadline && timeout_at(deadline, self.changed()).await.is_ok()
     }
 }

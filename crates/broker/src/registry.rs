@@ -12,7 +12,7 @@ use milena_protocol::ApiKey;
 
 use crate::decided::{Decide, Refuse};
 use crate::handlers;
-use crate::request::{Call, OwnedRequest, Refusal};
+use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
 /// One API: its key, the versions it serves, and who answers.
@@ -31,21 +31,21 @@ pub struct Api {
 }
 
 /// What a handler that waits answers with. It stays on its reactor.
-pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, Refusal>>>>;
+pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
 
 /// How an API is served.
 #[derive(Clone, Copy)]
 pub enum Handler {
     /// Answers at once from memory, reading the frame where it was received; a long request on a `worker` thread.
-    Now(fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), Refusal>),
+    Now(fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), RequestError>),
     /// Decided by the controller, and answered when its records are durable; later requests of the connection wait.
-    Decided(Decide, Refuse),
+    Controller(Decide, Refuse),
     /// Waits for something: owns a copy of the frame; later requests of the connection wait.
     Later(fn(OwnedRequest, Arc<Services>) -> HandlerFuture),
     /// Consecutive Produce requests of one wake-up, taken together.
     Produce,
     /// Answers at once or later, as it turns out.
-    Either(fn(&Call<'_>, &Arc<Services>, &mut Replies<'_>) -> Result<(), Refusal>),
+    MaybeDeferred(fn(&Call<'_>, &Arc<Services>, &mut Replies<'_>) -> Result<(), RequestError>),
 }
 
 impl Api {

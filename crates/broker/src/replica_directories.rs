@@ -18,22 +18,22 @@ pub fn topic_defaults(config: &BrokerConfig) -> TopicDefaults {
 
 /// Takes the partitions of failed directories away and tells the metadata of those and of new replicas. What can't be told is told by the next
 /// call; failures that can't be told for `log.dir.failure.timeout.ms` end the broker.
-pub fn tell(log: &mut MetadataLog, publisher: &Publisher, now_ms: i64) {
-    if !publisher.storage.has_untold() {
+pub fn report_to_controller(log: &mut MetadataLog, publisher: &Publisher, now_ms: i64) {
+    if !publisher.storage.has_unreported() {
         return;
     }
     let config = publisher.live.config.load_full();
     let defaults = topic_defaults(&config);
-    if let Err(error) = tell_failed(log, publisher, defaults, now_ms) {
+    if let Err(error) = report_failed(log, publisher, defaults, now_ms) {
         tracing::error!(%error, "the metadata can't be told of a failed log directory");
-        let patience = config.log_dir_failure_timeout_ms();
-        publisher.storage.failures_untold(Duration::from_millis(u64::try_from(patience).unwrap_or(0)));
+        let timeout = config.log_dir_failure_timeout_ms();
+        publisher.storage.failures_unreported(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)));
     }
     match log.cordon_directories(publisher.node_id, &publisher.storage.take_cordoned(), now_ms) {
         Ok(loaded) => publisher.follow(loaded),
         Err(error) => {
             tracing::error!(%error, "the metadata can't be told which log directories are cordoned");
-            publisher.storage.cordons_untold();
+            publisher.storage.cordons_unreported();
         }
     }
     let placed = publisher.storage.take_placed();
@@ -70,7 +70,7 @@ fn end_moves(log: &mut MetadataLog, publisher: &Publisher, defaults: TopicDefaul
     }
 }
 
-fn tell_failed(
+fn report_failed(
     log: &mut MetadataLog,
     publisher: &Publisher,
     defaults: TopicDefaults,
@@ -85,6 +85,6 @@ fn tell_failed(
     publisher.storage.end_failed_moves(&publisher.replicas, &taken);
     let lost: Vec<_> = taken.iter().map(|partition| (partition.topic.id, partition.index)).collect();
     publisher.follow(log.fail_directories(publisher.node_id, &failed, &lost, defaults, now_ms)?);
-    publisher.storage.failures_told();
+    publisher.storage.failures_reported();
     Ok(())
 }

@@ -34,8 +34,8 @@ impl<'a> Header<'a> {
     /// Reads the header of a frame; also says where the body begins.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`] when the frame ends within the header or its tagged section is broken.
-    pub fn parse(frame: &'a [u8]) -> Result<(Self, usize), Refusal> {
+    /// [`RequestError::Malformed`] when the frame ends within the header or its tagged section is broken.
+    pub fn parse(frame: &'a [u8]) -> Result<(Self, usize), RequestError> {
         let (header, body) = framing::decode_request_header(frame)?;
         let body_at = frame.len() - body.remaining();
         Ok((
@@ -82,8 +82,8 @@ impl<'a> Call<'a> {
     /// Decodes the body.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`] when the body is not one of this version. Bytes after it are ignored, as by Kafka.
-    pub fn request<M: Message<'a>>(&self) -> Result<M, Refusal> {
+    /// [`RequestError::Malformed`] when the body is not one of this version. Bytes after it are ignored, as by Kafka.
+    pub fn request<M: Message<'a>>(&self) -> Result<M, RequestError> {
         let mut reader = Reader::new(self.body);
         let request = M::decode(&mut reader, self.header.version)?;
         if let Some(claim) = self.claim {
@@ -95,8 +95,8 @@ impl<'a> Call<'a> {
     /// Puts a response onto `out`.
     ///
     /// # Errors
-    /// [`Refusal::Unanswerable`] when the response says something that this version has no words for.
-    pub fn answer<'r, M: Message<'r>>(&self, out: &mut Outgoing, response: &M) -> Result<(), Refusal> {
+    /// [`RequestError::Unanswerable`] when the response says something that this version has no words for.
+    pub fn answer<'r, M: Message<'r>>(&self, out: &mut Outgoing, response: &M) -> Result<(), RequestError> {
         let gaps = answer(&self.header, out, response)?;
         debug_assert!(gaps.is_empty(), "only Fetch leaves gaps");
         Ok(())
@@ -107,12 +107,12 @@ impl<'a> Call<'a> {
 /// back.
 ///
 /// # Errors
-/// [`Refusal::Unanswerable`] when the response says something that this version has no words for.
+/// [`RequestError::Unanswerable`] when the response says something that this version has no words for.
 pub fn answer<'r, M: Message<'r>>(
     header: &Header<'_>,
     out: &mut Outgoing,
     response: &M,
-) -> Result<Reused<Gap>, Refusal> {
+) -> Result<Reused<Gap>, RequestError> {
     let mut gaps = reused!(Gap);
     let mut writer = Writer { buf: std::mem::take(&mut out.bytes), gaps: std::mem::take(&mut *gaps) };
     let written = write(header, &mut writer, response);
@@ -123,7 +123,7 @@ pub fn answer<'r, M: Message<'r>>(
     written.map(|()| gaps)
 }
 
-fn write<'r, M: Message<'r>>(header: &Header<'_>, writer: &mut Writer, response: &M) -> Result<(), Refusal> {
+fn write<'r, M: Message<'r>>(header: &Header<'_>, writer: &mut Writer, response: &M) -> Result<(), RequestError> {
     let head = ResponseHeader { correlation_id: header.correlation_id };
     let version = response_header_version(header.key, header.version).unwrap_or(0);
     head.encode(writer, version)?;
@@ -161,20 +161,20 @@ impl OwnedRequest {
 
 /// Most bytes that one answer may take in memory before it is encoded, about. Some requests ask for much with few bytes, and
 /// can name the same thing again and again.
-const MOST_ANSWER_BYTES: usize = 256 << 20;
+const MAX_ANSWER_BYTES: usize = 256 << 20;
 
 /// How much longer an answer may get that is put together from many parts.
-pub struct Room {
+pub struct ResponseBudget {
     left: usize,
 }
 
-impl Default for Room {
+impl Default for ResponseBudget {
     fn default() -> Self {
-        Self::of(MOST_ANSWER_BYTES)
+        Self::of(MAX_ANSWER_BYTES)
     }
 }
 
-impl Room {
+impl ResponseBudget {
     /// Room for this many bytes.
     pub(crate) fn of(bytes: usize) -> Self {
         Self { left: bytes }
@@ -188,9 +188,9 @@ impl Room {
     /// Takes room for a part of this many bytes.
     ///
     /// # Errors
-    /// [`Refusal::TooLong`] when there is none.
-    pub fn take(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.left = self.left.checked_sub(bytes).ok_or(Refusal::TooLong)?;
+    /// [`RequestError::TooLong`] when there is none.
+    pub fn take(&mut self, bytes: usize) -> Result<(), RequestError> {
+        self.left = self.left.checked_sub(bytes).ok_or(RequestError::TooLong)?;
         Ok(())
     }
 
@@ -198,7 +198,7 @@ impl Room {
     ///
     /// # Errors
     /// As [`take`](Self::take).
-    pub fn take_with_name(&mut self, count: usize, name: &str) -> Result<(), Refusal> {
+    pub fn take_with_name(&mut self, count: usize, name: &str) -> Result<(), RequestError> {
         /// What is told of a part beside the name, about.
         const REST_BYTES: usize = 128;
         self.take(count.saturating_mul(name.len() + REST_BYTES))
@@ -210,13 +210,13 @@ const PARTS_A_TURN: u32 = 256;
 
 /// Turns of an answer that is put together from many parts, none of which has to wait for anything.
 #[derive(Default)]
-pub struct Turns {
+pub struct YieldBudget {
     parts: u32,
 }
 
-impl Turns {
+impl YieldBudget {
     /// Before each part: lets others in when it is their turn.
-    pub async fn part(&mut self) {
+    pub async fn tick(&mut self) {
         if self.parts == PARTS_A_TURN {
             self.parts = 0;
             tokio::task::yield_now().await;
@@ -227,7 +227,7 @@ impl Turns {
 
 /// Why a request gets no response and its connection is closed.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum RequestError {
     /// The bytes are not a request.
     #[error("malformed request: {0}")]
     Malformed(#[from] DecodeError),
@@ -246,7 +246,7 @@ pub enum Refusal {
     #[error("an element of an access rule is UNKNOWN")]
     UnknownElement,
     /// It asks for more than one answer may be.
-    #[error("the answer would take more than {MOST_ANSWER_BYTES} bytes")]
+    #[error("the answer would take more than {MAX_ANSWER_BYTES} bytes")]
     TooLong,
     /// A Produce request with acks=0 failed; closing is the only way to say so.
     #[error("a produce request with acks=0 failed: {0}")]
@@ -268,9 +268,9 @@ mod tests {
     #[test]
     fn an_answer_of_many_parts_lets_others_in() {
         let mut answer = Box::pin(async {
-            let mut turns = Turns::default();
+            let mut turns = YieldBudget::default();
             for _ in 0..3 * PARTS_A_TURN {
-                turns.part().await;
+                turns.tick().await;
             }
         });
         let mut poll = || answer.as_mut().poll(&mut Context::from_waker(Waker::noop()));

@@ -58,7 +58,7 @@ fn log_deletion(partition: &Partition, due: &Due) {
 }
 
 /// [`delete_old_segments`] for who can only tell of a failure.
-pub fn delete_old_segments_or_tell(partition: &Arc<Partition>, storage: &Storage) {
+pub fn delete_old_segments_or_log(partition: &Arc<Partition>, storage: &Storage) {
     if let Err(error) = delete_old_segments(partition, storage) {
         tracing::error!(%partition, %error, "old segments can't be deleted");
         partition.note_error(&error);

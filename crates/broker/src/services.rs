@@ -25,7 +25,7 @@ pub struct Services {
     /// The partitions hosted here.
     pub replicas: Arc<Replicas>,
     /// The cluster's metadata and the broker's settings, as of now.
-    pub live: Arc<Live>,
+    pub live: Arc<MetadataCache>,
     /// Where changes of metadata are made.
     pub controller: ControllerHandle,
     /// Topics that are made because somebody asks for them.
@@ -71,7 +71,7 @@ impl Services {
 }
 
 /// What changes under running requests: each request takes one state of it.
-pub struct Live {
+pub struct MetadataCache {
     /// The cluster's metadata.
     pub image: ArcSwap<Published>,
     /// The broker's settings.

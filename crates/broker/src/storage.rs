@@ -42,7 +42,7 @@ pub use open::{OpenReport, Opened, Wanted};
 pub use placing::{EVERY_DIRECTORY, New};
 
 /// More new partitions than this are synced with their whole file system: two syncs for each would take seconds.
-const MOST_SYNCED_APART: usize = 100;
+const MAX_SYNCED_APART: usize = 100;
 
 /// All log directories.
 pub struct Storage {
@@ -111,14 +111,14 @@ impl Storage {
         self.directories.iter().filter(|directory| directory.is_offline()).cloned().collect()
     }
 
-    /// Failed directories that the metadata does not know of yet must be told again. The broker ends when that goes on for longer than `patience`.
-    pub fn failures_untold(&self, patience: Duration) {
-        self.failures.untold(patience);
+    /// Failed directories that the metadata does not know of yet must be told again. The broker ends when that goes on for longer than `timeout`.
+    pub fn failures_unreported(&self, timeout: Duration) {
+        self.failures.unreported(timeout);
     }
 
     /// The metadata knows of all failed directories.
-    pub fn failures_told(&self) {
-        self.failures.told();
+    pub fn failures_reported(&self) {
+        self.failures.reported();
     }
 
     /// The metadata log's disk has failed.
@@ -127,7 +127,7 @@ impl Storage {
     }
 
     /// Whether the metadata may not know all of failed directories, placed replicas, and those whose move is to end.
-    pub fn has_untold(&self) -> bool {
+    pub fn has_unreported(&self) -> bool {
         self.has_failed()
             || !self.placed.lock().is_empty()
             || self.cordons_changed.load(Ordering::Acquire)
@@ -192,7 +192,7 @@ impl Storage {
             if here.is_empty() {
                 continue;
             }
-            match self.sync_created_in(directory, &here, created.len() > MOST_SYNCED_APART) {
+            match self.sync_created_in(directory, &here, created.len() > MAX_SYNCED_APART) {
                 Ok(()) => {}
                 Err(error) if error.is_out_of_files() => {
                     self.created.lock().extend(here.into_iter().map(Path::to_owned))

@@ -31,7 +31,7 @@ const ROUNDS: usize = 5;
 const TURNS: usize = 100;
 const ALL_TURNS: usize = WARM_UP + ROUNDS * TURNS;
 /// Bytes of one allocation on average, at most.
-const MOST_BYTES: usize = 600;
+const MAX_BYTES: usize = 600;
 const TIME: i64 = 1_700_000_000_000;
 
 /// What is counted is counted for the whole process, so one test counts at a time.
@@ -106,7 +106,7 @@ fn turns_cost(what: &str, most: usize, mut turn: impl FnMut()) {
     println!("{what}: {} allocations, {} bytes", allocations / TURNS, bytes / TURNS);
     assert!(allocations / TURNS <= most, "{what}: {} allocations a turn, not {most}", allocations / TURNS);
     // Index entries, and threads in the background, take a little now and then.
-    assert!(bytes / TURNS <= MOST_BYTES * most.max(1), "{what}: {} bytes a turn", bytes / TURNS);
+    assert!(bytes / TURNS <= MAX_BYTES * most.max(1), "{what}: {} bytes a turn", bytes / TURNS);
 }
 
 /// Reads `answers` answers; the bytes of the last one.

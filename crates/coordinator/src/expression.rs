@@ -4,7 +4,7 @@ use regex_lite::{Error, Regex, RegexBuilder};
 
 /// Most bytes that a compiled expression may take: a search takes time for each of its states and each byte of a name, and a
 /// few characters can stand for very many states.
-const MOST_BYTES: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 
 /// Whether a whole name matches `expression`.
 ///
@@ -17,7 +17,7 @@ pub fn whole_match(expression: &str) -> Result<impl Fn(&str) -> bool, String> {
 }
 
 fn compile(expression: &str) -> Result<Regex, Error> {
-    RegexBuilder::new(expression).size_limit(MOST_BYTES).build()
+    RegexBuilder::new(expression).size_limit(MAX_BYTES).build()
 }
 
 #[cfg(test)]

@@ -293,7 +293,7 @@ impl Engine for Groups {
                 cx.reply(ticket, Reply::Commit(response.or_failed(outcome)));
             }
             (After::Deleted(ticket, reply), outcome) => cx.reply(ticket, reply.or_failed(outcome)),
-            (After::Beat(beat), outcome) => self.beaten(beat, outcome, cx),
+            (After::Beat(beat), outcome) => self.complete_heartbeat(beat, outcome, cx),
             (After::Joined(joined), outcome) => self.classic_joined(joined, outcome, cx),
             (After::Downgraded(downgraded, after), outcome) => {
                 if outcome.is_ok() {

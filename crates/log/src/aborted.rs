@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::error::{IoContext, Result};
 use crate::index::{Index, IndexEntry};
-use crate::names::{Home, TXN_INDEX};
+use crate::names::{PartitionFiles, TXN_INDEX};
 use crate::scan::field;
 
 /// An aborted transaction, as readers of committed records must know it.
@@ -69,7 +69,7 @@ impl AbortedTxn {
 
 impl Index<AbortedTxn> {
     /// The index as its file has it; `None` when an entry can't be true. `end` is the base offset of the next segment or the log end.
-    pub(crate) fn load_sound(home: &Home, base_offset: i64, end: i64) -> Result<Option<Self>> {
+    pub(crate) fn load_sound(home: &PartitionFiles, base_offset: i64, end: i64) -> Result<Option<Self>> {
         let index = Self::load(home, base_offset)?;
         let len = index.file(home)?.len().context_at("measuring", || home.segment_file(base_offset, TXN_INDEX))?;
         let (mut previous, mut sound) = (base_offset - 1, len == index.len() * Self::ENTRY);
@@ -83,7 +83,13 @@ impl Index<AbortedTxn> {
     }
 
     /// Adds those that concern a reader of the offsets from `from` up to `upper` (exclusive). Returns whether later segments may have more.
-    pub(crate) fn collect(&self, home: &Home, from: i64, upper: i64, found: &mut Vec<AbortedTxn>) -> Result<bool> {
+    pub(crate) fn collect(
+        &self,
+        home: &PartitionFiles,
+        from: i64,
+        upper: i64,
+        found: &mut Vec<AbortedTxn>,
+    ) -> Result<bool> {
         let mut more = true;
         self.for_each_after(
             home,

@@ -68,7 +68,7 @@ pub struct Task {
 /// What a cleaning needs of its surroundings.
 pub trait Host {
     /// `bytes` were read or written. Waits as long as the budget for that demands; false: the cleaning is to be given up.
-    fn go_on(&mut self, bytes: u64) -> bool;
+    fn should_continue(&mut self, bytes: u64) -> bool;
 
     /// The high watermark of the log: the batch that ends there keeps its header.
     fn high_watermark(&self) -> i64;
@@ -170,8 +170,8 @@ struct Round<'c> {
 }
 
 impl Round<'_> {
-    fn go_on(&mut self, bytes: usize) -> Result<(), CleanError> {
-        if self.host.go_on(bytes as u64) { Ok(()) } else { Err(CleanError::GivenUp) }
+    fn should_continue(&mut self, bytes: usize) -> Result<(), CleanError> {
+        if self.host.should_continue(bytes as u64) { Ok(()) } else { Err(CleanError::GivenUp) }
     }
 
     fn source(&self, base_offset: i64) -> Result<Source, CleanError> {
@@ -277,7 +277,7 @@ impl Cleaner {
                     break;
                 }
                 round.stats.map_bytes_read += len as u64;
-                round.go_on(len)?;
+                round.should_continue(len)?;
                 let (mut position, mut converted) = (start, Vec::new());
                 for entry in any_batches(&self.chunk[..len]) {
                     let entry = entry.map_err(|error| source.corrupt(position, error))?;
@@ -380,7 +380,7 @@ impl Cleaner {
                     at += entry.size();
                 }
                 let written = self.write_pieces(target)?;
-                round.go_on(len + written)?;
+                round.should_continue(len + written)?;
             }
         }
         let kept = round.transactions.take_kept();

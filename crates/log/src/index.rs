@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use milena_io::{File, FileExt, OpenMode};
 
 use crate::error::{IoContext, Result};
-use crate::names::{Home, INDEX, TIME_INDEX};
+use crate::names::{INDEX, PartitionFiles, TIME_INDEX};
 use crate::scan::field;
 
 /// Entries kept in memory before they are written out together.
@@ -129,7 +129,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// An index without entries; whatever the file holds is cut off.
-    pub(crate) fn reset(home: &Home, base_offset: i64) -> Result<Self> {
+    pub(crate) fn reset(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let mut index = Self::new(base_offset);
         index.trim(home)?;
         // Not left open: most segments never need more of the file before they are finished.
@@ -138,7 +138,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// An index as its file has it. Zeros that Kafka reserved behind the last entry do not count.
-    pub(crate) fn load(home: &Home, base_offset: i64) -> Result<Self> {
+    pub(crate) fn load(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let mut index = Self::new(base_offset);
         let path = home.segment_file(base_offset, E::SUFFIX);
         let len = home.disk.metadata(&path).context("looking for", &path)?.map_or(0, |found| found.len);
@@ -149,7 +149,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// No entry but the first can be all zeros: their offsets or timestamps increase.
-    fn skip_padding(&mut self, home: &Home) -> Result<()> {
+    fn skip_padding(&mut self, home: &PartitionFiles) -> Result<()> {
         let zero = E::decode(self.base_offset, &[0; LONGEST]);
         if self.written > 0 && self.entry(home, self.written - 1)? == zero {
             self.written = self.partition_point(home, |entry| *entry != zero)?;
@@ -182,7 +182,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The file, opened or made at the first use.
-    pub(crate) fn file(&self, home: &Home) -> Result<&Arc<dyn File>> {
+    pub(crate) fn file(&self, home: &PartitionFiles) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
@@ -192,7 +192,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Writes the pending entries behind those in the file, in one write.
-    pub(crate) fn write_out(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn write_out(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.pending.is_empty() {
             return Ok(());
         }
@@ -208,7 +208,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Cuts the file to its entries.
-    pub(crate) fn trim(&self, home: &Home) -> Result<()> {
+    pub(crate) fn trim(&self, home: &PartitionFiles) -> Result<()> {
         let path = home.segment_file(self.base_offset, E::SUFFIX);
         let file = self.file(home)?;
         let exact = self.written * E::SIZE as u64;
@@ -223,7 +223,7 @@ impl<E: IndexEntry> Index<E> {
         self.file = OnceLock::new();
     }
 
-    fn entry(&self, home: &Home, number: u64) -> Result<E> {
+    fn entry(&self, home: &PartitionFiles, number: u64) -> Result<E> {
         if let Some(in_memory) = number.checked_sub(self.written) {
             return Ok(self.pending[in_memory as usize]);
         }
@@ -233,7 +233,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Reads entries of the file from number `first` on.
-    fn read(&self, home: &Home, bytes: &mut [u8], first: u64) -> Result<()> {
+    fn read(&self, home: &PartitionFiles, bytes: &mut [u8], first: u64) -> Result<()> {
         let path = || home.segment_file(self.base_offset, E::SUFFIX);
         let file = match self.file.get() {
             Some(file) => file,
@@ -247,13 +247,18 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// How many entries at the beginning satisfy `before`, which none behind them does.
-    fn partition_point(&self, home: &Home, before: impl Fn(&E) -> bool) -> Result<u64> {
+    fn partition_point(&self, home: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<u64> {
         Ok(self.search(home, None, before)?.0)
     }
 
     /// The number of entries at the beginning that satisfy `before`, and the last of them. If that one is known to be `near` an offset, the
     /// first reads go where it would be if offsets were spread evenly; all others halve what is left.
-    fn search(&self, home: &Home, near: Option<i64>, before: impl Fn(&E) -> bool) -> Result<(u64, Option<E>)> {
+    fn search(
+        &self,
+        home: &PartitionFiles,
+        near: Option<i64>,
+        before: impl Fn(&E) -> bool,
+    ) -> Result<(u64, Option<E>)> {
         if self.pending.first().is_some_and(&before) {
             let count = self.pending.partition_point(before);
             return Ok((self.written + count as u64, self.pending[..count].last().copied()));
@@ -288,7 +293,7 @@ impl<E: IndexEntry> Index<E> {
     /// `before`.
     pub(crate) fn for_each_after(
         &self,
-        home: &Home,
+        home: &PartitionFiles,
         before: impl Fn(&E) -> bool,
         mut each: impl FnMut(E) -> bool,
     ) -> Result<()> {
@@ -308,23 +313,23 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The first entry that satisfies `after`, which none before it does.
-    pub(crate) fn first_where(&self, home: &Home, after: impl Fn(&E) -> bool) -> Result<Option<E>> {
+    pub(crate) fn first_where(&self, home: &PartitionFiles, after: impl Fn(&E) -> bool) -> Result<Option<E>> {
         let number = self.partition_point(home, |entry| !after(entry))?;
         (number < self.len()).then(|| self.entry(home, number)).transpose()
     }
 
     /// The last entry that satisfies `before`, which none behind it does.
-    pub(crate) fn last_where(&self, home: &Home, before: impl Fn(&E) -> bool) -> Result<Option<E>> {
+    pub(crate) fn last_where(&self, home: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<Option<E>> {
         Ok(self.search(home, None, before)?.1)
     }
 
     /// The last entry at or below `offset`.
-    pub(crate) fn floor(&self, home: &Home, offset: i64) -> Result<Option<E>> {
+    pub(crate) fn floor(&self, home: &PartitionFiles, offset: i64) -> Result<Option<E>> {
         Ok(self.search(home, Some(offset), |entry| entry.offset() <= offset)?.1)
     }
 
     /// Drops the entries at and above `offset`, in the file too.
-    pub(crate) fn truncate_to_offset(&mut self, home: &Home, offset: i64) -> Result<()> {
+    pub(crate) fn truncate_to_offset(&mut self, home: &PartitionFiles, offset: i64) -> Result<()> {
         let (keep, last) = self.search(home, None, |entry| entry.offset() < offset)?;
         self.pending.truncate(keep.saturating_sub(self.written) as usize);
         if keep < self.written {
@@ -352,8 +357,8 @@ mod tests {
     const BASE: i64 = 1 << 40;
 
     /// An index of these offsets behind [`BASE`], of which the last `pending` ones are in memory.
-    fn index_of(disk: &SimDisk, offsets: &[i64], pending: usize) -> (Home, Index<OffsetEntry>) {
-        let home = Home { disk: Arc::new(disk.clone()), dir: "/".into() };
+    fn index_of(disk: &SimDisk, offsets: &[i64], pending: usize) -> (PartitionFiles, Index<OffsetEntry>) {
+        let home = PartitionFiles { disk: Arc::new(disk.clone()), dir: "/".into() };
         let mut index = Index::new(BASE);
         for (number, offset) in offsets.iter().enumerate() {
             index.push(OffsetEntry { offset: BASE + offset, position: number as u64 });
@@ -401,7 +406,7 @@ mod tests {
     #[test]
     fn a_read_makes_no_file_that_is_gone() {
         let disk = Arc::new(SimDisk::new(0));
-        let home = Home { disk: Arc::<SimDisk>::clone(&disk), dir: "/".into() };
+        let home = PartitionFiles { disk: Arc::<SimDisk>::clone(&disk), dir: "/".into() };
         let mut index = Index::new(0);
         index.push(OffsetEntry { offset: 3, position: 0 });
         index.write_out(&home).unwrap();

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use milena_io::{FileExt, OpenMode};
 
 use crate::error::{IoContext, Result};
-use crate::names::{Home, LOG, segment_name};
+use crate::names::{LOG, PartitionFiles, segment_name};
 use crate::recover::sound_behind;
 use crate::segment::Segment;
 
@@ -14,7 +14,7 @@ use crate::segment::Segment;
 const CHUNK: u64 = 1 << 20;
 
 /// A name that nothing has, for what was cut from `offset` on.
-fn free_name(home: &Home, offset: i64) -> Result<PathBuf> {
+fn free_name(home: &PartitionFiles, offset: i64) -> Result<PathBuf> {
     let mut number = 1;
     loop {
         let path = home.dir.join(segment_name(offset, &format!("{LOG}.{number}.cut")));
@@ -26,7 +26,7 @@ fn free_name(home: &Home, offset: i64) -> Result<PathBuf> {
 }
 
 /// Takes a segment out of the log and keeps its batches; `None` when it has none. The caller syncs the directory.
-pub(crate) fn keep_segment(home: &Home, segment: &Segment) -> Result<Option<PathBuf>> {
+pub(crate) fn keep_segment(home: &PartitionFiles, segment: &Segment) -> Result<Option<PathBuf>> {
     let kept = if segment.size > 0 {
         let to = free_name(home, segment.base_offset)?;
         home.disk.rename(&segment.path(home), &to).context("renaming to", &to)?;
@@ -40,7 +40,13 @@ pub(crate) fn keep_segment(home: &Home, segment: &Segment) -> Result<Option<Path
 
 /// Copies what stands between the segment's end and `len`, durably, if a sound batch is in it or `anyway`. `end` is the log end offset at
 /// the segment's end.
-pub(crate) fn keep_tail(home: &Home, segment: &Segment, len: u64, end: i64, anyway: bool) -> Result<Option<PathBuf>> {
+pub(crate) fn keep_tail(
+    home: &PartitionFiles,
+    segment: &Segment,
+    len: u64,
+    end: i64,
+    anyway: bool,
+) -> Result<Option<PathBuf>> {
     let (from, path) = (segment.size, segment.path(home));
     let file = segment.file(home)?;
     if from >= len || !(anyway || sound_behind(&**file, from, len, end).context("reading", &path)?) {

@@ -56,7 +56,7 @@ pub use log::{
 };
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};
-pub use producers::{ProducerState, Unwritten, VerificationGuard, VerificationStart};
+pub use producers::{ProducerAppendError, ProducerState, VerificationGuard, VerificationStart};
 pub use properties::MetaProperties;
 pub use rebuild::{RebuildReport, RebuiltIndex, Unreadable, rebuild_indexes};
 pub use text::counted;

@@ -25,7 +25,7 @@ use milena_io::Disk;
 use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEnd, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
-use crate::names::Home;
+use crate::names::PartitionFiles;
 use crate::producers::{ProducerState, Producers};
 use crate::segment::Segment;
 pub use append::Appended;
@@ -70,7 +70,7 @@ pub use view::{LogView, look};
 ///   directory is renamed as for a deletion), *names* (the one above it), *enter* (the copy's directory loses its suffix).
 #[derive(Debug)]
 pub struct Log {
-    home: Home,
+    home: PartitionFiles,
     config: Arc<LogConfig>,
     /// Sorted by base offset; never empty.
     segments: Vec<Segment>,

@@ -22,12 +22,12 @@ const NAME_MAX: usize = 255;
 
 /// The disk and the directory of one partition.
 #[derive(Debug, Clone)]
-pub(crate) struct Home {
+pub(crate) struct PartitionFiles {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
 }
 
-impl Home {
+impl PartitionFiles {
     /// Path of a segment's file.
     pub(crate) fn segment_file(&self, base_offset: i64, suffix: &str) -> PathBuf {
         self.dir.join(segment_name(base_offset, suffix))

@@ -25,7 +25,7 @@ const AHEAD_KEPT: usize = 32;
 
 /// Why a batch of an idempotent producer was left out of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unwritten {
+pub enum ProducerAppendError {
     /// It has the sequences of one of its producer's last five batches: it was written before.
     Duplicate {
         /// Offset of the first record of the batch that was written.
@@ -174,7 +174,7 @@ impl Producers {
         batch: &ProducerBatch,
         verify: bool,
         guard: Option<VerificationGuard>,
-    ) -> Result<(), Unwritten> {
+    ) -> Result<(), ProducerAppendError> {
         let ahead = self.ahead.iter().find(|(id, _)| *id == batch.producer_id).map(|(_, producer)| producer);
         let known = ahead.or_else(|| self.all.get(&batch.producer_id).map(|producer| &**producer));
         let producer = known.copied().unwrap_or_else(Producer::new);
@@ -183,7 +183,7 @@ impl Producers {
         let verification = if is_open { None } else { self.verifications.get(batch.producer_id) };
         let begins = batch.content == Content::Transactional && !is_open;
         if verify && begins && !verification.is_some_and(|verification| Some(verification.guard) == guard) {
-            return Err(Unwritten::InvalidTransactionState);
+            return Err(ProducerAppendError::InvalidTransactionState);
         }
         producer.judge(batch, verification)
     }
@@ -195,7 +195,7 @@ impl Producers {
         epoch: i16,
         end: EndTransaction,
         transaction_version: i16,
-    ) -> Result<(), Unwritten> {
+    ) -> Result<(), ProducerAppendError> {
         let known = self.all.get(&producer_id);
         known.map_or(Ok(()), |producer| producer.judge_marker(epoch, end.coordinator_epoch, transaction_version))
     }
@@ -206,9 +206,12 @@ impl Producers {
     }
 
     /// Begins a verification, or joins the one under way; `None` when the transaction is open already.
-    pub(crate) fn verify(&mut self, start: &VerificationStart) -> Result<Option<VerificationGuard>, Unwritten> {
+    pub(crate) fn verify(
+        &mut self,
+        start: &VerificationStart,
+    ) -> Result<Option<VerificationGuard>, ProducerAppendError> {
         if self.all.get(&start.producer_id).is_some_and(|producer| producer.is_past(start.epoch)) {
-            return Err(Unwritten::InvalidProducerEpoch);
+            return Err(ProducerAppendError::InvalidProducerEpoch);
         }
         let is_open = self.has_open_transaction(start.producer_id, start.epoch);
         Ok((!is_open).then(|| self.verifications.begin(start)))

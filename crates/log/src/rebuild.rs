@@ -9,7 +9,7 @@ use milena_io::{Disk, File, OpenMode};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::{Home, LOG, SNAPSHOT, segment_name, segment_offset};
+use crate::names::{LOG, PartitionFiles, SNAPSHOT, segment_name, segment_offset};
 use crate::producers::{ProducerBatch, Producers};
 use crate::recover::{Window, check_batch, end_transaction};
 use crate::scan::Header;
@@ -53,7 +53,7 @@ pub trait RebuildReport {
 /// # Errors
 /// [`LogError::Io`](crate::LogError::Io); every file then has its old content or its new one.
 pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: &mut dyn RebuildReport) -> Result<()> {
-    let home = Home { disk: Arc::clone(disk), dir: dir.to_owned() };
+    let home = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
@@ -78,14 +78,19 @@ pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: 
 }
 
 /// The producers at the beginning of the log. Without a sound snapshot there are none.
-fn producers_at(home: &Home, base: i64) -> Result<Producers> {
+fn producers_at(home: &PartitionFiles, base: i64) -> Result<Producers> {
     let bytes = read_file(&*home.disk, &home.segment_file(base, SNAPSHOT))?;
     Ok(bytes.as_deref().and_then(snapshot::parse).map_or_else(Producers::default, Producers::from_states))
 }
 
 /// Replaces the transaction index if it does not have these transactions already. Where compaction has been, the sound one may know of
 /// earlier first offsets than the log still does.
-fn replace_aborted(home: &Home, base: i64, aborted: &[AbortedTxn], report: &mut dyn RebuildReport) -> Result<()> {
+fn replace_aborted(
+    home: &PartitionFiles,
+    base: i64,
+    aborted: &[AbortedTxn],
+    report: &mut dyn RebuildReport,
+) -> Result<()> {
     let found = read_file(&*home.disk, &home.segment_file(base, AbortedTxn::SUFFIX))?;
     let is_known = |bytes: &[u8], entry: &AbortedTxn| {
         let known = AbortedTxn::decode(base, bytes);
@@ -104,7 +109,12 @@ fn replace_aborted(home: &Home, base: i64, aborted: &[AbortedTxn], report: &mut 
 }
 
 /// Replaces the file of a kind if it has not these entries already.
-fn replace<E: IndexEntry>(home: &Home, base: i64, bytes: &[u8], report: &mut dyn RebuildReport) -> Result<()> {
+fn replace<E: IndexEntry>(
+    home: &PartitionFiles,
+    base: i64,
+    bytes: &[u8],
+    report: &mut dyn RebuildReport,
+) -> Result<()> {
     let path = home.segment_file(base, E::SUFFIX);
     let changed = read_file(&*home.disk, &path)?.as_deref() != Some(bytes);
     if changed {

@@ -11,7 +11,7 @@ use milena_records::{Batch, EndTransaction, legacy};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, Result};
 use crate::index::{Index, OffsetEntry, TimeEntry};
-use crate::names::Home;
+use crate::names::PartitionFiles;
 use crate::producers::{ProducerBatch, Producers};
 use crate::scan::Header;
 use crate::segment::{Indexes, Segment};
@@ -19,7 +19,7 @@ use crate::segment::{Indexes, Segment};
 /// Bytes read at once.
 const BUFFER: usize = 256 << 10;
 /// Times that the bytes behind damage are summed at most to find a sound batch in them.
-const MOST_SUMMED: u64 = 16;
+const MAX_SUMMED: u64 = 16;
 
 /// What reading a segment found.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct Rebuilt {
 /// With `producers` as they are at the segment's beginning, the transaction index is made anew too, and they become what they are at its end.
 pub(crate) fn rebuild(
     segment: &mut Segment,
-    home: &Home,
+    home: &PartitionFiles,
     interval: u64,
     epochs: &mut EpochCache,
     mut producers: Option<&mut Producers>,
@@ -121,7 +121,7 @@ fn check_offsets(batch: Header, base: i64, least: i64) -> std::result::Result<He
 }
 
 /// Whether compaction has been in one of these segments, and so in all before it: offsets are missing between or inside of sound batches.
-pub(crate) fn has_gaps(segments: &[Segment], home: &Home) -> Result<bool> {
+pub(crate) fn has_gaps(segments: &[Segment], home: &PartitionFiles) -> Result<bool> {
     for segment in segments {
         let file = segment.file(home)?;
         let mut window = Window::new(&**file, segment.size);
@@ -179,7 +179,7 @@ pub(crate) fn end_transaction(window: &mut Window<'_>, header: &Header) -> io::R
 pub(crate) fn sound_behind(file: &dyn File, from: u64, end: u64, least: i64) -> io::Result<bool> {
     let buf = vec![0; BUFFER.min((end - from) as usize)];
     let mut window = Window { file, buf, start: 0, len: 0 };
-    let mut left_to_sum = (end - from).saturating_mul(MOST_SUMMED);
+    let mut left_to_sum = (end - from).saturating_mul(MAX_SUMMED);
     let Some(mut at) = skip_hole(file, from)? else { return Ok(false) };
     while at + legacy::HEADER_SIZE as u64 <= end {
         let bytes = window.at(at, BATCH_OVERHEAD)?;

@@ -23,7 +23,7 @@ const LONG: u64 = 2 * CHUNK as u64;
 /// Bytes read at once among long batches: a header, and a transaction marker that may stand before it.
 const GLANCE: usize = 192;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
-pub(crate) const MOST_MARKER: usize = 512;
+pub(crate) const MAX_MARKER: usize = 512;
 
 /// The fields of a batch's header that a log needs, and where the batch is. A message of format 0 or 1 counts as a batch without producer
 /// and leader epoch.
@@ -80,7 +80,7 @@ impl Header {
 
     /// Only such a batch is worth looking into.
     pub(crate) fn may_be_marker(&self) -> bool {
-        self.is_control() && self.producer_id >= 0 && self.size <= MOST_MARKER as u64
+        self.is_control() && self.producer_id >= 0 && self.size <= MAX_MARKER as u64
     }
 
     /// Reads a header whose batch must end at or before `end`, the end of the file. `bytes` hold [`BATCH_OVERHEAD`] bytes or all that are left.
@@ -245,7 +245,7 @@ impl<'f> HeaderScan<'f> {
         if !header.may_be_marker() {
             return Ok(None);
         }
-        let mut bytes = [0; MOST_MARKER];
+        let mut bytes = [0; MAX_MARKER];
         let bytes = &mut bytes[..header.size as usize];
         let read = self.file.read_at(bytes, header.position)?;
         Ok(Batch::parse(&bytes[..read]).ok().and_then(|batch| EndTransaction::of(&batch)))

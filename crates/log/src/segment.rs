@@ -10,7 +10,7 @@ use milena_io::{File, OpenMode};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, WRITE_OUT};
-use crate::names::{Home, INDEX, LOG, TIME_INDEX, TXN_INDEX};
+use crate::names::{INDEX, LOG, PartitionFiles, TIME_INDEX, TXN_INDEX};
 use crate::scan::{Header, HeaderScan, ScanError};
 
 /// Below this length no space is reserved behind a segment's end: most partitions are small.
@@ -89,7 +89,7 @@ impl Segment {
 
     /// Makes the files of an empty segment; leftovers of those names, which no segment owns, are emptied. The `.log` file gets this length, in
     /// zeros, until the segment is finished.
-    pub(crate) fn create(home: &Home, base_offset: i64, length: u64) -> Result<Self> {
+    pub(crate) fn create(home: &PartitionFiles, base_offset: i64, length: u64) -> Result<Self> {
         let path = home.segment_file(base_offset, LOG);
         let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         if file.len().context("measuring", &path)? > 0 {
@@ -106,12 +106,12 @@ impl Segment {
         Ok(segment)
     }
 
-    pub(crate) fn path(&self, home: &Home) -> PathBuf {
+    pub(crate) fn path(&self, home: &PartitionFiles) -> PathBuf {
         home.segment_file(self.base_offset, LOG)
     }
 
     /// The `.log` file, opened at the first use.
-    pub(crate) fn file(&self, home: &Home) -> Result<&Arc<dyn File>> {
+    pub(crate) fn file(&self, home: &PartitionFiles) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
@@ -137,7 +137,7 @@ impl Segment {
     }
 
     /// Both indexes, loaded at the first use.
-    pub(crate) fn indexes(&self, home: &Home) -> Result<&Indexes> {
+    pub(crate) fn indexes(&self, home: &PartitionFiles) -> Result<&Indexes> {
         if let Some(indexes) = self.indexes.get() {
             return Ok(indexes);
         }
@@ -146,13 +146,13 @@ impl Segment {
         Ok(self.indexes.get_or_init(|| Box::new(Indexes { offsets, times })))
     }
 
-    pub(crate) fn indexes_mut(&mut self, home: &Home) -> Result<&mut Indexes> {
+    pub(crate) fn indexes_mut(&mut self, home: &PartitionFiles) -> Result<&mut Indexes> {
         self.indexes(home)?;
         Ok(self.indexes.get_mut().expect("the indexes were loaded in the line above"))
     }
 
     /// The index files with their paths.
-    pub(crate) fn index_files(&self, home: &Home) -> Result<Vec<(PathBuf, Arc<dyn File>)>> {
+    pub(crate) fn index_files(&self, home: &PartitionFiles) -> Result<Vec<(PathBuf, Arc<dyn File>)>> {
         let indexes = self.indexes(home)?;
         let path = |suffix| home.segment_file(self.base_offset, suffix);
         let mut files = vec![
@@ -182,7 +182,7 @@ impl Segment {
     }
 
     /// Removes the transaction index, so that it can be made anew.
-    pub(crate) fn reset_aborted(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn reset_aborted(&mut self, home: &PartitionFiles) -> Result<()> {
         self.aborted = None;
         self.indexes_synced = false;
         remove_if_there(home, &home.segment_file(self.base_offset, TXN_INDEX))
@@ -197,7 +197,7 @@ impl Segment {
     }
 
     /// Largest timestamp, and the last offset of the first batch that has it; timestamp -1 when there is none.
-    pub(crate) fn newest(&self, home: &Home) -> Result<TimeEntry> {
+    pub(crate) fn newest(&self, home: &PartitionFiles) -> Result<TimeEntry> {
         if let Some(newest) = self.newest.get() {
             return Ok(*newest);
         }
@@ -213,7 +213,7 @@ impl Segment {
     }
 
     /// Whether there is a batch as `entry` says.
-    pub(crate) fn holds(&self, home: &Home, entry: TimeEntry) -> Result<bool> {
+    pub(crate) fn holds(&self, home: &PartitionFiles, entry: TimeEntry) -> Result<bool> {
         let batch = match self.locate(home, entry.offset) {
             Err(LogError::Corrupt { .. }) => None,
             located => located?,
@@ -245,7 +245,7 @@ impl Segment {
     }
 
     /// Largest timestamp of the first batch; `None` in an empty segment.
-    pub(crate) fn first_timestamp(&self, home: &Home) -> Result<Option<i64>> {
+    pub(crate) fn first_timestamp(&self, home: &PartitionFiles) -> Result<Option<i64>> {
         if let Some(tail) = &self.tail {
             return Ok(tail.first_timestamp);
         }
@@ -253,12 +253,12 @@ impl Segment {
     }
 
     /// A walk over the headers from `position` on, a batch start.
-    pub(crate) fn scan(&self, home: &Home, position: u64) -> Result<HeaderScan<'_>> {
+    pub(crate) fn scan(&self, home: &PartitionFiles, position: u64) -> Result<HeaderScan<'_>> {
         Ok(HeaderScan::new(&**self.file(home)?, position, self.size))
     }
 
     /// The next header of a walk, with this segment's path in its error.
-    pub(crate) fn next_header(&self, home: &Home, scan: &mut HeaderScan<'_>) -> Result<Option<Header>> {
+    pub(crate) fn next_header(&self, home: &PartitionFiles, scan: &mut HeaderScan<'_>) -> Result<Option<Header>> {
         scan.next().map_err(|error| match error {
             ScanError::Io(source) => LogError::Io { operation: "reading", path: self.path(home), source },
             ScanError::Corrupt { position, reason } => LogError::Corrupt { path: self.path(home), position, reason },
@@ -269,7 +269,7 @@ impl Segment {
     ///
     /// The batch that an index entry leads to must be the one that the entry names; otherwise the index is not believed and the walk
     /// begins with the segment.
-    pub(crate) fn locate(&self, home: &Home, offset: i64) -> Result<Option<Header>> {
+    pub(crate) fn locate(&self, home: &PartitionFiles, offset: i64) -> Result<Option<Header>> {
         let offsets = &self.indexes(home)?.offsets;
         if let Ok(Some(entry)) = offsets.floor(home, offset)
             && entry.position < self.size
@@ -291,14 +291,20 @@ impl Segment {
     }
 
     /// Last offset of a batch that begins at or behind `position`, if an index entry leads to one.
-    pub(crate) fn offset_behind(&self, home: &Home, position: u64) -> Option<i64> {
+    pub(crate) fn offset_behind(&self, home: &PartitionFiles, position: u64) -> Option<i64> {
         let indexes = self.indexes(home).ok()?;
         let entry = indexes.offsets.first_where(home, |entry| entry.position >= position).ok()??;
         let header = self.scan(home, entry.position).ok()?.next().ok()??;
         (entry.position >= position && header.last_offset == entry.offset).then_some(entry.offset)
     }
 
-    fn walk_to(&self, home: &Home, scan: &mut HeaderScan<'_>, first: Header, offset: i64) -> Result<Option<Header>> {
+    fn walk_to(
+        &self,
+        home: &PartitionFiles,
+        scan: &mut HeaderScan<'_>,
+        first: Header,
+        offset: i64,
+    ) -> Result<Option<Header>> {
         let mut at = first;
         while at.last_offset < offset {
             match self.next_header(home, scan)? {
@@ -313,7 +319,7 @@ impl Segment {
     ///
     /// # Errors
     /// [`LogError::Corrupt`] when the bytes do not end with a whole batch.
-    pub(crate) fn end_offset(&self, home: &Home) -> Result<i64> {
+    pub(crate) fn end_offset(&self, home: &PartitionFiles) -> Result<i64> {
         let mut end = self.base_offset;
         let last_entry = self.indexes(home)?.offsets.last();
         let at = last_entry.map(|entry| self.locate(home, entry.offset)).transpose()?.flatten();
@@ -325,7 +331,7 @@ impl Segment {
     }
 
     /// Loads what appending needs: file, indexes, newest timestamp, tail.
-    pub(crate) fn prepare_tail(&mut self, home: &Home) -> Result<&mut Tail> {
+    pub(crate) fn prepare_tail(&mut self, home: &PartitionFiles) -> Result<&mut Tail> {
         if self.tail.is_none() {
             self.newest(home)?;
             self.file(home)?;
@@ -343,7 +349,7 @@ impl Segment {
     }
 
     /// Bytes of the entries of both indexes, without loading them.
-    pub(crate) fn index_bytes(&self, home: &Home) -> Result<(u64, u64)> {
+    pub(crate) fn index_bytes(&self, home: &PartitionFiles) -> Result<(u64, u64)> {
         if let Some((offsets, times)) = self.index_lengths() {
             return Ok((offsets * OffsetEntry::SIZE as u64, times * TimeEntry::SIZE as u64));
         }
@@ -394,7 +400,7 @@ impl Segment {
     }
 
     /// Keeps the entries in memory bounded.
-    pub(crate) fn write_out_if_many(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn write_out_if_many(&mut self, home: &PartitionFiles) -> Result<()> {
         if let Some(aborted) = self.aborted.as_mut().filter(|aborted| aborted.pending() >= WRITE_OUT) {
             aborted.write_out(home)?;
         }
@@ -405,7 +411,7 @@ impl Segment {
     /// has lost zeros that it was made with.
     ///
     /// Space that is reserved behind the end stays [spare](Self::has_spare): a file system may take long to free it.
-    pub(crate) fn finish(&mut self, home: &Home) -> Result<bool> {
+    pub(crate) fn finish(&mut self, home: &PartitionFiles) -> Result<bool> {
         let newest = self.newest(home)?;
         let indexes = self.indexes_mut(home)?;
         indexes.push_time(newest);
@@ -441,17 +447,17 @@ impl Segment {
     }
 
     /// Gives spare space back.
-    pub(crate) fn give_back_spare(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn give_back_spare(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.spare { self.cut_to_size(home) } else { Ok(()) }
     }
 
     /// Gives back the space behind the end that a writer may have reserved before it crashed.
-    pub(crate) fn give_back_reserved(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn give_back_reserved(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.size < RESERVE_FROM { Ok(()) } else { self.cut_to_size(home) }
     }
 
     /// Cuts the file to the batches counted so far, and gives back what is reserved behind them.
-    pub(crate) fn cut_to_size(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn cut_to_size(&mut self, home: &PartitionFiles) -> Result<()> {
         self.file(home)?.truncate(self.size).context("truncating", &self.path(home))?;
         self.spare = false;
         if let Some(tail) = &mut self.tail {
@@ -462,7 +468,7 @@ impl Segment {
     }
 
     /// Removes the batch that holds `offset` and all behind it. Returns the base offset of the first one removed.
-    pub(crate) fn truncate_to_offset(&mut self, home: &Home, offset: i64) -> Result<Option<i64>> {
+    pub(crate) fn truncate_to_offset(&mut self, home: &PartitionFiles, offset: i64) -> Result<Option<i64>> {
         let Some(first) = self.locate(home, offset)? else {
             // A retry of an interrupted truncation comes here too.
             self.finish_truncation(home)?;
@@ -482,7 +488,7 @@ impl Segment {
     }
 
     /// Brings the file and the newest timestamp in line with `size`.
-    fn finish_truncation(&mut self, home: &Home) -> Result<()> {
+    fn finish_truncation(&mut self, home: &PartitionFiles) -> Result<()> {
         self.cut_to_size(home)?;
         // What is written here next must not meet what stood here before after a power loss.
         self.file(home)?.sync_data().context("syncing", &self.path(home))?;
@@ -492,7 +498,7 @@ impl Segment {
     }
 
     /// The newest timestamp when the time index ends with `last`.
-    fn newest_after(&self, home: &Home, last: Option<TimeEntry>) -> Result<TimeEntry> {
+    fn newest_after(&self, home: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
         let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
         let from = match last {
             Some(last) => self.locate(home, last.offset)?.map_or(0, |header| header.position),
@@ -509,26 +515,26 @@ impl Segment {
 
     /// Gives the files the suffix `.deleted`, the `.log` first: whatever a crash leaves of the others goes at the next start. Adds their new
     /// paths to `deleted`, also those renamed before a failure.
-    pub(crate) fn rename_deleted(&self, home: &Home, deleted: &mut Vec<PathBuf>) -> Result<()> {
+    pub(crate) fn rename_deleted(&self, home: &PartitionFiles, deleted: &mut Vec<PathBuf>) -> Result<()> {
         [LOG, INDEX, TIME_INDEX, TXN_INDEX]
             .iter()
             .try_for_each(|suffix| home.rename_deleted(self.base_offset, suffix, deleted))
     }
 
-    fn truncate_aborted(&mut self, home: &Home, offset: i64) -> Result<()> {
+    fn truncate_aborted(&mut self, home: &PartitionFiles, offset: i64) -> Result<()> {
         let Some(aborted) = &mut self.aborted else { return Ok(()) };
         aborted.truncate_to_offset(home, offset)?;
         if aborted.len() == 0 { self.reset_aborted(home) } else { Ok(()) }
     }
 
     /// Removes the files.
-    pub(crate) fn remove(&self, home: &Home) -> Result<()> {
+    pub(crate) fn remove(&self, home: &PartitionFiles) -> Result<()> {
         let mut suffixes = [LOG, INDEX, TIME_INDEX, TXN_INDEX].into_iter();
         suffixes.try_for_each(|suffix| remove_if_there(home, &home.segment_file(self.base_offset, suffix)))
     }
 }
 
-fn remove_if_there(home: &Home, path: &Path) -> Result<()> {
+fn remove_if_there(home: &PartitionFiles, path: &Path) -> Result<()> {
     match home.disk.remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         result => result.context("removing", path),
@@ -550,11 +556,11 @@ impl Indexes {
     }
 
     /// Keeps the entries in memory bounded.
-    pub(crate) fn write_out_if_many(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn write_out_if_many(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.offsets.pending() >= WRITE_OUT { self.write_out(home) } else { Ok(()) }
     }
 
-    pub(crate) fn write_out(&mut self, home: &Home) -> Result<()> {
+    pub(crate) fn write_out(&mut self, home: &PartitionFiles) -> Result<()> {
         self.offsets.write_out(home)?;
         self.times.write_out(home)
     }

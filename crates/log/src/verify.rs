@@ -19,7 +19,7 @@ use crate::directory::{Checkpoint, LogDirectory};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{
-    CLEANED, DELETED, EPOCHS, Home, LOG, PartitionDirName, SNAPSHOT, SWAP, offset_before, segment_offset,
+    CLEANED, DELETED, EPOCHS, LOG, PartitionDirName, PartitionFiles, SNAPSHOT, SWAP, offset_before, segment_offset,
 };
 use crate::partition_metadata::read_topic_id;
 use crate::snapshot;
@@ -107,7 +107,7 @@ pub fn verify_partition(
     only: Option<i64>,
     report: &mut dyn Report,
 ) -> Result<(Verified, i64)> {
-    let home = Home { disk: Arc::clone(disk), dir: dir.to_owned() };
+    let home = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
@@ -142,7 +142,7 @@ pub fn verify_partition(
 
 /// One partition while it is checked.
 struct Partition<'v> {
-    home: &'v Home,
+    home: &'v PartitionFiles,
     condition: Condition,
     report: &'v mut dyn Report,
     names: &'v [String],

@@ -170,7 +170,7 @@ struct Free<'d> {
 }
 
 impl Host for Free<'_> {
-    fn go_on(&mut self, _: u64) -> bool {
+    fn should_continue(&mut self, _: u64) -> bool {
         let patient = self.patience > 0;
         self.patience = self.patience.saturating_sub(1);
         patient
@@ -374,7 +374,7 @@ fn a_cleaning_that_is_given_up_at_any_moment_leaves_a_log_that_can_be_cleaned() 
 fn a_log_that_is_cut_or_loses_segments_meanwhile_is_left_as_it_is() {
     struct Cut<'l>(&'l Mutex<Log>, bool);
     impl Host for Cut<'_> {
-        fn go_on(&mut self, _: u64) -> bool {
+        fn should_continue(&mut self, _: u64) -> bool {
             if !std::mem::replace(&mut self.1, true) {
                 self.0.lock().truncate_to(9).unwrap();
             }

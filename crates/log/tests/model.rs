@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use common::{dir, disk, index_entries, read_from, time_entries};
 use milena_io::{Disk, FaultKind, Rng, SimDisk, SimRng};
 use milena_log::{
-    Checkpoint, DirKind, Log, LogConfig, LogDirectory, LogError, Offsets, OpenParams, Recovery, Unwritten,
+    Checkpoint, DirKind, Log, LogConfig, LogDirectory, LogError, Offsets, OpenParams, ProducerAppendError, Recovery,
 };
 use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor, add_sequence, batches};
 use milena_testkit::rounds;
@@ -108,23 +108,24 @@ impl History {
 }
 
 /// Makes `bytes` a batch of a producer that has written some of `log`, or of none. Second is what becomes of it.
-fn choose_producer(log: &[Vec<u8>], bytes: Vec<u8>, random: u64) -> (Vec<u8>, Result<(), Unwritten>) {
+fn choose_producer(log: &[Vec<u8>], bytes: Vec<u8>, random: u64) -> (Vec<u8>, Result<(), ProducerAppendError>) {
     let producer_id = (random >> 8 & 3) as i64;
     let last = log.iter().map(|bytes| Batch::parse(bytes).unwrap()).rfind(|batch| batch.producer_id() == producer_id);
     let follow = last.as_ref().map(|last| (last.producer_epoch(), add_sequence(last.last_sequence(), 1)));
     match (random & 15, last, follow) {
         (0..=3, ..) => (bytes, Ok(())),
         (4, Some(last), _) => {
-            let again = Unwritten::Duplicate { first_offset: last.base_offset(), timestamp: last.max_timestamp() };
+            let again =
+                ProducerAppendError::Duplicate { first_offset: last.base_offset(), timestamp: last.max_timestamp() };
             (last.bytes().to_vec(), Err(again))
         }
         (5, _, Some((epoch, _))) => (common::sent_by(producer_id, epoch + 1, 0, bytes), Ok(())),
         (6, _, Some((epoch, sequence))) => {
             let gap = common::sent_by(producer_id, epoch, add_sequence(sequence, 3), bytes);
-            (gap, Err(Unwritten::OutOfOrderSequence))
+            (gap, Err(ProducerAppendError::OutOfOrderSequence))
         }
         (7, _, Some((epoch @ 1.., sequence))) => {
-            (common::sent_by(producer_id, epoch - 1, sequence, bytes), Err(Unwritten::InvalidProducerEpoch))
+            (common::sent_by(producer_id, epoch - 1, sequence, bytes), Err(ProducerAppendError::InvalidProducerEpoch))
         }
         (_, _, Some((epoch, sequence))) => (common::sent_by(producer_id, epoch, sequence, bytes), Ok(())),
         (_, _, None) => {

@@ -4,7 +4,7 @@ mod common;
 
 use common::*;
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
-use milena_log::{Log, LogConfig, OpenParams, Unwritten};
+use milena_log::{Log, LogConfig, OpenParams, ProducerAppendError};
 use milena_records::crc32c;
 
 /// The batch of two records that producer `id` writes as its `number`th.
@@ -28,7 +28,7 @@ fn last_sequence(log: &Log) -> Option<i32> {
     log.producers().find(|state| state.producer_id == 7).map(|state| state.last_sequence)
 }
 
-fn unwritten(log: &mut Log, given: &[Vec<u8>]) -> Vec<(usize, Unwritten)> {
+fn unwritten(log: &mut Log, given: &[Vec<u8>]) -> Vec<(usize, ProducerAppendError)> {
     let mut given = given.to_vec();
     let mut slices: Vec<&mut [u8]> = given.iter_mut().map(Vec::as_mut_slice).collect();
     log.append(&mut slices, &[], 0, 0).unwrap().unwritten
@@ -47,8 +47,11 @@ fn batches_of_one_append_are_judged_in_order_and_those_left_out_take_no_offsets(
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     let given = [nth(7, 0), nth(7, 0), nth(7, 2), batch(2, 100, 5), nth(7, 1), nth(8, 9), nth(7, 1)];
-    let again = |number: i64, first_offset| Unwritten::Duplicate { first_offset, timestamp: 1000 + number };
-    assert_eq!(unwritten(&mut log, &given), [(1, again(0, 0)), (2, Unwritten::OutOfOrderSequence), (6, again(1, 4))]);
+    let again = |number: i64, first_offset| ProducerAppendError::Duplicate { first_offset, timestamp: 1000 + number };
+    assert_eq!(
+        unwritten(&mut log, &given),
+        [(1, again(0, 0)), (2, ProducerAppendError::OutOfOrderSequence), (6, again(1, 4))]
+    );
     let stored =
         [placed(0, 0, nth(7, 0)), placed(2, 0, batch(2, 100, 5)), placed(4, 0, nth(7, 1)), placed(6, 0, nth(8, 9))];
     assert_eq!(read_from(&log, 0, 1 << 20), stored.concat());
@@ -78,12 +81,12 @@ fn a_start_after_a_kill_knows_the_last_five_batches_that_it_has_read_also_before
     let (mut log, _) = open(&disk, &small(), false, 0);
     let again = |number: i32| {
         let (first_offset, timestamp) = (i64::from(number) * 2, 1000 + i64::from(number));
-        Unwritten::Duplicate { first_offset, timestamp }
+        ProducerAppendError::Duplicate { first_offset, timestamp }
     };
     for number in 36..41 {
         assert_eq!(unwritten(&mut log, &[nth(7, number)]), [(0, again(number))]);
     }
-    assert_eq!(unwritten(&mut log, &[nth(7, 35)]), [(0, Unwritten::OutOfOrderSequence)]);
+    assert_eq!(unwritten(&mut log, &[nth(7, 35)]), [(0, ProducerAppendError::OutOfOrderSequence)]);
 }
 
 #[test]
@@ -232,7 +235,10 @@ fn deleting_records_forgets_no_producer() {
         let disk = disk(1);
         let mut log = forty(&disk);
         log.set_log_start_offset(80).unwrap();
-        assert!(matches!(unwritten(&mut log, &[nth(7, 39)])[..], [(0, Unwritten::Duplicate { first_offset: 78, .. })]));
+        assert!(matches!(
+            unwritten(&mut log, &[nth(7, 39)])[..],
+            [(0, ProducerAppendError::Duplicate { first_offset: 78, .. })]
+        ));
         if clean {
             log.close().unwrap();
         }
@@ -240,7 +246,10 @@ fn deleting_records_forgets_no_producer() {
         let params = OpenParams { clean, recovery_point: 80, log_start_offset: 80, cleaned_to: 0, now_ms: 0 };
         let opened = Log::open(std::sync::Arc::new(disk.clone()), &dir(), small().into(), params);
         let mut log = opened.unwrap().0;
-        assert!(matches!(unwritten(&mut log, &[nth(7, 39)])[..], [(0, Unwritten::Duplicate { first_offset: 78, .. })]));
+        assert!(matches!(
+            unwritten(&mut log, &[nth(7, 39)])[..],
+            [(0, ProducerAppendError::Duplicate { first_offset: 78, .. })]
+        ));
         assert_eq!(unwritten(&mut log, &[nth(7, 40)]), []);
     }
 }

@@ -5,7 +5,7 @@ mod common;
 
 use common::*;
 use milena_io::{Disk, FileExt, SimDisk};
-use milena_log::{AbortedTxn, Log, LogConfig, Marker, OpenParams, Unwritten, VerificationStart};
+use milena_log::{AbortedTxn, Log, LogConfig, Marker, OpenParams, ProducerAppendError, VerificationStart};
 use milena_records::{Batch, EndTransaction, batches};
 
 /// Segments of about ten batches; transactions begin without verification.
@@ -125,10 +125,10 @@ fn a_refused_marker_writes_nothing() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     let before = disk.steps();
-    assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(ProducerAppendError::InvalidProducerEpoch));
     let mut late = marker(2, 3, true);
     late.end.coordinator_epoch = 2;
-    assert_eq!(log.append_marker(&late, 0, 0).unwrap(), Err(Unwritten::CoordinatorFenced));
+    assert_eq!(log.append_marker(&late, 0, 0).unwrap(), Err(ProducerAppendError::CoordinatorFenced));
     assert_eq!((disk.steps(), log.log_end_offset()), (before, 8));
 }
 
@@ -139,7 +139,7 @@ fn a_transaction_needs_its_guard_when_verification_is_on() {
     let (mut log, _) = open(&disk, &on, true, 0);
     let (mut first, mut second) = (in_transaction(7, 0, 0), in_transaction(7, 0, 1));
     let unverified = log.append(&mut [&mut first], &[], 0, 0).unwrap().unwritten;
-    assert_eq!(unverified, [(0, Unwritten::InvalidTransactionState)]);
+    assert_eq!(unverified, [(0, ProducerAppendError::InvalidTransactionState)]);
     let start = VerificationStart { producer_id: 7, epoch: 0, base_sequence: 0, epoch_bumps: true, now_ms: 0 };
     let guard = log.begin_verification(&start).unwrap();
     let appended = log.append(&mut [&mut first, &mut second], &[guard], 0, 0).unwrap();
@@ -222,7 +222,7 @@ fn open_transactions_and_the_index_survive_a_clean_stop() {
     three_aborted(&disk).close().unwrap();
     let mut log = opened(&disk, true, 8);
     assert_eq!((stable(&mut log), told(&log, 0, 10_000)), (0, three_entries().to_vec()));
-    assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(ProducerAppendError::InvalidProducerEpoch));
     end(&mut log, 1, 1, false);
     assert_eq!(told(&log, 0, 10_000).len(), 4);
     log.close().unwrap();
@@ -388,7 +388,7 @@ fn batches_of_a_coordinator_follow_each_other_without_sequences() {
     let start = VerificationStart { producer_id: 7, epoch: 0, base_sequence: -1, epoch_bumps: true, now_ms: 1000 };
     let guard = log.begin_verification(&start).unwrap();
     let unverified = log.append_as_coordinator(&mut in_transaction(7, 0, 0), None, 0, 1000).unwrap();
-    assert_eq!(unverified.unwritten, [(0, Unwritten::InvalidTransactionState)]);
+    assert_eq!(unverified.unwritten, [(0, ProducerAppendError::InvalidTransactionState)]);
     for guard in [guard, None] {
         let appended = log.append_as_coordinator(&mut in_transaction(7, 0, 0), guard, 0, 1000).unwrap();
         assert!(appended.unwritten.is_empty(), "{appended:?}");

@@ -1,7 +1,7 @@
 //! Buffers of one reactor that no connection holds now. They are whole-length vectors, so that reading into them needs
 //! no uninitialised memory.
 
-use crate::round::{BRIEF_BYTES, MOST_PUT_OFF};
+use crate::round::{BRIEF_BYTES, MAX_PUT_OFF};
 
 /// Bytes of the buffer that a wake-up reads into.
 pub(crate) const WAKE_BYTES: usize = 256 << 10;
@@ -83,7 +83,7 @@ impl Pool {
     pub(crate) fn put_output(&mut self, buffer: Vec<u8>) {
         debug_assert!(buffer.is_empty());
         match buffer.capacity() {
-            1..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MOST_PUT_OFF + 1),
+            1..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MAX_PUT_OFF + 1),
             bytes if bytes > 0 && bytes <= MAX_KEPT_OUTPUT_BYTES => self.output.put(buffer, MAX_KEPT[2]),
             _ => {}
         }

@@ -20,7 +20,7 @@ use crate::server::Listener;
 use crate::{NetConfig, Peer, Service, accept, round};
 
 /// Most threads of one reactor that read what is to be sent from the disk.
-const MOST_READERS: usize = 4;
+const MAX_READERS: usize = 4;
 /// Shortest and longest time between two sweeps.
 const SWEEP_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
@@ -203,7 +203,7 @@ pub(crate) struct Seed<S> {
 /// Builds a reactor's runtime.
 pub(crate) fn runtime() -> std::io::Result<LocalRuntime> {
     let mut builder = Builder::new_current_thread();
-    builder.enable_io().enable_time().thread_name("reader").max_blocking_threads(MOST_READERS);
+    builder.enable_io().enable_time().thread_name("reader").max_blocking_threads(MAX_READERS);
     builder.on_thread_unpark(round::begin).build_local(LocalOptions::default())
 }
 

@@ -9,7 +9,7 @@ use std::cell::Cell;
 /// Most bytes of a brief turn's requests, and of its replies.
 pub(crate) const BRIEF_BYTES: usize = 4 << 10;
 /// Most connections of a reactor that have put off their sending.
-pub(crate) const MOST_PUT_OFF: usize = 256;
+pub(crate) const MAX_PUT_OFF: usize = 256;
 
 thread_local! {
     /// Whether a connection has had a read in this round.
@@ -56,7 +56,7 @@ pub(crate) struct Counted(());
 impl Counted {
     fn unless_too_many() -> Option<Self> {
         let before = PUT_OFF.get();
-        (before < MOST_PUT_OFF).then(|| {
+        (before < MAX_PUT_OFF).then(|| {
             PUT_OFF.set(before + 1);
             Self(())
         })
@@ -109,9 +109,9 @@ mod tests {
     #[test]
     fn all_but_the_first_of_a_round_put_off_brief_replies_up_to_a_limit() {
         begin();
-        let mut places: Vec<_> = (0..MOST_PUT_OFF + 2).map(|_| Place::default()).collect();
+        let mut places: Vec<_> = (0..MAX_PUT_OFF + 2).map(|_| Place::default()).collect();
         let put_off: Vec<_> = places.iter_mut().map(|place| place.puts_off(ANSWERED)).collect();
-        assert_eq!(put_off, [&[false][..], &[true; MOST_PUT_OFF], &[false]].concat());
+        assert_eq!(put_off, [&[false][..], &[true; MAX_PUT_OFF], &[false]].concat());
         drop(places);
         assert_eq!(PUT_OFF.get(), 0);
         assert!(!Place::default().puts_off(Served::Briefly { has_replies: false }));

@@ -27,7 +27,7 @@ use crate::published::Published;
 use crate::publisher::{Publisher, with_dynamic};
 use crate::replica_directories::{self, topic_defaults};
 use crate::replicas::Replicas;
-use crate::services::{Live, Node, Services, Voting};
+use crate::services::{MetadataCache, Node, Services, Voting};
 use crate::settings::{PartitionSettings, connection_limits, net_config};
 use crate::storage::{OpenReport, Storage, Wanted};
 use crate::thread_pool::ThreadPool;
@@ -78,7 +78,7 @@ fn open_metadata(
     storage: &Storage,
 ) -> Result<MetadataLog, BrokerError> {
     storage.check()?;
-    let partition = storage.look()?;
+    let partition = storage.scan_log_dirs()?;
     if milena_quorum::holds_no_metadata(&*disk, &options.metadata_dir)?
         && let Some(partition) = partition
     {
@@ -169,7 +169,7 @@ impl Parts {
             flusher.start_timer(delay_ms, interval_ms, storage.failures()).map_err(BrokerError::Thread)?;
         let slots = usize::try_from(config.max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         let image = Published::from(Image::clone(log.image()));
-        let live = Arc::new(Live {
+        let live = Arc::new(MetadataCache {
             image: ArcSwap::from_pointee(image),
             config: ArcSwap::from_pointee(config),
             voting: ArcSwap::from_pointee(Voting::of(&log)),
@@ -189,7 +189,7 @@ impl Parts {
         let cordoned = storage.take_cordoned();
         publisher.follow(log.unfence_broker(node_id, &cordoned, defaults, clock.now_ms())?);
         publisher.follow(log.report_recovered(node_id, clock.now_ms())?);
-        replica_directories::tell(&mut log, &publisher, clock.now_ms());
+        replica_directories::report_to_controller(&mut log, &publisher, clock.now_ms());
         storage.check()?;
         storage.resume_moves(&replicas);
         coordinators.follow(&replicas.topics(), &live.image.load());

@@ -18,7 +18,7 @@ use super::shard::{Answer, Shard};
 use super::{HostedCoordinator, Shared, load};
 use crate::partition::Partition;
 use crate::replicas::Topics;
-use crate::services::Live;
+use crate::services::MetadataCache;
 
 /// Does what an engine wants done.
 pub(super) type Perform<E> = Arc<dyn Fn(&Shard<E>, <E as Engine>::Effect) + Send + Sync>;
@@ -41,7 +41,7 @@ pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effec
     fn empty() -> Self;
 
     /// What it takes from the broker's configuration and the cluster's metadata, as of now.
-    fn settings(live: &Live) -> Self::Settings;
+    fn settings(live: &MetadataCache) -> Self::Settings;
 
     /// The codec of its records.
     fn compression(config: &BrokerConfig) -> Compression;

@@ -12,7 +12,7 @@ use milena_records::Compression;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine};
 use crate::published::Published;
-use crate::services::Live;
+use crate::services::MetadataCache;
 
 impl CoordinatorEngine for Groups {
     const TOPIC: &'static str = "__consumer_offsets";
@@ -21,7 +21,7 @@ impl CoordinatorEngine for Groups {
         Self::new()
     }
 
-    fn settings(live: &Live) -> GroupSettings {
+    fn settings(live: &MetadataCache) -> GroupSettings {
         let config = live.config.load_full();
         let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
         GroupSettings {
@@ -68,7 +68,7 @@ impl CoordinatorEngine for Groups {
 
 /// Whether groups of the consumer protocol are served: the cluster knows them, and `group.coordinator.rebalance.protocols`
 /// names them.
-pub(super) fn speaks_consumer(live: &Live) -> bool {
+pub(super) fn speaks_consumer(live: &MetadataCache) -> bool {
     let (config, image) = (live.config.load(), live.image.load());
     let known = image.features().iter().any(|(name, level)| name == "group.version" && level >= 1);
     known && config.list("group.coordinator.rebalance.protocols").iter().any(|name| name == "consumer")

@@ -18,7 +18,7 @@ use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
 use super::marker_error;
 use crate::dispatch::frame;
 use crate::partition::{CommitListener, Partition};
-use crate::request::{Call, Header, Refusal};
+use crate::request::{Call, Header, RequestError};
 
 /// An answer of a coordinator, or why there is none.
 pub enum Answer<R> {
@@ -48,8 +48,8 @@ impl<R> Answer<R> {
         self,
         call: &Call<'_>,
         replies: &mut Replies<'_>,
-        write: impl FnOnce(&Header<'_>, Result<R, ErrorCode>, &mut Outgoing) -> Result<(), Refusal> + 'static,
-    ) -> Result<(), Refusal>
+        write: impl FnOnce(&Header<'_>, Result<R, ErrorCode>, &mut Outgoing) -> Result<(), RequestError> + 'static,
+    ) -> Result<(), RequestError>
     where
         R: 'static,
     {
@@ -361,7 +361,7 @@ impl<E: CoordinatorEngine> Shard<E> {
     fn committed(&self) {
         let mut state = self.state.lock();
         let State::Active(active) = &mut *state else { return };
-        if self.partition.acknowledges(active.runtime.end_offset()).is_some_and(|answer| answer.is_err()) {
+        if self.partition.commit_status(active.runtime.end_offset()).is_some_and(|answer| answer.is_err()) {
             *state = State::Ended;
             return;
         }

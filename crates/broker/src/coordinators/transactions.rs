@@ -16,7 +16,7 @@ use super::shard::Shard;
 use super::{Shared, marker_error};
 use crate::partition::{CommitListener, Partition};
 use crate::replicas::Replicas;
-use crate::services::{Live, Services};
+use crate::services::{MetadataCache, Services};
 
 /// How long a request that only reads waits for a commit, ms. Kafka's do not wait, so it has no setting for this.
 const READ_TIMEOUT_MS: i32 = 5_000;
@@ -28,7 +28,7 @@ impl CoordinatorEngine for Transactions {
         Self::new()
     }
 
-    fn settings(live: &Live) -> TransactionSettings {
+    fn settings(live: &MetadataCache) -> TransactionSettings {
         let (config, image) = (live.config.load(), live.image.load());
         let feature = image.features().iter().find(|(name, _)| *name == "transaction.version");
         TransactionSettings {
@@ -202,7 +202,7 @@ impl CommitListener for MarkerWait {
         let done = {
             let mut state = self.state.lock();
             let Some(Progress { done, waiting }) = &mut *state else { return false };
-            waiting.retain_mut(|awaited| match awaited.partition.acknowledges(awaited.end) {
+            waiting.retain_mut(|awaited| match awaited.partition.commit_status(awaited.end) {
                 None => true,
                 Some(outcome) => {
                     if outcome.is_ok() {

@@ -8,7 +8,7 @@ use super::{Answer, Coordinators};
 
 /// What a client's version knows of transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Support {
+pub enum TransactionSupportedOperation {
     /// It adds partitions itself, and knows no error of its own for one that was not added.
     Plain,
     /// It adds partitions itself, and knows TRANSACTION_ABORTABLE.
@@ -25,7 +25,7 @@ pub struct Begin<'r> {
     /// Its producer.
     pub producer: Producer,
     /// What its client knows.
-    pub support: Support,
+    pub support: TransactionSupportedOperation,
 }
 
 /// Version of transactions with which the broker adds partitions.
@@ -39,8 +39,12 @@ impl Coordinators {
             return vec![ErrorCode::INVALID_REQUEST; partitions.len()];
         }
         let request = match support {
-            Support::Implicit => Request::Add { id, producer, partitions, client_version: IMPLICIT_VERSION },
-            Support::Plain | Support::Abortable => Request::Verify { id, producer, partitions },
+            TransactionSupportedOperation::Implicit => {
+                Request::Add { id, producer, partitions, client_version: IMPLICIT_VERSION }
+            }
+            TransactionSupportedOperation::Plain | TransactionSupportedOperation::Abortable => {
+                Request::Verify { id, producer, partitions }
+            }
         };
         let verified = match self.transactions().request(id, request) {
             Answer::Now(Ok(Reply::Verified(verified))) => verified,
@@ -54,7 +58,7 @@ impl Coordinators {
     }
 }
 
-impl Support {
+impl TransactionSupportedOperation {
     /// The error in words that the client's version knows.
     fn error(self, error: ErrorCode) -> ErrorCode {
         match error {
@@ -77,7 +81,14 @@ mod tests {
 
     #[test]
     fn errors_are_told_in_words_that_the_client_knows() {
-        let told = |error| [Support::Plain, Support::Abortable, Support::Implicit].map(|support| support.error(error));
+        let told = |error| {
+            [
+                TransactionSupportedOperation::Plain,
+                TransactionSupportedOperation::Abortable,
+                TransactionSupportedOperation::Implicit,
+            ]
+            .map(|support| support.error(error))
+        };
         let (abortable, concurrent) = (ErrorCode::TRANSACTION_ABORTABLE, ErrorCode::CONCURRENT_TRANSACTIONS);
         let retry = ErrorCode::NOT_ENOUGH_REPLICAS;
         assert_eq!(told(abortable), [ErrorCode::INVALID_TXN_STATE, abortable, abortable]);

@@ -22,16 +22,16 @@ const NODE: &str = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINT
 
 /// Has a body decided on a cluster of broker 1 with the topic `t` of one partition: how many records that makes, and the
 /// response without its header.
-fn decided(api: &Api, version: i16, body: &[u8]) -> Result<(usize, Vec<u8>), Refusal> {
-    let Handler::Decided(decide, _) = api.handler else {
+fn decided(api: &Api, version: i16, body: &[u8]) -> Result<(usize, Vec<u8>), RequestError> {
+    let Handler::Controller(decide, _) = api.handler else {
         panic!("{} is not decided by the controller", api.key.name())
     };
     run(api, decide, version, body)
 }
 
 /// The response, without its header, that refuses a body.
-fn refused(api: &Api, version: i16, body: &[u8]) -> Result<Vec<u8>, Refusal> {
-    let Handler::Decided(_, refuse) = api.handler else {
+fn refused(api: &Api, version: i16, body: &[u8]) -> Result<Vec<u8>, RequestError> {
+    let Handler::Controller(_, refuse) = api.handler else {
         panic!("{} is not decided by the controller", api.key.name())
     };
     let refuse = |call: &Call<'_>, _: View<'_>, out: &mut Outgoing| {
@@ -42,10 +42,10 @@ fn refused(api: &Api, version: i16, body: &[u8]) -> Result<Vec<u8>, Refusal> {
 
 fn run(
     api: &Api,
-    decide: impl Fn(&Call<'_>, View<'_>, &mut Outgoing) -> Result<Records, Refusal>,
+    decide: impl Fn(&Call<'_>, View<'_>, &mut Outgoing) -> Result<Records, RequestError>,
     version: i16,
     body: &[u8],
-) -> Result<(usize, Vec<u8>), Refusal> {
+) -> Result<(usize, Vec<u8>), RequestError> {
     let address = "127.0.0.1:1".parse().unwrap();
     let peer = Arc::new(Peer { id: 1, listener: "PLAINTEXT".into(), local: address, remote: address, reactor: 0 });
     let call = Call { header: Header::new(api.key, version, 7, None), body, peer: &peer, claim: None };
@@ -166,10 +166,10 @@ fn incremental_alter_configs_is_decided_in_every_version() {
 
 #[test]
 fn bytes_that_are_no_request_are_refused() {
-    let decides = |api: &&Api| matches!(api.handler, Handler::Decided(..));
+    let decides = |api: &&Api| matches!(api.handler, Handler::Controller(..));
     for api in APIS.iter().filter(decides) {
         let refused = decided(api, *api.versions.start(), &[0x7f; 4]);
-        assert!(matches!(refused, Err(Refusal::Malformed(_))), "{}", api.key.name());
+        assert!(matches!(refused, Err(RequestError::Malformed(_))), "{}", api.key.name());
     }
 }
 

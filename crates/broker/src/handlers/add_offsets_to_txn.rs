@@ -14,13 +14,13 @@ use super::end_txn::{FIRST_FENCED_VERSION, fenced};
 use super::find_coordinator::GROUPS_TOPIC;
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::ADD_OFFSETS_TO_TXN, 0..=4, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::ADD_OFFSETS_TO_TXN, 0..=4, Handler::MaybeDeferred(serve));
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let asked: AddOffsetsToTxnRequest<'_> = call.request()?;
     let coordinators = &services.coordinators;
     let made = || partition_for(&asked.group_id, services.config().offsets_topic_num_partitions());
@@ -39,7 +39,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     answered.send(call, replies, write)
 }
 
-fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), Refusal> {
+fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let error = match reply {
         Ok(Reply::Done(outcome)) => outcome.err().unwrap_or(ErrorCode::NONE),
         other => other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),

@@ -18,7 +18,7 @@ use super::end_txn::{FIRST_FENCED_VERSION, fenced};
 use crate::dispatch::frame;
 use crate::registry::{Api, Handler, HandlerFuture};
 use crate::replicas::is_internal;
-use crate::request::{OwnedRequest, Turns};
+use crate::request::{OwnedRequest, YieldBudget};
 use crate::services::Services;
 
 /// The registry's line.
@@ -52,9 +52,9 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
             };
             response.results_by_topic_v3_and_below = serve(&one, version, &services).await;
         }
-        let mut turns = Turns::default();
+        let mut turns = YieldBudget::default();
         for transaction in &asked.transactions {
-            turns.part().await;
+            turns.tick().await;
             let one = Asked {
                 id: &transaction.transactional_id,
                 producer: Producer { id: transaction.producer_id, epoch: transaction.producer_epoch },

@@ -8,13 +8,13 @@ use milena_raft::ReplicaKey;
 
 use super::remove_raft_voter::{Refused, check, voters};
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::{Services, Voting};
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::ADD_RAFT_VOTER, 0..=1, Handler::Now(handle));
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: AddRaftVoterRequest<'_> = call.request()?;
     let (code, message) = refusal(&request, &services.node.cluster_id, &services.live.voting.load());
     let (error_code, error_message) = (code.0, ApiError::new(code, message).message);

@@ -12,7 +12,7 @@ use milena_protocol::messages::api_versions_response::{
 use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 
 use crate::registry::{APIS, Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::{Node, Services};
 
 /// The registry's line.
@@ -23,7 +23,7 @@ const FIRST_SOFTWARE_VERSION: i16 = 3;
 /// First version whose clients understand a feature that may have level 0.
 const FIRST_LEVEL_0_VERSION: i16 = 4;
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: ApiVersionsRequest<'_> = call.request()?;
     let version = call.header.version;
     if let Err(error) = check(&request, version, &services.node) {
@@ -50,7 +50,7 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
 ///
 /// # Errors
 /// When the response can't be said, which does not happen.
-pub fn unsupported(call: &Call<'_>, out: &mut Outgoing) -> Result<(), Refusal> {
+pub fn unsupported(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION.0,
         api_keys: vec![advertised(&API, false)],

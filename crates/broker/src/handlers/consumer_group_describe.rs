@@ -12,7 +12,7 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 use crate::authorized_operations;
 use crate::dispatch::frame;
 use crate::registry::{Api, Handler, HandlerFuture};
-use crate::request::{OwnedRequest, Room, Turns};
+use crate::request::{OwnedRequest, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
 /// The registry's line.
@@ -23,9 +23,9 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let call = request.call();
         let asked: ConsumerGroupDescribeRequest<'_> = call.request()?;
         let mut groups = Vec::with_capacity(asked.group_ids.len());
-        let (mut room, mut turns) = (Room::default(), Turns::default());
+        let (mut room, mut turns) = (ResponseBudget::default(), YieldBudget::default());
         for id in &asked.group_ids {
-            turns.part().await;
+            turns.tick().await;
             let mut group = describe(id, &services).await;
             if group.error_code == 0 {
                 group.authorized_operations = authorized_operations::group(asked.include_authorized_operations);

@@ -9,19 +9,19 @@ use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::CREATE_TOPICS, 2..=7, Handler::Decided(decide, refuse));
+pub const API: Api = Api::new(ApiKey::CREATE_TOPICS, 2..=7, Handler::Controller(decide, refuse));
 
-fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, Refusal> {
+fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {
     let request: CreateTopicsRequest<'_> = call.request()?;
     let (records, response) = create_topics(view, &request, &mut RealRng);
     call.answer(out, &response)?;
     Ok(records)
 }
 
-fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), Refusal> {
+fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: CreateTopicsRequest<'_> = call.request()?;
     let refused = |topic| CreatableTopicResult { name: topic, error_code: error.0, ..Default::default() };
     let topics = request.topics.into_iter().map(|topic| refused(topic.name)).collect();

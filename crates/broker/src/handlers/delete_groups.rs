@@ -10,7 +10,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
 use crate::registry::{Api, Handler, HandlerFuture};
-use crate::request::{OwnedRequest, Turns};
+use crate::request::{OwnedRequest, YieldBudget};
 use crate::services::Services;
 
 /// The registry's line.
@@ -22,9 +22,9 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let asked: DeleteGroupsRequest<'_> = call.request()?;
         let mut seen = BTreeSet::new();
         let mut results = Vec::with_capacity(asked.groups_names.len());
-        let mut turns = Turns::default();
+        let mut turns = YieldBudget::default();
         for id in asked.groups_names.iter().filter(|id| seen.insert(&***id)) {
-            turns.part().await;
+            turns.tick().await;
             results.push(match services.coordinators.groups().request(id, Request::Delete(id)).get().await {
                 Ok(GroupReply::Delete(deleted)) => deleted,
                 other => {

@@ -7,19 +7,19 @@ use milena_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::DELETE_TOPICS, 1..=6, Handler::Decided(decide, refuse));
+pub const API: Api = Api::new(ApiKey::DELETE_TOPICS, 1..=6, Handler::Controller(decide, refuse));
 
-fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, Refusal> {
+fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {
     let request: DeleteTopicsRequest<'_> = call.request()?;
     let (records, response) = delete_topics(view, &request, call.header.version);
     call.answer(out, &response)?;
     Ok(records)
 }
 
-fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), Refusal> {
+fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DeleteTopicsRequest<'_> = call.request()?;
     let refused = |name, topic_id| DeletableTopicResult { name, topic_id, error_code: error.0, ..Default::default() };
     let by_name = request.topic_names.into_iter().map(|name| refused(Some(name), Uuid::ZERO));

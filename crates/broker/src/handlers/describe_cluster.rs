@@ -11,7 +11,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::authorized_operations;
 use crate::cluster_view::ClusterView;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::{Node, Services};
 
 /// The registry's line.
@@ -20,7 +20,7 @@ pub const API: Api = Api::new(ApiKey::DESCRIBE_CLUSTER, 0..=2, Handler::Now(hand
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeClusterRequest = call.request()?;
     let image = services.image();
     call.answer(out, &response(&request, &image, &services.node, &call.peer.listener))

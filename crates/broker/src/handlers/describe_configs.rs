@@ -16,21 +16,21 @@ use milena_protocol::messages::describe_configs_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, OwnedRequest, Refusal, Room};
+use crate::request::{Call, OwnedRequest, RequestError, ResponseBudget};
 use crate::services::Services;
 use crate::{dispatch, log_levels};
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::DESCRIBE_CONFIGS, 1..=4, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::DESCRIBE_CONFIGS, 1..=4, Handler::MaybeDeferred(serve));
 
 /// Most resources that are described at once.
-const MOST_AT_ONCE: usize = 16;
+const MAX_AT_ONCE: usize = 16;
 
 /// Answers few resources at once. More would keep others waiting: each takes far longer than its bytes, so they are for a
 /// reader thread.
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
-    if request.resources.len() <= MOST_AT_ONCE {
+    if request.resources.len() <= MAX_AT_ONCE {
         return replies.try_ready(|out| answer_to(call, &request, services, out));
     }
     let request = OwnedRequest::new(call, replies);
@@ -38,7 +38,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     Ok(())
 }
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     answer_to(call, &call.request()?, services, out)
 }
 
@@ -47,10 +47,10 @@ fn answer_to(
     request: &DescribeConfigsRequest<'_>,
     services: &Services,
     out: &mut Outgoing,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let (image, config) = (services.image(), services.config());
     let described = Described { image: &image, config: &config, node: services.node.id };
-    call.answer(out, &response(request, &described, Room::default())?)
+    call.answer(out, &response(request, &described, ResponseBudget::default())?)
 }
 
 /// What a resource takes of the room beside its entries: looking for those that are wanted takes its time, too.
@@ -59,8 +59,8 @@ const RESOURCE_BYTES: usize = 2048;
 fn response<'r>(
     request: &'r DescribeConfigsRequest<'r>,
     described: &Described<'_>,
-    mut room: Room,
-) -> Result<DescribeConfigsResponse<'r>, Refusal> {
+    mut room: ResponseBudget,
+) -> Result<DescribeConfigsResponse<'r>, RequestError> {
     let is_known = |resource: &DescribeConfigsResource<'_>| kind_of(resource).is_some();
     let all_known = request.resources.iter().all(is_known);
     let result = |resource: &'r DescribeConfigsResource<'r>| {
@@ -72,7 +72,7 @@ fn response<'r>(
         room.take(RESOURCE_BYTES + entries.iter().flatten().map(bytes_of).sum::<usize>())?;
         Ok(answer(resource, entries))
     };
-    let results = request.resources.iter().map(result).collect::<Result<_, Refusal>>()?;
+    let results = request.resources.iter().map(result).collect::<Result<_, RequestError>>()?;
     Ok(DescribeConfigsResponse { results, ..Default::default() })
 }
 

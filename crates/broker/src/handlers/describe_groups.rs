@@ -14,7 +14,7 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 use crate::authorized_operations;
 use crate::dispatch::frame;
 use crate::registry::{Api, Handler, HandlerFuture};
-use crate::request::{OwnedRequest, Room, Turns};
+use crate::request::{OwnedRequest, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
 /// The registry's line.
@@ -31,9 +31,9 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let asked: DescribeGroupsRequest<'_> = call.request()?;
         let version = call.header.version;
         let mut groups = Vec::with_capacity(asked.groups.len());
-        let (mut room, mut turns) = (Room::default(), Turns::default());
+        let (mut room, mut turns) = (ResponseBudget::default(), YieldBudget::default());
         for id in &asked.groups {
-            turns.part().await;
+            turns.tick().await;
             let answer = services.coordinators.groups().request(id, Request::Describe(id)).get().await;
             let group = described(id, answer, asked.include_authorized_operations, version);
             room.take(bytes_of(&group))?;

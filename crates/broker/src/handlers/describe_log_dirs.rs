@@ -19,7 +19,7 @@ use crate::dispatch;
 use crate::partition::Partition;
 use crate::registry::{Api, Handler, HandlerFuture};
 use crate::replicas::Topics;
-use crate::request::{Call, OwnedRequest, Refusal};
+use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
@@ -30,7 +30,7 @@ fn serve(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(dispatch::hand_over(&services.readers, request, &services, handle))
 }
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeLogDirsRequest<'_> = call.request()?;
     let topics = services.replicas.topics();
     let mut hosted =

@@ -14,21 +14,25 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
 use crate::replicas::Topics;
-use crate::request::{Call, Refusal, Room};
+use crate::request::{Call, RequestError, ResponseBudget};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_PRODUCERS, 0..=0, Handler::Now(handle));
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeProducersRequest<'_> = call.request()?;
     let topics = services.replicas.topics();
-    let mut room = Room::default();
+    let mut room = ResponseBudget::default();
     let described = request.topics.iter().map(|asked| topic(asked, &topics, &mut room)).collect::<Result<_, _>>()?;
     call.answer(out, &DescribeProducersResponse { topics: described, ..Default::default() })
 }
 
-fn topic<'r>(asked: &'r TopicRequest<'r>, topics: &Topics, room: &mut Room) -> Result<TopicResponse<'r>, Refusal> {
+fn topic<'r>(
+    asked: &'r TopicRequest<'r>,
+    topics: &Topics,
+    room: &mut ResponseBudget,
+) -> Result<TopicResponse<'r>, RequestError> {
     let hosted = topics.by_name(&asked.name);
     let unknown = match validate_topic_name(&asked.name) {
         Ok(()) => (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."),
@@ -52,7 +56,7 @@ fn topic<'r>(asked: &'r TopicRequest<'r>, topics: &Topics, room: &mut Room) -> R
         room.take(size_of_val(&answer) + size_of_val(&*answer.active_producers))?;
         Ok(answer)
     };
-    let partitions = asked.partition_indexes.iter().map(partition).collect::<Result<_, Refusal>>()?;
+    let partitions = asked.partition_indexes.iter().map(partition).collect::<Result<_, RequestError>>()?;
     Ok(TopicResponse { name: Cow::Borrowed(&asked.name), partitions })
 }
 
@@ -91,7 +95,7 @@ mod tests {
         let mut bytes = batch.build().unwrap();
         hosted.log().append(&mut [&mut bytes], &[guard], 0, 1000).unwrap();
         let asked = TopicRequest { name: topic_name.into(), partition_indexes: vec![partition].into() };
-        let mut answer = topic(&asked, &topics, &mut Room::default()).unwrap();
+        let mut answer = topic(&asked, &topics, &mut ResponseBudget::default()).unwrap();
         let answered = answer.partitions.remove(0);
         PartitionResponse { error_message: answered.error_message.map(|text| text.into_owned().into()), ..answered }
     }

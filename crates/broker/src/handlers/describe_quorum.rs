@@ -12,7 +12,7 @@ use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_raft::{Voter, VoterSet};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
@@ -22,7 +22,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 /// First version with directory ids and the voters' endpoints. The encoder does not drop them in older versions.
 const FIRST_DIRECTORY_VERSION: i16 = 2;
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeQuorumRequest<'_> = call.request()?;
     let provenance = services.image().provenance();
     let voting = services.live.voting.load();

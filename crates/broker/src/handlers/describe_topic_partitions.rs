@@ -20,13 +20,13 @@ use super::metadata::missing;
 use crate::authorized_operations;
 use crate::cluster_view::ClusterView;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0..=0, Handler::Now(handle));
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeTopicPartitionsRequest<'_> = call.request()?;
     let image = services.image();
     let most = services.config().max_request_partition_size_limit();

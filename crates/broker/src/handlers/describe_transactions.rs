@@ -11,7 +11,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
 use crate::registry::{Api, Handler, HandlerFuture};
-use crate::request::{OwnedRequest, Room, Turns};
+use crate::request::{OwnedRequest, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
 /// The registry's line.
@@ -21,10 +21,10 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let asked: DescribeTransactionsRequest<'_> = call.request()?;
-        let (mut room, mut turns) = (Room::default(), Turns::default());
+        let (mut room, mut turns) = (ResponseBudget::default(), YieldBudget::default());
         let mut transaction_states = Vec::with_capacity(asked.transactional_ids.len());
         for id in &asked.transactional_ids {
-            turns.part().await;
+            turns.tick().await;
             let described = match describe(id, &services).await {
                 Ok(described) => described,
                 Err(error) => {

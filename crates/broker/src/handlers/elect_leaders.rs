@@ -6,14 +6,14 @@ use milena_protocol::messages::ElectLeadersRequest;
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal, Room};
+use crate::request::{Call, RequestError, ResponseBudget};
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::ELECT_LEADERS, 0..=2, Handler::Decided(decide, refuse));
+pub const API: Api = Api::new(ApiKey::ELECT_LEADERS, 0..=2, Handler::Controller(decide, refuse));
 
-fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, Refusal> {
+fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {
     let request: ElectLeadersRequest<'_> = call.request()?;
-    let mut room = Room::default();
+    let mut room = ResponseBudget::default();
     for topic in request.topic_partitions.iter().flatten() {
         room.take_with_name(topic.partitions.len(), &topic.topic)?;
     }
@@ -22,6 +22,6 @@ fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records
     Ok(records)
 }
 
-fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), Refusal> {
+fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
     call.answer(out, &refuse_elections(&call.request()?, &ApiError::code(error), call.header.version))
 }

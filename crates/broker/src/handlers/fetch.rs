@@ -18,17 +18,17 @@ use milena_protocol::ApiKey;
 
 use crate::dispatch;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, OwnedRequest, Refusal};
+use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::FETCH, 4..=18, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::FETCH, 4..=18, Handler::MaybeDeferred(serve));
 
 /// Serves one request: at once, or later when there is not enough yet or the disk must be asked.
 ///
 /// # Errors
 /// When its bytes are not a Fetch request or its answer is too long to be said.
-pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     if call.is_long() {
         dispatch::later(serve_long(OwnedRequest::new(call, replies), Arc::clone(services)), replies);
         return Ok(());
@@ -48,7 +48,7 @@ pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_
 }
 
 /// The same on a `worker` thread, up to where the request has to wait.
-async fn serve_long(request: OwnedRequest, services: Arc<Services>) -> Result<Reply, Refusal> {
+async fn serve_long(request: OwnedRequest, services: Arc<Services>) -> Result<Reply, RequestError> {
     let its_services = Arc::clone(&services);
     let served = services.workers.ask(move || {
         let call = request.call();
@@ -59,7 +59,7 @@ async fn serve_long(request: OwnedRequest, services: Arc<Services>) -> Result<Re
         }
         Ok(wait::answer_from_disk(&fetch, &its_services, false)?.map_or(Continue(fetch), Break))
     });
-    let served = served.await.ok_or(Refusal::GivenUp)??;
+    let served = served.await.ok_or(RequestError::GivenUp)??;
     match served {
         Break(answer) => Ok(Reply::frame(answer)),
         Continue(fetch) => wait::answer_later(fetch, services).await,

@@ -15,7 +15,7 @@ use milena_protocol::{ApiKey, ErrorCode, Str, Uuid};
 
 use crate::cluster_view::ClusterView;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
@@ -44,7 +44,7 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
     }
 }
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: FindCoordinatorRequest<'_> = call.request()?;
     let image = services.image();
     let finder = Finder { image: &image, view: ClusterView::new(image.cluster(), &call.peer.listener) };

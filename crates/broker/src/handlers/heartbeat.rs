@@ -9,13 +9,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::HEARTBEAT, 0..=4, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::HEARTBEAT, 0..=4, Handler::MaybeDeferred(serve));
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: HeartbeatRequest<'_> = call.request()?;
     let answer = if request.group_id.is_empty() {
         Answer::Now(Err(ErrorCode::INVALID_GROUP_ID))
@@ -26,7 +26,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     answer.send(call, replies, write)
 }
 
-fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), Refusal> {
+fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let response = match reply {
         Ok(Reply::Heartbeat(response)) => response,
         // Who the members are is not known yet, so that each may be one.

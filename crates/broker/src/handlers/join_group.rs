@@ -10,11 +10,11 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::JOIN_GROUP, 0..=9, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::JOIN_GROUP, 0..=9, Handler::MaybeDeferred(serve));
 
 /// First version with a rebalance timeout.
 const FIRST_REBALANCE_TIMEOUT_VERSION: i16 = 1;
@@ -25,7 +25,7 @@ const FIRST_NULL_PROTOCOL_VERSION: i16 = 7;
 /// First version that can say that an assignment stands.
 const FIRST_SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut request: JoinGroupRequest<'_> = call.request()?;
     let version = call.header.version;
     if version < FIRST_REBALANCE_TIMEOUT_VERSION {
@@ -49,7 +49,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     groups.request(&group, Request::Join(join)).send(call, replies, write)
 }
 
-fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), Refusal> {
+fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let mut response = match reply {
         Ok(Reply::Join(response)) => response,
         other => refused(other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),

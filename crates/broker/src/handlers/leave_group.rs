@@ -10,16 +10,16 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::LEAVE_GROUP, 0..=5, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::LEAVE_GROUP, 0..=5, Handler::MaybeDeferred(serve));
 
 /// First version with a list of members.
 const FIRST_MEMBERS_VERSION: i16 = 3;
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut request: LeaveGroupRequest<'_> = call.request()?;
     if call.header.version < FIRST_MEMBERS_VERSION {
         let member_id = std::mem::take(&mut request.member_id);
@@ -34,7 +34,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     answer.send(call, replies, write)
 }
 
-fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), Refusal> {
+fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let mut response = match reply {
         Ok(Reply::Leave(response)) => response,
         other => {

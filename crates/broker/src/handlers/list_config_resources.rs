@@ -9,7 +9,7 @@ use milena_protocol::messages::list_config_resources_response::{ConfigResource, 
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
@@ -24,7 +24,7 @@ const TYPES: [ConfigResourceType; 5] = [
     ConfigResourceType::TOPIC,
 ];
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: ListConfigResourcesRequest<'_> = call.request()?;
     let image = services.image();
     call.answer(out, &response(&image, &request.resource_types, call.header.version))

@@ -19,11 +19,11 @@ use crate::dispatch;
 use crate::partition::Partition;
 use crate::registry::{Api, Handler};
 use crate::replicas::Topics;
-use crate::request::{Call, OwnedRequest, Refusal};
+use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::LIST_OFFSETS, 1..=11, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::LIST_OFFSETS, 1..=11, Handler::MaybeDeferred(serve));
 
 /// First version that tells leader epochs.
 const FIRST_LEADER_EPOCH_VERSION: i16 = 4;
@@ -32,7 +32,7 @@ const NO_EPOCH: i32 = -1;
 /// No replica asks, but a consumer.
 const CONSUMER: i32 = -1;
 /// Longest decompressed batch that is searched for a timestamp, bytes.
-const MOST_DECOMPRESSED: usize = 256 << 20;
+const MAX_DECOMPRESSED: usize = 256 << 20;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -42,7 +42,7 @@ const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// Answers at once what needs no look into the log's files; the rest is for a reader thread.
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
     let mut asked = request.topics.iter().flat_map(|topic| &topic.partitions);
     if !asked.any(|asked| is_in_records(asked.timestamp)) {
@@ -60,7 +60,7 @@ fn handle(
     request: &ListOffsetsRequest<'_>,
     services: &Services,
     out: &mut Outgoing,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let topics = services.replicas.topics();
     call.answer(out, &response(request, call.header.version, &topics))
 }
@@ -68,7 +68,7 @@ fn handle(
 fn response<'r>(request: &'r ListOffsetsRequest<'r>, version: i16, topics: &Topics) -> ListOffsetsResponse<'r> {
     let answered = match Bound::of(request) {
         Some(bound) => {
-            let mut lookup = Lookup { version, bound, decompressor: Decompressor::new(MOST_DECOMPRESSED) };
+            let mut lookup = Lookup { version, bound, decompressor: Decompressor::new(MAX_DECOMPRESSED) };
             answer(request, &mut lookup, topics)
         }
         None => refuse(request),

@@ -22,7 +22,7 @@ use crate::authorized_operations;
 use crate::cluster_view::ClusterView;
 use crate::published::Published;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::{Node, Services};
 
 /// The registry's line.
@@ -35,7 +35,7 @@ const FIRST_LISTENER_ERROR_VERSION: i16 = 6;
 /// First version that may name topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 12;
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: MetadataRequest<'_> = call.request()?;
     let version = call.header.version;
     let topics = request.topics.as_deref().unwrap_or_default();

@@ -18,11 +18,11 @@ use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::OFFSET_COMMIT, 2..=10, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::OFFSET_COMMIT, 2..=10, Handler::MaybeDeferred(serve));
 
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;
@@ -30,7 +30,7 @@ const FIRST_TOPIC_ID_VERSION: i16 = 10;
 /// The topics of an answer.
 pub(super) type Answered = Vec<OffsetCommitResponseTopic<'static>>;
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut request: OffsetCommitRequest<'_> = call.request()?;
     let version = call.header.version;
     let asked = std::mem::take(&mut request.topics);
@@ -129,7 +129,7 @@ fn write(
     all: Answered,
     refused: Answered,
     out: &mut Outgoing,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let topics = gathered(reply, all, refused);
     answer(header, out, &OffsetCommitResponse { topics, ..Default::default() }).map(drop)
 }

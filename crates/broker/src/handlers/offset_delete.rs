@@ -13,13 +13,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::OFFSET_DELETE, 0..=0, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::OFFSET_DELETE, 0..=0, Handler::MaybeDeferred(serve));
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut request: OffsetDeleteRequest<'_> = call.request()?;
     let image = services.image();
     let mut refused = Refused::new();
@@ -71,7 +71,7 @@ fn write(
     reply: Result<Reply, ErrorCode>,
     refused: Refused,
     out: &mut Outgoing,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let mut response = match reply {
         Ok(Reply::DeleteOffsets(response)) => response,
         other => {

@@ -16,7 +16,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::dispatch::frame;
 use crate::registry::{Api, Handler, HandlerFuture};
-use crate::request::{OwnedRequest, Refusal, Room, Turns};
+use crate::request::{OwnedRequest, RequestError, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
 /// The registry's line.
@@ -35,9 +35,9 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let version = call.header.version;
         let asked: OffsetFetchRequest<'_> = call.request()?;
         let require_stable = asked.require_stable;
-        let (mut groups, mut room, mut turns) = (Vec::new(), Room::default(), Turns::default());
+        let (mut groups, mut room, mut turns) = (Vec::new(), ResponseBudget::default(), YieldBudget::default());
         for group in in_groups(asked, version) {
-            turns.part().await;
+            turns.tick().await;
             groups.push(fetch(group, require_stable, version, &services, &mut room).await?);
         }
         let response = if version < FIRST_GROUPS_VERSION {
@@ -67,8 +67,8 @@ async fn fetch<'r>(
     require_stable: bool,
     version: i16,
     services: &Services,
-    room: &mut Room,
-) -> Result<OffsetFetchResponseGroup<'r>, Refusal> {
+    room: &mut ResponseBudget,
+) -> Result<OffsetFetchResponseGroup<'r>, RequestError> {
     room.take(bytes_of(&group))?;
     let group_id = group.group_id.clone();
     let unknown =

@@ -13,7 +13,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
 use crate::replicas::{HostedTopic, Topics};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::Services;
 
 /// The registry's line.
@@ -22,7 +22,7 @@ pub const API: Api = Api::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, Handler::N
 /// The client does not know the current leader epoch.
 const NO_EPOCH: i32 = -1;
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: OffsetForLeaderEpochRequest<'_> = call.request()?;
     let topics = services.replicas.topics();
     let results = request.topics.iter().map(|asked| topic(asked, &topics)).collect();

@@ -22,7 +22,7 @@ use milena_protocol::ApiKey;
 
 use crate::registry::{Api, Handler};
 use crate::replicas::Topics;
-use crate::request::{Header, Refusal};
+use crate::request::{Header, RequestError};
 use crate::request_log::{self, LoggedRequest};
 use crate::services::Services;
 use crate::session::Peer;
@@ -43,7 +43,7 @@ pub fn serve(
     peer: &Peer,
     services: &Services,
     replies: &mut Replies<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let (topics, now_ms) = (services.replicas.topics(), services.clock.now_ms());
     let mut plan = Plan::take();
     let checked = if request_log::is_enabled() {
@@ -73,7 +73,7 @@ pub fn serve(
 
 /// Checks a request and begins its entry in the request log.
 #[cold]
-fn check_logged(frame: &[u8], peer: &Peer, topics: &Topics, plan: &mut Plan) -> Result<(), Refusal> {
+fn check_logged(frame: &[u8], peer: &Peer, topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
     let logged = LoggedRequest::begin(&Header::parse(frame)?.0, frame.len(), peer);
     check::request(frame, topics, plan)?;
     plan.requests.last_mut().expect("the check has added the request").logged = Some(logged);

@@ -7,7 +7,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use milena_raft::ReplicaKey;
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 use crate::services::{Services, Voting};
 
 /// The registry's line.
@@ -16,7 +16,7 @@ pub const API: Api = Api::new(ApiKey::REMOVE_RAFT_VOTER, 0..=0, Handler::Now(han
 /// Why the voters stay those that they are.
 pub(super) type Refused = (ErrorCode, String);
 
-fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: RemoveRaftVoterRequest<'_> = call.request()?;
     let (code, message) = refusal(&request, &services.node.cluster_id, &services.live.voting.load());
     let (error_code, error_message) = (code.0, ApiError::new(code, message).message);

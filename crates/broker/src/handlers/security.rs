@@ -16,7 +16,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal, Room};
+use crate::request::{Call, RequestError, ResponseBudget};
 use crate::services::Services;
 
 /// SaslHandshake's line of the registry.
@@ -49,12 +49,12 @@ const NO_TIME: i64 = -1;
 /// Bytes of an answer to one rule or filter.
 const RESULT_BYTES: usize = 128;
 
-fn sasl_handshake(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn sasl_handshake(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<SaslHandshakeRequest<'_>>()?;
     call.answer(out, &SaslHandshakeResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE.0, ..Default::default() })
 }
 
-fn sasl_authenticate(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn sasl_authenticate(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<SaslAuthenticateRequest<'_>>()?;
     let message = "SaslAuthenticate request received after successful authentication";
     let response = SaslAuthenticateResponse {
@@ -65,7 +65,7 @@ fn sasl_authenticate(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Resul
     call.answer(out, &response)
 }
 
-fn describe_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn describe_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeAclsRequest<'_> = call.request()?;
     known([request.resource_type_filter, request.pattern_type_filter, request.operation, request.permission_type])?;
     let response = DescribeAclsResponse {
@@ -76,25 +76,25 @@ fn describe_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<()
     call.answer(out, &response)
 }
 
-fn create_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn create_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: CreateAclsRequest<'_> = call.request()?;
     let rules = &request.creations;
     rules.iter().try_for_each(|rule| {
         known([rule.resource_type, rule.resource_pattern_type, rule.operation, rule.permission_type])
     })?;
-    Room::default().take(rules.len().saturating_mul(RESULT_BYTES))?;
+    ResponseBudget::default().take(rules.len().saturating_mul(RESULT_BYTES))?;
     let refused =
         AclCreationResult { error_code: ErrorCode::SECURITY_DISABLED.0, error_message: Some(NO_AUTHORIZER.into()) };
     call.answer(out, &CreateAclsResponse { results: vec![refused; rules.len()], ..Default::default() })
 }
 
-fn delete_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn delete_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DeleteAclsRequest<'_> = call.request()?;
     let filters = &request.filters;
     filters.iter().try_for_each(|filter| {
         known([filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type])
     })?;
-    Room::default().take(filters.len().saturating_mul(RESULT_BYTES))?;
+    ResponseBudget::default().take(filters.len().saturating_mul(RESULT_BYTES))?;
     let refused = DeleteAclsFilterResult {
         error_code: ErrorCode::SECURITY_DISABLED.0,
         error_message: Some(NO_AUTHORIZER.into()),
@@ -104,12 +104,12 @@ fn delete_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), 
 }
 
 /// Refuses what Apache Kafka can't read: a kind, an operation or a permission that is UNKNOWN by its own name.
-fn known(codes: [i8; 4]) -> Result<(), Refusal> {
+fn known(codes: [i8; 4]) -> Result<(), RequestError> {
     const UNKNOWN: i8 = 0;
-    if codes.contains(&UNKNOWN) { Err(Refusal::UnknownElement) } else { Ok(()) }
+    if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { Ok(()) }
 }
 
-fn create_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn create_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: CreateDelegationTokenRequest<'_> = call.request()?;
     let owner_name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
     let (error, owner) = match (owner_name, request.owner_principal_type.as_deref()) {
@@ -132,19 +132,19 @@ fn create_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(),
     call.answer(out, &response)
 }
 
-fn renew_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn renew_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<RenewDelegationTokenRequest<'_>>()?;
     let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
     call.answer(out, &RenewDelegationTokenResponse { error_code, expiry_timestamp_ms: NO_TIME, ..Default::default() })
 }
 
-fn expire_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn expire_token(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<ExpireDelegationTokenRequest<'_>>()?;
     let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
     call.answer(out, &ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms: NO_TIME, ..Default::default() })
 }
 
-fn describe_tokens(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), Refusal> {
+fn describe_tokens(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<DescribeDelegationTokenRequest<'_>>()?;
     let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
     call.answer(out, &DescribeDelegationTokenResponse { error_code, ..Default::default() })

@@ -10,16 +10,16 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Answer;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::SYNC_GROUP, 0..=5, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::SYNC_GROUP, 0..=5, Handler::MaybeDeferred(serve));
 
 /// First version that must name the protocol.
 const FIRST_PROTOCOL_VERSION: i16 = 5;
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: SyncGroupRequest<'_> = call.request()?;
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     let answer = if call.header.version >= FIRST_PROTOCOL_VERSION && !has_protocol {
@@ -33,7 +33,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     answer.send(call, replies, write)
 }
 
-fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), Refusal> {
+fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let response = match reply {
         Ok(Reply::Sync(response)) => response,
         other => {

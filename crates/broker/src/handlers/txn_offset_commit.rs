@@ -18,14 +18,14 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use super::find_coordinator::GROUPS_TOPIC;
 use super::offset_commit::{Answered, gathered, sort, unanswered};
-use crate::coordinators::{Answer, Begin, Support};
+use crate::coordinators::{Answer, Begin, TransactionSupportedOperation};
 use crate::partition::Partition;
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Header, Refusal, answer};
+use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::TXN_OFFSET_COMMIT, 0..=6, Handler::Either(serve));
+pub const API: Api = Api::new(ApiKey::TXN_OFFSET_COMMIT, 0..=6, Handler::MaybeDeferred(serve));
 
 /// First version that names members.
 const FIRST_MEMBER_VERSION: i16 = 3;
@@ -38,7 +38,7 @@ const FIRST_TOPIC_ID_VERSION: i16 = 6;
 /// A batch of a coordinator has no sequence.
 const NO_SEQUENCE: i32 = -1;
 
-fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut asked: TxnOffsetCommitRequest<'_> = call.request()?;
     let version = call.header.version;
     let topics = std::mem::take(&mut asked.topics).into_iter().map(topic).collect();
@@ -73,21 +73,23 @@ fn begin(
     services: &Services,
 ) -> Result<Option<VerificationGuard>, ErrorCode> {
     let support = match version {
-        FIRST_IMPLICIT_VERSION.. => Support::Implicit,
-        FIRST_ABORTABLE_VERSION.. => Support::Abortable,
-        _ => Support::Plain,
+        FIRST_IMPLICIT_VERSION.. => TransactionSupportedOperation::Implicit,
+        FIRST_ABORTABLE_VERSION.. => TransactionSupportedOperation::Abortable,
+        _ => TransactionSupportedOperation::Plain,
     };
     let coordinators = &services.coordinators;
     let partition: Arc<Partition> =
         coordinators.groups().partition(&asked.group_id).ok_or(ErrorCode::NOT_COORDINATOR)?;
-    if support != Support::Implicit && !services.config().transaction_partition_verification_enable() {
+    if support != TransactionSupportedOperation::Implicit
+        && !services.config().transaction_partition_verification_enable()
+    {
         return Ok(None);
     }
     let start = VerificationStart {
         producer_id: asked.producer_id,
         epoch: asked.producer_epoch,
         base_sequence: NO_SEQUENCE,
-        epoch_bumps: support == Support::Implicit,
+        epoch_bumps: support == TransactionSupportedOperation::Implicit,
         now_ms: services.clock.now_ms(),
     };
     let guard = partition.begin_verification(&start).map_err(|_| ErrorCode::INVALID_PRODUCER_EPOCH)?;
@@ -136,7 +138,7 @@ fn write(
     all: Answered,
     refused: Answered,
     out: &mut Outgoing,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let topics = gathered(reply, all, refused).into_iter().map(|topic| TxnOffsetCommitResponseTopic {
         name: topic.name,
         topic_id: topic.topic_id,

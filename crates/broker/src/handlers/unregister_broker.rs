@@ -5,17 +5,17 @@ use milena_net::Outgoing;
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::registry::{Api, Handler};
-use crate::request::{Call, Refusal};
+use crate::request::{Call, RequestError};
 
 /// The registry's line.
-pub const API: Api = Api::new(ApiKey::UNREGISTER_BROKER, 0..=0, Handler::Decided(decide, refuse));
+pub const API: Api = Api::new(ApiKey::UNREGISTER_BROKER, 0..=0, Handler::Controller(decide, refuse));
 
-fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, Refusal> {
+fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {
     let (records, response) = unregister_broker(view, &call.request()?);
     call.answer(out, &response)?;
     Ok(records)
 }
 
-fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), Refusal> {
+fn refuse(call: &Call<'_>, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
     call.answer(out, &refuse_unregistration(ApiError::code(error)))
 }

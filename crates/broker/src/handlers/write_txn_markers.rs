@@ -16,7 +16,7 @@ use crate::dispatch::frame;
 use crate::partition::Partition;
 use crate::purgatory::Waiting;
 use crate::registry::{Api, Handler, HandlerFuture};
-use crate::request::{OwnedRequest, Turns};
+use crate::request::{OwnedRequest, YieldBudget};
 use crate::services::Services;
 
 /// The id, and the epoch, of no producer.
@@ -33,7 +33,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let call = request.call();
         let asked: WriteTxnMarkersRequest<'_> = call.request()?;
         let mut markers = Vec::with_capacity(asked.markers.len());
-        let mut turns = Turns::default();
+        let mut turns = YieldBudget::default();
         // What has no partitions is not spoken of.
         let has_partitions =
             |marker: &&WritableTxnMarker<'_>| marker.topics.iter().any(|topic| !topic.partition_indexes.is_empty());
@@ -48,7 +48,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
 async fn write<'r>(
     asked: &'r WritableTxnMarker<'r>,
     services: &Services,
-    turns: &mut Turns,
+    turns: &mut YieldBudget,
 ) -> WritableTxnMarkerResult<'r> {
     let marker = Marker {
         producer_id: asked.producer_id,
@@ -75,7 +75,7 @@ async fn write<'r>(
         let seen = seen.entry(&topic.name).or_default();
         let mut appended = Vec::new();
         for index in topic.partition_indexes.iter().copied().filter(|&index| seen.insert(index)) {
-            turns.part().await;
+            turns.tick().await;
             appended.push((index, append(&topic.name, index)));
         }
         let mut partitions = Vec::with_capacity(appended.len());
@@ -98,7 +98,7 @@ async fn write<'r>(
 async fn committed(partition: &Arc<Partition>, end: i64) -> Result<(), ErrorCode> {
     let waiting = Waiting::join([Arc::clone(partition)].into_iter());
     loop {
-        match partition.acknowledges(end) {
+        match partition.commit_status(end) {
             Some(outcome) => return outcome,
             None => waiting.changed().await,
         }

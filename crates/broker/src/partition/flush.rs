@@ -80,7 +80,7 @@ impl Partition {
         }
         let moved = held_to <= flushed_to;
         if moved {
-            self.show_to(log, end);
+            self.set_high_watermark(log, end);
         }
         let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
         AfterAppend { moved, flush: due, rolled: log.wants_flush(), watch }
@@ -186,7 +186,7 @@ impl Partition {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let held = self.flushes.held_to.load(Ordering::Relaxed) > flushed_to;
         let shown = if held { self.high_watermark().max(flushed_to) } else { end };
-        self.show_to(&mut log, shown);
+        self.set_high_watermark(&mut log, shown);
         if whole {
             self.flushes.last_ms.store(self.flusher.now_ms(), Ordering::Relaxed);
         }
@@ -212,7 +212,7 @@ impl Partition {
     ///
     /// # Errors
     /// They never will be.
-    pub fn acknowledges(&self, end: i64) -> Option<Result<(), ErrorCode>> {
+    pub fn commit_status(&self, end: i64) -> Option<Result<(), ErrorCode>> {
         if self.high_watermark() >= end {
             Some(Ok(()))
         } else if self.flushes.failed.load(Ordering::Acquire) {

@@ -67,8 +67,8 @@ impl FutureReplica {
     ///
     /// # Errors
     /// Those of its log; its directory has heard of them.
-    pub fn agree_with(&self, source: &Log) -> Result<(), LogError> {
-        self.log().agree_with(source).inspect_err(|error| self.directory.note_error(error))
+    pub fn truncate_to_common_epoch(&self, source: &Log) -> Result<(), LogError> {
+        self.log().truncate_to_common_epoch(source).inspect_err(|error| self.directory.note_error(error))
     }
 
     /// Where what it lacks begins in `source`; `None` when that is nothing. Where the beginning of its log has gone from `source`, it begins anew.

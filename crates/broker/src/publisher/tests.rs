@@ -31,7 +31,7 @@ impl Cluster {
         let directories = vec![(PathBuf::from(DIR), Ok(id(101)))];
         let storage = Storage::lock(shared, Arc::new(SimClock::new(0)), directories, Path::new("/metadata")).unwrap();
         let config = BrokerConfig::load(&Settings::new()).unwrap();
-        let live = Live {
+        let live = MetadataCache {
             image: ArcSwap::from_pointee(image([]).into()),
             config: ArcSwap::from_pointee(config),
             voting: Default::default(),
@@ -153,7 +153,7 @@ fn a_start_removes_the_lines_of_an_earlier_topic_before_it_creates_a_partition()
     let settings = PartitionSettings::of_topic(&again.publisher.live.config.load(), &image([]), "t");
     let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(2) });
     let wanted = crate::storage::Wanted { topic, index: 0, leader_epoch: 0, settings, directory: id(101) };
-    again.publisher.storage.look().unwrap();
+    again.publisher.storage.scan_log_dirs().unwrap();
     again.publisher.storage.open_all(vec![wanted], 1).unwrap();
     assert_eq!(Checkpoint::ALL.map(|which| again.lines(which).len()), [0; 4]);
 }
@@ -302,7 +302,7 @@ fn a_topic_made_again_within_the_second_has_no_records_of_the_one_before_after_a
         let settings = PartitionSettings::of_topic(&again.publisher.live.config.load(), &image([]), "t");
         let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(2) });
         let wanted = crate::storage::Wanted { topic, index: 0, leader_epoch: 0, settings, directory: id(101) };
-        again.publisher.storage.look().unwrap();
+        again.publisher.storage.scan_log_dirs().unwrap();
         let opened = again.publisher.storage.open_all(vec![wanted], 1).unwrap();
         assert_eq!(opened.partitions[0].high_watermark(), 0, "seed {seed}");
     }

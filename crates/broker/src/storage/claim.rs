@@ -83,7 +83,7 @@ impl Storage {
     /// # Errors
     /// What no start may go on with: [`LogError::Duplicate`] for a partition that is in two directories, [`LogError::BadFile`] for a directory that
     /// is none of a partition, and for a metadata log where none belongs.
-    pub fn look(&self) -> Result<Option<PathBuf>, LogError> {
+    pub fn scan_log_dirs(&self) -> Result<Option<PathBuf>, LogError> {
         let mut seen: HashMap<(String, i32), PathBuf> = HashMap::new();
         for directory in self.online() {
             let strange = directory.path().join(METADATA_PARTITION);

@@ -20,7 +20,7 @@ pub struct Directory {
     /// Its place in the configuration.
     pub(super) index: usize,
     holds_metadata: bool,
-    /// The partitions that [`Storage::look`](super::Storage::look) has found in it, until they are opened.
+    /// The partitions that [`Storage::scan_log_dirs`](super::Storage::scan_log_dirs) has found in it, until they are opened.
     pub(super) found: Mutex<Vec<PartitionDir>>,
     /// It is in `cordoned.log.dirs`.
     pub(super) cordoned: AtomicBool,
@@ -133,10 +133,10 @@ pub enum Fatal {
         last: PathBuf,
     },
     /// The metadata still says that partitions of a failed directory are served here.
-    #[error("the metadata could not be told for {} ms that log directories have failed, the broker can't go on", patience.as_millis())]
-    Untold {
+    #[error("the metadata could not be told for {} ms that log directories have failed, the broker can't go on", timeout.as_millis())]
+    LogDirFailureTimeout {
         /// `log.dir.failure.timeout.ms`.
-        patience: Duration,
+        timeout: Duration,
     },
     /// One of its threads has panicked.
     #[error("the thread {thread} has panicked, the broker can't go on; the next start recovers")]
@@ -154,7 +154,7 @@ pub(crate) struct Failures {
     /// A directory has failed since [`take`](Self::take).
     noted: AtomicBool,
     /// Since when a failure can't be told.
-    untold_since: Mutex<Option<Instant>>,
+    unreported_since: Mutex<Option<Instant>>,
     fatal: watch::Sender<Option<Fatal>>,
 }
 
@@ -165,7 +165,7 @@ impl Failures {
             metadata_dir: metadata_dir.to_owned(),
             online: AtomicUsize::new(0),
             noted: AtomicBool::new(false),
-            untold_since: Mutex::new(None),
+            unreported_since: Mutex::new(None),
             fatal: watch::Sender::new(None),
         })
     }
@@ -180,17 +180,17 @@ impl Failures {
         self.noted.swap(false, Ordering::AcqRel)
     }
 
-    /// What has failed could not be told. The broker ends when that goes on for longer than `patience`.
-    pub(super) fn untold(&self, patience: Duration) {
+    /// What has failed could not be told. The broker ends when that goes on for longer than `timeout`.
+    pub(super) fn unreported(&self, timeout: Duration) {
         self.noted.store(true, Ordering::Release);
-        if self.untold_since.lock().get_or_insert_with(Instant::now).elapsed() >= patience {
-            self.end(Fatal::Untold { patience });
+        if self.unreported_since.lock().get_or_insert_with(Instant::now).elapsed() >= timeout {
+            self.end(Fatal::LogDirFailureTimeout { timeout });
         }
     }
 
     /// What has failed was told.
-    pub(super) fn told(&self) {
-        *self.untold_since.lock() = None;
+    pub(super) fn reported(&self) {
+        *self.unreported_since.lock() = None;
     }
 
     /// Where the metadata log is.
@@ -200,9 +200,9 @@ impl Failures {
 
     /// The broker can't go on. The first reason counts.
     pub(crate) fn end(&self, fatal: Fatal) {
-        self.fatal.send_if_modified(|told| {
-            let first = told.is_none();
-            told.get_or_insert(fatal);
+        self.fatal.send_if_modified(|reported| {
+            let first = reported.is_none();
+            reported.get_or_insert(fatal);
             first
         });
     }

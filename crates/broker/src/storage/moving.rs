@@ -164,7 +164,7 @@ impl Storage {
         let opened = Log::open(Arc::clone(&self.disk), &place.path, Arc::clone(&settings.log), place.params);
         let resumed = opened.and_then(|(log, _)| {
             let future = FutureReplica::new(Arc::clone(directory), log);
-            future.log().agree_with(&partition.log())?;
+            future.log().truncate_to_common_epoch(&partition.log())?;
             Ok(future)
         });
         match resumed {

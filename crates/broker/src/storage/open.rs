@@ -77,7 +77,7 @@ pub struct Opened {
 }
 
 impl Storage {
-    /// Opens the partitions that the metadata wants, which [`look`](Self::look) has found, on `threads` threads. Those that have no directory are
+    /// Opens the partitions that the metadata wants, which [`scan_log_dirs`](Self::scan_log_dirs) has found, on `threads` threads. Those that have no directory are
     /// made, unless they may be in one that has failed. What is there and not wanted is set aside as stray.
     ///
     /// # Errors
@@ -109,7 +109,7 @@ impl Storage {
         places.future.into_values().flatten().for_each(|place| self.delete_soon(place.path));
         self.forget_missing(&mut lines, &jobs)?;
         self.learn_checkpointed(&lines, &jobs);
-        self.tell_what_is_to_do(&jobs);
+        self.log_recovery_plan(&jobs);
         let begun = self.monotonic();
         let opened = self.open_parallel(jobs, threads)?;
         let ms = self.monotonic().saturating_sub(begun).as_millis();
@@ -118,7 +118,7 @@ impl Storage {
     }
 
     /// As Kafka tells it.
-    fn tell_what_is_to_do(&self, jobs: &[Job]) {
+    fn log_recovery_plan(&self, jobs: &[Job]) {
         for directory in self.online() {
             let here = |job: &&Job| job.place.as_ref().is_some_and(|place| place.directory == directory.index());
             let path = directory.path().display();
@@ -203,7 +203,7 @@ impl Storage {
                     while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
                         let opened = self.open_one(job);
                         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
-                        if let Ok(One::Open(partition, recovery)) = &opened
+                        if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
                             && recovery.segments_scanned > 0
                         {
                             let (segments, bytes) = (recovery.segments_scanned, recovery.bytes_scanned);
@@ -218,23 +218,23 @@ impl Storage {
         let mut all = Opened::default();
         for opened in results.into_inner() {
             match opened? {
-                One::Open(partition, recovery) => {
+                OpenOutcome::Open(partition, recovery) => {
                     all.partitions.push(partition);
                     all.found.partitions += 1;
                     all.found.recovered += usize::from(recovery.segments_scanned > 0);
                     all.found.bytes_cut += recovery.bytes_cut;
                 }
-                One::Offline(topic, index) => all.offline.push((topic, index)),
+                OpenOutcome::Offline(topic, index) => all.offline.push((topic, index)),
             }
         }
         Ok(all)
     }
 
     /// Opens or makes one partition.
-    fn open_one(&self, job: &Job) -> Result<One, LogError> {
+    fn open_one(&self, job: &Job) -> Result<OpenOutcome, LogError> {
         let Job { wanted, place, future } = job;
         let Wanted { topic, index, leader_epoch, settings, directory } = wanted;
-        let offline = || One::Offline(Arc::clone(topic), *index);
+        let offline = || OpenOutcome::Offline(Arc::clone(topic), *index);
         let Some(place) = place else {
             if self.online().count() < self.directories.len() {
                 tracing::error!(topic = %topic.name, index, "a partition is offline: it is not in any log directory that works");
@@ -250,23 +250,23 @@ impl Storage {
             if partition.directory().id != *directory && !directory.is_reserved() {
                 tracing::error!(%partition, %directory, "the log directory of a partition is not there, it begins empty in another");
             }
-            return Ok(One::Open(Arc::new(partition), Recovery::default()));
+            return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };
         let opened = self.open_place(wanted, place);
-        if let (Ok(One::Open(partition, _)), Some(future)) = (&opened, future) {
+        if let (Ok(OpenOutcome::Open(partition, _)), Some(future)) = (&opened, future) {
             self.resume_move(partition, future);
         }
         Ok(self.pass_failure(place.directory, opened)?.unwrap_or_else(offline))
     }
 
-    fn open_place(&self, wanted: &Wanted, place: &Place) -> Result<One, LogError> {
+    fn open_place(&self, wanted: &Wanted, place: &Place) -> Result<OpenOutcome, LogError> {
         let directory = &self.directories[place.directory];
         if directory.is_offline() {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
         }
         let Wanted { topic, index, leader_epoch, settings, .. } = wanted;
         let (log, recovery) = Log::open(Arc::clone(&self.disk), &place.path, Arc::clone(&settings.log), place.params)?;
-        tell(&place.path, &recovery);
+        log_recovery(&place.path, &recovery);
         if log.log_end_offset() < place.params.recovery_point {
             tracing::error!(
                 log = %place.path.display(), from = log.log_end_offset(), to = place.params.recovery_point,
@@ -278,18 +278,18 @@ impl Storage {
         let (topic, directory, settings) = (Arc::clone(topic), Arc::clone(directory), Arc::clone(settings));
         let partition = Partition::lead(topic, *index, directory, log, *leader_epoch, settings, &self.flusher)?;
         partition.set_cleaned_to(place.cleaned_to);
-        Ok(One::Open(Arc::new(partition), recovery))
+        Ok(OpenOutcome::Open(Arc::new(partition), recovery))
     }
 }
 
 /// What became of one wanted partition.
-enum One {
+enum OpenOutcome {
     Open(Arc<Partition>, Recovery),
     Offline(Arc<TopicIdentity>, i32),
 }
 
 /// Says what is damaged, and what was done about it.
-fn tell(log: &Path, recovery: &Recovery) {
+fn log_recovery(log: &Path, recovery: &Recovery) {
     let Some(reason) = &recovery.reason else { return };
     let (file, position) = recovery.place.as_ref().map_or((log, 0), |(file, position)| (file.as_path(), *position));
     match recovery.cut_at {

@@ -140,7 +140,7 @@ impl Storage {
     }
 
     /// The metadata could not be told of the cordoned directories.
-    pub fn cordons_untold(&self) {
+    pub fn cordons_unreported(&self) {
         self.cordons_changed.store(true, Ordering::Release);
     }
 }

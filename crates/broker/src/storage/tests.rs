@@ -37,7 +37,7 @@ fn lock(disk: &SimDisk, broken: &[&str]) -> Result<Storage, LogError> {
 /// Opens partitions of `t`, each of which the metadata has in a directory; those that are open, with their directories and end offsets, and those
 /// that are offline.
 fn open(storage: &Storage, partitions: &[(i32, Uuid)]) -> (Vec<(i32, usize, i64)>, Vec<i32>) {
-    storage.look().unwrap();
+    storage.scan_log_dirs().unwrap();
     storage.take_clean_markers();
     let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(1) });
     let wanted = |&(index, directory)| {
@@ -235,10 +235,10 @@ fn failures_that_can_not_be_told_end_the_broker_when_patience_is_over() {
     let node = Node::new();
     node.storage.directories()[1].fail(&"broken");
     node.storage.take_failed();
-    node.storage.failures_untold(Duration::from_secs(3600));
+    node.storage.failures_unreported(Duration::from_secs(3600));
     assert!(node.storage.has_failed() && node.fatal().is_none());
-    node.storage.failures_untold(Duration::ZERO);
-    assert_eq!(node.fatal(), Some(Fatal::Untold { patience: Duration::ZERO }));
+    node.storage.failures_unreported(Duration::ZERO);
+    assert_eq!(node.fatal(), Some(Fatal::LogDirFailureTimeout { timeout: Duration::ZERO }));
 }
 
 const T: [(i32, u8); 3] = [(0, 101), (1, 102), (2, 103)];
@@ -290,7 +290,7 @@ fn what_refuses_a_start_leaves_the_clean_markers() {
         let disk = Node::new().stop();
         disk.create_dir(Path::new(dir)).unwrap();
         let storage = lock(&disk, &[]).unwrap();
-        let refused = storage.look().unwrap_err().to_string();
+        let refused = storage.scan_log_dirs().unwrap_err().to_string();
         storage.unlock();
         for dir in DIRS {
             assert!(disk.metadata(&Path::new(dir).join(".kafka_cleanshutdown")).unwrap().is_some());
@@ -306,7 +306,7 @@ fn what_refuses_a_start_leaves_the_clean_markers() {
 fn a_cordoned_directory_gets_no_partitions_unless_all_are() {
     let node = Node::new();
     node.storage.cordon(&["/a".into(), "/b".into()]);
-    assert!(node.storage.has_untold());
+    assert!(node.storage.has_unreported());
     assert_eq!(node.storage.take_cordoned(), [id(101), id(102)]);
     let made = |index| node.create("u", index).unwrap().directory().index();
     assert_eq!([made(0), made(1)], [2, 2]);

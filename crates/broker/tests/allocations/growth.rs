@@ -16,7 +16,7 @@ use crate::{MEMORY, TIME, alone};
 const WARM_UP: usize = 60;
 const LIVES: usize = 60;
 /// Bytes that a life may leave on average, at most: each one adds records to internal topics, which have index entries.
-const MOST_BYTES: isize = 256;
+const MAX_BYTES: isize = 256;
 
 /// Loading, not available, not coordinator, concurrent transactions: what passes.
 const PASSING: [i64; 4] = [14, 15, 16, 51];
@@ -134,7 +134,7 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
     let grown = change.bytes_allocated as isize - change.bytes_deallocated as isize;
     let objects = change.allocations as isize - change.deallocations as isize;
     println!("{grown} bytes in {objects} objects after {LIVES} lives");
-    assert!(grown < MOST_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
+    assert!(grown < MAX_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
 }
 
 /// Bytes allocated to create a topic and to delete a checkpointed one. The least of ten counts: other threads allocate now and then.

@@ -17,7 +17,7 @@ use crate::engine::Ticket;
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
 /// Longest name of a member, bytes: with a random id behind it, it is still a string of the protocol.
-const MOST_NAME_BYTES: usize = i16::MAX as usize - "-00000000-0000-0000-0000-000000000000".len();
+const MAX_NAME_BYTES: usize = i16::MAX as usize - "-00000000-0000-0000-0000-000000000000".len();
 
 /// What a static member's predecessor was, in case that it can't be replaced.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub fn check_join(request: &JoinGroupRequest<'_>, client_id: &str, settings: &Gr
     if request.group_id.is_empty() {
         return Err(ErrorCode::INVALID_GROUP_ID);
     }
-    if client_id.len().max(request.group_instance_id.as_deref().unwrap_or_default().len()) > MOST_NAME_BYTES {
+    if client_id.len().max(request.group_instance_id.as_deref().unwrap_or_default().len()) > MAX_NAME_BYTES {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let allowed = settings.min_session_timeout_ms..=settings.max_session_timeout_ms;

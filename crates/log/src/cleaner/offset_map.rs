@@ -10,7 +10,7 @@ use super::superseded::Superseded;
 /// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory holds as many keys.
 const ENTRY: usize = 24;
 /// Kafka's tables are arrays of Java.
-const MOST_MEMORY: u64 = i32::MAX as u64;
+const MAX_MEMORY: u64 = i32::MAX as u64;
 /// Length of the first table.
 const FIRST: usize = 1024;
 /// Of a table that is being replaced, so many entries are given back at once.
@@ -49,7 +49,7 @@ pub(super) struct OffsetMap {
 impl OffsetMap {
     /// A map of the records from `first_offset` on, whose table takes at most `memory` bytes, of which the part `load_factor` is filled.
     pub(super) fn new(first_offset: i64, memory: u64, load_factor: f64) -> Self {
-        let memory = memory.min(MOST_MEMORY);
+        let memory = memory.min(MAX_MEMORY);
         let most_slots = (memory / ENTRY as u64) as usize;
         // A search ends at an empty slot, so one is left.
         let most_keys = ((most_slots as f64 * load_factor) as usize).min(most_slots.saturating_sub(1));

@@ -10,13 +10,13 @@ use milena_records::Batch;
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::{CLEANED, Home, INDEX, LOG, TIME_INDEX, TXN_INDEX, segment_name};
+use crate::names::{CLEANED, INDEX, LOG, PartitionFiles, TIME_INDEX, TXN_INDEX, segment_name};
 use crate::segment::Segment;
 
 /// Bytes of an index that are kept in memory.
 const WRITE_OUT: usize = 8 << 10;
 /// Positions in an index are 31 bits.
-const MOST_BYTES: u64 = i32::MAX as u64;
+const MAX_BYTES: u64 = i32::MAX as u64;
 
 /// One file of the new segment, written from its beginning on.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ struct Output {
 
 impl Output {
     /// What an earlier cleaning left under the name is emptied.
-    fn create(home: &Home, base_offset: i64, suffix: &str) -> Result<Self> {
+    fn create(home: &PartitionFiles, base_offset: i64, suffix: &str) -> Result<Self> {
         let path = home.dir.join(segment_name(base_offset, suffix) + CLEANED);
         let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         file.truncate(0).context("truncating", &path)?;
@@ -51,7 +51,7 @@ struct IndexOutput<E> {
 }
 
 impl<E: IndexEntry> IndexOutput<E> {
-    fn create(home: &Home, base_offset: i64) -> Result<Self> {
+    fn create(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let output = Output::create(home, base_offset, E::SUFFIX)?;
         Ok(Self { output, pending: Vec::new(), last: None })
     }
@@ -95,7 +95,12 @@ pub(crate) struct Target {
 
 impl Target {
     /// Makes the files. To be called with the log held, so that `home` is where the log is.
-    pub(crate) fn create(home: &Home, base_offset: i64, index_interval_bytes: u64, index_bytes: u64) -> Result<Self> {
+    pub(crate) fn create(
+        home: &PartitionFiles,
+        base_offset: i64,
+        index_interval_bytes: u64,
+        index_bytes: u64,
+    ) -> Result<Self> {
         Ok(Self {
             base_offset,
             log: Output::create(home, base_offset, LOG)?,
@@ -115,7 +120,7 @@ impl Target {
     pub(super) fn note(&mut self, batch: &Batch<'_>) -> Result<()> {
         let last_offset = batch.last_offset();
         let size = batch.size() as u64;
-        if self.noted + size > MOST_BYTES || last_offset - self.base_offset > i64::from(i32::MAX) {
+        if self.noted + size > MAX_BYTES || last_offset - self.base_offset > i64::from(i32::MAX) {
             let reason = format!("offset {last_offset} in {} bytes is too far for a segment", self.noted + size);
             return Err(LogError::Corrupt { path: self.log.path.clone(), position: self.noted, reason });
         }
@@ -152,7 +157,7 @@ impl Target {
     }
 
     /// Adds to the transaction index.
-    pub(crate) fn add_aborted(&mut self, home: &Home, aborted: &[AbortedTxn]) -> Result<()> {
+    pub(crate) fn add_aborted(&mut self, home: &PartitionFiles, aborted: &[AbortedTxn]) -> Result<()> {
         if aborted.is_empty() {
             return Ok(());
         }

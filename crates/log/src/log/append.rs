@@ -11,8 +11,8 @@ use super::{Log, Segment};
 use crate::config::LogConfig;
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::Home;
-use crate::producers::{ProducerBatch, Unwritten, VerificationGuard, write_snapshot};
+use crate::names::PartitionFiles;
+use crate::producers::{ProducerAppendError, ProducerBatch, VerificationGuard, write_snapshot};
 use crate::segment::RESERVE_FROM;
 
 /// Space reserved behind the end: as much again as the segment has, within these bounds, bytes.
@@ -30,7 +30,7 @@ pub struct Appended {
     /// Offset of the last record of the last batch that was written; one below `first_offset` when none was.
     pub last_offset: i64,
     /// The batches that were left out, by their place among those given, ascending; takes no memory when there are none.
-    pub unwritten: Vec<(usize, Unwritten)>,
+    pub unwritten: Vec<(usize, ProducerAppendError)>,
 }
 
 /// Who has made a batch.
@@ -163,7 +163,7 @@ impl Log {
         origin: Origin,
         guard: Option<VerificationGuard>,
         more: bool,
-    ) -> std::result::Result<(), Unwritten> {
+    ) -> std::result::Result<(), ProducerAppendError> {
         let Some(mut batch) = ProducerBatch::of(batch) else { return Ok(()) };
         if origin == Origin::Coordinator {
             batch.base_sequence = NO_SEQUENCE;
@@ -410,7 +410,7 @@ impl Log {
 }
 
 /// The batches that are not left out.
-fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, Unwritten)]) -> SmallVec<[IoSlice<'b>; 64]> {
+fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, ProducerAppendError)]) -> SmallVec<[IoSlice<'b>; 64]> {
     let mut left_out = unwritten.iter().map(|(at, _)| *at).peekable();
     let written = batches.iter().enumerate().filter(|(at, _)| left_out.next_if_eq(at).is_none());
     written.map(|(_, bytes)| IoSlice::new(bytes)).collect()
@@ -422,7 +422,7 @@ fn checked<'a>(bytes: &'a [u8]) -> AnyBatch<'a> {
 }
 
 /// Reserves space up to `end` and ahead of it. Where that fails the write decides.
-fn reserve(active: &mut Segment, home: &Home, end: u64, segment_bytes: u64) -> Result<()> {
+fn reserve(active: &mut Segment, home: &PartitionFiles, end: u64, segment_bytes: u64) -> Result<()> {
     let Some(tail) = active.tail().filter(|tail| end > tail.reserved && end >= RESERVE_FROM) else { return Ok(()) };
     let from = tail.reserved.max(active.size);
     let to = (end + end.clamp(*RESERVE.start(), *RESERVE.end())).min(segment_bytes.max(end));

@@ -8,7 +8,9 @@ use milena_io::{Disk, OpenMode};
 use super::Log;
 use super::flush::Marks;
 use crate::error::{IoContext, Result};
-use crate::names::{DirKind, EPOCHS, Home, PartitionDirName, SNAPSHOT, offset_before, segment_name, segment_offset};
+use crate::names::{
+    DirKind, EPOCHS, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before, segment_name, segment_offset,
+};
 use crate::snapshot;
 use crate::text::{Replacement, bad};
 
@@ -25,7 +27,7 @@ pub(crate) struct Closing {
 
 impl Closing {
     /// Puts the small files in place. Their contents must be durable, and the names are to be synced afterwards.
-    fn rename(&self, home: &Home) -> Result<()> {
+    fn rename(&self, home: &PartitionFiles) -> Result<()> {
         for stray in &self.strays {
             home.disk.remove_file(stray).context("removing", stray)?;
         }

@@ -14,7 +14,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
-    pub fn agree_with(&mut self, source: &Log) -> Result<()> {
+    pub fn truncate_to_common_epoch(&mut self, source: &Log) -> Result<()> {
         let mut ours = self.leader_epochs().iter().rev().map(|entry| entry.epoch);
         let common = ours.find(|epoch| source.leader_epochs().iter().any(|entry| entry.epoch == *epoch));
         let end = |log: &Log, epoch| log.end_offset_for_epoch(epoch).end_offset;

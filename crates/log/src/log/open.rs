@@ -13,7 +13,8 @@ use crate::error::{IoContext, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
 use crate::names::{
-    CLEANED, DELETED, EPOCHS, Home, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before, segment_offset,
+    CLEANED, DELETED, EPOCHS, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before,
+    segment_offset,
 };
 use crate::producers::{Producers, Source, replay, restore, state_at};
 use crate::recover::{Rebuilt, has_gaps, rebuild};
@@ -69,7 +70,7 @@ impl Log {
         config: Arc<LogConfig>,
         params: OpenParams,
     ) -> Result<(Log, Recovery)> {
-        let home = Home { disk, dir: dir.to_owned() };
+        let home = PartitionFiles { disk, dir: dir.to_owned() };
         let fresh = home.disk.metadata(dir).context("looking for", dir)?.is_none();
         if fresh {
             home.disk.create_dir(dir).context("creating", dir)?;
@@ -93,7 +94,7 @@ impl Log {
 
 /// The steps of opening and what they share.
 struct Loader {
-    home: Home,
+    home: PartitionFiles,
     config: Arc<LogConfig>,
     params: OpenParams,
     recovery: Recovery,

@@ -9,7 +9,7 @@ use milena_io::File;
 use super::recent::{End, Recent, Start};
 use super::{Log, LogView, Segment, segment_at};
 use crate::error::{LogError, Result};
-use crate::names::Home;
+use crate::names::PartitionFiles;
 
 /// A range of one segment's file that begins with a batch; the last batch in it may be cut.
 #[derive(Debug, Clone)]
@@ -108,7 +108,7 @@ impl LogView {
 
 /// Segments that are read from.
 struct Read<'l> {
-    home: &'l Home,
+    home: &'l PartitionFiles,
     segments: &'l [Segment],
     /// Offset behind the last one that they can hold.
     log_end: i64,

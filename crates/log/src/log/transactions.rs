@@ -8,8 +8,8 @@ use super::{Log, Segment, Slice};
 use crate::aborted::AbortedTxn;
 use crate::error::Result;
 use crate::index::Index;
-use crate::names::Home;
-use crate::producers::{Unwritten, VerificationGuard, VerificationStart};
+use crate::names::PartitionFiles;
+use crate::producers::{ProducerAppendError, VerificationGuard, VerificationStart};
 
 /// The end of a transaction in this partition, as its coordinator asks for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,14 +31,14 @@ impl Log {
     /// too.
     ///
     /// # Errors
-    /// As [`append`](Self::append). The inner error says why the marker may not be written: [`Unwritten::InvalidProducerEpoch`] or
-    /// [`Unwritten::CoordinatorFenced`].
+    /// As [`append`](Self::append). The inner error says why the marker may not be written: [`ProducerAppendError::InvalidProducerEpoch`] or
+    /// [`ProducerAppendError::CoordinatorFenced`].
     pub fn append_marker(
         &mut self,
         marker: &Marker,
         leader_epoch: i32,
         now_ms: i64,
-    ) -> Result<std::result::Result<i64, Unwritten>> {
+    ) -> Result<std::result::Result<i64, ProducerAppendError>> {
         self.writable()?;
         let Marker { producer_id, producer_epoch, end, transaction_version, log_append_time } = *marker;
         if let Err(why) = self.producers.judge_marker(producer_id, producer_epoch, end, transaction_version) {
@@ -61,11 +61,11 @@ impl Log {
     /// meanwhile. `None` when the transaction is open here: nothing needs to be confirmed.
     ///
     /// # Errors
-    /// [`Unwritten::InvalidProducerEpoch`] when the producer has written in a later epoch.
+    /// [`ProducerAppendError::InvalidProducerEpoch`] when the producer has written in a later epoch.
     pub fn begin_verification(
         &mut self,
         start: &VerificationStart,
-    ) -> std::result::Result<Option<VerificationGuard>, Unwritten> {
+    ) -> std::result::Result<Option<VerificationGuard>, ProducerAppendError> {
         self.producers.verify(start)
     }
 
@@ -93,14 +93,14 @@ impl Log {
     pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
         let at = self.segment_at(slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted);
-        concerning(&self.home, &self.segments[at], self.segment_end(at), aborted, (offset, slice, end_offset))
+        collect_aborted_txns(&self.home, &self.segments[at], self.segment_end(at), aborted, (offset, slice, end_offset))
     }
 }
 
 /// The aborted transactions that concern the reader of a slice of `segment`, which ends at `segment_end`; `aborted` are those whose markers
 /// are in it or behind.
-pub(super) fn concerning<'l>(
-    home: &Home,
+pub(super) fn collect_aborted_txns<'l>(
+    home: &PartitionFiles,
     segment: &Segment,
     segment_end: i64,
     aborted: impl Iterator<Item = &'l Index<AbortedTxn>>,

@@ -9,18 +9,18 @@ use crate::aborted::AbortedTxn;
 use crate::config::LogConfig;
 use crate::error::Result;
 use crate::index::Index;
-use crate::names::Home;
+use crate::names::PartitionFiles;
 
 /// How often segments may come or go under a look into a log without its lock.
-const MOST_LOOKS: usize = 4;
+const MAX_LOOKS: usize = 4;
 /// Segments that a view for reading has. Only where compaction has emptied so many in a row does a read need more.
-const MOST_SEGMENTS: usize = 8;
+const MAX_SEGMENTS: usize = 8;
 
 /// Some of a log's segments as they were when it was taken: it needs neither the log nor its lock. When it was used,
 /// [`Log::is_intact`] says whether what it told is true.
 #[derive(Debug)]
 pub struct LogView {
-    pub(super) home: Home,
+    pub(super) home: PartitionFiles,
     pub(super) segments: Vec<Segment>,
     pub(super) log_start_offset: i64,
     /// Offset behind the last one that these segments can hold.
@@ -47,7 +47,7 @@ impl Log {
     /// A view for reading from `offset` on. Takes no look at a file.
     pub fn view_from(&self, offset: i64) -> LogView {
         let from = self.segment_at(offset);
-        let to = self.segments.len().min(from + MOST_SEGMENTS);
+        let to = self.segments.len().min(from + MAX_SEGMENTS);
         self.view(self.segments[from..to].to_vec(), self.segment_end(to - 1))
     }
 
@@ -118,7 +118,7 @@ pub fn look<T>(
     view: impl Fn(&Log) -> LogView,
     mut look: impl FnMut(&LogView) -> T,
 ) -> (T, MutexGuard<'_, Log>) {
-    for _ in 0..MOST_LOOKS {
+    for _ in 0..MAX_LOOKS {
         let view = view(&log.lock());
         let found = look(&view);
         let log = log.lock();
@@ -139,7 +139,7 @@ impl LogView {
     pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
         let at = segment_at(&self.segments, slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.aborted_behind);
-        transactions::concerning(
+        transactions::collect_aborted_txns(
             &self.home,
             &self.segments[at],
             self.segment_end(at),

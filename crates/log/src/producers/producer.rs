@@ -3,7 +3,7 @@
 use milena_records::add_sequence;
 
 use super::verification::Verification;
-use super::{Content, ProducerBatch, ProducerState, Unwritten};
+use super::{Content, ProducerAppendError, ProducerBatch, ProducerState};
 
 /// Batches of a producer that are remembered: as many as it may have in flight.
 const REMEMBERED: usize = 5;
@@ -75,28 +75,35 @@ impl Producer {
     }
 
     /// Whether `batch` is none of the last ones again.
-    pub(super) fn check_duplicate(&self, batch: &ProducerBatch) -> Result<(), Unwritten> {
+    pub(super) fn check_duplicate(&self, batch: &ProducerBatch) -> Result<(), ProducerAppendError> {
         let sequences = (batch.base_sequence, batch.last_sequence());
         let same = |written: &&Written| (written.first_sequence(), written.last_sequence) == sequences;
         if batch.epoch == self.epoch
             && batch.has_sequences()
             && let Some(written) = self.batches().iter().find(same)
         {
-            return Err(Unwritten::Duplicate { first_offset: written.first_offset(), timestamp: written.timestamp });
+            return Err(ProducerAppendError::Duplicate {
+                first_offset: written.first_offset(),
+                timestamp: written.timestamp,
+            });
         }
         Ok(())
     }
 
     /// Whether `batch`, which is no duplicate, may follow. `verification` is the one that its transaction begins with.
-    pub(super) fn judge(&self, batch: &ProducerBatch, verification: Option<&Verification>) -> Result<(), Unwritten> {
+    pub(super) fn judge(
+        &self,
+        batch: &ProducerBatch,
+        verification: Option<&Verification>,
+    ) -> Result<(), ProducerAppendError> {
         if batch.epoch < self.epoch {
-            return Err(Unwritten::InvalidProducerEpoch);
+            return Err(ProducerAppendError::InvalidProducerEpoch);
         }
         if batch.has_sequences() && !self.is_in_sequence(batch, verification) {
-            return Err(Unwritten::OutOfOrderSequence);
+            return Err(ProducerAppendError::OutOfOrderSequence);
         }
         if batch.content == Content::Plain && self.current_txn_first_offset >= 0 {
-            return Err(Unwritten::InvalidTransactionState);
+            return Err(ProducerAppendError::InvalidTransactionState);
         }
         Ok(())
     }
@@ -123,13 +130,13 @@ impl Producer {
         epoch: i16,
         coordinator_epoch: i32,
         transaction_version: i16,
-    ) -> Result<(), Unwritten> {
+    ) -> Result<(), ProducerAppendError> {
         let is_late = epoch == self.epoch && transaction_version >= 2 && self.current_txn_first_offset >= 0;
         if epoch < self.epoch || is_late {
-            return Err(Unwritten::InvalidProducerEpoch);
+            return Err(ProducerAppendError::InvalidProducerEpoch);
         }
         if coordinator_epoch < self.coordinator_epoch {
-            return Err(Unwritten::CoordinatorFenced);
+            return Err(ProducerAppendError::CoordinatorFenced);
         }
         Ok(())
     }

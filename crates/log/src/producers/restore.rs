@@ -7,7 +7,7 @@ use milena_io::{Disk, FileExt, OpenMode};
 use super::{ProducerBatch, Producers};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{Home, SNAPSHOT, segment_offset};
+use crate::names::{PartitionFiles, SNAPSHOT, segment_offset};
 use crate::scan::ScanError;
 use crate::segment::Segment;
 use crate::snapshot;
@@ -16,7 +16,7 @@ use crate::text::read_file;
 /// A log whose producers are wanted.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'l> {
-    pub(crate) home: &'l Home,
+    pub(crate) home: &'l PartitionFiles,
     pub(crate) segments: &'l [Segment],
     /// Log end offset.
     pub(crate) end: i64,
@@ -139,7 +139,7 @@ pub(crate) fn replay(
 }
 
 /// Writes the snapshot of the state at `offset`, not synced: a torn one is found out by its checksum.
-pub(crate) fn write_snapshot(home: &Home, offset: i64, producers: &Producers) -> Result<()> {
+pub(crate) fn write_snapshot(home: &PartitionFiles, offset: i64, producers: &Producers) -> Result<()> {
     let path = home.segment_file(offset, SNAPSHOT);
     let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
     if file.len().context("measuring", &path)? > 0 {
@@ -149,7 +149,7 @@ pub(crate) fn write_snapshot(home: &Home, offset: i64, producers: &Producers) ->
 }
 
 /// Removes all snapshots of a log; the directory is synced by the caller.
-pub(crate) fn remove_snapshots(home: &Home) -> Result<()> {
+pub(crate) fn remove_snapshots(home: &PartitionFiles) -> Result<()> {
     for entry in home.disk.list(&home.dir).context("listing", &home.dir)? {
         if segment_offset(&entry.name, SNAPSHOT).is_some() {
             remove(&*home.disk, &home.dir.join(&entry.name))?;

@@ -14,12 +14,12 @@ fn sent(epoch: i16, base_sequence: i32, count: i64, base_offset: i64) -> Produce
 }
 
 /// Whether a batch may follow when transactions need no verification.
-fn judged(producers: &Producers, batch: &ProducerBatch) -> Result<(), Unwritten> {
+fn judged(producers: &Producers, batch: &ProducerBatch) -> Result<(), ProducerAppendError> {
     producers.judge(batch, false, None)
 }
 
 /// Judges and writes batches one after the other, at consecutive offsets.
-fn outcomes(given: &[(i16, i32, i64)]) -> Vec<Result<i64, Unwritten>> {
+fn outcomes(given: &[(i16, i32, i64)]) -> Vec<Result<i64, ProducerAppendError>> {
     let (mut producers, mut next) = (Producers::default(), 0);
     let mut outcomes = Vec::new();
     for &(epoch, sequence, count) in given {
@@ -33,12 +33,12 @@ fn outcomes(given: &[(i16, i32, i64)]) -> Vec<Result<i64, Unwritten>> {
     outcomes
 }
 
-fn duplicate(first_offset: i64) -> Result<i64, Unwritten> {
-    Err(Unwritten::Duplicate { first_offset, timestamp: 1000 + first_offset })
+fn duplicate(first_offset: i64) -> Result<i64, ProducerAppendError> {
+    Err(ProducerAppendError::Duplicate { first_offset, timestamp: 1000 + first_offset })
 }
 
-const GAP: Result<i64, Unwritten> = Err(Unwritten::OutOfOrderSequence);
-const FENCED: Result<i64, Unwritten> = Err(Unwritten::InvalidProducerEpoch);
+const GAP: Result<i64, ProducerAppendError> = Err(ProducerAppendError::OutOfOrderSequence);
+const FENCED: Result<i64, ProducerAppendError> = Err(ProducerAppendError::InvalidProducerEpoch);
 
 #[test]
 fn an_unknown_producer_may_begin_anywhere() {
@@ -82,10 +82,13 @@ fn batches_of_the_same_append_count_before_they_are_written() {
     producers.begin_append();
     producers.apply(&sent(0, 0, 1, 0));
     producers.admit(&sent(0, 1, 1, 1));
-    assert_eq!(judged(&producers, &sent(0, 1, 1, 2)), Err(Unwritten::Duplicate { first_offset: 1, timestamp: 1001 }));
+    assert_eq!(
+        judged(&producers, &sent(0, 1, 1, 2)),
+        Err(ProducerAppendError::Duplicate { first_offset: 1, timestamp: 1001 })
+    );
     assert_eq!(judged(&producers, &sent(0, 2, 1, 2)), Ok(()));
     producers.begin_append();
-    assert_eq!(judged(&producers, &sent(0, 2, 1, 1)), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(judged(&producers, &sent(0, 2, 1, 1)), Err(ProducerAppendError::OutOfOrderSequence));
 }
 
 #[test]
@@ -106,8 +109,11 @@ fn a_snapshot_knows_the_last_batch_of_each_producer() {
     (0..3).for_each(|at| _ = producers.apply(&sent(2, at * 2, 2, i64::from(at) * 2)));
     let restored = Producers::from_states(producers.states());
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
-    assert_eq!(judged(&restored, &sent(2, 4, 2, 6)), Err(Unwritten::Duplicate { first_offset: 4, timestamp: 1004 }));
-    assert_eq!(judged(&restored, &sent(2, 2, 2, 6)), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(
+        judged(&restored, &sent(2, 4, 2, 6)),
+        Err(ProducerAppendError::Duplicate { first_offset: 4, timestamp: 1004 })
+    );
+    assert_eq!(judged(&restored, &sent(2, 2, 2, 6)), Err(ProducerAppendError::OutOfOrderSequence));
     assert_eq!(judged(&restored, &sent(2, 6, 1, 6)), Ok(()));
 }
 
@@ -161,14 +167,18 @@ fn with_version_2_a_marker_has_a_higher_epoch_and_the_same_one_only_again() {
     let mut producers = Producers::default();
     producers.apply(&in_transaction(7, 3, 0, 0));
     let judge = |producers: &Producers, epoch, version| producers.judge_marker(7, epoch, ended(1), version);
-    assert_eq!(judge(&producers, 3, 2), Err(Unwritten::InvalidProducerEpoch), "a marker of the transaction before");
-    assert_eq!(judge(&producers, 2, 0), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(
+        judge(&producers, 3, 2),
+        Err(ProducerAppendError::InvalidProducerEpoch),
+        "a marker of the transaction before"
+    );
+    assert_eq!(judge(&producers, 2, 0), Err(ProducerAppendError::InvalidProducerEpoch));
     for (epoch, version) in [(3, 0), (3, 1), (4, 0), (4, 2), (9, 2)] {
         assert_eq!(judge(&producers, epoch, version), Ok(()), "epoch {epoch}, version {version}");
     }
     producers.apply(&marker(7, 4, true, 1, 1));
     assert_eq!(judge(&producers, 4, 2), Ok(()), "again");
-    assert_eq!(judge(&producers, 3, 2), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(judge(&producers, 3, 2), Err(ProducerAppendError::InvalidProducerEpoch));
     assert_eq!(producers.judge_marker(99, 0, ended(0), 2), Ok(()), "an unknown producer");
 }
 
@@ -177,7 +187,7 @@ fn a_coordinator_is_fenced_by_its_successor() {
     let mut producers = Producers::default();
     producers.apply(&marker(7, 0, true, 5, 0));
     let judge = |coordinator_epoch| producers.judge_marker(7, 1, ended(coordinator_epoch), 2);
-    assert_eq!((judge(4), judge(5), judge(6)), (Err(Unwritten::CoordinatorFenced), Ok(()), Ok(())));
+    assert_eq!((judge(4), judge(5), judge(6)), (Err(ProducerAppendError::CoordinatorFenced), Ok(()), Ok(())));
 }
 
 #[test]
@@ -189,17 +199,17 @@ fn sequences_begin_at_zero_behind_a_marker_of_a_higher_epoch_and_go_on_behind_on
     assert_eq!(judged(&producers, &in_transaction(7, 0, 1, 2)), Ok(()));
     producers.apply(&in_transaction(7, 0, 1, 2));
     producers.apply(&marker(7, 1, true, 1, 3));
-    assert_eq!(judged(&producers, &in_transaction(7, 1, 2, 4)), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(judged(&producers, &in_transaction(7, 1, 2, 4)), Err(ProducerAppendError::OutOfOrderSequence));
     assert_eq!(judged(&producers, &in_transaction(7, 1, 0, 4)), Ok(()));
-    assert_eq!(judged(&producers, &in_transaction(7, 0, 2, 4)), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(judged(&producers, &in_transaction(7, 0, 2, 4)), Err(ProducerAppendError::InvalidProducerEpoch));
 }
 
 #[test]
 fn a_plain_batch_is_refused_while_its_producers_transaction_is_open() {
     let mut producers = Producers::default();
     producers.apply(&in_transaction(7, 0, 0, 0));
-    assert_eq!(judged(&producers, &sent(0, 1, 1, 1)), Err(Unwritten::InvalidTransactionState));
-    assert_eq!(judged(&producers, &sent(0, 3, 1, 1)), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(judged(&producers, &sent(0, 1, 1, 1)), Err(ProducerAppendError::InvalidTransactionState));
+    assert_eq!(judged(&producers, &sent(0, 3, 1, 1)), Err(ProducerAppendError::OutOfOrderSequence));
     assert_eq!(judged(&producers, &in_transaction(7, 0, 1, 1)), Ok(()));
 }
 
@@ -210,7 +220,7 @@ fn a_coordinators_batch_without_sequences_is_judged_by_its_epoch() {
         assert_eq!(judged(&producers, &in_transaction(7, 1, -1, at)), Ok(()));
         producers.apply(&in_transaction(7, 1, -1, at));
     }
-    assert_eq!(judged(&producers, &in_transaction(7, 0, -1, 2)), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(judged(&producers, &in_transaction(7, 0, -1, 2)), Err(ProducerAppendError::InvalidProducerEpoch));
     assert_eq!(producers.states().next().map(|state| (state.last_sequence, state.last_offset)), Some((-1, 1)));
 }
 
@@ -222,7 +232,7 @@ fn start(epoch: i16, base_sequence: i32) -> VerificationStart {
 fn a_transaction_begins_only_with_the_guard_of_a_verification_that_was_not_overtaken() {
     let mut producers = Producers::default();
     let first = in_transaction(7, 0, 0, 0);
-    const UNVERIFIED: Result<(), Unwritten> = Err(Unwritten::InvalidTransactionState);
+    const UNVERIFIED: Result<(), ProducerAppendError> = Err(ProducerAppendError::InvalidTransactionState);
     assert_eq!(producers.judge(&first, true, None), UNVERIFIED);
     let stale = producers.verify(&start(0, 0)).unwrap();
     assert_eq!(producers.verify(&start(0, 0)), Ok(stale), "the same verification");
@@ -236,14 +246,14 @@ fn a_transaction_begins_only_with_the_guard_of_a_verification_that_was_not_overt
     assert_eq!((producers.verify(&start(0, 1)), producers.has_open_transaction(7, 0)), (Ok(None), true));
     assert_eq!(producers.judge(&in_transaction(7, 0, 1, 2), true, None), Ok(()), "it is open");
     assert_eq!(producers.judge(&in_transaction(7, 1, 0, 2), true, None), UNVERIFIED, "not in this epoch");
-    assert_eq!(producers.judge(&sent(0, 5, 1, 2), true, None), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(producers.judge(&sent(0, 5, 1, 2), true, None), Err(ProducerAppendError::OutOfOrderSequence));
 }
 
 #[test]
 fn nothing_is_verified_for_an_epoch_that_is_over() {
     let mut producers = Producers::default();
     producers.apply(&marker(7, 2, false, 0, 0));
-    assert_eq!(producers.verify(&start(1, 0)), Err(Unwritten::InvalidProducerEpoch));
+    assert_eq!(producers.verify(&start(1, 0)), Err(ProducerAppendError::InvalidProducerEpoch));
     assert!(matches!(producers.verify(&start(2, 0)), Ok(Some(_))));
 }
 
@@ -251,21 +261,24 @@ fn nothing_is_verified_for_an_epoch_that_is_over() {
 fn no_batch_gets_in_front_of_an_earlier_one_that_is_being_verified() {
     let mut producers = Producers::default();
     let guard = producers.verify(&start(0, 3)).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 0, 4, 0), true, guard), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(producers.judge(&in_transaction(7, 0, 4, 0), true, guard), Err(ProducerAppendError::OutOfOrderSequence));
     producers.verify(&start(0, 2)).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 0, 3, 0), true, guard), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(producers.judge(&in_transaction(7, 0, 3, 0), true, guard), Err(ProducerAppendError::OutOfOrderSequence));
     assert_eq!(producers.judge(&in_transaction(7, 0, 2, 0), true, guard), Ok(()));
     producers.verify(&start(1, 9)).unwrap();
     assert_eq!(producers.judge(&in_transaction(7, 1, 9, 0), true, guard), Ok(()), "a new epoch counts anew");
     producers.expire(100, 100);
-    assert_eq!(producers.judge(&in_transaction(7, 1, 9, 0), true, guard), Err(Unwritten::InvalidTransactionState));
+    assert_eq!(
+        producers.judge(&in_transaction(7, 1, 9, 0), true, guard),
+        Err(ProducerAppendError::InvalidTransactionState)
+    );
 }
 
 #[test]
 fn an_unknown_producer_whose_epoch_rises_with_each_transaction_begins_at_zero() {
     let mut producers = Producers::default();
     let guard = producers.verify(&VerificationStart { epoch_bumps: true, ..start(0, 5) }).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 0, 5, 0), true, guard), Err(Unwritten::OutOfOrderSequence));
+    assert_eq!(producers.judge(&in_transaction(7, 0, 5, 0), true, guard), Err(ProducerAppendError::OutOfOrderSequence));
     assert_eq!(producers.judge(&in_transaction(7, 0, 0, 0), true, guard), Ok(()));
 }
 
@@ -278,5 +291,5 @@ fn open_transactions_survive_in_a_snapshot() {
     let restored = Producers::from_states(producers.states());
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
     assert_eq!((restored.first_unstable_offset(), restored.has_open_transaction(8, 0)), (Some(1), true));
-    assert_eq!(restored.judge_marker(7, 2, ended(3), 2), Err(Unwritten::CoordinatorFenced));
+    assert_eq!(restored.judge_marker(7, 2, ended(3), 2), Err(ProducerAppendError::CoordinatorFenced));
 }

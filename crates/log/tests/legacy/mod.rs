@@ -194,7 +194,7 @@ fn a_copy_has_the_same_bytes_and_truncation_removes_a_whole_wrapper() {
 struct Unlimited;
 
 impl Host for Unlimited {
-    fn go_on(&mut self, _: u64) -> bool {
+    fn should_continue(&mut self, _: u64) -> bool {
         true
     }
 

@@ -10,7 +10,7 @@ const XERIAL_HEADER: usize = 16;
 const XERIAL_VERSION: i32 = 1;
 const WRITTEN_CHUNK: usize = 32 << 10;
 /// A copy element of three bytes makes 64 at the most.
-const MOST_EXPANSION: usize = 22;
+const MAX_EXPANSION: usize = 22;
 
 fn malformed(what: &'static str) -> CompressionError {
     CompressionError::Malformed { codec: Compression::Snappy, what }
@@ -88,7 +88,7 @@ impl<'a> SnappyStream<'a> {
     fn decompress_block(&mut self, block: &[u8], output: &mut Output) -> Result<(), CompressionError> {
         let broken = malformed("block cannot be decompressed");
         let length = snap::raw::decompress_len(block).map_err(|_| broken)?;
-        if length > block.len().saturating_mul(MOST_EXPANSION) {
+        if length > block.len().saturating_mul(MAX_EXPANSION) {
             return Err(malformed("block announces more than its bytes can hold"));
         }
         if length > output.room() {

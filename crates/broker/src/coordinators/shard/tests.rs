@@ -16,7 +16,7 @@ use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommi
 use super::{Answer, Arc, CoordinatorEngine, ErrorCode, Perform, Shard, Shared};
 use crate::coordinators::alarm::Alarm;
 use crate::coordinators::load::load;
-use crate::services::Live;
+use crate::services::MetadataCache;
 use crate::test_image::{id, image, topic};
 use crate::test_partitions::{settings, topic_on};
 
@@ -33,7 +33,7 @@ impl<E: CoordinatorEngine> World<E> {
         for text in overrides {
             settings.override_flag(text).unwrap();
         }
-        let live = Arc::new(Live {
+        let live = Arc::new(MetadataCache {
             image: ArcSwap::from_pointee(image(topic("t", 1, &[&[1]])).into()),
             config: ArcSwap::from_pointee(BrokerConfig::load(&settings).unwrap()),
             voting: Default::default(),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::fetch_sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
 use crate::partition::{Isolation, TopicIdentity};
 use crate::replicas::{HostedTopic, Topics};
-use crate::request::{Call, Header, Refusal};
+use crate::request::{Call, Header, RequestError};
 use crate::request_log::LoggedRequest;
 use crate::services::Services;
 
@@ -22,10 +22,10 @@ pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 const FIRST_REPLICA_STATE_VERSION: i16 = 15;
 
 /// Most bytes of records in an answer, whatever is configured: its length prefix has 31 bits.
-const MOST_BYTES: i32 = 1 << 30;
+const MAX_BYTES: i32 = 1 << 30;
 /// Most bytes that a session, or a fetch that waits, keeps for partitions that do not exist: there is an end to those that do, and
 /// none to those that a client makes up.
-const MOST_UNKNOWN_BYTES: usize = 256 << 10;
+const MAX_UNKNOWN_BYTES: usize = 256 << 10;
 
 /// A Fetch request, independent of the bytes it came in.
 #[cfg_attr(test, derive(Default))]
@@ -104,14 +104,14 @@ type Wanted<'r> = (&'r FetchTopic<'r>, Option<&'r Arc<HostedTopic>>);
 ///
 /// # Errors
 /// When its bytes are not a Fetch request.
-pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Refusal> {
+pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, RequestError> {
     let mut request: FetchRequest<'_> = call.request()?;
     let version = call.header.version;
     let (partitions, session) =
         open_session(&mut request, version, &services.replicas.topics(), &services.fetch_sessions);
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
-    let max_bytes = request.max_bytes.min(services.config().fetch_max_bytes()).min(MOST_BYTES);
+    let max_bytes = request.max_bytes.min(services.config().fetch_max_bytes()).min(MAX_BYTES);
     let fetch = Fetch {
         version,
         node_id: services.node.id,
@@ -141,7 +141,7 @@ fn open_session(
     let named = request.topics.iter().filter(|topic| !topic.partitions.is_empty());
     let wanted = reused!(Wanted<'static>).with(named.map(|topic| (topic, find(topic))));
     let unknown: usize = wanted.iter().copied().map(unknown_bytes).sum();
-    let may_be_kept = unknown <= MOST_UNKNOWN_BYTES;
+    let may_be_kept = unknown <= MAX_UNKNOWN_BYTES;
     if !may_be_kept {
         request.max_wait_ms = 0;
     }
@@ -161,11 +161,11 @@ fn open_session(
         return full(if epoch == INITIAL_EPOCH && may_be_kept { SessionUse::Begin } else { SessionUse::None });
     }
     match sessions.resume(id, epoch, by_id, Instant::now()) {
-        Ok(partitions) if unknown > 0 && unknown + kept_unknown_bytes(&partitions) > MOST_UNKNOWN_BYTES => {
+        Ok(partitions) if unknown > 0 && unknown + kept_unknown_bytes(&partitions) > MAX_UNKNOWN_BYTES => {
             sessions.end(id);
             (Arc::default(), SessionUse::Refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
         }
-        Ok(partitions) => match go_on(&partitions, request, &wanted, by_id, topics, sessions) {
+        Ok(partitions) => match apply_incremental_fetch(&partitions, request, &wanted, by_id, topics, sessions) {
             Some(session) => (partitions, session),
             None => full(SessionUse::None),
         },
@@ -188,7 +188,7 @@ fn kept_unknown_bytes(partitions: &Mutex<FetchPartitions>) -> usize {
 
 /// Brings a session up to date with an incremental request. One that has no partitions left is over, and the request is answered
 /// without it.
-fn go_on(
+fn apply_incremental_fetch(
     partitions: &Mutex<FetchPartitions>,
     request: &FetchRequest<'_>,
     wanted: &[Wanted<'_>],

@@ -20,14 +20,14 @@ use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
 use crate::fetch_sessions::{FetchSessions, Slot};
 use crate::partition::Partition;
-use crate::request::{Call, Refusal, answer as put_answer};
+use crate::request::{Call, RequestError, answer as put_answer};
 
 /// First version in which a client that is wrong about the leader is told who it is.
 const FIRST_LEADER_VERSION: i16 = 16;
 /// Records up to this many bytes are copied: a file range of its own costs a system call.
 const COPY_UP_TO: usize = 32 << 10;
 /// Most bytes copied for one answer; beyond it, everything goes from the file.
-const MOST_COPIED: usize = 1 << 20;
+const MAX_COPIED: usize = 1 << 20;
 
 /// Puts the answer onto `out`, and notes in the session what it tells.
 ///
@@ -38,7 +38,7 @@ pub(super) fn answer(
     read: &mut Read,
     sessions: &FetchSessions,
     out: &mut Outgoing,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     if let SessionUse::Refused(error) = fetch.session {
         return refuse(fetch, 0, error, out);
     }
@@ -72,7 +72,7 @@ pub(super) fn answer(
 
 /// Answers a request whose isolation level does not exist: with an error for the whole of it, and before topics had ids with the same one for
 /// each partition that it names.
-pub(super) fn refuse_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<(), Refusal> {
+pub(super) fn refuse_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: FetchRequest<'_> = call.request()?;
     let error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0;
     let partition = |partition: &FetchPartition| PartitionData {
@@ -94,7 +94,7 @@ pub(super) fn refuse_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<()
 }
 
 /// Answers nothing but an error.
-fn refuse(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing) -> Result<(), Refusal> {
+fn refuse(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
     put(fetch, out, &FetchResponse { error_code: error.0, session_id, ..Default::default() }, [])
 }
 
@@ -158,7 +158,7 @@ impl Copied {
         let start = self.len;
         let Some(slice) = &read.slice else { return Some(start..start) };
         let end = start + slice.len;
-        if slice.len > COPY_UP_TO || end > MOST_COPIED {
+        if slice.len > COPY_UP_TO || end > MAX_COPIED {
             return None;
         }
         self.room.resize(self.room.len().max(end), 0);
@@ -244,7 +244,7 @@ fn put<'r>(
     out: &mut Outgoing,
     response: &FetchResponse<'_>,
     large: impl IntoIterator<Item = (&'r Slice, &'r Arc<Partition>)>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let header = fetch.header();
     let gaps = put_answer(&header, out, response)?;
     for (gap, (slice, partition)) in gaps.iter().zip(large) {

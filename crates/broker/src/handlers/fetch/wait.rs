@@ -10,11 +10,11 @@ use super::context::Fetch;
 use super::read::{Reach, read};
 use super::reply;
 use crate::purgatory::Waiting;
-use crate::request::Refusal;
+use crate::request::RequestError;
 use crate::services::Services;
 
 /// Answers when enough has come, at the latest after the fetch's longest wait.
-pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> Result<Reply, Refusal> {
+pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> Result<Reply, RequestError> {
     let deadline = Instant::now() + fetch.max_wait;
     let mut waiting = {
         let mut partitions = fetch.partitions.lock();
@@ -37,7 +37,7 @@ pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> R
             let its_services = Arc::clone(&services);
             let asked = services.readers.ask(move || (answer_from_disk(&fetch, &its_services, is_late), fetch));
             let answered;
-            (answered, fetch) = asked.await.ok_or(Refusal::GivenUp)?;
+            (answered, fetch) = asked.await.ok_or(RequestError::GivenUp)?;
             if let Some(answer) = answered? {
                 fetch.recycle();
                 return Ok(Reply::frame(answer));
@@ -48,7 +48,11 @@ pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> R
 }
 
 /// Not for a reactor. `None` when there is not enough, which is answered all the same if it is late.
-pub(super) fn answer_from_disk(fetch: &Fetch, services: &Services, is_late: bool) -> Result<Option<Outgoing>, Refusal> {
+pub(super) fn answer_from_disk(
+    fetch: &Fetch,
+    services: &Services,
+    is_late: bool,
+) -> Result<Option<Outgoing>, RequestError> {
     let mut read = read(fetch, Reach::Disk);
     if !is_late && !read.answers(fetch) {
         return Ok(None);

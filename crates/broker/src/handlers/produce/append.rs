@@ -1,7 +1,7 @@
 //! Appends the batches of taken-together Produce requests: their records are checked before the partition's lock is taken,
 //! then there is one write for each partition.
 
-use milena_log::{Unwritten, VerificationGuard};
+use milena_log::{ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
 
@@ -106,17 +106,17 @@ fn append_group(
 }
 
 /// Notes why a batch was not written: its producer's sequences say so. One that was written before is answered as then.
-fn leave_out(part: &mut Part, why: Unwritten) {
+fn leave_out(part: &mut Part, why: ProducerAppendError) {
     (part.base_offset, part.append_time) = match why {
-        Unwritten::Duplicate { first_offset, timestamp } => (first_offset, timestamp),
+        ProducerAppendError::Duplicate { first_offset, timestamp } => (first_offset, timestamp),
         _ => (-1, -1),
     };
     match why {
-        Unwritten::Duplicate { .. } => {}
-        Unwritten::OutOfOrderSequence => part.refuse_at_log(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER),
-        Unwritten::InvalidProducerEpoch => part.refuse_at_log(ErrorCode::INVALID_PRODUCER_EPOCH),
-        Unwritten::InvalidTransactionState => part.refuse_at_log(ErrorCode::INVALID_TXN_STATE),
-        Unwritten::CoordinatorFenced => part.refuse_at_log(ErrorCode::TRANSACTION_COORDINATOR_FENCED),
+        ProducerAppendError::Duplicate { .. } => {}
+        ProducerAppendError::OutOfOrderSequence => part.refuse_at_log(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ProducerAppendError::InvalidProducerEpoch => part.refuse_at_log(ErrorCode::INVALID_PRODUCER_EPOCH),
+        ProducerAppendError::InvalidTransactionState => part.refuse_at_log(ErrorCode::INVALID_TXN_STATE),
+        ProducerAppendError::CoordinatorFenced => part.refuse_at_log(ErrorCode::TRANSACTION_COORDINATOR_FENCED),
     }
 }
 

@@ -13,7 +13,7 @@ use super::plan::{Part, Plan, Request, Topic, TopicName};
 use super::repeats;
 use crate::partition::Partition;
 use crate::replicas::Topics;
-use crate::request::{Header, Refusal};
+use crate::request::{Header, RequestError};
 
 /// First version that may carry zstd.
 const FIRST_ZSTD_VERSION: i16 = 7;
@@ -21,13 +21,13 @@ const FIRST_ZSTD_VERSION: i16 = 7;
 pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 
 /// An error for every partition of a request, with its message.
-type RequestError = (ErrorCode, Option<&'static str>);
+type WholeRequestError = (ErrorCode, Option<&'static str>);
 
 /// Checks one request and adds it to the plan.
 ///
 /// # Errors
 /// When its bytes are not a Produce request; the connection is closed for it.
-pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<(), Refusal> {
+pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
     let (header, body_at) = Header::parse(frame)?;
     let body = ProduceRequest::decode(&mut Reader::new(&frame[body_at..]), header.version)?;
     let (first, first_topic) = (plan.parts.len(), plan.topics.len());
@@ -101,7 +101,7 @@ fn place_in(frame: &[u8], records: Option<&Records<'_>>) -> Range<usize> {
 ///
 /// # Errors
 /// An error that fails the whole request.
-fn check_parts(parts: &mut [Part], frame: &[u8], version: i16, acks: i16) -> Result<bool, RequestError> {
+fn check_parts(parts: &mut [Part], frame: &[u8], version: i16, acks: i16) -> Result<bool, WholeRequestError> {
     let (mut is_transactional, mut producer) = (false, None);
     for part in parts {
         let Some(batch) = check_part(part, frame, version, acks)?.filter(Batch::is_transactional) else { continue };
@@ -119,7 +119,7 @@ fn check_parts(parts: &mut [Part], frame: &[u8], version: i16, acks: i16) -> Res
 ///
 /// # Errors
 /// A header before that one is unreadable, or the request lacks a transactional id.
-fn check_leading_headers(parts: &[Part], frame: &[u8], has_transactional_id: bool) -> Result<(), RequestError> {
+fn check_leading_headers(parts: &[Part], frame: &[u8], has_transactional_id: bool) -> Result<(), WholeRequestError> {
     for part in parts {
         let bytes = &frame[part.batch.clone()];
         let is_transactional = match batches(bytes).next() {
@@ -151,7 +151,7 @@ fn check_part<'f>(
     frame: &'f [u8],
     version: i16,
     acks: i16,
-) -> Result<Option<Batch<'f>>, RequestError> {
+) -> Result<Option<Batch<'f>>, WholeRequestError> {
     let Some(partition) = part.partition.clone().filter(|_| part.is_good()) else { return Ok(None) };
     let bytes = &frame[part.batch.clone()];
     match sole_batch(bytes, version) {
@@ -177,7 +177,7 @@ fn check_part<'f>(
 ///
 /// # Errors
 /// The header ends before the producer's fields, or names an unknown codec in a version that checks for zstd.
-fn check_first_header(bytes: &[u8], version: i16) -> Result<(), RequestError> {
+fn check_first_header(bytes: &[u8], version: i16) -> Result<(), WholeRequestError> {
     const PRODUCER_ID_END: usize = 51;
     const BASE_SEQUENCE_END: usize = 57;
     let needed = if has_transactional_flag(bytes) { BASE_SEQUENCE_END } else { PRODUCER_ID_END };

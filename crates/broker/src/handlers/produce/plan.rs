@@ -12,7 +12,7 @@ use crate::partition::{Partition, TopicIdentity};
 use crate::request_log::LoggedRequest;
 
 /// Most parts that the room of a plan is kept for.
-const MOST_KEPT: usize = 4096;
+const MAX_KEPT: usize = 4096;
 
 /// The requests, and what becomes of each of their batches.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Plan {
 
     /// Ends it and keeps its room.
     pub(super) fn put_back(mut self) {
-        if self.parts.capacity() <= MOST_KEPT {
+        if self.parts.capacity() <= MAX_KEPT {
             self.requests.clear();
             self.topics.clear();
             self.parts.clear();
@@ -178,7 +178,7 @@ impl Part {
             self.refuse(ErrorCode::REQUEST_TIMED_OUT, None);
         }
         let Some(partition) = self.partition.as_ref().filter(|_| self.awaits > 0) else { return true };
-        match partition.acknowledges(self.awaits) {
+        match partition.commit_status(self.awaits) {
             None => return false,
             Some(Ok(())) => {}
             Some(Err(error)) => {

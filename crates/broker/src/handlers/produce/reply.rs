@@ -11,13 +11,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 use super::check::FIRST_TOPIC_ID_VERSION;
 use super::plan::{Part, Plan, Request, Topic};
 use crate::dispatch::frame;
-use crate::request::{Header, Refusal, answer as put_answer};
+use crate::request::{Header, RequestError, answer as put_answer};
 
 /// Answers one request, or stays silent for acks=0.
 ///
 /// # Errors
-/// [`Refusal::SilentFailure`] when a request that wants no answer failed: closing tells its client.
-pub(super) fn answer(request: &Request, plan: &Plan, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+/// [`RequestError::SilentFailure`] when a request that wants no answer failed: closing tells its client.
+pub(super) fn answer(request: &Request, plan: &Plan, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     if request.acks == 0 {
         silence(request, plan)?;
         replies.none();
@@ -36,16 +36,16 @@ pub(super) fn later(request: &Request, plan: &Plan) -> Reply {
     reply.unwrap_or_else(|refusal| Reply::close(refusal.to_string()))
 }
 
-fn silence(request: &Request, plan: &Plan) -> Result<(), Refusal> {
+fn silence(request: &Request, plan: &Plan) -> Result<(), RequestError> {
     let mut parts = plan.topics(request).iter().flat_map(|topic| &plan.parts[topic.parts.clone()]);
     if let Some(logged) = &request.logged {
         logged.responded(|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
     }
     let failed = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced);
-    failed.map_or(Ok(()), |part| Err(Refusal::SilentFailure(part.error.name())))
+    failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
 }
 
-fn put(request: &Request, plan: &Plan, out: &mut Outgoing) -> Result<(), Refusal> {
+fn put(request: &Request, plan: &Plan, out: &mut Outgoing) -> Result<(), RequestError> {
     let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
     let response = ProduceResponse { responses, ..Default::default() };
     let mut header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);

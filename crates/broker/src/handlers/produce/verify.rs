@@ -7,7 +7,7 @@ use milena_protocol::{ErrorCode, Str};
 use milena_records::Batch;
 
 use super::plan::{Part, Plan, Request, Topic};
-use crate::coordinators::{Begin, Coordinators, Support};
+use crate::coordinators::{Begin, Coordinators, TransactionSupportedOperation};
 
 /// First version whose clients know TRANSACTION_ABORTABLE.
 const FIRST_ABORTABLE_VERSION: i16 = 11;
@@ -29,7 +29,7 @@ pub(super) fn verify(
     let Plan { requests, topics, parts } = plan;
     for request in requests.iter().filter(|request| request.transactional_id.is_some()) {
         let support = support(request.version);
-        if !always_verify && support != Support::Implicit {
+        if !always_verify && support != TransactionSupportedOperation::Implicit {
             continue;
         }
         let topics = &topics[request.topics.clone()];
@@ -45,16 +45,16 @@ pub(super) fn verify(
     }
 }
 
-fn support(version: i16) -> Support {
+fn support(version: i16) -> TransactionSupportedOperation {
     match version {
-        FIRST_IMPLICIT_VERSION.. => Support::Implicit,
-        FIRST_ABORTABLE_VERSION.. => Support::Abortable,
-        _ => Support::Plain,
+        FIRST_IMPLICIT_VERSION.. => TransactionSupportedOperation::Implicit,
+        FIRST_ABORTABLE_VERSION.. => TransactionSupportedOperation::Abortable,
+        _ => TransactionSupportedOperation::Plain,
     }
 }
 
 /// The producer of a batch whose transaction is not known to be open in the partition.
-fn begin(part: &mut Part, batch: &[u8], support: Support, now_ms: i64) -> Option<Producer> {
+fn begin(part: &mut Part, batch: &[u8], support: TransactionSupportedOperation, now_ms: i64) -> Option<Producer> {
     let partition = part.partition.as_ref().filter(|_| part.is_good())?;
     // What no producer sends belongs to no transaction, whatever it says.
     let batch = Batch::parse(batch).ok().filter(|batch| batch.is_transactional() && batch.producer_id() >= 0)?;
@@ -63,7 +63,7 @@ fn begin(part: &mut Part, batch: &[u8], support: Support, now_ms: i64) -> Option
         producer_id: producer.id,
         epoch: producer.epoch,
         base_sequence: batch.base_sequence(),
-        epoch_bumps: support == Support::Implicit,
+        epoch_bumps: support == TransactionSupportedOperation::Implicit,
         now_ms,
     };
     match partition.begin_verification(&start) {
@@ -84,7 +84,7 @@ fn ask(
     topics: &[Topic],
     begun: &[(usize, Producer)],
     parts: &mut [Part],
-    support: Support,
+    support: TransactionSupportedOperation,
     coordinators: &Coordinators,
 ) {
     let (Some(id), Some((_, producer))) = (request.transactional_id.as_deref(), begun.first()) else { return };

@@ -70,7 +70,7 @@ fn append(partition: &Arc<Partition>) -> i64 {
 /// Waits for the outcome of what was appended below `end`.
 fn outcome(partition: &Partition, end: i64) -> Result<(), ErrorCode> {
     loop {
-        match partition.acknowledges(end) {
+        match partition.commit_status(end) {
             Some(outcome) => return outcome,
             None => std::thread::yield_now(),
         }
@@ -87,7 +87,7 @@ fn what_is_appended_while_a_sync_runs_is_made_durable_by_one_more() {
     world.until_held(1);
     let ends: Vec<i64> = (0..15).map(|_| append(&partition)).collect();
     let last = ends[14];
-    assert_eq!((partition.acknowledges(first), partition.acknowledges(last)), (None, None));
+    assert_eq!((partition.commit_status(first), partition.commit_status(last)), (None, None));
     assert_eq!(partition.high_watermark(), 0, "consumers wait too, as in Kafka");
     world.disk.release(StepKind::Sync);
     assert_eq!(outcome(&partition, last), Ok(()));
@@ -100,11 +100,11 @@ fn the_append_that_reaches_flush_messages_waits_and_those_before_it_do_not() {
     let partition = world.partition(0, &[("flush.messages", "3")]);
     world.disk.hold(StepKind::Sync);
     let ends: Vec<i64> = (0..2).map(|_| append(&partition)).collect();
-    assert!(ends.iter().all(|&end| partition.acknowledges(end) == Some(Ok(()))));
+    assert!(ends.iter().all(|&end| partition.commit_status(end) == Some(Ok(()))));
     let third = append(&partition);
-    assert_eq!((partition.acknowledges(third), partition.high_watermark()), (None, 2));
+    assert_eq!((partition.commit_status(third), partition.high_watermark()), (None, 2));
     let fourth = append(&partition);
-    assert_eq!(partition.acknowledges(fourth), None, "it comes behind the third");
+    assert_eq!(partition.commit_status(fourth), None, "it comes behind the third");
     world.disk.release(StepKind::Sync);
     assert_eq!(outcome(&partition, fourth), Ok(()));
     world.flusher.stop();
@@ -121,7 +121,7 @@ fn partitions_wait_for_their_own_syncs_only() {
     let held = append(&slow);
     world.until_held(1);
     let free = append(&plain);
-    assert_eq!((slow.acknowledges(held), plain.acknowledges(free)), (None, Some(Ok(()))));
+    assert_eq!((slow.commit_status(held), plain.commit_status(free)), (None, Some(Ok(()))));
     world.disk.release(StepKind::Sync);
     assert_eq!(outcome(&slow, held), Ok(()));
 }
@@ -137,8 +137,8 @@ fn a_failed_sync_acknowledges_nothing_and_ends_all_writes() {
     let lost = append(&partition);
     assert_eq!(outcome(&partition, lost), Err(ErrorCode::KAFKA_STORAGE_ERROR));
     assert!(partition.append_as_leader(&mut [&mut batch(1, 10)], &[], 0).is_err());
-    assert_eq!((partition.high_watermark(), partition.acknowledges(acknowledged)), (1, Some(Ok(()))));
-    assert_eq!(partition.acknowledges(lost), Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)), "it stays so");
+    assert_eq!((partition.high_watermark(), partition.commit_status(acknowledged)), (1, Some(Ok(()))));
+    assert_eq!(partition.commit_status(lost), Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)), "it stays so");
 }
 
 #[test]
@@ -149,13 +149,13 @@ fn new_settings_hold_from_the_next_append_on() {
     partition.set_settings(settings(&[("flush.messages", "2")]));
     world.disk.hold(StepKind::Sync);
     let end = append(&partition);
-    assert_eq!(partition.acknowledges(end), None, "two records are not durable");
+    assert_eq!(partition.commit_status(end), None, "two records are not durable");
     world.disk.release(StepKind::Sync);
     assert_eq!(outcome(&partition, end), Ok(()));
     partition.set_settings(settings(&[]));
     world.disk.hold(StepKind::Sync);
     let end = append(&partition);
-    assert_eq!(partition.acknowledges(end), Some(Ok(())));
+    assert_eq!(partition.commit_status(end), Some(Ok(())));
     world.disk.release(StepKind::Sync);
 }
 
@@ -203,7 +203,7 @@ fn a_roll_is_flushed_without_anyone_waiting() {
     for _ in 0..2 {
         let mut large = batch(1, 700_000);
         let end = partition.append_as_leader(&mut [&mut large], &[], 0).unwrap().last_offset + 1;
-        assert_eq!(partition.acknowledges(end), Some(Ok(())));
+        assert_eq!(partition.commit_status(end), Some(Ok(())));
     }
     world.until_held(1);
     assert_eq!(partition.log().recovery_point(), 0);
@@ -242,7 +242,7 @@ fn a_partition_that_goes_during_a_flush_answers_at_once_and_is_no_failure() {
     world.until_held(1);
     partition.retire();
     partition.log().rename_for_deletion(7).unwrap();
-    assert_eq!(partition.acknowledges(end), Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
+    assert_eq!(partition.commit_status(end), Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
     world.disk.release(StepKind::Sync);
     world.flusher.stop();
     assert!(!partition.flushes.failed.load(Ordering::Relaxed));
@@ -260,7 +260,7 @@ fn a_stop_does_the_flushes_that_are_queued() {
         world.disk.release(StepKind::Sync);
         stopped.join().unwrap();
     });
-    assert!(partitions.iter().zip(ends).all(|(partition, end)| partition.acknowledges(end) == Some(Ok(()))));
+    assert!(partitions.iter().zip(ends).all(|(partition, end)| partition.commit_status(end) == Some(Ok(()))));
 }
 
 /// Appends to two partitions from four threads until power fails, and looks for what was acknowledged.
@@ -361,7 +361,7 @@ fn a_flush_that_finds_no_descriptor_is_retried() {
         world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on, path_contains: path.into(), times: 3 });
         let end = append(&partition);
         let deadline = std::time::Instant::now() + Duration::from_secs(60);
-        while partition.acknowledges(end).is_none() {
+        while partition.commit_status(end).is_none() {
             assert!(std::time::Instant::now() < deadline, "{on:?}: the flush is not retried");
             world.flusher.retry();
             std::thread::yield_now();
@@ -369,7 +369,7 @@ fn a_flush_that_finds_no_descriptor_is_retried() {
         let tries =
             world.disk.trace().into_iter().filter(|step| step.contains(&format!("{on:?} ")) && step.contains(path));
         assert!(tries.count() > 3, "{on:?}");
-        assert_eq!((partition.acknowledges(end), partition.log().flushed_to()), (Some(Ok(())), end), "{on:?}");
+        assert_eq!((partition.commit_status(end), partition.log().flushed_to()), (Some(Ok(())), end), "{on:?}");
         assert_eq!(outcome(&partition, append(&partition)), Ok(()));
     }
 }

@@ -33,7 +33,7 @@ impl Node {
     /// Starts on a disk; the metadata has partition 0 in the directory with this id.
     fn start(disk: &SimDisk, directory: Uuid) -> Self {
         let storage = lock(disk, &[]).unwrap();
-        storage.look().unwrap();
+        storage.scan_log_dirs().unwrap();
         storage.take_clean_markers();
         let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(1) });
         let directories = [directory, id(102), id(103)];

@@ -2,7 +2,7 @@
 //! stays; the others serve on; nothing acknowledged is lost.
 
 use super::*;
-use crate::retention::delete_old_segments_or_tell;
+use crate::retention::delete_old_segments_or_log;
 
 /// What is done, most of it to the partition in `/b`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,7 @@ fn perform(deed: Deed, node: &Node) {
         Deed::Flush => partition.flush_now(),
         Deed::Retention => {
             let _ = partition.change_log_start(|log| log.set_log_start_offset(3));
-            delete_old_segments_or_tell(&partition, storage);
+            delete_old_segments_or_log(&partition, storage);
         }
         Deed::DelayedDeletion => storage.delete_due(),
         Deed::Checkpoints => {

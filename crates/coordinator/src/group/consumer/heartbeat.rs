@@ -31,7 +31,7 @@ pub(super) const LEAVE_FOR_NOW: i32 = -2;
 const LONGEST_MESSAGE: usize = 4096;
 
 /// Longest client id, bytes: one that is not UTF-8 gets longer when it is read.
-const MOST_CLIENT_ID_BYTES: usize = i16::MAX as usize;
+const MAX_CLIENT_ID_BYTES: usize = i16::MAX as usize;
 
 /// Why a heartbeat is refused, in a code and in words.
 pub(super) type Refusal = (ErrorCode, String);
@@ -73,7 +73,12 @@ impl Groups {
     }
 
     /// The records of a heartbeat are committed, or are not.
-    pub(in crate::group) fn beaten(&mut self, beat: Beat, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
+    pub(in crate::group) fn complete_heartbeat(
+        &mut self,
+        beat: Beat,
+        outcome: Result<(), ErrorCode>,
+        cx: &mut GroupCx<'_, '_>,
+    ) {
         match outcome {
             Ok(()) => {
                 cx.reply(beat.ticket, Reply::ConsumerHeartbeat(beat.response));
@@ -198,7 +203,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
     let request = &heartbeat.request;
     let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     let is_blank = |text: &Option<Str<'_>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
-    if heartbeat.client_id.len() > MOST_CLIENT_ID_BYTES {
+    if heartbeat.client_id.len() > MAX_CLIENT_ID_BYTES {
         return invalid("ClientId is longer than a record can say.");
     }
     if heartbeat.requires_member_id && request.member_id.trim().is_empty() {
