@@ -4,6 +4,7 @@
 
 mod checks;
 mod getters;
+mod layers;
 pub mod listeners;
 
 use std::collections::BTreeMap;
@@ -131,39 +132,6 @@ impl BrokerConfig {
         }
         let layers = Layers { effective: statics.clone(), statics, dynamic: DynamicConfig::default() };
         Self::assemble(layers, values, !settings.has_file()).map_err(|error| vec![located(error)])
-    }
-
-    /// The configuration with other dynamic values. A value that is invalid, or whose key cannot be set dynamically, was written by
-    /// another version: it has no effect, and its error is returned.
-    pub fn with_dynamic(&self, mut dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
-        let mut ignored = dynamic::remove_invalid(&mut dynamic.default, false);
-        ignored.extend(dynamic::remove_invalid(&mut dynamic.broker, true));
-        match self.try_with_dynamic(dynamic) {
-            Ok(config) => (config, ignored),
-            Err(error) => {
-                ignored.push(error);
-                (self.clone(), ignored)
-            }
-        }
-    }
-
-    /// The configuration with other dynamic values, all of which are valid.
-    pub(crate) fn try_with_dynamic(&self, dynamic: DynamicConfig) -> Result<Self, ConfigError> {
-        let written = dynamic::overlay(&dynamic.default, &dynamic.broker);
-        let (resolved, errors) = dynamic::resolve(&written, &dynamic::overlay(&self.statics, &written));
-        let effective = dynamic::overlay(&self.statics, &resolved);
-        let (values, parse_errors) = parse_values(&effective);
-        if let Some((_, error)) = errors.into_iter().next() {
-            return Err(error);
-        }
-        if let Some(error) = parse_errors.into_iter().next() {
-            return Err(error);
-        }
-        let layers = Layers { statics: self.statics.clone(), dynamic, effective };
-        Self::assemble(layers, values, self.own_start).map_err(|error| match written.get(error.name()) {
-            Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
-            _ => error,
-        })
     }
 
     fn assemble(layers: Layers, values: BTreeMap<&'static str, Value>, own_start: bool) -> Result<Self, ConfigError> {

@@ -1,13 +1,15 @@
 //! `config.providers` (KIP-421): references of the form `${provider:[path:]key}` in values, resolved by the equivalents of
 //! Kafka's file, directory and environment providers. A reference that no provider resolves stays as written, as in Kafka.
 
-use std::collections::{HashMap, HashSet};
+mod files;
+
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use regex_lite::Regex;
 
+use self::files::Files;
 use crate::Overrides;
 use crate::error::ConfigError;
 use crate::properties;
@@ -45,7 +47,8 @@ pub fn resolve_all(settings: &mut Vec<(String, String)>) -> Result<(), ConfigErr
 /// The providers of one configuration, by name. Each properties file is read once.
 #[derive(Debug)]
 pub struct Providers {
-    providers: HashMap<String, Provider>,
+    providers: BTreeMap<String, Provider>,
+    files: Files,
 }
 
 /// A value after its references were replaced. Not `Debug`, since it may be a secret.
@@ -60,22 +63,35 @@ impl Providers {
     /// The providers that `settings` configure. A listed name without a class is no provider.
     ///
     /// # Errors
-    /// A class that Kafka does not ship, or an invalid parameter.
+    /// An invalid parameter.
     pub fn new(settings: &Overrides) -> Result<Self, ConfigError> {
-        let mut providers = HashMap::new();
+        let mut providers = BTreeMap::new();
         for name in settings.get(PROVIDERS).map(|names| parse_list(names)).unwrap_or_default() {
             if let Some(provider) = Provider::new(&name, settings)? {
                 providers.insert(name, provider);
             }
         }
-        Ok(Self { providers })
+        Ok(Self { providers, files: Files::default() })
+    }
+
+    /// As [`Self::new`], for values that a client sets.
+    pub(crate) fn for_dynamic_values(settings: &Overrides) -> Result<Self, ConfigError> {
+        Ok(Self { files: Files::stored_only(), ..Self::new(settings)? })
+    }
+
+    /// For each provider whose class Kafka does not ship, the error that a reference to it gives.
+    pub(crate) fn unavailable(&self) -> impl Iterator<Item = &ConfigError> {
+        self.providers.values().filter_map(|provider| match provider {
+            Provider::Unavailable(error) => Some(error),
+            _ => None,
+        })
     }
 
     /// Replaces the references in `text`, the value of the setting `name`. Replacements are not scanned again.
     ///
     /// # Errors
-    /// A file that cannot be read, a path given to the environment provider, or a result that is too long. No error
-    /// contains a resolved value.
+    /// A provider that is not available, a file that cannot be read, a path given to the environment provider, or a result
+    /// that is too long. No error contains a resolved value.
     pub fn resolve(&mut self, name: &str, text: &str) -> Result<Resolved, ConfigError> {
         let mut resolved = Resolved { value: String::new(), has_unresolved: false };
         let mut rest = text;
@@ -99,18 +115,20 @@ impl Providers {
     fn look_up(&mut self, reference: &str) -> Result<Option<String>, String> {
         let Some((provider, rest)) = reference.split_once(':') else { return Ok(None) };
         let (path, key) = rest.split_once(':').unwrap_or(("", rest));
-        self.providers.get_mut(provider).map_or(Ok(None), |provider| provider.get(path, key))
+        self.providers.get_mut(provider).map_or(Ok(None), |provider| provider.get(&mut self.files, path, key))
     }
 }
 
 #[derive(Debug)]
 enum Provider {
     /// `key` of the properties file `path`.
-    File { allowed: AllowedPaths, read: HashMap<PathBuf, Overrides> },
+    File { allowed: AllowedPaths },
     /// The content of the file `key` in the directory `path`.
     Directory { allowed: AllowedPaths },
     /// The environment variable `key`.
     Environment { allowlist: Option<Regex> },
+    /// A class that Kafka does not ship.
+    Unavailable(ConfigError),
 }
 
 impl Provider {
@@ -128,7 +146,7 @@ impl Provider {
             anchored.map_err(|error| ConfigError::invalid(key, pattern, error.to_string()))
         };
         Ok(Some(match java_trim(class).strip_prefix(PACKAGE) {
-            Some("FileConfigProvider") => Self::File { allowed: allowed()?, read: HashMap::new() },
+            Some("FileConfigProvider") => Self::File { allowed: allowed()? },
             Some("DirectoryConfigProvider") => Self::Directory { allowed: allowed()? },
             Some("EnvVarConfigProvider") => {
                 Self::Environment { allowlist: parameter("allowlist.pattern").map(allowlist).transpose()? }
@@ -139,26 +157,24 @@ impl Provider {
                      FileConfigProvider, DirectoryConfigProvider and EnvVarConfigProvider in {}",
                     PACKAGE.trim_end_matches('.')
                 );
-                return Err(ConfigError::invalid(&class_key, class, reason));
+                Self::Unavailable(ConfigError::invalid(&class_key, class, reason))
             }
         }))
     }
 
-    fn get(&mut self, path: &str, key: &str) -> Result<Option<String>, String> {
+    fn get(&self, files: &mut Files, path: &str, key: &str) -> Result<Option<String>, String> {
         match self {
-            Self::File { allowed, read } => {
+            Self::Unavailable(error) => Err(error.to_string()),
+            Self::File { allowed } => {
                 let Some(file) = allowed.check(path) else { return Ok(None) };
-                if !read.contains_key(&file) {
-                    let failed = |error| format!("Could not read properties from file {path}: {error}");
-                    read.insert(file.clone(), read_properties(&file).map_err(failed)?);
-                }
-                Ok(read[&file].get(key).cloned())
+                let failed = |error| format!("Could not read properties from file {path}: {error}");
+                Ok(files.properties(&file).map_err(failed)?.get(key).cloned())
             }
             Self::Directory { allowed } => {
                 let file = allowed.check(path).filter(|_| !key.contains('/')).map(|directory| directory.join(key));
                 let Some(file) = file.filter(|file| file.is_file()) else { return Ok(None) };
                 let failed = |error| format!("Could not read file {} for property {key}: {error}", file.display());
-                properties::read_text(&file).map(Some).map_err(failed)
+                files.text(&file).map(Some).map_err(failed)
             }
             Self::Environment { .. } if !path.is_empty() => {
                 Err(format!("Path is not supported for EnvVarConfigProvider, invalid value '{path}'"))
@@ -170,14 +186,6 @@ impl Provider {
             }
         }
     }
-}
-
-/// Only regular files are read: opening a pipe could block the thread that applies a dynamic change.
-fn read_properties(file: &Path) -> io::Result<Overrides> {
-    if !fs::metadata(file)?.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    Ok(properties::read(file)?.into_iter().map(|property| (property.name, property.value)).collect())
 }
 
 /// The parameter `allowed.paths`, with links resolved; `None` allows every path.

@@ -138,8 +138,17 @@ impl Settings {
         Ok(())
     }
 
-    /// Adds the `KAFKA_*` variables among `variables`.
+    /// Adds the `KAFKA_*` variables among `variables`, with their values as they are.
     pub fn environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
+        for (variable, value) in variables {
+            if let Some(name) = environment::configuration_name(&variable) {
+                self.set(name, value, Origin::Environment { variable });
+            }
+        }
+    }
+
+    /// Adds the `KAFKA_*` variables among `variables` as the apache/kafka image reads them: as lines of a properties file.
+    pub fn image_environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
         for (variable, value) in variables {
             let Some(name) = environment::configuration_name(&variable) else { continue };
             let (value, further) = environment::parse_value(&value);

@@ -125,7 +125,36 @@ fn dynamic_values_are_resolved_without_revealing_text() {
         assert!(error.contains(&secret) && !error.contains("hunter2"), "{error}");
     }
     node.alter_broker(&format!("ssl.provider={secret};listener.name.x.broker.rack={secret}")).unwrap();
+    node.alter_broker(&format!("max.connections.per.ip.overrides={secret}:1")).unwrap();
     assert!(node.config.effective().values().all(|value| !value.contains("hunter2")));
+
+    // Some files of /proc block their reader.
+    assert!(node.alter_broker("log.roll.ms=${f:/proc/self/status:Pid}").is_err());
+}
+
+#[test]
+fn a_static_provider_that_is_not_available_does_not_block_dynamic_references() {
+    let mut settings = Settings::new();
+    settings.file(Path::new("f"), &format!("{STATICS}\nconfig.providers=v,e\nconfig.providers.v.class=Vault")).unwrap();
+    let mut node = Node { config: BrokerConfig::load(&settings).unwrap(), resources: HashMap::new() };
+    node.alter_broker("config.providers.e.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider").unwrap();
+}
+
+#[test]
+fn a_stored_key_that_breaks_a_rule_is_dropped_alone() {
+    let overrides = |pairs: &[(&str, &str)]| pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
+    for broken in [
+        &[("cordoned.log.dirs", "/gone")][..],
+        &[("max.connections.per.ip", "0"), ("max.connections.per.ip.overrides", "${e:GONE}")],
+        // The error of this one names log.cleaner.dedupe.buffer.size.
+        &[("log.cleaner.threads", "1000")],
+    ] {
+        let default: Overrides = overrides(&[("compression.type", "lz4"), ("log.retention.ms", "-1")]);
+        let stored = DynamicConfig { broker: overrides(broken), default: default.clone() };
+        let (config, ignored) = Node::new().config.with_dynamic(stored);
+        assert_eq!(*config.dynamic(), DynamicConfig { broker: Overrides::new(), default }, "{broken:?}");
+        assert_eq!((config.log_retention_ms(), ignored.len()), (-1, broken.len()));
+    }
 }
 
 #[test]

@@ -78,10 +78,19 @@ fn an_unresolved_reference_is_a_warning_and_an_invalid_value_is_not_quoted() {
 }
 
 #[test]
-fn variables_are_read_as_lines_of_a_properties_file() {
+fn a_provider_that_is_not_available_is_a_warning_until_a_value_refers_to_it() {
+    let declared = "config.providers=v\nconfig.providers.v.class=com.example.Vault";
+    let unused = warnings(settings(declared));
+    assert!(matches!(&unused[..], [only] if only.contains("com.example.Vault")), "{unused:?}");
+    let errors = BrokerConfig::load(&settings(&format!("{declared}\nbroker.rack=${{v:rack}}"))).unwrap_err();
+    assert_eq!(errors[0].error.name(), "broker.rack");
+}
+
+#[test]
+fn variables_of_the_image_are_read_as_lines_of_a_properties_file() {
     let read = |value: &str| {
         let mut settings = Settings::new();
-        settings.environment([("KAFKA_BROKER_RACK".to_owned(), value.to_owned())]);
+        settings.image_environment([("KAFKA_BROKER_RACK".to_owned(), value.to_owned())]);
         let all: Vec<_> = settings.iter().map(|(_, setting)| setting.value.clone()).collect();
         (all.join("|"), settings.warnings().len())
     };

@@ -23,9 +23,10 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use milena_client::admin::TopicPartition;
 use milena_client::{Client, Error, Topic};
+use milena_config::providers::is_provider_setting;
 use serde_json::json;
 
-use crate::connect::Properties;
+use crate::connect::{Connection, Properties};
 use crate::failure;
 use crate::failure::{Missing, usage};
 use crate::output::{Output, Table, print_error};
@@ -107,14 +108,17 @@ fn producer_properties(given: &[String], compression: &Option<String>, acks: &Op
     Ok(properties)
 }
 
-/// Refuses settings that are neither a client's nor what `set` takes.
+/// Refuses those of `properties` that are neither a client's, nor a config provider's, nor what `set` takes. The values are
+/// taken from `connection`, where references are resolved.
 fn check_known(
+    connection: &Connection,
     properties: &Properties,
     what: &str,
     mut set: impl FnMut(&str, &str) -> Result<bool, Error>,
 ) -> Result<()> {
     let mut client = Client::builder();
-    for (key, value) in properties {
+    let is_checked = |key: &str| !is_provider_setting(key) && properties.iter().any(|(given, _)| given == key);
+    for (key, value) in connection.properties().filter(|(key, _)| is_checked(key)) {
         if !client.property(key, value)? && !set(key, value)? {
             return Err(usage!("--property {key}: is no setting of {what}"));
         }

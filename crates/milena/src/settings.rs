@@ -9,6 +9,9 @@ use milena_config::{BrokerConfig, Settings, properties};
 use crate::failure::Several;
 use crate::output::{escape, print_error};
 
+/// The variable that the image's entry point sets to 1.
+const IN_IMAGE: &str = "MILENA_IN_IMAGE";
+
 /// Where the configuration comes from. Flags win over the environment, the environment over the file.
 #[derive(clap::Args)]
 #[group(skip)]
@@ -62,7 +65,11 @@ impl Arguments {
             settings.file(path, &text)?;
         }
         let text = |text: OsString| properties::utf8_or_latin1(text.as_encoded_bytes()).into_owned();
-        settings.environment(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
+        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        match std::env::var_os(IN_IMAGE).is_some_and(|value| value == "1") {
+            true => settings.image_environment(variables),
+            false => settings.environment(variables),
+        }
         if let Some(dir) = &self.data_dir {
             settings.data_dir_flag(dir);
         }

@@ -71,12 +71,13 @@ fn keep_watch() -> watch::Receiver<Option<Signal>> {
     told
 }
 
-/// The mask of ignored signals, with bit 0 for signal 1; empty without `/proc`. `sigaction` would need `unsafe`.
-fn ignored_signals() -> u128 {
+/// Whether SIGHUP is ignored; false without `/proc`. `sigaction` would need `unsafe`.
+fn ignores_hang_up() -> bool {
     let status = std::fs::read("/proc/self/status").unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    // Bit 0 is signal 1.
+    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
 
 /// Signals that do not end the program by themselves any more.
@@ -86,8 +87,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From now on, none of these is missed. A signal that the process was started to ignore stays ignored, as `nohup` and a
-    /// shell's background jobs expect.
+    /// From now on, none of these is missed. An ignored SIGHUP stays ignored, as `nohup` expects. An ignored SIGINT does not:
+    /// a shell starts background jobs that way, and scripts stop them with `kill -INT`.
     ///
     /// # Errors
     /// When no descriptors are left.
@@ -97,8 +98,7 @@ impl Signals {
             let _inside = runtime.enter();
             Ok((signal, unix::signal(SignalKind::from_raw(signal as i32))?))
         };
-        let ignored = ignored_signals();
-        let handled = signals.iter().filter(|&&signal| ignored & (1 << (signal as u8 - 1)) == 0);
+        let handled = signals.iter().filter(|&&signal| signal != Signal::HangUp || !ignores_hang_up());
         let streams = handled.map(listen).collect::<io::Result<_>>()?;
         Ok(Self { runtime, streams })
     }

@@ -223,6 +223,16 @@ async fn values_that_the_apache_image_accepts_start_a_broker() {
 }
 
 #[test]
+fn outside_the_image_a_variable_keeps_its_backslashes_and_line_breaks() {
+    let image = Image::new();
+    let data = image.path("a\\tb\nc");
+    let mut command = image.command(env!("CARGO_BIN_EXE_milena"));
+    let running = Running::start(command.args(["start", "--listen", "localhost:0"]).env("KAFKA_LOG_DIRS", &data));
+    assert!(running.is_ready(), "{:?}", running.lines);
+    assert!(data.join("meta.properties").exists());
+}
+
+#[test]
 fn a_read_only_mounted_file_in_latin1_keeps_its_voters() {
     let image = Image::new();
     let defaults = fs::read_to_string(image.path("etc/kafka/docker/server.properties")).unwrap();
@@ -247,12 +257,7 @@ fn a_controller_alone_is_refused_an_address_for_clients() {
 
 /// A broker with the topic `t`.
 fn broker() -> Server {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&[
-        "env",
-        "--default-signal=INT",
-        "-u",
-        "MILENA_LOG",
-    ]);
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&["env", "-u", "MILENA_LOG"]);
     let server = options.set("offsets.topic.num.partitions", "1").set("log.retention.ms", "-1").start().unwrap();
     let topics = json!([{"name": "t", "numPartitions": 1, "replicationFactor": 1}]);
     ask(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}), "/topics/0");

@@ -234,30 +234,34 @@ mod tests {
     }
 
     /// Whether the first of these listeners on one port accepts IPv4 and IPv6, and the address that it reports.
-    fn families(hosts: &[&str], port: u16) -> (bool, bool, SocketAddr) {
+    fn families(hosts: &[&str], port: u16) -> Result<(bool, bool, SocketAddr), NetError> {
         let listener = |host: &&str| ListenerConfig { name: (*host).into(), host: (*host).to_owned(), port };
         let config = NetConfig { listeners: hosts.iter().map(listener).collect(), ..NetConfig::default() };
-        let bound = Server::bind(config).unwrap();
+        let bound = Server::bind(config)?;
         let Listener { socket, address, .. } = &bound.listeners[0];
         let local = socket.local_addr().unwrap();
-        (local.is_ipv4() || !SockRef::from(socket).only_v6().unwrap(), local.is_ipv6(), *address)
+        Ok((local.is_ipv4() || !SockRef::from(socket).only_v6().unwrap(), local.is_ipv6(), *address))
     }
 
     #[test]
     fn every_wildcard_accepts_both_address_families() {
         let has_ipv6 = TcpListener::bind("[::]:0").is_ok();
         for host in ["", "0.0.0.0", "::", "0:0:0:0:0:0:0:0"] {
-            let (ipv4, ipv6, address) = families(&[host], 0);
+            let (ipv4, ipv6, address) = families(&[host], 0).unwrap();
             assert_eq!((ipv4, ipv6), (true, has_ipv6), "{host}");
             assert_eq!(address.is_ipv6(), has_ipv6 && host != "0.0.0.0", "{host}");
         }
-        assert!(matches!(families(&["::ffff:127.0.0.1"], 0), (true, false, _)));
+        assert!(matches!(families(&["::ffff:127.0.0.1"], 0), Ok((true, false, _))));
     }
 
     #[test]
     fn an_ipv4_and_an_ipv6_wildcard_share_a_port() {
-        let (_, has_ipv6, free) = families(&[""], 0);
-        let hosts = &["0.0.0.0", "::"][..=usize::from(has_ipv6)];
-        assert!(matches!(families(hosts, free.port()), (true, false, _)));
+        let attempt = |_| {
+            let (_, has_ipv6, free) = families(&[""], 0).unwrap();
+            families(&["0.0.0.0", "::"][..=usize::from(has_ipv6)], free.port())
+        };
+        // Another process may take the port while it is free.
+        let outcome = (0..20).map(attempt).find(|outcome| !matches!(outcome, Err(NetError::AddressInUse { .. })));
+        assert!(matches!(outcome, Some(Ok((true, false, _)))), "{outcome:?}");
     }
 }

@@ -7,6 +7,7 @@ use crate::definition::ConfigType;
 use crate::effect;
 use crate::error::ConfigError;
 use crate::providers::{Providers, is_provider_setting};
+use crate::validator::Validator;
 
 /// Resolves and validates `values` with the providers that `settings` configure. Returns the valid entries, and the name and
 /// error of each other one. An error shows the reference, not the value that it resolved to.
@@ -15,8 +16,11 @@ pub(crate) fn resolve(values: &Overrides, settings: &Overrides) -> (Overrides, V
     let mut resolve_one = |name: &str, written: &String| {
         let mut value = written.clone();
         if is_provider_setting(name) || (written.contains("${") && takes_references(name)) {
-            let providers = providers.get_or_insert_with(|| Providers::new(settings));
+            let providers = providers.get_or_insert_with(|| Providers::for_dynamic_values(settings));
             let providers = providers.as_mut().map_err(|error| error.clone())?;
+            if let Some(error) = providers.unavailable().find(|error| error.name() == name) {
+                return Err(error.clone());
+            }
             if takes_references(name) {
                 value = providers.resolve(name, written)?.value;
             }
@@ -37,13 +41,18 @@ pub(crate) fn resolve(values: &Overrides, settings: &Overrides) -> (Overrides, V
     (valid, errors)
 }
 
-/// Text that the node does not act on stays unresolved. Otherwise any client could read the node's files and environment by
-/// setting such a key and describing it.
+/// Only numbers, booleans and choices from a fixed set are resolved. With free text, any client could read the node's files and
+/// environment by setting such a key and describing it.
 fn takes_references(name: &str) -> bool {
     definition_of(name).is_some_and(|definition| match definition.kind {
         ConfigType::Boolean | ConfigType::Int | ConfigType::Short | ConfigType::Long | ConfigType::Double => true,
         ConfigType::String | ConfigType::List | ConfigType::Class | ConfigType::Password => {
-            definition.name == name && !is_provider_setting(name) && effect::follows_changes(definition)
+            let is_choice = match &definition.validator {
+                Validator::OneOf(_) | Validator::OneOfAnyCase(_) => true,
+                Validator::List { of, .. } => !of.is_empty(),
+                _ => false,
+            };
+            is_choice && definition.name == name && effect::follows_changes(definition)
         }
     })
 }

@@ -4,6 +4,7 @@ use std::os::unix::fs::symlink;
 
 use tempfile::TempDir;
 
+use super::files::{MAX_FILES, MAX_TOTAL_BYTES};
 use super::*;
 
 /// Set by cargo for the test process.
@@ -80,7 +81,31 @@ fn the_environment_provider_reads_the_variables_that_its_pattern_matches() {
 }
 
 #[test]
-fn a_class_that_kafka_does_not_ship_is_an_error() {
-    let error = resolve("Vault", None, "").unwrap_err();
+fn a_class_that_kafka_does_not_ship_is_an_error_only_in_a_reference() {
+    assert_unresolved("Vault", None, "plain ${q:key}");
+    let error = resolve("Vault", None, "${p:key}").unwrap_err();
     assert!(error.contains("config.providers.p.class: Could not load config provider class"), "{error}");
+}
+
+#[test]
+fn a_file_is_read_once_however_its_path_is_written() {
+    let root = TempDir::new().unwrap();
+    let mut files = Files::default();
+    for (slashes, content) in [(1, "k=first"), (2, "k=second")] {
+        fs::write(root.path().join("values"), content).unwrap();
+        symlink("values", root.path().join(format!("link{slashes}"))).unwrap();
+        let path = format!("{}{}link{slashes}", root.path().display(), "/".repeat(slashes));
+        assert_eq!(files.properties(Path::new(&path)).unwrap()["k"], "first");
+    }
+}
+
+#[test]
+fn the_number_and_the_total_size_of_files_are_limited() {
+    assert!(resolve("Directory", None, &"${p:@/in:rack}".repeat(MAX_FILES)).is_ok());
+    let error = resolve("Directory", None, &"${p:@/in:rack}".repeat(MAX_FILES + 1)).unwrap_err();
+    assert!(error.contains("at most 256 files"), "{error}");
+    let large = tempfile::NamedTempFile::new().unwrap();
+    large.as_file().set_len(MAX_TOTAL_BYTES).unwrap();
+    let error = resolve("File", None, &format!("${{p:@/out:rack}}${{p:{}:k}}", large.path().display())).unwrap_err();
+    assert!(error.ends_with("16777216 bytes in total"), "{error}");
 }

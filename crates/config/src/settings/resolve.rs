@@ -45,6 +45,8 @@ impl Settings {
     fn resolve_references(&mut self) -> Result<Overrides, ConfigError> {
         let written = self.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect();
         let mut providers = Providers::new(&written)?;
+        let warning = |error| Warning { message: format!("{error}. No value can refer to this provider") };
+        self.notes.extend(providers.unavailable().map(warning));
         let mut references = Overrides::new();
         for (name, setting) in &mut self.entries {
             let resolved = providers.resolve(name, &setting.value)?;

@@ -92,6 +92,11 @@ fn check_node(view: View<'_>, name: &str, expected: &str, received: &str) -> Res
 /// What the running broker would do with its new configuration.
 fn check_dynamic(view: View<'_>, alteration: &Alteration<'_, '_>, edits: &[Edit<'_>]) -> Result<(), ApiError> {
     let per_broker = !alteration.name.is_empty();
+    // References to providers are not resolved in a value that cannot be stored.
+    let added = edits.iter().filter(|edit| matches!(edit.operation, Operation::Set | Operation::Append));
+    if added.filter_map(|edit| edit.value).any(|value| value.len() > MAX_VALUE_LENGTH && value.contains("${")) {
+        return Err(value_too_long());
+    }
     if alteration.replaces {
         return Ok(dynamic::check_replacement(view.config, per_broker, &replacement(edits))?);
     }

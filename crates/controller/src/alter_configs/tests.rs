@@ -259,6 +259,20 @@ fn a_value_grows_to_32767_bytes() {
 }
 
 #[test]
+fn the_length_of_a_value_is_checked_before_its_references_are_resolved() {
+    let long: &'static str = "${f:/no/such/file:key}".repeat(2_000).leak();
+    let set: Edits = Box::leak(Box::new([
+        ("config.providers", 0, Some("f")),
+        ("config.providers.f.class", 0, Some("org.apache.kafka.common.config.provider.FileConfigProvider")),
+        ("log.retention.ms", 0, Some(long)),
+    ]));
+    for alter in [incremental, legacy] {
+        let (code, message) = alter(&mut node(), &[(4, "", set)]).remove(0);
+        assert!(code == 40 && message.contains("exceeds the maximum value size"), "{code}: {message}");
+    }
+}
+
+#[test]
 fn another_minimum_of_in_sync_replicas_forgets_eligible_leaders() {
     let request = incremental_of(&[
         (2, "t", &[("min.insync.replicas", 0, Some("2"))]),

@@ -127,7 +127,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let consumer = client.consumer().set("allow.auto.create.topics", "false")?;
         let consumer = consumer.properties(connection.properties())?;
         let mut known = client.consumer();
-        super::check_known(&properties, "a consumer", |key, value| known.property(key, value))?;
+        super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
         let mut ends = Ends::default();
         if let Some(group) = &arguments.group {

@@ -76,7 +76,7 @@ pub struct Arguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 enum Format {
-    /// One record a line, as text: without a byte order mark or the CR of CRLF, and UTF-16 converted to UTF-8.
+    /// One record a line. A Windows text file loses its byte order mark and the CR of CRLF, and UTF-16 becomes UTF-8.
     #[default]
     Lines,
     /// One record a line, byte for byte up to the line feed.
@@ -101,7 +101,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     run_client(&connection, async |client| {
         let producer = client.producer().max_block(arguments.at.timeout()?).properties(connection.properties())?;
         let mut known = client.producer();
-        super::check_known(&properties, "a producer", |key, value| known.property(key, value))?;
+        super::check_known(&connection, &properties, "a producer", |key, value| known.property(key, value))?;
         let topic = super::find_topic(client, &arguments.topic, arguments.create).await;
         let topic = topic.with_context(|| format!("topic {}", arguments.topic))?;
         let producer = producer.auto_create_topics(arguments.create).build()?;
@@ -133,7 +133,7 @@ impl Arguments {
                 return Err(usage!("--format json: key and headers are in the objects; there are no separators"));
             }
             Format::Json => Reading::Json,
-            Format::Lines => Reading::Lines(self.layout()?, Mode::Text),
+            Format::Lines => Reading::Lines(self.layout()?, Mode::Detect),
             Format::Raw => Reading::Lines(self.layout()?, Mode::Raw),
         };
         job.standard_input(&reading).await

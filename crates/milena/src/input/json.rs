@@ -2,8 +2,9 @@
 //! `{"key": "k", "value": {"any": "JSON"}, "headers": {"trace": "abc"}, "partition": 0, "timestamp": 1796119200000}`.
 //!
 //! Text stands for its bytes, `null` for nothing, any other JSON for itself as it is written. Bytes that are no text are
-//! base64 in `key_base64` and `value_base64`. Headers are an object or a list of `{"key": …, "value": …}`; a key may come
-//! more than once. What `milena consume -J` prints can be read again: topic and offset are passed over.
+//! base64 in `key_base64` and `value_base64`. Headers are an object, or a list of `{"key": …, "value": …}` where a key comes
+//! more than once; a header value that is not text is written as compact JSON. What `milena consume -J` prints can be read
+//! again: topic and offset are passed over.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,6 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
@@ -28,24 +30,13 @@ struct Line<'l> {
     value: Option<&'l RawValue>,
     #[serde(borrow)]
     value_base64: Option<Cow<'l, str>>,
-    #[serde(borrow)]
-    headers: Option<&'l RawValue>,
+    headers: Option<Value>,
     partition: Option<i32>,
     timestamp: Option<i64>,
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
-}
-
-/// An item of a list of headers.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Item<'l> {
-    key: String,
-    #[serde(borrow)]
-    value: Option<&'l RawValue>,
-    value_base64: Option<String>,
 }
 
 /// The fields of an object in their order, repeated names included.
@@ -129,25 +120,33 @@ fn decoded(text: &str) -> Result<Cow<'static, [u8]>, String> {
     STANDARD.decode(text).map(Cow::Owned).map_err(|why| why.to_string())
 }
 
-fn headers(json: &RawValue) -> Result<SmallVec<[DraftHeader<'_>; 4]>, String> {
-    let json = json.get();
-    if json.starts_with('[') {
-        let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|why| format!("headers: {why}"))?;
-        return items.into_iter().map(item).collect();
+fn headers<'l>(value: Value) -> Result<SmallVec<[DraftHeader<'l>; 4]>, String> {
+    match value {
+        Value::Null => Ok(SmallVec::new()),
+        Value::Object(fields) => Ok(fields.into_iter().map(|(key, value)| (key.into(), field(value))).collect()),
+        Value::Array(items) => items.into_iter().map(item).collect(),
+        _ => Err("headers: neither an object nor a list".to_owned()),
     }
-    let Fields(fields) = serde_json::from_str(json).map_err(|_| "headers: neither an object nor a list")?;
-    fields.into_iter().map(|(key, value)| header(key, (value.get() != "null").then_some(value), None)).collect()
 }
 
-fn item(json: &RawValue) -> Result<DraftHeader<'_>, String> {
-    let item = serde_json::from_str::<Item<'_>>(json.get()).ok().filter(|_| json.get().starts_with('{'));
-    let item = item.ok_or("headers: an item is not {\"key\": …, \"value\": …}")?;
-    header(item.key, item.value, item.value_base64.as_deref())
+fn item<'l>(item: Value) -> Result<DraftHeader<'l>, String> {
+    let bad = || "headers: an item is not {\"key\": …, \"value\": …}".to_owned();
+    let Value::Object(mut fields) = item else { return Err(bad()) };
+    let Some(Value::String(key)) = fields.remove("key") else { return Err(bad()) };
+    let value = match (fields.remove("value"), fields.remove("value_base64")) {
+        (None, Some(Value::String(text))) => Some(decoded(&text).map_err(|why| format!("headers: {key}: {why}"))?),
+        (value, None) => value.and_then(field),
+        _ => return Err(bad()),
+    };
+    if fields.is_empty() { Ok((key.into(), value)) } else { Err(bad()) }
 }
 
-fn header<'l>(key: String, value: Option<&'l RawValue>, base64: Option<&str>) -> Result<DraftHeader<'l>, String> {
-    let value = bytes("value", value, base64).map_err(|why| format!("headers: {key}: {why}"))?;
-    Ok((key.into(), value))
+fn field(value: Value) -> Option<Cow<'static, [u8]>> {
+    match value {
+        Value::Null => None,
+        Value::String(text) => Some(Cow::Owned(text.into_bytes())),
+        other => Some(Cow::Owned(other.to_string().into_bytes())),
+    }
 }
 
 #[cfg(test)]
@@ -190,8 +189,10 @@ mod tests {
         assert_eq!(read(list.as_bytes()).unwrap().headers, expected);
         let object = read(br#"{"headers":{"a":"1","b":null}}"#).unwrap();
         assert_eq!(object.headers[..], expected[..2]);
-        let repeated = read(br#"{"headers":{"a":1.50,"a":"x"}}"#).unwrap();
-        assert_eq!(repeated.headers[..], [("a".into(), owned("1.50")), ("a".into(), owned("x"))]);
+        let compact = read(br#"{"headers":{"a":"x","b":{"c": 1},"a":1.50}}"#).unwrap();
+        assert_eq!(compact.headers[..], [("a".into(), owned("1.5")), ("b".into(), owned(r#"{"c":1}"#))]);
+        let listed = read(br#"{"headers":[{"key":"a","value":[1.50, 2]}]}"#).unwrap();
+        assert_eq!(listed.headers[..], [("a".into(), owned("[1.5,2]"))]);
         for bad in [r#"{"headers":1}"#, r#"{"headers":[1]}"#, r#"{"headers":[{"key":"a","x":1}]}"#] {
             assert!(read(bad.as_bytes()).unwrap_err().starts_with("headers: "), "{bad}");
         }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use encoding_rs::{DecoderResult, Encoding, UTF_16BE, UTF_16LE};
+use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::{memchr, memchr_iter, memrchr};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -128,6 +128,26 @@ pub enum Mode {
     Text,
     /// A line ends with LF, and every other byte is kept.
     Raw,
+    /// `Text` for a Windows text file, whose first line is text and ends with CRLF; `Raw` for any other stream.
+    Detect,
+}
+
+/// The mode that [`Mode::Detect`] stands for, or `None` while `head` has no complete line. Its first `searched` bytes had none.
+fn detect_mode(head: &[u8], searched: usize) -> Option<Mode> {
+    // Until the sample is complete, the encoding may change.
+    let from = if searched < SAMPLE { 0 } else { searched - searched % 2 };
+    let encoding = utf16(head).unwrap_or(UTF_8);
+    let line_feed: &[u8] = match encoding {
+        _ if encoding == UTF_16LE => b"\n\0",
+        _ if encoding == UTF_16BE => b"\0\n",
+        _ => b"\n",
+    };
+    let units = head[from..].chunks(line_feed.len()).position(|unit| unit == line_feed)? + 1;
+    let line = encoding.decode_without_bom_handling_and_without_replacement(&head[..from + units * line_feed.len()]);
+    // Text has no control characters but white space, escape and the separators.
+    let is_binary = |character| matches!(character, '\0'..='\x08' | '\x0e'..='\x1a');
+    let is_windows = line.is_some_and(|line| line.ends_with("\r\n") && !line.contains(is_binary));
+    Some(if is_windows { Mode::Text } else { Mode::Raw })
 }
 
 /// Reads a stream as its lines arrive. Memory is bounded by the longest line.
@@ -157,9 +177,8 @@ pub struct Block<'t> {
 impl<R: AsyncRead + Unpin> LineReader<R> {
     /// `max_line` is in bytes.
     pub fn new(source: R, mode: Mode, max_line: usize) -> Self {
-        let decoder = (mode == Mode::Raw).then_some(Decoder::Unchanged);
         let (undecoded, text) = (Vec::with_capacity(CHUNK), Vec::new());
-        Self { source, mode, max_line, decoder, undecoded, text, block_length: 0, line: 1, ended: false }
+        Self { source, mode, max_line, decoder: None, undecoded, text, block_length: 0, line: 1, ended: false }
     }
 
     /// Waits for at least one line. `None` at the end of the stream.
@@ -183,10 +202,19 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
     }
 
     async fn fill(&mut self) -> io::Result<()> {
+        let searched = self.undecoded.len();
         self.ended = self.source.read_buf(&mut self.undecoded).await? == 0;
+        if self.mode == Mode::Detect {
+            let is_final = self.ended || self.undecoded.len() > self.max_line;
+            let Some(mode) = detect_mode(&self.undecoded, searched).or(is_final.then_some(Mode::Raw)) else {
+                return Ok(());
+            };
+            self.mode = mode;
+        }
         let mut bytes = &self.undecoded[..];
         let decoder = match &mut self.decoder {
             Some(decoder) => decoder,
+            none if self.mode == Mode::Raw => none.insert(Decoder::Unchanged),
             None if !self.ended && bytes.len() < SAMPLE && memchr(b'\n', bytes).is_none() => return Ok(()),
             none => {
                 let decoder;
@@ -268,6 +296,21 @@ mod tests {
     #[tokio::test]
     async fn raw_lines_keep_every_byte() {
         assert_eq!(lines(b"\xef\xbb\xbfa\r\n\r", 4096, Mode::Raw).await.unwrap(), [&b"\xef\xbb\xbfa\r"[..], b"\r"]);
+    }
+
+    #[tokio::test]
+    async fn only_a_windows_text_file_is_detected_as_text() {
+        let long = "x".repeat(300) + "上";
+        for piece in [1, 3, 4096] {
+            for bytes in encodings(&format!("{long}\r\nb\r\nc\n")) {
+                assert_eq!(lines(&bytes, piece, Mode::Detect).await.unwrap(), [long.as_bytes(), b"b", b"c"]);
+            }
+            let others = [&b"a\nb\r\n"[..], b"\xff\r\nb\r\n", b"\0\x01\r\nb\r\n", b"a\r"].map(<[u8]>::to_vec);
+            for bytes in others.into_iter().chain(encodings("plums\npears\r\n")) {
+                assert_eq!(lines(&bytes, piece, Mode::Detect).await, lines(&bytes, piece, Mode::Raw).await);
+            }
+        }
+        assert_eq!(lines(&[b'x'; 5000], 64, Mode::Detect).await.unwrap_err(), "line 1: longer than 1000 bytes");
     }
 
     #[tokio::test]

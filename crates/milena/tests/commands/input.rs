@@ -63,6 +63,14 @@ fn whole_files_and_raw_lines_keep_every_byte() {
 }
 
 #[test]
+fn a_record_keeps_its_last_cr_unless_the_input_is_a_windows_text_file() {
+    let server = server();
+    topic(&server, "t", 1, "a\nb\r\n");
+    produce(&server, "t", "\0\r\nc\r\n");
+    assert_eq!(run(&server, "consume t --from beginning -e -f [%s]"), "[a][b\r][\0\r][c\r]");
+}
+
+#[test]
 fn bad_input_is_found_before_a_record_is_written() {
     let server = server();
     topic(&server, "t", 1, "");
@@ -151,4 +159,24 @@ fn a_file_of_configs_is_read_in_any_encoding_and_is_missing_only_if_it_is() {
     assert!(eventually(|| run(&server, "topic describe t").contains("retention.ms=12345\n")));
     assert_ends(add("{file}.none"), 1, "NoSuchFileException: FILE.none");
     assert_ends(add("/"), 1, "java.io.IOException: /: Is a directory");
+}
+
+#[test]
+fn property_flags_can_declare_a_provider_and_refer_to_it() {
+    let server = server();
+    topic(&server, "t", 1, "one\n");
+    let class = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+    for (line, key) in [
+        ("produce t", "linger.ms"),
+        ("consume t -e", "fetch.min.bytes"),
+        ("perf produce t -n 1", "linger.ms"),
+        ("perf consume t", "fetch.min.bytes"),
+        ("perf e2e t -n 1", "linger.ms"),
+    ] {
+        let line = format!("{line} -X config.providers=env -X config.providers.env.class={class} -X {key}=${{env:L}}");
+        for (value, code) in [("1", 0), ("x", 2)] {
+            let output = command(&server, &line).env("L", value).output().expect("built");
+            assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+        }
+    }
 }

@@ -42,16 +42,6 @@ fn command(server: &Server, line: &str) -> Command {
     command
 }
 
-/// As [`command`], started by `env` with an option that sets how a signal is inherited.
-fn under_env(option: &str, server: &Server, line: &str) -> Command {
-    let inner = command(server, line);
-    let mut command = Command::new("env");
-    command.arg(option).arg(inner.get_program()).args(inner.get_args());
-    command.env("MILENA_BOOTSTRAP_SERVERS", server.addr().to_string());
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
-}
-
 /// What a command that ends by itself prints.
 fn run(server: &Server, line: &str) -> String {
     let output = command(server, line).output().expect("the binary was built");
@@ -136,7 +126,7 @@ fn a_second_signal_ends_a_consumer_whose_standard_output_is_blocked() {
     // One record, of which a pipe holds only a part.
     topic(&server, "t", 1, &"x".repeat(900_000));
     for line in ["consume t --from beginning", "kafka-console-consumer {at} --topic t --from-beginning"] {
-        let mut consumer = under_env("--default-signal=INT", &server, line).spawn().expect("built");
+        let mut consumer = command(&server, line).spawn().expect("built");
         let mut out = consumer.stdout.take().expect("a pipe");
         out.read_exact(&mut [0]).expect("it has begun to print");
         kill_process(Pid::from_child(&consumer), Signal::INT).expect("it runs");

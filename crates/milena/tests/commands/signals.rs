@@ -18,14 +18,9 @@ fn a_broker_under_nohup_ignores_sighup_and_still_stops_at_sigterm() {
 }
 
 #[test]
-fn a_consumer_in_the_background_of_a_script_ignores_ctrl_c() {
-    let server = server();
-    topic(&server, "t", 1, "one\n");
-    let mut consumer = under_env("--ignore-signal=INT", &server, "consume t --from beginning").spawn().expect("built");
-    assert_eq!(lines(&mut consumer, 1), ["one"]);
-    kill_process(Pid::from_child(&consumer), Signal::INT).expect("it runs");
-    produce(&server, "t", "two\n");
-    assert_eq!(lines(&mut consumer, 1), ["two"]);
-    assert!(ignores(consumer.id(), Signal::INT));
-    assert!(terminate(consumer).status.success());
+fn a_broker_in_the_background_of_a_script_stops_at_sigint() {
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+    let mut server = options.under(&["env", "--ignore-signal=INT"]).start().expect("a broker");
+    assert!(!ignores(server.pid().expect("it runs"), Signal::INT));
+    assert!(server.interrupt().expect("it stops").success());
 }

@@ -52,7 +52,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let connection = at.connection(properties.clone())?;
     run_client(&connection, async |client| {
         let mut known = client.consumer();
-        super::super::check_known(&properties, "a consumer", |key, value| known.property(key, value))?;
+        super::super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer =
             client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let partitions = partitions(client, &arguments.topics).await?;

@@ -51,7 +51,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let connection = at.connection(properties.clone())?;
     run_client(&connection, async |client| {
         let (mut sends, mut reads) = (client.producer(), client.consumer());
-        super::super::check_known(&properties, "a producer or a consumer", |key, value| {
+        super::super::check_known(&connection, &properties, "a producer or a consumer", |key, value| {
             Ok(sends.property(key, value)? || reads.property(key, value)?)
         })?;
         let producer = client.producer().max_block(patience).properties(connection.properties())?.build()?;

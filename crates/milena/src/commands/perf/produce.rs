@@ -51,7 +51,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let connection = at.connection(properties.clone())?;
     run_client(&connection, async |client| {
         let mut known = client.producer();
-        super::super::check_known(&properties, "a producer", |key, value| known.property(key, value))?;
+        super::super::check_known(&connection, &properties, "a producer", |key, value| known.property(key, value))?;
         let producer = client.producer().max_block(at.timeout()?).properties(connection.properties())?.build()?;
         // What it takes to get to know the cluster is not measured.
         producer.partitions(&arguments.topic).await.with_context(|| format!("topic {}", arguments.topic))?;

@@ -221,7 +221,8 @@ impl<'j> Job<'j> {
                 if self.tally.borrow().failed.is_some() {
                     return Ok(());
                 }
-                if number == 1 && matches!(reading, Reading::Lines(_, Mode::Text)) && line.contains(&b'\r') {
+                let has_inner_cr = || line.split_last().is_some_and(|(_, start)| start.contains(&b'\r'));
+                if number == 1 && matches!(reading, Reading::Lines(_, Mode::Detect)) && has_inner_cr() {
                     warn("line 1: a CR without LF does not end a line, and stays in the record");
                 }
                 if let Some(draft) = self.draft(reading, number, line)? {

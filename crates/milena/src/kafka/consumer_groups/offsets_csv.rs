@@ -56,7 +56,12 @@ pub fn read(text: &str, group: Option<&str>) -> Result<Vec<Row>, String> {
     if columns.group.is_none() && group.is_none() && first.len() == 3 {
         return Err(format!("line {line}: no group column; add one in front, or name exactly one --group"));
     }
-    let row = |(line, fields)| columns.row(line, &fields, group).map_err(|cause| format!("line {line}: {cause}"));
+    // With one group and no header, each row may name a group or not.
+    let may_mix = header.is_none() && group.is_some();
+    let row = |(line, fields): (usize, StringRecord)| {
+        let columns = if may_mix { Columns::from_count(fields.len()) } else { columns };
+        columns.row(line, &fields, group).map_err(|cause| format!("line {line}: {cause}"))
+    };
     records.skip(header.is_some().into()).map(row).collect()
 }
 
@@ -188,6 +193,8 @@ mod tests {
             "t, 0, 3\nt, 1, 4\n",
             " t ,0 ,\t3 \r\n\r\n  \r\nt,1,4",
             "t,0,3\rt,1,4\r",
+            "t,0,3\ng,t,1,4\n",
+            "g,t,0,3\nt,1,4\n",
             "\"t\", \"0\", \"3\"\n \"t\" ,+1,4.0\n",
             "t,0,3,\n,,,\nt,1,4,\n",
             "sep=;\nt;0;3\nt;1;4\n",
@@ -205,7 +212,11 @@ mod tests {
     fn an_ambiguous_row_is_reported_with_its_line() {
         let error = |text| read(text, Some("g")).unwrap_err();
         assert_eq!(error("t,0,3\r\n\r\nt,1,\r\n"), "line 3: expected 3 fields (topic,partition,offset), found 2");
-        assert_eq!(error("t,0,3\nt,1,1,234\n"), "line 2: expected 3 fields (topic,partition,offset), found 4");
+        assert_eq!(
+            error("topic,partition,offset\nt,1,1,234\n"),
+            "line 2: expected 3 fields (topic,partition,offset), found 4"
+        );
+        assert!(read("g,t,0,3\nt,1,4\n", None).unwrap_err().starts_with("line 2: expected 4 fields"));
         assert_eq!(error("\n\nt;0;1.000\n"), "line 3: offset `1.000` is not a plain integer");
         assert_eq!(error("\"a\nb\",t,0,3\ng,t,x,3\n"), "line 3: partition `x` is not a plain integer");
         assert_eq!(error("t,0,1.2E+11\n"), "line 1: offset `1.2E+11` is not a plain integer");

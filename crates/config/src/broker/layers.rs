@@ -1,0 +1,62 @@
+//! Puts the dynamic values on top of the static ones.
+
+use super::{BrokerConfig, DynamicConfig, Layers, parse_values};
+use crate::dynamic;
+use crate::error::ConfigError;
+use crate::providers::is_provider_setting;
+
+impl BrokerConfig {
+    /// The configuration with other dynamic values. A stored value may be invalid by now, because another version wrote it or
+    /// because the static settings or a provider's values changed. It has no effect, and its error is returned; all others hold.
+    pub fn with_dynamic(&self, mut dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
+        let mut ignored = dynamic::remove_invalid(&mut dynamic.default, false);
+        ignored.extend(dynamic::remove_invalid(&mut dynamic.broker, true));
+        loop {
+            let error = match self.try_with_dynamic(dynamic.clone()) {
+                Ok(config) => return (config, ignored),
+                Err(error) => error,
+            };
+            let cause = self.cause_of(&error, &dynamic);
+            ignored.push(error);
+            let Some(name) = cause else { return (self.clone(), ignored) };
+            dynamic.remove(&name);
+        }
+    }
+
+    /// The dynamic key that causes `error`. A rule between keys may name another one, so keys are removed from a copy, the named
+    /// one first, until the error is gone.
+    fn cause_of(&self, error: &ConfigError, stored: &DynamicConfig) -> Option<String> {
+        let names = stored.broker.keys().chain(stored.default.keys()).map(String::as_str);
+        let others = names.filter(|name| dynamic::definition_of(name).is_some() && !is_provider_setting(name));
+        let mut rest = stored.clone();
+        let ends_error =
+            |name: &&str| rest.remove(name) && self.try_with_dynamic(rest.clone()).err().as_ref() != Some(error);
+        std::iter::once(error.name()).chain(others).find(ends_error).map(str::to_owned)
+    }
+
+    /// The configuration with other dynamic values, all of which are valid.
+    pub(crate) fn try_with_dynamic(&self, dynamic: DynamicConfig) -> Result<Self, ConfigError> {
+        let written = dynamic::overlay(&dynamic.default, &dynamic.broker);
+        let (resolved, errors) = dynamic::resolve(&written, &dynamic::overlay(&self.statics, &written));
+        let effective = dynamic::overlay(&self.statics, &resolved);
+        let (values, parse_errors) = parse_values(&effective);
+        if let Some((_, error)) = errors.into_iter().next() {
+            return Err(error);
+        }
+        if let Some(error) = parse_errors.into_iter().next() {
+            return Err(error);
+        }
+        let layers = Layers { statics: self.statics.clone(), dynamic, effective };
+        Self::assemble(layers, values, self.own_start).map_err(|error| match written.get(error.name()) {
+            Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
+            _ => error,
+        })
+    }
+}
+
+impl DynamicConfig {
+    /// Removes a key from both layers, and returns whether either had it.
+    fn remove(&mut self, name: &str) -> bool {
+        self.broker.remove(name).is_some() | self.default.remove(name).is_some()
+    }
+}
