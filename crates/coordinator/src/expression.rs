@@ -1,17 +1,17 @@
-//! Regular expressions of clients: topics of a subscription, transactional ids to list.
+//! Client-supplied regular expressions: topic subscriptions and the ListTransactions filter.
 
 use regex_lite::{Error, Regex, RegexBuilder};
 
-/// Most bytes that a compiled expression may take: a search takes time for each of its states and each byte of a name, and a
-/// few characters can stand for very many states.
+/// Size limit of a compiled expression, bytes. Search time grows with the number of states times the name's length, and
+/// a short pattern can expand to very many states.
 const MAX_BYTES: usize = 64 << 10;
 
-/// Whether a whole name matches `expression`.
+/// Returns a predicate that tests whether `expression` matches an entire name.
 ///
 /// # Errors
-/// What is wrong with the expression; one that is too large is wrong as well.
+/// The compiler's message, if the expression is invalid or too large.
 pub fn whole_match(expression: &str) -> Result<impl Fn(&str) -> bool, String> {
-    // Alone first: what only makes sense inside of the group is none.
+    // Compile it alone first, to reject patterns such as `a)(b` that are valid only inside the wrapping group.
     let compiled = compile(expression).and_then(|_| compile(&format!(r"\A(?:{expression})\z")));
     compiled.map(|regex| move |name: &str| regex.is_match(name)).map_err(|error| error.to_string())
 }

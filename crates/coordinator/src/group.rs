@@ -1,13 +1,13 @@
-//! The state machine of one partition of `__consumer_offsets`: the groups that belong there, and what they have committed.
+//! The state machine of one `__consumer_offsets` partition: its groups and their committed offsets.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
 //! | `api` | requests, replies, settings |
-//! | `offsets` | committed offsets, and those of open transactions |
-//! | `commit`, `fetch`, `expire` | OffsetCommit; OffsetFetch; what is no longer kept |
-//! | `classic` | groups whose members assign partitions among themselves |
-//! | `consumer` | groups whose partitions the coordinator assigns |
-//! | `join`, `sync`, `leave`, `timeouts` | what members of classic groups ask for, and what their silence means |
+//! | `offsets` | committed offsets, and pending offsets of open transactions |
+//! | `commit`, `fetch`, `expire` | OffsetCommit; OffsetFetch; expiry of offsets and groups |
+//! | `classic` | classic groups (client-side assignment) |
+//! | `consumer` | consumer groups (server-side assignment) |
+//! | `join`, `sync`, `leave`, `timeouts` | requests and timeouts of classic group members |
 //! | `other` | share groups and Streams groups that Apache Kafka has stored |
 //! | `events` | log lines |
 //! | `admin` | ListGroups, DescribeGroups, DeleteGroups, OffsetDelete |
@@ -51,15 +51,15 @@ use other::OtherGroup;
 
 pub(crate) type GroupCx<'c, 'i> = Cx<'c, 'i, Groups>;
 
-/// Type of the group's record.
+/// Record type of classic group metadata.
 const GROUP_METADATA: i16 = 2;
-/// Types of an offset's record: an old one, and today's.
+/// Record types of an offset commit: legacy and current.
 const OFFSET_COMMITS: [i16; 2] = [0, 1];
 
 /// All groups of one partition.
 #[derive(Debug, Default)]
 pub struct Groups {
-    /// Classic groups, and those that only keep offsets.
+    /// Classic groups, including simple groups, which only store offsets.
     groups: BTreeMap<Arc<str>, ClassicGroup>,
     /// Consumer groups.
     consumers: BTreeMap<Arc<str>, ConsumerGroup>,
@@ -69,101 +69,101 @@ pub struct Groups {
     replayed_commits: u64,
 }
 
-/// Names the timers of groups.
+/// Keys of the group timers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A member is silent for too long.
+    /// Session timeout of a classic group member.
     Session {
-        /// Its group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
-    /// Members have had enough time to join.
+    /// End of a classic group's join phase.
     Join(Arc<str>),
-    /// Members have had enough time to fetch their assignment.
+    /// Deadline for a classic group's members to send SyncGroup.
     Sync(Arc<str>),
-    /// A member of a consumer group is silent for too long.
+    /// Session timeout of a consumer group member.
     ConsumerSession {
-        /// Its group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
-    /// A member has had enough time to give partitions up.
+    /// Deadline for a member to revoke its partitions.
     Revocation {
-        /// Its group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
-    /// A member of the classic protocol in a consumer group has had enough time to join again.
+    /// Deadline for a classic-protocol member of a consumer group to rejoin.
     ClassicJoin {
-        /// Its group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
-    /// A member of the classic protocol in a consumer group has had enough time to fetch its assignment.
+    /// Deadline for a classic-protocol member of a consumer group to send SyncGroup.
     ClassicSync {
-        /// Its group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
     /// The members of a share group or a Streams group expire.
     OtherSessions(Arc<str>),
-    /// Offsets that are no longer kept are looked for.
+    /// Periodic scan for expired offsets.
     Expiry,
 }
 
-/// What follows the write of a group or of offsets.
+/// The continuation of a write of group or offset records.
 #[derive(Debug)]
 pub enum After {
-    /// Nothing depends on it.
+    /// No request depends on the write.
     Nothing,
     /// Offsets were committed.
     Commit(Ticket, commit::Response),
     /// Offsets or groups were deleted.
     Deleted(Ticket, Reply),
-    /// A member of a consumer group has moved on.
+    /// A ConsumerGroupHeartbeat was processed.
     Beat(consumer::Beat),
-    /// A member of the classic protocol has joined a consumer group.
+    /// A classic-protocol member joined a consumer group.
     Joined(consumer::Joined),
-    /// A consumer group has become a classic one, and something else has happened.
+    /// A consumer group was downgraded to a classic group. The boxed continuation runs afterwards.
     Downgraded(consumer::Downgraded, Box<After>),
     /// A classic group was created, possibly in place of a Streams group.
     Created(Arc<str>, Option<OtherGroup>),
     /// The leader's assignment was stored.
     Assigned(sync::Assigned),
-    /// A static member took the place of its predecessor.
+    /// A static member replaced its previous incarnation.
     Replaced(join::Replaced),
     /// Members have left.
     Left(Ticket, leave::Response),
 }
 
 impl Groups {
-    /// No groups.
+    /// Creates an empty state machine.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many commits were replayed.
+    /// Number of offset commit records replayed.
     pub fn replayed_commits(&self) -> u64 {
         self.replayed_commits
     }
 
-    /// How many partitions have a committed offset, over all groups.
+    /// Number of committed offsets, summed over all groups.
     pub fn committed_keys(&self) -> usize {
         self.offsets.len()
     }
 
-    /// How many groups there are.
+    /// Number of groups.
     pub fn len(&self) -> usize {
         self.groups.len() + self.consumers.len() + self.others.len()
     }
 
-    /// No groups.
+    /// Whether there are no groups.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -201,7 +201,7 @@ impl Groups {
         };
         let value: OffsetCommitValue<'_> = decode(value, version)?;
         if self.is_group_empty(&group).is_none() {
-            // A group that only keeps offsets has no record of its own.
+            // A simple group, which only stores offsets, has no group record.
             let id: Arc<str> = Arc::from(&*group);
             self.groups.insert(Arc::clone(&id), ClassicGroup::simple(id));
         }
@@ -309,12 +309,12 @@ impl Engine for Groups {
     }
 }
 
-/// Whose member a request is, and in which generation.
+/// Builds the identity of a request's member from its member id and instance id.
 fn identity<'r>(member: &'r str, instance: Option<&'r str>) -> Identity<'r> {
     Identity { member, instance }
 }
 
-/// When a group was last changed, ms since 1970.
+/// The timestamp of a group state change, ms since 1970.
 fn stamp(now: Now) -> Option<i64> {
     Some(now.wall_ms)
 }

@@ -1,15 +1,15 @@
-//! Coordinators: state machines that each live on one partition of an internal topic. Pure: no clock, no file, no random
-//! number that was not handed in; records to write and answers to give come out.
+//! Coordinators: state machines that are each backed by one partition of an internal topic. The crate does no I/O. Time
+//! and randomness are inputs, and records to write and replies to send are outputs.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | `engine` | what a state machine must be able to do, and what it may do meanwhile |
-//! | `runtime` | runs one: writes in order, answers what is committed, timers |
+//! | `engine` | the state machine trait and its event context |
+//! | `runtime` | runs an engine: ordered writes, replies after commit, timers |
 //! | `load` | builds the state from the partition's log |
-//! | `records` | records of a write, as keys and values of batches |
-//! | `timers` | deadlines by name |
-//! | `expression` | regular expressions of clients |
-//! | `partition` | which partition a key belongs to |
+//! | `records` | encodes the records of a write into batches |
+//! | `timers` | deadlines by key |
+//! | `expression` | client-supplied regular expressions |
+//! | `partition` | maps a key to its partition |
 //! | `group` | the state machine of `__consumer_offsets`: groups and their offsets |
 //! | `transaction` | the state machine of `__transaction_state`: transactional ids and their transactions |
 

@@ -14,20 +14,20 @@ pub enum LoadError {
     Records {
         /// The batch's first offset.
         offset: i64,
-        /// What is wrong.
+        /// The cause.
         error: RecordError,
     },
-    /// A record is not what its type says.
+    /// A record cannot be decoded as its type.
     #[error("the record at offset {offset}: {error}")]
     Record {
         /// The record's offset.
         offset: i64,
-        /// What is wrong.
+        /// The cause.
         error: DecodeError,
     },
 }
 
-/// An engine that is given the log from its start to its end.
+/// Replays a partition's log into an engine, from start to end.
 pub struct Loader<E> {
     engine: E,
     end_offset: i64,
@@ -35,12 +35,12 @@ pub struct Loader<E> {
 }
 
 impl<E: Engine> Loader<E> {
-    /// Begins with an engine that knows nothing. No batch may decompress to more than `max_decompressed_bytes`.
+    /// Starts with an empty engine. No batch may decompress to more than `max_decompressed_bytes`.
     pub fn new(engine: E, max_decompressed_bytes: usize) -> Self {
         Self { engine, end_offset: 0, decompressor: Decompressor::new(max_decompressed_bytes) }
     }
 
-    /// The engine, to be looked at.
+    /// Read access to the engine.
     pub fn engine(&self) -> &E {
         &self.engine
     }
@@ -55,13 +55,13 @@ impl<E: Engine> Loader<E> {
         Ok(())
     }
 
-    /// The log has ended: the engine begins to work.
+    /// Finishes loading at the end of the log and starts the engine.
     pub fn finish(self, input: &mut Input<'_, E::Settings>) -> Runtime<E> {
         Runtime::new(self.engine, self.end_offset, self.decompressor, input)
     }
 }
 
-/// Gives the records of a batch to an engine.
+/// Replays the records of a batch into an engine.
 pub(crate) fn replay_batch<E: Engine>(
     engine: &mut E,
     batch: &Batch<'_>,

@@ -1,22 +1,22 @@
 //! Which partition of a coordinator's topic a key belongs to.
 
-/// The partition of a group, a transactional id or a share key: Java's hash of the text over its UTF-16 units, without the
-/// sign, modulo the number of partitions; 0 when there are none.
+/// The partition of a group id, transactional id or share key: the absolute value of Java's `String.hashCode` (over
+/// UTF-16 units), modulo the partition count. Returns 0 if there are no partitions.
 pub fn partition_for(key: &str, partitions: i32) -> i32 {
-    // As in Kafka, the one number without a positive counterpart is 0.
+    // As in Kafka, `i32::MIN`, which has no absolute value, maps to 0.
     let hash = java_hash(key).checked_abs().unwrap_or(0);
     if partitions > 0 { hash % partitions } else { 0 }
 }
 
-/// Java's hash of a text.
+/// Java's `String.hashCode`.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// Where a text stands among `len` of them in a hash table of Java's, before those with higher places. What Kafka takes
-/// from such a table first is what comes first in this order.
+/// The bucket index of `text` in a Java `HashMap` with `len` entries. Kafka iterates over such a map in ascending
+/// bucket order.
 pub(crate) fn java_place(text: &str, len: usize) -> u32 {
-    /// Java grows a table when three quarters of its places are taken.
+    /// Java's initial capacity. The table grows when it is three quarters full.
     const LEAST_PLACES: u32 = 16;
     let needed = u32::try_from((len * 4).div_ceil(3)).unwrap_or(u32::MAX >> 1);
     let hash = java_hash(text).cast_unsigned();

@@ -1,34 +1,34 @@
-//! Records of one write: keys and values with the versions that stand before them, gathered into batches.
+//! The records of one write: keys and values with their version prefixes, encoded into batches.
 
 use milena_protocol::{DecodeError, EncodeError, Message, Reader, Writer};
 use milena_records::{BatchBuilder, BuildError, Compressor};
 
-/// A key's version; no key of a coordinator's topic has another.
+/// The version of every key in a coordinator's topic.
 const KEY_VERSION: i16 = 0;
-/// What a record takes beside its key and value, at most, bytes.
+/// Upper bound on a record's size beyond its key and value, bytes.
 const RECORD_OVERHEAD: usize = 32;
 
-/// Why a write can't be made.
+/// Why the records of a write cannot be encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsError {
-    /// A field is longer than its record can say.
+    /// A field is too long for its encoding.
     #[error(transparent)]
     Encode(#[from] EncodeError),
     /// The batch can't be built.
     #[error(transparent)]
     Build(#[from] BuildError),
-    /// What must be written together is longer than a batch may be.
+    /// Records that must be written atomically exceed the batch size limit.
     #[error("the records are longer than a batch may be")]
     TooLong,
 }
 
-/// Records on their way into the log. The first mistake is kept until the end, so that adding needs no check.
+/// Records to be appended to the log. The first error is deferred to the end, so adding a record needs no check.
 #[derive(Debug)]
 pub struct Records {
     builder: BatchBuilder,
     timestamp: i64,
     max_batch_bytes: usize,
-    /// May become several batches.
+    /// Whether the records may be split into several batches.
     may_split: bool,
     full: Vec<Vec<u8>>,
     error: Option<RecordsError>,
@@ -36,10 +36,10 @@ pub struct Records {
 }
 
 impl Records {
-    /// No records yet; `timestamp` is that of each, ms since 1970. What does not fit into one batch is not written.
+    /// Creates an empty write. Every record gets `timestamp`, ms since 1970. The write fails if it exceeds one batch.
     pub fn new(timestamp: i64, max_batch_bytes: usize) -> Self {
         Self {
-            // As Kafka's coordinators do it, sequences begin at 0 though there is no producer.
+            // Like Kafka's coordinators, use base sequence 0 although there is no producer.
             builder: BatchBuilder::new().producer(-1, -1, 0),
             timestamp,
             max_batch_bytes,
@@ -50,35 +50,35 @@ impl Records {
         }
     }
 
-    /// The records need not be written together: they may become several batches.
+    /// Allows splitting into several batches, for records that need not be written atomically.
     #[must_use]
     pub fn splittable(mut self) -> Self {
         self.may_split = true;
         self
     }
 
-    /// The records belong to a transaction of this producer.
+    /// Makes the records part of this producer's transaction.
     #[must_use]
     pub fn transactional(mut self, producer_id: i64, producer_epoch: i16) -> Self {
         self.builder = self.builder.producer(producer_id, producer_epoch, 0).transactional(true);
         self
     }
 
-    /// The batches have no sequences.
+    /// Writes the batches without sequence numbers.
     #[must_use]
     pub fn without_sequences(mut self) -> Self {
         self.builder = self.builder.producer(-1, -1, -1);
         self
     }
 
-    /// The codec of the batches.
+    /// Sets the compression codec of the batches.
     #[must_use]
     pub fn compression(mut self, codec: milena_records::Compression, level: i32) -> Self {
         self.builder = self.builder.compression(codec, level);
         self
     }
 
-    /// No records.
+    /// Whether no record was added.
     pub fn is_empty(&self) -> bool {
         self.builder.is_empty() && self.full.is_empty()
     }
@@ -103,7 +103,7 @@ impl Records {
         let encoded = key.encode(&mut key_writer, KEY_VERSION).and_then(|()| value(&mut value_writer));
         let (mut key_bytes, mut value_bytes) = (key_writer.into_bytes(), value_writer.into_bytes());
         match encoded {
-            // A value begins with its version, so one without bytes is none.
+            // Every value starts with its version, so an empty one is a tombstone.
             Ok(()) => self.push(&key_bytes, (!value_bytes.is_empty()).then_some(&value_bytes)),
             Err(error) => self.fail(error.into()),
         }
@@ -133,10 +133,10 @@ impl Records {
         self.error.get_or_insert(error);
     }
 
-    /// The batches, none when there are no records.
+    /// Returns the encoded batches, none if there are no records.
     ///
     /// # Errors
-    /// The first mistake; then nothing may be written.
+    /// The first error that occurred. Nothing may be written in that case.
     pub fn finish(mut self) -> Result<Vec<Vec<u8>>, RecordsError> {
         if !self.builder.is_empty() {
             self.finish_batch();
@@ -145,12 +145,12 @@ impl Records {
     }
 }
 
-/// A key or value of the version given.
+/// Decodes a key or value of the given version.
 pub(crate) fn decode<'a, M: Message<'a>>(bytes: &'a [u8], version: i16) -> Result<M, DecodeError> {
     M::decode(&mut Reader::new(bytes), version)
 }
 
-/// The version in front of a value, and what follows it.
+/// Splits a value into its version prefix and the remaining bytes.
 pub(crate) fn versioned(value: Option<&[u8]>) -> Result<Option<(i16, &[u8])>, DecodeError> {
     let Some(value) = value else { return Ok(None) };
     let mut reader = Reader::new(value);

@@ -1,8 +1,7 @@
-//! Runs one engine: what it writes goes into the log in order, its answers leave when everything they rest on is
-//! committed, and its timers fire. Events come in by the methods that take an [`Input`]; after each of them the driver
-//! makes the writes ([`Runtime::next_write`], [`Runtime::written`]), does what is wanted ([`Runtime::take_effects`]) and sends
-//! the answers ([`Runtime::take_replies`]). How long a request waits for a commit is up to the driver
-//! ([`Runtime::take_awaiting`]).
+//! Runs one engine: orders its writes, holds replies until the state they depend on is committed, and fires its timers.
+//! Events arrive through the methods that take an [`Input`]. After each event the driver appends the writes
+//! ([`Runtime::next_write`], [`Runtime::written`]), executes the effects ([`Runtime::take_effects`]) and sends the
+//! replies ([`Runtime::take_replies`]). The driver also enforces commit timeouts ([`Runtime::take_awaiting`]).
 
 use std::collections::VecDeque;
 
@@ -14,27 +13,27 @@ use crate::load::replay_batch;
 use crate::records::Records;
 use crate::timers::Timers;
 
-/// What follows a write.
+/// The action to take after a write.
 pub(crate) enum Then<E: Engine> {
     Nothing,
     Settle(E::After),
     Reply(Ticket, E::Reply),
 }
 
-/// One batch to be written; one without bytes waits for those before it.
+/// One batch to append. An empty batch is a barrier that waits for the writes before it.
 struct Write<E: Engine> {
     batch: Vec<u8>,
     replay: bool,
     then: Then<E>,
 }
 
-/// What an engine left to be done.
+/// The engine's pending outputs.
 pub(crate) struct Outbox<E: Engine> {
     pub(crate) replies: Vec<(Ticket, E::Reply)>,
     pub(crate) effects: Vec<E::Effect>,
     pub(crate) awaiting: Vec<Ticket>,
     writes: VecDeque<Write<E>>,
-    /// Writes that could not be made into batches.
+    /// Continuations of writes that could not be encoded into batches.
     failed: Vec<E::After>,
 }
 
@@ -62,12 +61,12 @@ impl<E: Engine> Outbox<E> {
     }
 }
 
-/// An engine at work.
+/// A running engine.
 pub struct Runtime<E: Engine> {
     engine: E,
     timers: Timers<E::Timer>,
     outbox: Outbox<E>,
-    /// What follows writes that are in the log, by the offset that must be committed.
+    /// Actions of appended writes, each with the high watermark it waits for.
     uncommitted: VecDeque<(i64, Then<E>)>,
     /// Offset after the last record that was written.
     end_offset: i64,
@@ -101,7 +100,7 @@ impl<E: Engine> Runtime<E> {
         runtime
     }
 
-    /// The engine, to be looked at.
+    /// Read access to the engine.
     pub fn engine(&self) -> &E {
         &self.engine
     }
@@ -111,12 +110,12 @@ impl<E: Engine> Runtime<E> {
         self.end_offset
     }
 
-    /// A request comes in.
+    /// Handles a request.
     pub fn request(&mut self, input: &mut Input<'_, E::Settings>, ticket: Ticket, request: E::Request<'_>) {
         self.event(input, |engine, cx| engine.handle(ticket, request, cx));
     }
 
-    /// Time has passed: fires the first timer that is due; false when none is.
+    /// Fires the first expired timer. Returns false if there is none.
     pub fn fire(&mut self, input: &mut Input<'_, E::Settings>) -> bool {
         let Some(timer) = self.timers.pop(input.now.ticks_ms) else { return false };
         self.event(input, |engine, cx| engine.fire(timer, cx));
@@ -128,12 +127,13 @@ impl<E: Engine> Runtime<E> {
         self.timers.next()
     }
 
-    /// The batch that is to be appended next. The driver appends it and says by [`written`](Self::written) what came of it.
+    /// The next batch to append. The driver reports the result with [`written`](Self::written).
     pub fn next_write(&mut self) -> Option<&mut [u8]> {
         self.outbox.writes.front_mut().map(|write| &mut write.batch[..])
     }
 
-    /// The batch of [`next_write`](Self::next_write) is in the log, its offsets in its header; or it is not, and why.
+    /// Reports the result of appending the batch from [`next_write`](Self::next_write). On success its header must hold
+    /// the assigned offsets.
     pub fn written(&mut self, input: &mut Input<'_, E::Settings>, outcome: Result<(), ErrorCode>) {
         let Some(write) = self.outbox.writes.pop_front() else { return };
         match outcome {
@@ -159,24 +159,25 @@ impl<E: Engine> Runtime<E> {
         }
     }
 
-    /// Everything below `high_watermark` is committed.
+    /// Advances the high watermark and completes the writes below it.
     pub fn committed(&mut self, input: &mut Input<'_, E::Settings>, high_watermark: i64) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         self.settle(input);
     }
 
-    /// The marker of a producer's transaction, which others have written into the log, is there; the log ends behind it.
+    /// Applies a transaction marker that was appended outside this runtime. `end_offset` is the offset after the
+    /// marker.
     pub fn transaction_ended(&mut self, producer_id: i64, committed: bool, end_offset: i64) {
         self.engine.replay_end_of_transaction(producer_id, committed);
         self.end_offset = self.end_offset.max(end_offset);
     }
 
-    /// The answers that may leave.
+    /// Takes the replies that are ready to send.
     pub fn take_replies(&mut self) -> Vec<(Ticket, E::Reply)> {
         std::mem::take(&mut self.outbox.replies)
     }
 
-    /// Drops the answers that wait for a commit, but those that are still `wanted`.
+    /// Drops the replies that wait for a commit, except those still `wanted`.
     pub fn retain_replies(&mut self, wanted: impl Fn(Ticket) -> bool) {
         self.uncommitted.retain(|(_, then)| !matches!(then, Then::Reply(ticket, _) if !wanted(*ticket)));
     }
@@ -186,7 +187,7 @@ impl<E: Engine> Runtime<E> {
         std::mem::take(&mut self.outbox.awaiting)
     }
 
-    /// What the engine wants done.
+    /// Takes the effects that the engine has requested.
     pub fn take_effects(&mut self) -> Vec<E::Effect> {
         std::mem::take(&mut self.outbox.effects)
     }
@@ -196,10 +197,10 @@ impl<E: Engine> Runtime<E> {
         self.settle(input);
     }
 
-    /// Does what follows writes that have an outcome, and what follows from that.
+    /// Runs the continuations of committed or failed writes, including those of any writes they cause.
     fn settle(&mut self, input: &mut Input<'_, E::Settings>) {
         loop {
-            // A wait at the front has nothing before it that is not in the log.
+            // A barrier at the front means that all earlier writes are appended.
             while self.outbox.writes.front().is_some_and(|write| write.batch.is_empty())
                 && let Some(wait) = self.outbox.writes.pop_front()
             {
@@ -227,7 +228,7 @@ impl<E: Engine> Runtime<E> {
     }
 }
 
-/// What a client of a coordinator is told when a write failed with `error`.
+/// Maps the error of a failed write to the error that a coordinator returns to its client.
 pub fn coordinator_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION

@@ -1,9 +1,9 @@
-//! Deadlines by name. Moving a deadline into the future costs one lookup: the queue keeps its old place until that time
-//! comes, and only then the new one counts.
+//! Deadlines by key. Extending a deadline costs one lookup: the queue entry keeps its old time and is requeued only
+//! when that time arrives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Named deadlines in milliseconds of a clock that never goes back.
+/// Keyed deadlines, in milliseconds of a monotonic clock.
 #[derive(Debug)]
 pub struct Timers<K> {
     deadlines: BTreeMap<K, Deadline>,
@@ -13,7 +13,7 @@ pub struct Timers<K> {
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
     at: i64,
-    /// Its place in the queue, not after `at`.
+    /// The time of the queue entry, never later than `at`.
     queued: i64,
 }
 
@@ -24,7 +24,7 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Ord + Clone> Timers<K> {
-    /// Sets the deadline of `key`, in place of the one it has.
+    /// Sets or replaces the deadline of `key`.
     pub fn set(&mut self, key: K, at: i64) {
         if let Some(deadline) = self.deadlines.get_mut(&key) {
             if deadline.queued <= at {
@@ -42,19 +42,19 @@ impl<K: Ord + Clone> Timers<K> {
         self.deadlines.contains_key(key)
     }
 
-    /// Takes the deadline of `key` away.
+    /// Cancels the deadline of `key`.
     pub fn cancel(&mut self, key: &K) {
         if let Some((key, deadline)) = self.deadlines.remove_entry(key) {
             self.queue.remove(&(deadline.queued, key));
         }
     }
 
-    /// When to look again: no deadline is before that.
+    /// The next time to poll. No deadline is earlier.
     pub fn next(&self) -> Option<i64> {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// Takes the first deadline that is not after `now`.
+    /// Removes and returns the first key whose deadline is at or before `now`.
     pub fn pop(&mut self, now: i64) -> Option<K> {
         while self.queue.first().is_some_and(|(at, _)| *at <= now) {
             let (_, key) = self.queue.pop_first()?;

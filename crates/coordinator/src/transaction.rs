@@ -1,17 +1,16 @@
-//! The state machine of one partition of `__transaction_state`: the transactional ids that belong there, and how far the
-//! transaction of each of them is.
+//! The state machine of one `__transaction_state` partition: its transactional ids and the state of their transactions.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
 //! | `api` | requests, replies, effects, settings |
-//! | `state` | what is known of one transactional id, and its record |
-//! | `init`, `add`, `end` | InitProducerId; AddPartitionsToTxn and AddOffsetsToTxn; EndTxn and the end at the timeout |
-//! | `markers` | from the decision, which is in this log, over the markers, which are in others, to the end |
+//! | `state` | the state of one transactional id, and its record |
+//! | `init`, `add`, `end` | InitProducerId; AddPartitionsToTxn and AddOffsetsToTxn; EndTxn and abort on timeout |
+//! | `markers` | writes a decided transaction's markers to its partitions, then completes it |
 //! | `admin` | ListTransactions, DescribeTransactions |
-//! | `expire` | what is no longer kept |
+//! | `expire` | expiry of idle transactional ids |
 //!
-//! A transaction is decided by one record: the one that says that it is to be committed or aborted. Markers follow it for as
-//! long as it takes, also after a restart.
+//! One record, PrepareCommit or PrepareAbort, decides a transaction. Its markers are then retried until all are
+//! written, even across a restart.
 
 mod add;
 mod admin;
@@ -37,7 +36,7 @@ use state::{FIRST_FLEXIBLE_VERSION, NO_EPOCH, Transaction};
 
 type TransactionCx<'c, 'i> = Cx<'c, 'i, Transactions>;
 
-/// Type of a transactional id's record.
+/// Record type of a transactional id's state.
 const TRANSACTION: i16 = 0;
 
 /// All transactional ids of one partition.
@@ -47,55 +46,55 @@ pub struct Transactions {
     replayed: u64,
 }
 
-/// Names the timers of transactions.
+/// Keys of the transaction timers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Transactions that take too long are looked for.
+    /// Periodic scan for timed-out transactions.
     Timeouts,
-    /// Transactional ids that are no longer kept are looked for.
+    /// Periodic scan for expired transactional ids.
     Expiry,
-    /// Markers that could not be written are tried again.
+    /// Retry of markers that could not be written.
     Markers(Arc<str>),
 }
 
-/// What follows the write of a transactional id.
+/// The continuation of a write of transaction state.
 #[derive(Debug)]
 pub enum After {
-    /// A producer has its id and epoch.
+    /// A producer was given its id and epoch.
     Initialized(Ticket, Arc<str>),
-    /// Partitions belong to the transaction.
+    /// Partitions were added to the transaction.
     Added(Ticket, Arc<str>),
-    /// The end is decided: markers may be written. Who is told, if anybody.
+    /// The commit or abort is decided, so markers may be written. Holds the request to reply to, if any.
     Decided(Option<end::Asker>, Arc<str>),
     /// All markers are written.
     Completed(Arc<str>),
-    /// Transactional ids are gone.
+    /// Expired transactional ids were removed.
     Expired,
 }
 
 impl Transactions {
-    /// No transactional ids.
+    /// Creates an empty state machine.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many records were replayed.
+    /// Number of records replayed.
     pub fn replayed(&self) -> u64 {
         self.replayed
     }
 
-    /// How many transactional ids there are.
+    /// Number of transactional ids.
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// No transactional ids.
+    /// Whether there are no transactional ids.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// How long a request may wait for its record to be committed, ms: the transaction's timeout as that record has it
-    /// (Kafka's `TransactionStateManager.appendTransactionToLog`). `None` when it waits for no record of its own.
+    /// How long a request may wait for its record to commit, ms: the transaction timeout in that record (Kafka's
+    /// `TransactionStateManager.appendTransactionToLog`). `None` if the request writes no record of its own.
     pub fn write_timeout_ms(&self, request: &Request<'_>) -> Option<i32> {
         match request {
             Request::Init(init) => {
@@ -107,7 +106,7 @@ impl Transactions {
         }
     }
 
-    /// Writes what is to be known of a transactional id. Until that is committed it takes no other request.
+    /// Writes the next state of a transactional id. The id accepts no other change until the write commits.
     fn write(&mut self, id: &Arc<str>, next: Transaction, after: After, cx: &mut TransactionCx<'_, '_>) {
         let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::unborn(next.producer.id));
         known.pending = Some(next.last_epoch);
@@ -117,7 +116,7 @@ impl Transactions {
         cx.write(records, after);
     }
 
-    /// The write of a transactional id is committed, or was not made.
+    /// Clears the pending state after a write has committed or failed.
     fn written(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.all.get_mut(id) else { return };
         transaction.pending = None;

@@ -1,4 +1,4 @@
-//! What administrators ask of groups.
+//! Admin requests: ListGroups, DescribeGroups, DeleteGroups and OffsetDelete.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::engine::Ticket;
 
 /// State of a group that does not exist.
 const DEAD: &str = "Dead";
-/// Type of classic groups.
+/// Group type of classic groups.
 const CLASSIC: &str = "classic";
 
 impl Groups {

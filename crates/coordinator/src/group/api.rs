@@ -1,4 +1,4 @@
-//! What a group's partition is asked, and what it answers.
+//! Requests, replies and settings of the group state machine.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,69 +20,69 @@ use super::consumer::Metadata;
 use super::fetch::FetchedGroup;
 use crate::transaction::Producer;
 
-/// Which way groups with members may change their protocol (`group.consumer.migration.policy`).
+/// Allowed directions of online protocol migration (`group.consumer.migration.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Migration {
     /// From classic groups to consumer groups.
     pub upgrades: bool,
-    /// And back.
+    /// From consumer groups to classic groups.
     pub downgrades: bool,
 }
 
-/// What groups take from the configuration.
+/// Configuration of the group coordinator.
 #[derive(Debug, Clone)]
 pub struct GroupSettings {
-    /// Shortest session, ms (`group.min.session.timeout.ms`).
+    /// Minimum session timeout, ms (`group.min.session.timeout.ms`).
     pub min_session_timeout_ms: i32,
-    /// Longest session, ms (`group.max.session.timeout.ms`).
+    /// Maximum session timeout, ms (`group.max.session.timeout.ms`).
     pub max_session_timeout_ms: i32,
-    /// Most members of a group (`group.max.size`).
+    /// Maximum number of members in a classic group (`group.max.size`).
     pub max_size: usize,
     /// How long an empty group waits for further members, ms (`group.initial.rebalance.delay.ms`).
     pub initial_rebalance_delay_ms: i32,
-    /// Longest metadata of a committed offset, UTF-16 units (`offset.metadata.max.bytes`).
+    /// Maximum metadata length of a committed offset, UTF-16 units (`offset.metadata.max.bytes`).
     pub offset_metadata_max_bytes: usize,
     /// How long offsets are kept, ms (`offsets.retention.minutes`).
     pub offsets_retention_ms: i64,
-    /// How often offsets are looked through for old ones, ms (`offsets.retention.check.interval.ms`).
+    /// Interval between scans for expired offsets, ms (`offsets.retention.check.interval.ms`).
     pub offsets_retention_check_interval_ms: i64,
-    /// Most members of a consumer group (`group.consumer.max.size`).
+    /// Maximum number of members in a consumer group (`group.consumer.max.size`).
     pub consumer_max_size: usize,
-    /// Which way groups with members may change their protocol.
+    /// Allowed directions of online protocol migration.
     pub migration: Migration,
-    /// The cluster.
+    /// The cluster metadata.
     pub metadata: Arc<dyn Metadata>,
 }
 
-/// JoinGroup, with what the request itself does not say.
+/// A JoinGroup request with its context.
 #[derive(Debug)]
 pub struct Join<'r> {
     /// The request.
     pub request: JoinGroupRequest<'r>,
-    /// The client's name for itself.
+    /// The client id from the request header.
     pub client_id: &'r str,
-    /// The address it came from, as Kafka writes it: a slash before it.
+    /// The client's address in Kafka's format, with a leading slash.
     pub client_host: &'r str,
-    /// A new member is first given an id, and joins with it (from version 4).
+    /// A new member is first given an id and must rejoin with it (from version 4).
     pub requires_member_id: bool,
-    /// A leader that comes back may be told that its assignment stands (from version 9).
+    /// A rejoining static leader can be told to skip the assignment (from version 9).
     pub skips_assignment: bool,
 }
 
-/// ConsumerGroupHeartbeat, with what the request itself does not say.
+/// A ConsumerGroupHeartbeat request with its context.
 #[derive(Debug)]
 pub struct ConsumerHeartbeat<'r> {
     /// The request.
     pub request: ConsumerGroupHeartbeatRequest<'r>,
-    /// The client's name for itself.
+    /// The client id from the request header.
     pub client_id: &'r str,
-    /// The address it came from, as Kafka writes it: a slash before it.
+    /// The client's address in Kafka's format, with a leading slash.
     pub client_host: &'r str,
-    /// A member brings its own id (from version 1).
+    /// The member must supply its own id (from version 1).
     pub requires_member_id: bool,
 }
 
-/// Which groups ListGroups names; an empty set admits all.
+/// The ListGroups filter. An empty set matches all groups.
 #[derive(Debug)]
 pub struct ListFilter<'r> {
     /// States, in lower case.
@@ -91,7 +91,7 @@ pub struct ListFilter<'r> {
     pub types: &'r BTreeSet<String>,
 }
 
-/// Names of topics that are gone.
+/// Names of deleted topics.
 pub type DeletedTopics<'r> = &'r [String];
 
 /// A request to one partition's groups.
@@ -103,39 +103,39 @@ pub enum Request<'r> {
     Sync(SyncGroupRequest<'r>),
     /// Heartbeat.
     Heartbeat(HeartbeatRequest<'r>),
-    /// LeaveGroup; members are in the list in every version.
+    /// LeaveGroup. The members are in the list field, whatever the request version.
     Leave(LeaveGroupRequest<'r>),
     /// ConsumerGroupHeartbeat.
     ConsumerHeartbeat(ConsumerHeartbeat<'r>),
     /// ConsumerGroupDescribe of one group.
     DescribeConsumers(&'r str),
-    /// OffsetCommit. Topics exist, and have their names and ids.
+    /// OffsetCommit. All topics exist and have both name and id filled in.
     Commit {
         /// The request.
         request: OffsetCommitRequest<'r>,
-        /// Its version.
+        /// The request version.
         version: i16,
     },
-    /// TxnOffsetCommit, as an OffsetCommit: its offsets count when the producer's transaction is committed. Topics exist,
-    /// and have their names and ids.
+    /// TxnOffsetCommit, converted to an OffsetCommit. The offsets take effect when the producer's transaction commits.
+    /// All topics exist and have both name and id filled in.
     CommitInTransaction {
         /// The request.
         request: OffsetCommitRequest<'r>,
         /// Version of the TxnOffsetCommit.
         version: i16,
-        /// Whose transaction.
+        /// The transaction's producer.
         producer: Producer,
     },
-    /// OffsetFetch of one group. Topics have their names.
+    /// OffsetFetch for one group. Topic names are filled in.
     Fetch {
         /// The group.
         group: OffsetFetchRequestGroup<'r>,
-        /// Offsets that a transaction is about to change are refused.
+        /// Return UNSTABLE_OFFSET_COMMIT for offsets that are pending in an open transaction.
         require_stable: bool,
-        /// Most bytes that the answer may take in memory; more is refused with INVALID_REQUEST.
+        /// Memory limit for the response, bytes. A larger one is rejected with INVALID_REQUEST.
         most_bytes: usize,
     },
-    /// OffsetDelete. Topics exist.
+    /// OffsetDelete. All topics exist.
     DeleteOffsets(OffsetDeleteRequest<'r>),
     /// ListGroups.
     List(ListFilter<'r>),
@@ -143,11 +143,11 @@ pub enum Request<'r> {
     Describe(&'r str),
     /// DeleteGroups of one group.
     Delete(&'r str),
-    /// Topics are gone, and so their offsets.
+    /// Removes the offsets of deleted topics.
     TopicsDeleted(DeletedTopics<'r>),
 }
 
-/// An answer.
+/// The reply to a [`Request`].
 #[derive(Debug, PartialEq)]
 pub enum Reply {
     /// To [`Request::Join`].
@@ -179,7 +179,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The same, or the failure of what it promises.
+    /// Returns this reply, or an error reply if the write failed.
     pub(super) fn or_failed(self, outcome: Result<(), ErrorCode>) -> Self {
         let Err(error) = outcome else { return self };
         match self {

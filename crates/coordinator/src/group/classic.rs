@@ -1,9 +1,9 @@
-//! A classic group: its members, its state, its generation. Who asks for what lives beside this (`join`, `sync`, `leave`);
-//! here is what the group is, in `rebalance` how it gets from one generation to the next, and in `migrate` how it becomes a
+//! A classic group: its members, state and generation. The request handlers are in the sibling modules `join`, `sync`
+//! and `leave`. `rebalance` moves the group to the next generation, and `migrate` supports conversion to and from a
 //! consumer group.
 //!
-//! The group is in memory as its members left it; its record holds what must survive: the members of a generation with
-//! their assignments.
+//! Requests change the in-memory group directly. Its record stores only the durable state: the members of a generation
+//! and their assignments.
 
 mod member;
 mod migrate;
@@ -33,14 +33,14 @@ pub enum State {
     Empty,
     /// Members are joining.
     PreparingRebalance,
-    /// The leader is assigning.
+    /// Waiting for the leader's assignment.
     CompletingRebalance,
     /// Every member has its assignment, or may fetch it.
     Stable,
 }
 
 impl State {
-    /// Kafka's name of it.
+    /// Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -51,12 +51,12 @@ impl State {
     }
 }
 
-/// How a request names its member.
+/// The member identity that a request carries.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Identity<'r> {
     /// The member's id.
     pub(super) member: &'r str,
-    /// The name of a static member.
+    /// The group instance id of a static member.
     pub(super) instance: Option<&'r str>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Identity<'r> {
 pub(super) struct ClassicGroup {
     id: Arc<str>,
     state: State,
-    /// The rebalance under way began in an empty group: how long it may still be delayed, ms.
+    /// Set while a rebalance that began in an empty group may still be delayed.
     initial: Option<InitialRebalance>,
     /// When the state was entered, ms since 1970.
     state_since: Option<i64>,
@@ -74,17 +74,17 @@ pub(super) struct ClassicGroup {
     generation: i32,
     leader: Option<Arc<str>>,
     members: BTreeMap<Arc<str>, Member>,
-    /// Member ids of static members, by their names.
+    /// Member ids of static members, by instance id.
     static_members: BTreeMap<String, Arc<str>>,
-    /// Members that were given an id and are to join with it.
+    /// Members that were given an id and have yet to rejoin with it.
     pending_joins: BTreeSet<Arc<str>>,
-    /// Members that have not asked for their assignment.
+    /// Members that have not sent SyncGroup yet.
     pending_syncs: BTreeSet<Arc<str>>,
-    /// Members that wait in JoinGroup.
+    /// Number of members with a pending JoinGroup.
     awaiting_joins: usize,
-    /// How many members support a protocol.
+    /// Number of members that support each protocol.
     supported: BTreeMap<String, usize>,
-    /// The topics that consumers are subscribed to, where known.
+    /// The topics that the consumers subscribe to, if known.
     subscribed: Option<BTreeSet<String>>,
 }
 
@@ -93,7 +93,7 @@ pub(super) struct ClassicGroup {
 struct InitialRebalance {
     delay_ms: i32,
     remaining_ms: i32,
-    /// A member has come since the delay began.
+    /// Whether a member has joined since the delay began.
     member_added: bool,
 }
 
@@ -119,27 +119,25 @@ impl ClassicGroup {
         }
     }
 
-    /// A group that only keeps offsets.
+    /// Creates a simple group, which only stores offsets.
     pub(super) fn simple(id: Arc<str>) -> Self {
         Self::new(id, None)
     }
 
-    /// Whether the group has a record: one that only keeps offsets has none.
+    /// Whether the group has a record in the log. A simple group has none.
     pub(super) fn is_recorded(&self) -> bool {
         self.protocol_type.is_some() || self.state_since.is_some()
     }
 
-    /// The group's id.
     pub(super) fn id(&self) -> &Arc<str> {
         &self.id
     }
 
-    /// Its state.
     pub(super) fn state(&self) -> State {
         self.state
     }
 
-    /// What its members speak among themselves; `None` in a group that only keeps offsets.
+    /// The members' protocol type, or `None` for a simple group.
     pub(super) fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
@@ -149,32 +147,29 @@ impl ClassicGroup {
         self.protocol_name.as_deref()
     }
 
-    /// Its generation.
     pub(super) fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// No members.
+    /// Whether the group is in state Empty.
     pub(super) fn is_empty(&self) -> bool {
         self.state == State::Empty
     }
 
-    /// How many members there are.
+    /// Number of members.
     pub(super) fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// How many members wait in JoinGroup.
+    /// Number of members with a pending JoinGroup.
     pub(super) fn awaiting_joins(&self) -> usize {
         self.awaiting_joins
     }
 
-    /// A member.
     pub(super) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }
 
-    /// A member.
     pub(super) fn member_mut(&mut self, id: &str) -> Option<&mut Member> {
         self.members.get_mut(id)
     }
@@ -194,12 +189,12 @@ impl ClassicGroup {
         self.static_members.get(instance)
     }
 
-    /// Whether a member was given an id and is to join with it.
+    /// Whether a member was given an id and has yet to rejoin with it.
     pub(super) fn is_pending(&self, member: &str) -> bool {
         self.pending_joins.contains(member)
     }
 
-    /// Gives out an id.
+    /// Records a member id that was handed out with MEMBER_ID_REQUIRED.
     pub(super) fn add_pending(&mut self, member: Arc<str>) {
         self.pending_joins.insert(member);
     }
@@ -207,7 +202,7 @@ impl ClassicGroup {
     /// Checks that a request comes from a member.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID when another has its name.
+    /// UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member holds the instance id.
     pub(super) fn check_member(&self, who: Identity<'_>) -> Result<(), ErrorCode> {
         if let Some(instance) = who.instance {
             match self.static_member(instance) {
@@ -222,10 +217,10 @@ impl ClassicGroup {
     /// Checks that offsets may be committed.
     ///
     /// # Errors
-    /// What a commit is refused with.
+    /// UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION or REBALANCE_IN_PROGRESS.
     pub(super) fn may_commit(&self, who: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
         if generation < 0 && self.is_empty() {
-            // An administrator, or a consumer that assigns its partitions itself.
+            // An admin client, or a consumer with manual assignment.
             return Ok(());
         }
         if generation < 0 && who.member.is_empty() && who.instance.is_none() {
@@ -250,7 +245,7 @@ impl ClassicGroup {
         if generation == self.generation { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
     }
 
-    /// Whether offsets may be deleted: those of consumers by topic, those of others when they are gone.
+    /// Whether OffsetDelete is allowed. Groups of consumers are then checked per topic. Other groups must be empty.
     pub(super) fn may_delete_offsets(&self) -> bool {
         self.is_empty() || self.is_of_consumers()
     }
@@ -259,7 +254,7 @@ impl ClassicGroup {
         self.protocol_type() == Some(CONSUMER)
     }
 
-    /// Whether the group reads a topic. Where the subscriptions are not known, consumers are taken to read everything.
+    /// Whether the group subscribes to a topic. Consumers with unknown subscriptions count as subscribed to all topics.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -267,7 +262,8 @@ impl ClassicGroup {
         }
     }
 
-    /// From when on offsets age: `None` when they don't, `Some(None)` from their commit on.
+    /// Start of the offset retention period: `None` if offsets do not expire, `Some(None)` for each offset's commit
+    /// time.
     pub(super) fn offsets_kept_since(&self) -> Option<Option<i64>> {
         match self.state {
             _ if self.protocol_type.is_none() => Some(None),
@@ -277,7 +273,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a member with these protocols can be one of this group.
+    /// Whether a member with these protocols is compatible with the group.
     pub(super) fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol<'_>]) -> bool {
         if self.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -286,25 +282,25 @@ impl ClassicGroup {
         self.protocol_type() == Some(protocol_type) && protocols.iter().any(|protocol| by_all(&protocol.name))
     }
 
-    /// Starts the time after which a silent member is dropped.
+    /// Starts or restarts a member's session timer.
     pub(super) fn start_session(&self, member: &str, timeout_ms: i32, cx: &mut GroupCx<'_, '_>) {
         let id = self.members.get_key_value(member).map(|(id, _)| Arc::clone(id)).unwrap_or_else(|| member.into());
         cx.set_timer(Timer::Session { group: Arc::clone(&self.id), member: id }, timeout_ms.into());
     }
 
-    /// A member was heard of.
+    /// Restarts a member's session timer with its own session timeout.
     pub(super) fn renew_session(&self, member: &str, cx: &mut GroupCx<'_, '_>) {
         if let Some(timeout_ms) = self.member(member).map(|member| member.session_timeout_ms) {
             self.start_session(member, timeout_ms, cx);
         }
     }
 
-    /// A member that is gone can't be late.
+    /// Cancels a member's session timer.
     pub(super) fn end_session(&self, member: &str, cx: &mut GroupCx<'_, '_>) {
         cx.cancel_timer(&Timer::Session { group: Arc::clone(&self.id), member: member.into() });
     }
 
-    /// Adds a member, as the leader when it is the first.
+    /// Adds a member. It becomes the leader if there is none.
     pub(super) fn add(&mut self, member: Member) {
         let id = Arc::clone(&member.id);
         if let Some(instance) = &member.instance {
@@ -323,7 +319,7 @@ impl ClassicGroup {
         self.members.insert(id, member);
     }
 
-    /// Takes a member out; the next one leads when it was the leader.
+    /// Removes a member. If it was the leader, the first remaining member takes over.
     pub(super) fn remove(&mut self, id: &str) {
         if let Some(member) = self.members.remove(id) {
             self.count_protocols(&member.protocols, false);
@@ -344,7 +340,7 @@ impl ClassicGroup {
         self.members.keys().cloned().collect()
     }
 
-    /// Gives a static member another member id; it keeps everything else, the lead too.
+    /// Changes a static member's id. It keeps all other state, including leadership.
     pub(super) fn rename(&mut self, instance: &str, old: &str, new: Arc<str>) {
         let Some(mut member) = self.members.remove(old) else { return };
         member.id = Arc::clone(&new);
@@ -358,7 +354,7 @@ impl ClassicGroup {
         self.members.insert(new, member);
     }
 
-    /// Gives a member other protocols.
+    /// Replaces a member's protocols.
     pub(super) fn set_protocols(&mut self, id: &str, protocols: Protocols) {
         let Some(member) = self.members.get_mut(id) else { return };
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
@@ -379,8 +375,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The protocol that the members agree on: each votes for its first one of those that all support. With as many votes
-    /// the one wins that Kafka finds first in its table.
+    /// Selects the group's protocol. Each member votes for its first choice among the protocols that all members
+    /// support. Ties are broken as in Kafka, by Java's hash table order.
     fn select_protocol(&self) -> Option<String> {
         let candidates: BTreeSet<&str> =
             self.supported.iter().filter(|(_, count)| **count == self.members.len()).map(|(name, _)| &**name).collect();
@@ -395,12 +391,12 @@ impl ClassicGroup {
         votes.into_iter().max_by_key(order).map(|(name, _)| name.to_owned())
     }
 
-    /// Whether the protocol of the next generation would be that of this one.
+    /// Whether the next generation would select the current protocol.
     pub(super) fn keeps_protocol(&self) -> bool {
         self.select_protocol() == self.protocol_name
     }
 
-    /// The topics that the members' subscriptions name, as far as they can be read.
+    /// The topics in the members' subscriptions, or `None` if these cannot be parsed.
     fn read_subscriptions(&self) -> Option<BTreeSet<String>> {
         if !self.is_of_consumers() {
             return None;
@@ -412,7 +408,7 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// What the leader is told of the members.
+    /// The member list for the leader's JoinGroup response.
     pub(super) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember<'static>> {
         let protocol = self.protocol_name().unwrap_or_default();
         let member = |member: &Member| JoinGroupResponseMember {
@@ -424,7 +420,8 @@ impl ClassicGroup {
     }
 }
 
-/// The topics of a consumer's subscription: a version, of which nothing depends, and fields that every version begins with.
+/// Parses the topics of a consumer subscription. The version is ignored, because all versions start with the same
+/// fields.
 fn subscribed_topics(subscription: &[u8]) -> Option<Vec<String>> {
     let mut reader = Reader::new(subscription);
     reader.i16().ok()?;

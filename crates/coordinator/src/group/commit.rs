@@ -1,4 +1,4 @@
-//! OffsetCommit: who may commit, and the records of it.
+//! OffsetCommit and TxnOffsetCommit: validation and the offset records.
 
 use milena_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -11,39 +11,39 @@ use super::{After, GroupCx, Groups, State, identity};
 use crate::engine::Ticket;
 use crate::transaction::Producer;
 
-/// First version in which an unknown group is told as such.
+/// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const FIRST_GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
-/// The same of TxnOffsetCommit.
+/// First TxnOffsetCommit version that does so.
 const FIRST_GROUP_ID_NOT_FOUND_TXN_VERSION: i16 = 6;
-/// Version of an offset's record; the one with an end of its own is older.
+/// Version of the offset record. An explicit expiry timestamp needs the older version below.
 const OFFSET_COMMIT_VERSION: i16 = 4;
 const EXPIRING_OFFSET_COMMIT_VERSION: i16 = 1;
-/// The client does not say how long the offset is to be kept.
+/// The client specifies no retention time.
 const DEFAULT_RETENTION: i64 = -1;
 
-/// How a commit comes.
+/// The API through which a commit arrived.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Origin {
-    /// By an OffsetCommit of this version.
+    /// OffsetCommit.
     Client {
-        /// The version.
+        /// The request version.
         version: i16,
     },
-    /// By a TxnOffsetCommit of this version: it counts when the producer's transaction is committed.
+    /// TxnOffsetCommit. The offsets take effect when the producer's transaction commits.
     Transaction {
-        /// Whose transaction.
+        /// The transaction's producer.
         producer: Producer,
-        /// The version.
+        /// The request version.
         version: i16,
     },
 }
 
-/// The answer that a commit promises.
+/// The response to send once the commit's records are committed.
 #[derive(Debug)]
 pub struct Response(Vec<OffsetCommitResponseTopic<'static>>);
 
 impl Response {
-    /// The same, or the failure of the write for what would have been committed.
+    /// Returns the response, with the write's error on every partition if the write failed.
     pub(super) fn or_failed(mut self, outcome: Result<(), ErrorCode>) -> Vec<OffsetCommitResponseTopic<'static>> {
         if let Err(error) = outcome {
             let partitions = self.0.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -83,7 +83,7 @@ impl Groups {
         }
         let longest = cx.settings().offset_metadata_max_bytes;
         let now_ms = cx.now().wall_ms;
-        // As in Kafka, a retention beyond all times ends in the past.
+        // As in Kafka, a huge retention time overflows to an expiry in the past.
         let expires =
             (request.retention_time_ms != DEFAULT_RETENTION).then(|| now_ms.wrapping_add(request.retention_time_ms));
         let mut records = cx.records();
@@ -126,12 +126,12 @@ impl Groups {
         cx.write(records, After::Commit(ticket, Response(response)));
     }
 
-    /// Whether the member, or somebody who is none, may commit. Gives a member of a consumer group that speaks of an epoch
-    /// which it has left: it may commit for partitions that it has had since then.
+    /// Checks that the sender may commit. Returns the member if it belongs to a consumer group and sent an old epoch.
+    /// Such a member may commit only for partitions that it has owned since that epoch.
     fn may_commit(&self, request: &OffsetCommitRequest<'_>, origin: Origin) -> Result<Option<Member>, ErrorCode> {
         let epoch = request.generation_id_or_member_epoch;
         let who = identity(&request.member_id, request.group_instance_id.as_deref());
-        // Older clients name no member when they commit in a transaction.
+        // Older clients send no member identity in a transactional commit.
         let is_unnamed = epoch < 0 && who.member.is_empty() && who.instance.is_none();
         let version = match origin {
             Origin::Client { version } => version,
@@ -151,7 +151,7 @@ impl Groups {
             (Some(_), Origin::Transaction { .. }) if is_unnamed => Ok(None),
             (Some(group), Origin::Transaction { .. }) => group.may_commit_in_transaction(who, epoch).map(|()| None),
             (Some(group), Origin::Client { .. }) => group.may_commit(who, epoch).map(|()| None),
-            // A group comes into being with its offsets.
+            // The first commit creates the group.
             (None, _) if epoch < 0 => Ok(None),
             (None, Origin::Client { .. }) if version >= FIRST_GROUP_ID_NOT_FOUND_VERSION => {
                 Err(ErrorCode::GROUP_ID_NOT_FOUND)
@@ -176,7 +176,7 @@ fn answer_topic(
     OffsetCommitResponseTopic { name: name.to_string().into(), topic_id, partitions }
 }
 
-/// Whether a text has more than `most` UTF-16 units.
+/// Whether `text` is longer than `most` UTF-16 units.
 fn is_longer(text: &str, most: usize) -> bool {
     text.len() > most && text.encode_utf16().count() > most
 }

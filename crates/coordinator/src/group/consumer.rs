@@ -1,16 +1,16 @@
-//! A group of the consumer protocol: the coordinator assigns, and members follow step by step with their heartbeats.
+//! A consumer group: the coordinator computes the target assignment, and members reconcile to it through heartbeats.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | `metadata` | what groups see of the cluster |
+//! | `metadata` | the groups' view of the cluster metadata |
 //! | `assign` | the assignors |
-//! | `member` | a member, and its way to what it should own |
-//! | `record` | groups in their records |
-//! | `step` | what a request of a member does to the member and the group |
-//! | `heartbeat`, `regex` | ConsumerGroupHeartbeat; subscriptions by expression |
-//! | `classic`, `embedded` | members of the classic protocol; what these say to each other |
-//! | `migrate` | groups that were classic, or become so |
-//! | `leave` | members that leave or are silent |
+//! | `member` | a member, and its reconciliation to the target assignment |
+//! | `record` | writing and replaying the group's records |
+//! | `step` | the effect of one request on its member and the group |
+//! | `heartbeat`, `regex` | ConsumerGroupHeartbeat; regex subscriptions |
+//! | `classic`, `embedded` | classic-protocol members; their embedded consumer protocol |
+//! | `migrate` | upgrade from and downgrade to a classic group |
+//! | `leave` | members that leave or time out |
 //! | `describe` | ConsumerGroupDescribe |
 
 mod assign;
@@ -42,39 +42,39 @@ pub use metadata::{Metadata, TopicInfo};
 pub use migrate::Downgraded;
 pub(super) use record::Writing;
 
-/// Epoch of a group and of its assignment before anything was subscribed to.
+/// Initial group epoch and assignment epoch, before any subscription.
 const FIRST_EPOCH: i32 = 1;
-/// First version of OffsetCommit that knows member epochs.
+/// First version of OffsetCommit that supports member epochs.
 const FIRST_MEMBER_EPOCH_VERSION: i16 = 9;
 
-/// What a regular expression stands for.
+/// The topics that a regular expression resolved to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Resolved {
     topics: BTreeSet<String>,
-    /// Version of the metadata in which it was looked up.
+    /// The metadata version that it was resolved against.
     version: i64,
-    /// When, ms since 1970.
+    /// When it was resolved, ms since 1970.
     timestamp: i64,
 }
 
 /// A consumer group.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerGroup {
-    /// Rises when what is to be assigned changes.
+    /// The group epoch. It is bumped when the inputs of the assignment change.
     epoch: i32,
-    /// Hash of the topics that are subscribed to.
+    /// Hash of the subscribed topics' metadata.
     metadata_hash: i64,
-    /// Epoch of the group that the targets are of.
+    /// The group epoch for which the target assignment was computed.
     target_epoch: i32,
-    /// When they were computed, ms since 1970; 0 when never.
+    /// When the target assignment was computed, ms since 1970, or 0 if never.
     target_timestamp: i64,
     targets: Assignments,
     members: BTreeMap<Arc<str>, Member>,
-    /// Member ids of static members, by their names.
+    /// Member ids of static members, by instance id.
     static_members: BTreeMap<String, Arc<str>>,
-    /// Who owns a partition, or is to give it up.
+    /// The owner of each partition, including partitions pending revocation.
     owners: BTreeMap<(Uuid, i32), Arc<str>>,
-    /// What the members' expressions stand for; all are looked up together.
+    /// The members' resolved regular expressions. All are resolved together.
     regexes: BTreeMap<String, Resolved>,
     /// Version of the metadata that the hash was last compared with.
     compared_version: Option<i64>,
@@ -85,12 +85,12 @@ impl ConsumerGroup {
         Self { epoch: FIRST_EPOCH, target_epoch: FIRST_EPOCH, ..Self::default() }
     }
 
-    /// No members.
+    /// Whether the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Kafka's name of its state.
+    /// Kafka's name for the group's state.
     pub(super) fn state(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
@@ -103,7 +103,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The static member of a name.
+    /// Looks up a static member by instance id.
     fn static_member(&self, instance: &str) -> Option<&Member> {
         self.static_members.get(instance).and_then(|id| self.members.get(id))
     }
@@ -116,7 +116,7 @@ impl ConsumerGroup {
         self.members.get_mut(id).expect("it was just inserted")
     }
 
-    /// Nobody owns what a member owned.
+    /// Removes a member's partitions from `owners`.
     fn release(&mut self, id: &str) {
         let Some(member) = self.members.get(id) else { return };
         for (topic, partitions) in member.assigned.iter().chain(&member.revoking) {
@@ -137,7 +137,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The members as they would be with `changed` in place of the one of that id, and without `gone`.
+    /// Iterates over the members, with `changed` replacing the member of the same id and with `gone` left out.
     fn members_with<'m>(
         &'m self,
         changed: Option<&'m Member>,
@@ -150,7 +150,7 @@ impl ConsumerGroup {
         others.chain(changed)
     }
 
-    /// The topics that a member reads, whether they exist or not.
+    /// The topics that a member subscribes to, whether they exist or not.
     fn topics_of<'m>(&'m self, member: &'m Member) -> impl Iterator<Item = &'m String> {
         member.names.iter().chain(self.regexes.get(&member.regex).into_iter().flat_map(|resolved| &resolved.topics))
     }
@@ -159,20 +159,20 @@ impl ConsumerGroup {
         metadata::hash_of(members.flat_map(|member| self.topics_of(member)), metadata)
     }
 
-    /// Whether a member reads a topic.
+    /// Whether any member subscribes to a topic.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         let by_regex = |regex: &str| self.regexes.get(regex).is_some_and(|resolved| resolved.topics.contains(topic));
         self.members.values().any(|member| member.names.contains(topic) || by_regex(&member.regex))
     }
 
-    /// The assignor that most members want; `None` when nobody wants any.
+    /// The assignor that most members prefer, or `None` if no member names one.
     fn assignor<'m>(members: impl Iterator<Item = &'m Member>) -> Option<&'m str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         members.filter_map(|member| member.assignor.as_deref()).for_each(|name| *votes.entry(name).or_default() += 1);
         votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name)
     }
 
-    /// Whether it is time for the assignment of this epoch.
+    /// Whether the target assignment is older than `epoch` and the assignment interval has passed.
     fn is_assignment_due(&self, id: &str, epoch: i32, metadata: &dyn Metadata, now_ms: i64) -> bool {
         let interval_ms = metadata.group_config(id, "consumer.assignment.interval.ms");
         let is_time =
@@ -180,7 +180,7 @@ impl ConsumerGroup {
         epoch > self.target_epoch && is_time()
     }
 
-    /// What each member should own, with `changed` among them in place of `gone`.
+    /// Computes the target assignment, with `changed` as a member in place of `gone`.
     fn assign(&self, changed: &Member, gone: &[Arc<str>], metadata: &dyn Metadata) -> Assignments {
         let mut all = Assignees::default();
         let members = self.members_with(Some(changed), gone);
@@ -198,13 +198,13 @@ impl ConsumerGroup {
         assign::assign(Self::assignor(members).unwrap_or(&default), &all)
     }
 
-    /// Checks that offsets may be committed. Gives the member, when it speaks of an epoch that it has left.
+    /// Checks that offsets may be committed. Returns the member if it sent an old epoch.
     ///
     /// # Errors
-    /// What a commit is refused with.
+    /// UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION, UNSUPPORTED_VERSION or STALE_MEMBER_EPOCH.
     pub(super) fn may_commit(&self, member: &str, epoch: i32, version: i16) -> Result<Option<Member>, ErrorCode> {
         if epoch < 0 && self.members.is_empty() {
-            // An administrator, or a consumer that assigns its partitions itself.
+            // An admin client, or a consumer with manual assignment.
             return Ok(None);
         }
         let member = self.members.get(member).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
@@ -224,7 +224,7 @@ impl ConsumerGroup {
     /// Checks that a member may fetch offsets.
     ///
     /// # Errors
-    /// What a fetch is refused with.
+    /// UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION or STALE_MEMBER_EPOCH.
     pub(super) fn may_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         if member.is_none() && epoch < 0 {
             return Ok(());
@@ -237,7 +237,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The group was loaded: members are given the time to be heard of.
+    /// Starts the members' session and revocation timers after loading.
     pub(super) fn loaded(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
         for member in self.members.values() {
             start_session(id, &member.id, cx);
@@ -250,26 +250,26 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// Whether an offset of a partition may be committed in an epoch that the member has left: it may, when the partition
-    /// was its own all the time.
+    /// Whether the member may commit a partition's offset with an old epoch. It may if it has owned the partition
+    /// continuously since that epoch.
     pub(super) fn may_commit_in(&self, epoch: i32, topic: Uuid, partition: i32) -> bool {
         let since = self.assigned.get(&topic).and_then(|partitions| partitions.get(&partition));
         since.is_some_and(|since| *since <= epoch)
     }
 }
 
-/// Starts the time after which a silent member is dropped.
+/// Starts or restarts a member's session timer with the group's configured timeout.
 fn start_session(group: &Arc<str>, member: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
     let timeout_ms = cx.settings().metadata.group_config(group, "consumer.session.timeout.ms");
     start_session_of(group, member, timeout_ms, cx);
 }
 
-/// Starts a session of this length.
+/// Starts or restarts a member's session timer with the given timeout.
 fn start_session_of(group: &Arc<str>, member: &Arc<str>, timeout_ms: i64, cx: &mut GroupCx<'_, '_>) {
     cx.set_timer(Timer::ConsumerSession { group: Arc::clone(group), member: Arc::clone(member) }, timeout_ms);
 }
 
-/// A member's id; one that brings none is given one.
+/// Returns the member id, generating one if `id` is empty.
 fn member_id(id: &str, cx: &mut GroupCx<'_, '_>) -> Arc<str> {
     if id.is_empty() { cx.random_id().to_string().into() } else { id.into() }
 }

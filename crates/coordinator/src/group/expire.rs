@@ -1,5 +1,4 @@
-//! Offsets that are no longer kept: because of their age, or because their topic is gone. A group without offsets and
-//! members goes with them.
+//! Removal of offsets that have expired or whose topic was deleted. A group without offsets and members is removed too.
 
 use std::collections::BTreeSet;
 
@@ -35,10 +34,10 @@ impl Groups {
         self.schedule_expiry(cx);
     }
 
-    /// Adds tombstones for a group's old offsets; true when none is left.
+    /// Adds tombstones for a group's expired offsets. Returns true if no offset remains.
     fn expire_group(&self, id: &str, now_ms: i64, retention_ms: i64, records: &mut Records) -> bool {
         let Some(topics) = self.offsets.of_group(id) else { return !self.offsets.has_open_transaction(id) };
-        // Those of a consumer group age from their commit on, unless it reads their topic.
+        // A consumer group's offsets expire relative to their commit time, unless it subscribes to their topic.
         let kept_since = self.groups.get(id).map_or(Some(None), ClassicGroup::offsets_kept_since);
         let Some(kept_since) = kept_since else { return false };
         let (mut all, mut count) = (true, 0);
@@ -69,7 +68,7 @@ impl Groups {
         classic.or_else(consumer).or_else(|| self.others.get(id).map(OtherGroup::is_empty))
     }
 
-    /// Whether a group reads a topic.
+    /// Whether a group subscribes to a topic.
     pub(super) fn is_subscribed(&self, id: &str, topic: &str) -> bool {
         self.groups.get(id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.consumers.get(id).is_some_and(|group| group.is_subscribed_to(topic))
@@ -86,14 +85,14 @@ impl Groups {
         }
     }
 
-    /// Writes the tombstones that a crash or a failed write has kept [`topics_deleted`](Self::topics_deleted) from writing.
+    /// Writes the tombstones that [`topics_deleted`](Self::topics_deleted) missed because of a crash or a failed write.
     pub(super) fn remove_orphans(&self, cx: &mut GroupCx<'_, '_>) {
         let mut records = cx.records().splittable();
         let metadata = &*cx.settings().metadata;
         for group in self.offsets.groups() {
             for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
                 for (partition, committed) in partitions {
-                    // A tombstone would take along what a transaction commits for a new topic of this name.
+                    // A tombstone would also remove a pending transactional offset for a new topic of this name.
                     if committed.is_orphan(metadata) && !self.offsets.is_pending(group, topic, *partition) {
                         records.remove(&offset_key(group, topic, *partition));
                     }

@@ -1,4 +1,4 @@
-//! OffsetFetch: what a group has committed.
+//! OffsetFetch: reading a group's committed offsets.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -9,27 +9,27 @@ use super::offsets::CommittedOffset;
 use super::{GroupCx, Groups};
 use crate::engine::Ticket;
 
-/// What one group has committed: topics in the order asked for.
+/// One group's committed offsets, with topics in request order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedGroup {
-    /// Why nothing is told: the member that asks is none, or of another epoch.
+    /// The group-level error, such as an unknown member or a stale member epoch.
     pub error: ErrorCode,
     /// Name and partitions of each topic.
     pub topics: Vec<(String, Vec<FetchedOffset>)>,
 }
 
-/// What a group has committed for a partition.
+/// A group's committed offset for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedOffset {
-    /// Number of the partition.
+    /// The partition index.
     pub partition: i32,
     /// The offset, or -1.
     pub offset: i64,
     /// Epoch of the last consumed record's leader, or -1.
     pub leader_epoch: i32,
-    /// What the client wrote beside it.
+    /// The metadata that the client committed with the offset.
     pub metadata: String,
-    /// UNSTABLE_OFFSET_COMMIT when a transaction is about to change it.
+    /// UNSTABLE_OFFSET_COMMIT if an open transaction has a pending offset for the partition.
     pub error: ErrorCode,
 }
 
@@ -54,7 +54,7 @@ impl FetchedOffset {
 }
 
 impl FetchedGroup {
-    /// What it takes in memory.
+    /// Memory used by the offsets, bytes.
     pub fn bytes(&self) -> usize {
         self.topics.iter().flat_map(|(_, offsets)| offsets).map(FetchedOffset::bytes).sum()
     }
@@ -87,8 +87,8 @@ impl Groups {
         }
     }
 
-    /// The offsets asked for, in the order asked for; `None` when they take more than `most_bytes`: the same partition
-    /// may be asked for again and again. Those of deleted topics are not told, though their tombstones may be missing.
+    /// Returns the requested offsets in request order, or `None` if they exceed `most_bytes` (a request can repeat a
+    /// partition any number of times). Offsets of deleted topics are hidden even if their tombstones are missing.
     fn fetched(
         &self,
         group: &OffsetFetchRequestGroup<'_>,

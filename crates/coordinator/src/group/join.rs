@@ -1,4 +1,4 @@
-//! JoinGroup: who becomes a member, and when that means a rebalance.
+//! JoinGroup: admitting members and triggering rebalances.
 
 use std::fmt::Arguments;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use super::other::OtherGroup;
 use super::{After, GroupCx, Groups, Timer, identity, stamp};
 use crate::engine::Ticket;
 
-/// How long a new member may wait in JoinGroup: it can't be heard of otherwise, since it does not know its id, ms.
+/// How long a new member may wait in JoinGroup, ms. It cannot send heartbeats, because it does not know its id.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
-/// Longest name of a member, bytes: with a random id behind it, it is still a string of the protocol.
+/// Maximum length of a member id's prefix, bytes. With the UUID appended, the id must still fit a protocol string.
 const MAX_NAME_BYTES: usize = i16::MAX as usize - "-00000000-0000-0000-0000-000000000000".len();
 
-/// What a static member's predecessor was, in case that it can't be replaced.
+/// A static member's previous state, kept to roll back the replacement if the write fails.
 #[derive(Debug)]
 pub struct Replaced {
     group: Arc<str>,
@@ -32,10 +32,10 @@ pub struct Replaced {
     leader_before: Option<Arc<str>>,
 }
 
-/// Checks what a JoinGroup says about itself.
+/// Validates the fields of a JoinGroup request.
 ///
 /// # Errors
-/// INVALID_GROUP_ID, INVALID_SESSION_TIMEOUT; INVALID_REQUEST when no answer could hold the member's id.
+/// INVALID_GROUP_ID, INVALID_SESSION_TIMEOUT, or INVALID_REQUEST if the member id would not fit in a response.
 pub fn check_join(request: &JoinGroupRequest<'_>, client_id: &str, settings: &GroupSettings) -> Result<(), ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::INVALID_GROUP_ID);
@@ -71,14 +71,14 @@ impl Groups {
             self.consumers.remove(&id);
         }
         let replaced = self.others.remove(&id);
-        // The record is of the group as it comes into being, before anybody has joined.
+        // The record describes the new, empty group, before any member has joined.
         group.put(|_| &[], &mut records);
         group.handle_join(ticket, join, cx);
         self.groups.insert(Arc::clone(&id), group);
         cx.write_state(records, After::Created(id, replaced));
     }
 
-    /// A new group's record could not be written: it is as if it had never been.
+    /// Rolls back the creation of a group whose record could not be written.
     pub(super) fn not_created(
         &mut self,
         id: &Arc<str>,
@@ -95,14 +95,14 @@ impl Groups {
         cx.cancel_timer(&Timer::Join(Arc::clone(group.id())));
     }
 
-    /// The record with a static member's new id is committed, or is not: then the member is again who it was.
+    /// Completes a static member's replacement after the write, or rolls it back if the write failed.
     pub(super) fn replaced(&mut self, replaced: Replaced, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
         let Some(group) = self.group(&replaced.group) else { return };
         let leader_before = replaced.leader_before.as_deref().unwrap_or_default().to_owned();
         let mut response = group.joined(&replaced.new);
         match outcome {
             Ok(()) if replaced.skips_assignment => response.skip_assignment = group.is_leader(&replaced.new),
-            // It is told that somebody else leads, so that it does not assign anew.
+            // Report the previous leader id, so that the member does not compute a new assignment.
             Ok(()) => {
                 response.leader = leader_before.into();
                 response.members = Vec::new();
@@ -139,7 +139,7 @@ impl ClassicGroup {
             if request.group_instance_id.is_none() {
                 return self.add_joining(ticket, Arc::from(member), join, cx);
             }
-            // An id is given out to those that are not static.
+            // Pending ids are handed out only to dynamic members.
             Some(refused_join("", ErrorCode::UNKNOWN_SERVER_ERROR))
         } else {
             let who = identity(member, request.group_instance_id.as_deref());
@@ -153,11 +153,11 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether there is room for a member.
+    /// Whether the group's size limit admits this member.
     fn accepts(&self, member: &str, most: usize) -> bool {
         match self.state() {
             State::Empty => true,
-            // Those that wait count: the others may be turned away.
+            // Count only the members that have rejoined. The others may be rejected.
             State::PreparingRebalance => {
                 self.member(member).is_some_and(|member| member.join.is_some()) || self.awaiting_joins() < most
             }
@@ -165,7 +165,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Somebody without a member id.
+    /// Handles a JoinGroup without a member id.
     fn join_new(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         let request = &join.request;
         let name = request.group_instance_id.as_deref().unwrap_or(join.client_id);
@@ -204,7 +204,7 @@ impl ClassicGroup {
         self.rebalance_with_members(format_args!("member {id} joined{}", ClientReason(&request.reason)), cx);
     }
 
-    /// A member joins again.
+    /// Handles a JoinGroup from a known member.
     fn join_again(&mut self, ticket: Ticket, request: &JoinGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         let member = &*request.member_id;
         let protocols = Protocols::of(&request.protocols);
@@ -212,9 +212,9 @@ impl ClassicGroup {
         let rejoins = match self.state() {
             State::Empty => return cx.reply(ticket, Reply::Join(refused_join(member, ErrorCode::UNKNOWN_MEMBER_ID))),
             State::PreparingRebalance => true,
-            // It may only have missed the answer.
+            // The member may just have missed the response.
             State::CompletingRebalance => !unchanged,
-            // The leader joins when something has changed that only it knows.
+            // The leader rejoins to rebalance for changes that only it can see.
             State::Stable => !unchanged || self.is_leader(member),
         };
         if !rejoins {
@@ -237,7 +237,8 @@ impl ClassicGroup {
         }
     }
 
-    /// A static member has come back without its id: it gets a new one, and in a stable group that is all.
+    /// Gives a new member id to a static member that rejoined without one. A stable group whose protocol stays the same
+    /// does not rebalance.
     fn join_in_place_of(
         &mut self,
         ticket: Ticket,
@@ -291,7 +292,7 @@ impl ClassicGroup {
         debug_assert!(none.is_none(), "a group with a member is not empty");
     }
 
-    /// Gives a static member another member id; who waits under the old one is told that it was fenced.
+    /// Changes a static member's id. Requests pending under the old id get FENCED_INSTANCE_ID.
     fn replace_static(&mut self, instance: &str, old: &str, new: Arc<str>, cx: &mut GroupCx<'_, '_>) {
         self.answer_join(old, refused_join(old, ErrorCode::FENCED_INSTANCE_ID), cx);
         self.answer_sync(old, refused_sync(ErrorCode::FENCED_INSTANCE_ID), cx);
@@ -299,7 +300,7 @@ impl ClassicGroup {
     }
 }
 
-/// An id as Java writes a UUID.
+/// Formats an id like Java's `UUID.toString`.
 fn hyphenated(id: &[u8; 16]) -> String {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     format!("{}-{}-{}-{}-{}", hex(&id[..4]), hex(&id[4..6]), hex(&id[6..8]), hex(&id[8..10]), hex(&id[10..]))

@@ -13,7 +13,7 @@ use super::events::{self, ClientReason};
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
 
-/// The answer that members leave with.
+/// The per-member results of a LeaveGroup request.
 #[derive(Debug)]
 pub struct Response(Vec<MemberResponse<'static>>);
 
@@ -22,7 +22,7 @@ impl Response {
         Self(members)
     }
 
-    /// The same, or the failure of the write.
+    /// Returns the response, or an error response if the write failed.
     pub(super) fn or_failed(self, outcome: Result<(), ErrorCode>) -> LeaveGroupResponse<'static> {
         match outcome {
             Ok(()) => LeaveGroupResponse { members: self.0, ..Default::default() },
@@ -86,7 +86,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes a member out that leaves, or that an administrator names.
+    /// Removes a member that leaves or that an admin client removes.
     fn let_go(&mut self, member: &MemberIdentity<'_>, cx: &mut GroupCx<'_, '_>) -> Result<(), ErrorCode> {
         let instance = member.group_instance_id.as_deref();
         let id: Arc<str> = if member.member_id.is_empty() {

@@ -1,4 +1,4 @@
-//! Committed offsets, and those that open transactions would commit.
+//! Committed offsets, and the pending offsets of open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +16,11 @@ pub(super) struct CommittedOffset {
     pub(super) metadata: Box<str>,
     /// When it was committed, ms since 1970.
     pub(super) commit_timestamp: i64,
-    /// When it ends, if its client said so, ms since 1970.
+    /// The expiry time if the client set one, ms since 1970.
     pub(super) expire_timestamp: Option<i64>,
-    /// The topic, or zero where that is not known.
+    /// The topic id, or zero if unknown.
     pub(super) topic_id: Uuid,
-    /// Offset of the commit itself.
+    /// Log offset of the commit record.
     pub(super) record_offset: i64,
 }
 
@@ -37,13 +37,13 @@ impl CommittedOffset {
         }
     }
 
-    /// Whether its topic was deleted, whichever has the name now. An id never comes back, and no event sees older metadata
-    /// than a commit before it did.
+    /// Whether the topic was deleted, even if a new topic has the same name. Topic ids are never reused, and no event
+    /// sees older metadata than an earlier commit did.
     pub(super) fn is_orphan(&self, metadata: &dyn Metadata) -> bool {
         self.topic_id != Uuid::ZERO && !metadata.has(self.topic_id)
     }
 
-    /// Whether it is no longer kept. Without an end of its own, `retention_ms` after `since`.
+    /// Whether the offset has expired. Without an explicit expiry time, it expires `retention_ms` after `since`.
     pub(super) fn is_expired(&self, now_ms: i64, since: i64, retention_ms: i64) -> bool {
         match self.expire_timestamp {
             Some(end) => now_ms >= end,
@@ -82,7 +82,7 @@ impl ByGroup {
     }
 }
 
-/// The value of a name, which is only copied when it is new.
+/// Returns the entry for `name`, allocating the key only if it is new.
 fn entry<'m, V: Default>(map: &'m mut BTreeMap<Box<str>, V>, name: &str) -> &'m mut V {
     if !map.contains_key(name) {
         map.insert(name.into(), V::default());
@@ -95,14 +95,14 @@ fn entry<'m, V: Default>(map: &'m mut BTreeMap<Box<str>, V>, name: &str) -> &'m 
 pub(super) struct Offsets {
     committed: ByGroup,
     len: usize,
-    /// By producer.
+    /// Pending transactional offsets, by producer id.
     pending: BTreeMap<i64, ByGroup>,
-    /// The producers whose open transactions have offsets of a group.
+    /// For each group, the producers whose open transactions have pending offsets in it.
     open: BTreeMap<Box<str>, BTreeSet<i64>>,
 }
 
 impl Offsets {
-    /// How many are committed.
+    /// Number of committed offsets.
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -131,7 +131,7 @@ impl Offsets {
         entry(&mut self.open, group).insert(producer);
     }
 
-    /// A tombstone: also for what transactions would commit.
+    /// Applies a tombstone, which also removes pending transactional offsets.
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         self.len -= usize::from(self.committed.remove(group, topic, partition).is_some());
         let Some(producers) = self.open.get_mut(group) else { return };
@@ -161,7 +161,7 @@ impl Offsets {
         for (group, topics) in pending.0 {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
-                    // The newest commit stays, also where compaction has taken those between away.
+                    // The commit with the highest log offset wins, even if compaction removed the ones in between.
                     let existing = self.get(&group, &topic, partition);
                     if existing.is_none_or(|existing| offset.record_offset > existing.record_offset) {
                         self.put(&group, &topic, partition, offset);
@@ -176,14 +176,14 @@ impl Offsets {
         self.open.contains_key(group)
     }
 
-    /// Whether an open transaction is about to change an offset.
+    /// Whether an open transaction has a pending offset for this partition.
     pub(super) fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
         let producers = self.open.get(group).into_iter().flatten();
         let mut pending = producers.filter_map(|producer| self.pending.get(producer));
         pending.any(|offsets| offsets.get(group, topic, partition).is_some())
     }
 
-    /// All partitions that a group has committed or is about to, each once.
+    /// All partitions for which a group has a committed or pending offset.
     pub(super) fn keys_of_group(&self, group: &str) -> BTreeSet<(&str, i32)> {
         let producers = self.open.get(group).into_iter().flatten();
         let pending = producers.filter_map(|producer| self.pending.get(producer)?.0.get(group));
@@ -210,7 +210,7 @@ impl Offsets {
         keys
     }
 
-    /// The groups that have offsets, committed or about to be.
+    /// The groups that have committed or pending offsets.
     pub(super) fn groups(&self) -> BTreeSet<&str> {
         self.committed.0.keys().chain(self.open.keys()).map(|group| &**group).collect()
     }

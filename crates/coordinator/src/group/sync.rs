@@ -1,4 +1,4 @@
-//! SyncGroup: the leader brings the assignment, the others fetch theirs.
+//! SyncGroup: the leader submits the assignment, and the followers fetch theirs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::classic::{ClassicGroup, State, refused_sync};
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
 
-/// The leader's assignment, on its way into the log.
+/// The leader's assignment, waiting for its record to commit.
 #[derive(Debug)]
 pub struct Assigned {
     group: Arc<str>,
@@ -55,7 +55,8 @@ impl Groups {
         }
     }
 
-    /// The assignment is committed, or can't be. What has changed meanwhile has made it worthless.
+    /// Handles the outcome of the assignment's write. It is ignored if the group's state or generation has changed
+    /// since.
     pub(super) fn assigned(&mut self, assigned: Assigned, outcome: Result<(), ErrorCode>, cx: &mut GroupCx<'_, '_>) {
         let Some(group) = self.group(&assigned.group) else { return };
         if group.state() != State::CompletingRebalance || group.generation() != assigned.generation {

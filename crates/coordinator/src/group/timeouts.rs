@@ -1,4 +1,4 @@
-//! What a member's silence means.
+//! Session, join and sync timeouts of classic groups.
 
 use milena_protocol::ErrorCode;
 
@@ -24,7 +24,7 @@ impl Groups {
     }
 }
 
-/// An empty generation holds nobody, so nothing is lost when its record can't be written.
+/// Writes the record of a group that became empty. It has no members, so a failed write loses nothing.
 pub(super) fn write_emptied(emptied: Option<Records>, cx: &mut GroupCx<'_, '_>) {
     if let Some(records) = emptied {
         cx.write_state(records, After::Nothing);

@@ -1,4 +1,5 @@
-//! Which partitions belong to a transaction. Partitions of `__consumer_offsets` are among them when it commits offsets.
+//! Adding partitions to a transaction, and verifying them. A transaction that commits offsets includes
+//! `__consumer_offsets` partitions.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ impl Transactions {
         self.write(&id, next, After::Added(ticket, Arc::clone(&id)), cx);
     }
 
-    /// What is known of a transactional id, if it is this producer's and free.
+    /// Looks up a transactional id, and checks that it belongs to this producer and is not busy.
     fn find(&self, id: &str, producer: Producer) -> Result<(&Arc<str>, &Transaction), ErrorCode> {
         let (id, known) = self.all.get_key_value(id).ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
         if known.pending.is_some() {

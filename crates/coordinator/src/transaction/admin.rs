@@ -1,4 +1,4 @@
-//! What administrators ask of transactions.
+//! Admin requests: ListTransactions and DescribeTransactions.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_transactions_response::{TopicData, TransactionState as Described};

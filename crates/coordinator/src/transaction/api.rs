@@ -1,4 +1,4 @@
-//! What a partition's transactions are asked, what they answer, and what they want done.
+//! Requests, replies, effects and settings of the transaction state machine.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,30 +7,30 @@ use milena_protocol::messages::describe_transactions_response::TransactionState 
 use milena_protocol::messages::list_transactions_response::TransactionState as Listed;
 use milena_protocol::{ErrorCode, Str};
 
-/// What transactions take from the configuration.
+/// Configuration of the transaction coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionSettings {
     /// Level of the feature `transaction.version`.
     pub version: i16,
-    /// How often transactions that take too long are looked for, ms
+    /// Interval between scans for timed-out transactions, ms
     /// (`transaction.abort.timed.out.transaction.cleanup.interval.ms`).
     pub timeouts_interval_ms: i32,
-    /// How long a transactional id without transactions is kept, ms (`transactional.id.expiration.ms`).
+    /// How long an idle transactional id is kept, ms (`transactional.id.expiration.ms`).
     pub id_expiration_ms: i32,
-    /// How often such ids are looked for, ms (`transaction.remove.expired.transaction.cleanup.interval.ms`).
+    /// Interval between scans for expired ids, ms (`transaction.remove.expired.transaction.cleanup.interval.ms`).
     pub expiry_interval_ms: i32,
 }
 
-/// A producer, as its id and epoch name it.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: i16,
 }
 
-/// Partitions, each a topic and a number.
+/// Pairs of topic name and partition index.
 pub type TopicPartitions<'r> = &'r [(Str<'r>, i32)];
 
 /// InitProducerId with a transactional id.
@@ -38,11 +38,11 @@ pub type TopicPartitions<'r> = &'r [(Str<'r>, i32)];
 pub struct Init<'r> {
     /// The transactional id.
     pub id: &'r str,
-    /// How long its transactions may take, ms; [`i32::MAX`] for ever.
+    /// The transaction timeout, ms. [`i32::MAX`] means no timeout.
     pub timeout_ms: i32,
-    /// What the producer believes to be.
+    /// The producer's current id and epoch, if it sent them.
     pub expected: Option<Producer>,
-    /// An id that no producer ever had, if one is at hand.
+    /// An unused producer id, if one is available.
     pub fresh_id: Option<i64>,
 }
 
@@ -51,25 +51,25 @@ pub struct Init<'r> {
 pub struct End<'r> {
     /// The transactional id.
     pub id: &'r str,
-    /// Whose transaction.
+    /// The transaction's producer.
     pub producer: Producer,
-    /// Committed; otherwise aborted.
+    /// True to commit, false to abort.
     pub committed: bool,
-    /// Version of transactions that the client speaks: with 2 each end raises its epoch.
+    /// The client's transaction version. With version 2, every EndTxn bumps the producer epoch.
     pub client_version: i16,
-    /// An id that no producer ever had, if one is at hand.
+    /// An unused producer id, if one is available.
     pub fresh_id: Option<i64>,
 }
 
-/// Which transactions ListTransactions names.
+/// The ListTransactions filter.
 pub struct ListFilter<'r> {
-    /// States; an empty set admits all.
+    /// State names. An empty set matches all.
     pub states: &'r BTreeSet<&'r str>,
-    /// Producers' ids; an empty set admits all.
+    /// Producer ids. An empty set matches all.
     pub producer_ids: &'r BTreeSet<i64>,
-    /// Those that have been running for longer, ms; a negative number admits all.
+    /// Matches transactions that have run longer than this, ms. A negative value matches all.
     pub longer_than_ms: i64,
-    /// Whether a transactional id is one of those asked for.
+    /// Predicate on the transactional id.
     pub admits: &'r dyn Fn(&str) -> bool,
 }
 
@@ -77,42 +77,42 @@ pub struct ListFilter<'r> {
 pub enum Request<'r> {
     /// InitProducerId.
     Init(Init<'r>),
-    /// AddPartitionsToTxn, AddOffsetsToTxn, and what Produce and TxnOffsetCommit add by themselves.
+    /// AddPartitionsToTxn, AddOffsetsToTxn, and the implicit adds of Produce and TxnOffsetCommit.
     Add {
         /// The transactional id.
         id: &'r str,
-        /// Whose transaction.
+        /// The transaction's producer.
         producer: Producer,
-        /// What belongs to it from now on.
+        /// The partitions to add.
         partitions: TopicPartitions<'r>,
-        /// Version of transactions that the client speaks.
+        /// The client's transaction version.
         client_version: i16,
     },
-    /// Whether partitions belong to a transaction.
+    /// Verifies that partitions belong to a transaction.
     Verify {
         /// The transactional id.
         id: &'r str,
-        /// Whose transaction.
+        /// The transaction's producer.
         producer: Producer,
         /// The partitions.
         partitions: TopicPartitions<'r>,
     },
     /// EndTxn.
     End(End<'r>),
-    /// The id that [`Effect::ProducerIdWanted`] asked for.
+    /// Aborts a timed-out transaction with the producer id that [`Effect::ProducerIdWanted`] requested.
     Abort {
         /// The transactional id.
         id: &'r str,
-        /// An id that no producer ever had.
+        /// An unused producer id.
         fresh_id: i64,
     },
-    /// What has come of [`Effect::WriteMarkers`].
+    /// The result of [`Effect::WriteMarkers`].
     Marked {
         /// The transactional id.
         id: &'r str,
-        /// Of the markers.
+        /// The producer id and epoch of the markers.
         producer: Producer,
-        /// Those that need no marker any more; the others are asked for again.
+        /// The partitions that no longer need a marker. The others are retried.
         partitions: TopicPartitions<'r>,
     },
     /// ListTransactions.
@@ -121,16 +121,16 @@ pub enum Request<'r> {
     Describe(&'r str),
 }
 
-/// An answer.
+/// The reply to a [`Request`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// To [`Request::Init`] and [`Request::End`]: what the producer is from now on.
+    /// To [`Request::Init`] and [`Request::End`]: the producer id and epoch to use from now on.
     Producer(Result<Producer, ErrorCode>),
-    /// To [`Request::Init`] and [`Request::End`]: to be asked again with an id that no producer ever had.
+    /// To [`Request::Init`] and [`Request::End`]: retry with an unused producer id.
     ProducerIdWanted,
     /// To [`Request::Add`], [`Request::Abort`] and [`Request::Marked`].
     Done(Result<(), ErrorCode>),
-    /// To [`Request::Verify`]: for each partition, in their order.
+    /// To [`Request::Verify`]: one error code per partition, in request order.
     Verified(Vec<ErrorCode>),
     /// To [`Request::List`].
     Listed(Vec<Listed<'static>>),
@@ -138,26 +138,26 @@ pub enum Reply {
     Described(Box<Described<'static>>),
 }
 
-/// What transactions want done.
+/// Side effects that the transaction state machine requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// The partitions of a transaction are to get its marker; [`Request::Marked`] tells what came of it.
+    /// Write the transaction's marker to its partitions, and report the result with [`Request::Marked`].
     WriteMarkers(Ended),
-    /// An overdue transaction can be aborted only with a new producer id: [`Request::Abort`].
+    /// Aborting a timed-out transaction needs a new producer id. Supply it with [`Request::Abort`].
     ProducerIdWanted(Arc<str>),
 }
 
-/// A transaction whose end is decided.
+/// A transaction whose commit or abort is decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
     /// The transactional id.
     pub id: Arc<str>,
-    /// As the markers name it.
+    /// The producer id and epoch for the markers.
     pub producer: Producer,
-    /// Committed; otherwise aborted.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// Version of the transactions.
+    /// The transaction version.
     pub version: i16,
-    /// The partitions without a marker.
+    /// The partitions that still need a marker.
     pub partitions: Vec<(String, i32)>,
 }

@@ -1,7 +1,7 @@
-//! EndTxn, and the end of transactions that take too long or whose producer has a successor.
+//! EndTxn, and the abort of transactions that time out or whose producer is replaced.
 //!
-//! With transactions of version 2 every end raises the producer's epoch, so that what comes late from an ended transaction is
-//! told by its epoch. A producer that has used up its epochs gets another id.
+//! With transaction version 2, every commit or abort bumps the producer epoch, so late writes of an ended transaction
+//! are recognised by their epoch. A producer that exhausts its epochs gets a new producer id.
 
 use std::sync::Arc;
 
@@ -12,23 +12,23 @@ use super::state::{LAST_EPOCH, NO_EPOCH, NO_PRODUCER_ID, State, Transaction};
 use super::{After, Timer, TransactionCx, Transactions};
 use crate::engine::Ticket;
 
-/// First version in which an end raises the epoch.
+/// First transaction version in which ending a transaction bumps the epoch.
 const FIRST_EPOCH_BUMP: i16 = 2;
 
-/// Who is told that an end is decided.
+/// The request to reply to once the commit or abort is decided.
 #[derive(Debug, Clone, Copy)]
 pub enum Asker {
-    /// The producer.
+    /// The producer's EndTxn.
     Producer(Ticket),
-    /// Who wants to be the producer, and has to come again.
+    /// A new producer's InitProducerId, which must be retried.
     Successor(Ticket),
 }
 
-/// What an EndTxn leads to.
+/// The result of validating an EndTxn.
 enum Verdict {
-    /// The end is decided. A transaction without partitions begins and ends at once.
+    /// Write the decision. A transaction without partitions begins and ends at the same time.
     Decide { begins: bool },
-    /// It was decided that way already: the request is a repetition.
+    /// The request is a retry of a decision that was already made.
     Known,
 }
 
@@ -56,8 +56,8 @@ impl Transactions {
         self.write(&id, next, After::Decided(Some(Asker::Producer(ticket)), Arc::clone(&id)), cx);
     }
 
-    /// Aborts an open transaction that its producer has not ended; it is fenced. Its end has the version of the cluster,
-    /// whatever the client speaks.
+    /// Aborts an open transaction and fences its producer. The abort uses the cluster's transaction version, regardless
+    /// of the client's.
     pub(super) fn abort(
         &mut self,
         id: &Arc<str>,
@@ -107,7 +107,7 @@ impl Transactions {
         cx.reply(ticket, Reply::Done(Ok(())));
     }
 
-    /// The decision is committed, or could not be written.
+    /// Handles the commit or failure of the PrepareCommit or PrepareAbort record.
     pub(super) fn decided(
         &mut self,
         asker: Option<Asker>,
@@ -131,7 +131,7 @@ impl Transactions {
     }
 }
 
-/// The transaction with its end decided.
+/// Returns the transaction moved to PrepareCommit or PrepareAbort.
 fn decided(known: &Transaction, state: State, bumps: bool, fresh_id: Option<i64>, now_ms: i64) -> Transaction {
     let mut next = known.next(state, now_ms);
     (next.next_id, next.client_version) = (NO_PRODUCER_ID, 0);
@@ -147,13 +147,13 @@ fn decided(known: &Transaction, state: State, bumps: bool, fresh_id: Option<i64>
 }
 
 impl Transaction {
-    /// What its producer is when the transaction is complete.
+    /// The producer id and epoch after the transaction completes.
     pub(super) fn final_producer(&self) -> Producer {
         if self.next_id == NO_PRODUCER_ID { self.producer } else { Producer { id: self.next_id, epoch: 0 } }
     }
 }
 
-/// Judges an EndTxn by the rules of version 2, with which a repetition has the epoch before.
+/// Validates an EndTxn under transaction version 2, in which a retry carries the previous epoch.
 fn judge(end: &End<'_>, known: &Transaction) -> Result<Verdict, ErrorCode> {
     if known.is_busy() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
@@ -177,7 +177,7 @@ fn judge(end: &End<'_>, known: &Transaction) -> Result<Verdict, ErrorCode> {
     }
 }
 
-/// Judges an EndTxn by the rules before version 2.
+/// Validates an EndTxn under transaction versions before 2.
 fn judge_without_bump(end: &End<'_>, known: &Transaction) -> Result<Verdict, ErrorCode> {
     if known.is_busy() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);

@@ -1,4 +1,4 @@
-//! Transactional ids that had no transaction for a long time are forgotten.
+//! Expiry of transactional ids that have been idle for too long.
 
 use super::state::{State, Transaction};
 use super::{After, Timer, TransactionCx, Transactions, key};

@@ -1,4 +1,4 @@
-//! InitProducerId: a producer takes a transactional id over, and whoever had it before is fenced.
+//! InitProducerId: a producer takes over a transactional id, and the previous producer is fenced.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ impl Transactions {
     }
 }
 
-/// Without a transaction, and with another producer.
+/// Returns the Empty state with a new producer id or epoch.
 fn empty(
     known: &Transaction,
     producer: Producer,
@@ -64,13 +64,13 @@ fn empty(
     }
 }
 
-/// Whether a producer may be the one that is known: its epoch is judged later. One that repeats a request may name the id
-/// that it had before its epochs ran out.
+/// Checks the producer id only; the epoch is checked later. A retry may carry the id that the producer had before it
+/// exhausted its epochs.
 fn may_be(expected: Producer, known: &Transaction) -> bool {
     expected.id == known.producer.id || (expected.id == known.previous_id && expected.epoch >= LAST_EPOCH)
 }
 
-/// The epoch that the producer gets, and the one that a repeated request may name.
+/// Returns the producer's new epoch, and the last epoch, which a retry may carry.
 fn next_epoch(expected: Option<Producer>, known: &Transaction) -> Result<(i16, i16), ErrorCode> {
     let current = known.producer.epoch;
     match expected.map(|expected| expected.epoch) {

@@ -1,4 +1,4 @@
-//! Markers: every partition of a transaction whose end is decided gets one, and then the transaction is complete.
+//! Transaction markers. A decided transaction is complete once each of its partitions has a marker.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use super::state::{NO_PRODUCER_ID, Partitions, Transaction};
 use super::{After, Timer, TransactionCx, Transactions};
 use crate::engine::Ticket;
 
-/// How long markers that could not be written wait, ms.
+/// Backoff before failed marker writes are retried, ms.
 const RETRY_MS: i64 = 500;
 
 impl Transactions {
-    /// Has the markers written that are missing.
+    /// Requests the missing markers, or completes the transaction if none is missing.
     pub(super) fn write_markers(&mut self, id: &Arc<str>, cx: &mut TransactionCx<'_, '_>) {
         let Some(known) = self.all.get(id).filter(|known| known.state.is_decided() && known.pending.is_none()) else {
             return;

@@ -1,4 +1,4 @@
-//! What is known of one transactional id, and how it is written down.
+//! The state of one transactional id, and its record format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,33 +8,33 @@ use milena_protocol::{DecodeError, Str};
 
 use super::api::{Producer, TopicPartitions};
 
-/// There is no producer with this id.
+/// Sentinel for an absent producer id.
 pub(super) const NO_PRODUCER_ID: i64 = -1;
-/// There is no producer with this epoch.
+/// Sentinel for an absent producer epoch.
 pub(super) const NO_EPOCH: i16 = -1;
-/// Of a transactional id without transactions.
+/// Start time of a transactional id that has not started a transaction.
 pub(super) const NOT_STARTED: i64 = -1;
-/// The last epoch that a producer gets; the one behind it is for fencing it.
+/// The highest epoch given to a producer. The one above it is reserved for fencing.
 pub(super) const LAST_EPOCH: i16 = i16::MAX - 1;
 /// First version of the record that is flexible.
 pub(super) const FIRST_FLEXIBLE_VERSION: i16 = 1;
-/// Timeout of transactions that are prepared elsewhere: they have none.
+/// Timeout value of externally prepared transactions, which never time out.
 const NO_TIMEOUT: i32 = i32::MAX;
 
-/// How far a transaction is. The numbers are those of the records.
+/// The state of a transaction. The discriminants are the values stored in records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// There was none yet.
+    /// No transaction has started yet.
     Empty = 0,
-    /// It has partitions.
+    /// The transaction is open and has partitions.
     Ongoing = 1,
-    /// It is to be committed; markers are being written.
+    /// The commit is decided, and markers are being written.
     PrepareCommit = 2,
-    /// It is to be aborted; markers are being written.
+    /// The abort is decided, and markers are being written.
     PrepareAbort = 3,
-    /// It was committed.
+    /// The transaction was committed.
     CompleteCommit = 4,
-    /// It was aborted.
+    /// The transaction was aborted.
     CompleteAbort = 5,
 }
 
@@ -47,15 +47,15 @@ impl State {
         Self::CompleteCommit,
         Self::CompleteAbort,
     ];
-    /// States that Kafka has names for, though no transaction is ever seen in them.
+    /// State names that Kafka defines but that no transaction is ever reported in.
     const UNSEEN: [&'static str; 2] = ["Dead", "PrepareEpochFence"];
 
-    /// As records say it; `None` for others.
+    /// Decodes the state from a record. Returns `None` for an unknown value.
     fn from_id(id: i8) -> Option<Self> {
         Self::ALL.get(usize::try_from(id).ok()?).copied()
     }
 
-    /// As people read it.
+    /// Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -72,17 +72,17 @@ impl State {
         Self::ALL.iter().any(|state| state.name() == name) || Self::UNSEEN.contains(&name)
     }
 
-    /// The end is decided, and markers are being written.
+    /// Whether the commit or abort is decided and markers are being written.
     pub(super) fn is_decided(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// To be committed, or committed.
+    /// Whether the state is PrepareCommit or CompleteCommit.
     pub(super) fn is_commit(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::CompleteCommit)
     }
 
-    /// What follows once all markers are written.
+    /// The state that follows once all markers are written.
     pub(super) fn completed(self) -> Self {
         if self.is_commit() { Self::CompleteCommit } else { Self::CompleteAbort }
     }
@@ -91,33 +91,33 @@ impl State {
 /// Partitions by topic.
 pub(super) type Partitions = BTreeMap<Box<str>, BTreeSet<i32>>;
 
-/// What is known of one transactional id.
+/// The state of one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Transaction {
-    /// Who may write with it.
+    /// The current producer id and epoch.
     pub(super) producer: Producer,
-    /// The id before the last change.
+    /// The producer id before the last change.
     pub(super) previous_id: i64,
     /// The id that the producer gets when its transaction is complete.
     pub(super) next_id: i64,
-    /// The epoch that the producer had before, if a repeated request may still name it; not written down.
+    /// The previous epoch, if a retry may still carry it. Not persisted.
     pub(super) last_epoch: i16,
     pub(super) timeout_ms: i32,
     pub(super) state: State,
-    /// The partitions of its transaction; once that is decided, those without a marker.
+    /// The transaction's partitions. After the decision, only those that still need a marker.
     pub(super) partitions: Partitions,
-    /// ms since 1970.
+    /// Start time of the transaction, ms since 1970.
     pub(super) started_ms: i64,
-    /// ms since 1970.
+    /// Time of the last update, ms since 1970.
     pub(super) updated_ms: i64,
-    /// Version of transactions that its client speaks.
+    /// The client's transaction version.
     pub(super) client_version: i16,
-    /// A write is under way, and the `last_epoch` that it brings; not written down.
+    /// Set while a write is in flight, to the `last_epoch` that it will apply. Not persisted.
     pub(super) pending: Option<i16>,
 }
 
 impl Transaction {
-    /// Of an id that nothing is written down of.
+    /// The placeholder state of a transactional id that has no record yet.
     pub(super) fn unborn(producer_id: i64) -> Self {
         Self {
             producer: Producer { id: producer_id, epoch: NO_EPOCH },
@@ -134,10 +134,10 @@ impl Transaction {
         }
     }
 
-    /// As a record says.
+    /// Restores the state from a record.
     ///
     /// # Errors
-    /// When its state is none that is written.
+    /// When the record's transaction status is unknown.
     pub(super) fn from_value(value: &TransactionLogValue<'_>) -> Result<Self, DecodeError> {
         let status = value.transaction_status;
         let state = State::from_id(status).ok_or(DecodeError::UnknownRecordType(status.unsigned_abs().into()))?;
@@ -161,7 +161,7 @@ impl Transaction {
         })
     }
 
-    /// For a record of the version given; an older one has less to say.
+    /// The record value for the given version. Version 0 has fewer fields.
     pub(super) fn value(&self, version: i16) -> TransactionLogValue<'_> {
         let topics = self.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
             topic: Str::Owned(topic.to_string()),
@@ -189,17 +189,17 @@ impl Transaction {
         }
     }
 
-    /// The same, on its way into another state.
+    /// Returns a copy that has transitioned to `state`.
     pub(super) fn next(&self, state: State, now_ms: i64) -> Self {
         Self { previous_id: self.producer.id, state, updated_ms: now_ms, pending: None, ..self.clone() }
     }
 
-    /// No request may change it now.
+    /// Whether a write or markers are in flight, so that no request may change the state.
     pub(super) fn is_busy(&self) -> bool {
         self.pending.is_some() || self.state.is_decided()
     }
 
-    /// Its producer can get no further epoch.
+    /// Whether the producer has exhausted its epochs.
     pub(super) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= LAST_EPOCH
     }
@@ -231,7 +231,7 @@ impl Transaction {
         }
     }
 
-    /// Its transaction takes too long.
+    /// Whether the open transaction has exceeded its timeout.
     pub(super) fn is_overdue(&self, now_ms: i64) -> bool {
         self.state == State::Ongoing
             && self.pending.is_none()

@@ -6,30 +6,31 @@ use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 
 use crate::engine::Ticket;
 
-/// A member.
+/// The coordinator's state for one member.
 #[derive(Debug)]
 pub(in crate::group) struct Member {
     pub(in crate::group) id: Arc<str>,
-    /// The name of a static member.
+    /// The group instance id of a static member.
     pub(in crate::group) instance: Option<String>,
     pub(in crate::group) client_id: String,
-    /// The address it came from, as Kafka writes it.
+    /// The client's address in Kafka's format.
     pub(in crate::group) client_host: String,
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(in crate::group) session_timeout_ms: i32,
     pub(in crate::group) protocol_type: String,
     pub(in crate::group) protocols: Protocols,
     pub(in crate::group) assignment: Vec<u8>,
-    /// Its JoinGroup that waits.
+    /// The pending JoinGroup request.
     pub(in crate::group) join: Option<Ticket>,
-    /// Its SyncGroup that waits.
+    /// The pending SyncGroup request.
     pub(in crate::group) sync: Option<Ticket>,
-    /// It was in no generation yet.
+    /// Whether the member has not been part of any generation yet.
     pub(in crate::group) is_new: bool,
 }
 
 impl Member {
-    /// Whether it need not be heard of: it waits for us. A new one does not know its id, so waiting proves nothing.
+    /// Whether the member is exempt from the session timeout because it is waiting for a response. A new member is not:
+    /// it does not know its id, so a pending request does not prove that it is alive.
     pub(in crate::group) fn is_excused(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
@@ -40,7 +41,7 @@ impl Member {
 pub(in crate::group) struct Protocols(Arc<[(String, Vec<u8>)]>);
 
 impl Protocols {
-    /// Those of a request; the first of a name counts.
+    /// Copies a request's protocols. For duplicate names, the first one wins.
     pub(in crate::group) fn of(protocols: &[JoinGroupRequestProtocol<'_>]) -> Self {
         let mut kept: Vec<(String, Vec<u8>)> = Vec::with_capacity(protocols.len());
         let mut names = std::collections::BTreeSet::new();
@@ -52,12 +53,12 @@ impl Protocols {
         Self(kept.into())
     }
 
-    /// The only one that a record keeps.
+    /// A single protocol, which is all that the group record stores.
     pub(super) fn only(name: &str, metadata: &[u8]) -> Self {
         Self([(name.to_owned(), metadata.to_vec())].into())
     }
 
-    /// Those of pairs of names and metadata.
+    /// Builds the list from pairs of name and metadata.
     pub(in crate::group) fn pairs(pairs: impl IntoIterator<Item = (String, Vec<u8>)>) -> Self {
         Self(pairs.into_iter().collect())
     }
@@ -67,12 +68,12 @@ impl Protocols {
         self.0.iter().map(|(name, metadata)| (&**name, &**metadata))
     }
 
-    /// Their names.
+    /// The protocol names.
     pub(in crate::group) fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| &**name)
     }
 
-    /// What belongs to a protocol.
+    /// The metadata of the named protocol.
     pub(in crate::group) fn metadata(&self, name: &str) -> Option<&[u8]> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, metadata)| &**metadata)
     }

@@ -1,4 +1,4 @@
-//! A classic group that becomes a consumer group, and one that was one.
+//! The classic group's side of upgrades to, and downgrades from, a consumer group.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::engine::Now;
 use crate::group::{GroupCx, stamp};
 
 impl ClassicGroup {
-    /// A stable group of consumers, in a generation that others have brought about. There is a member.
+    /// Creates a stable group of consumers in an existing generation. `members` must not be empty.
     pub(in crate::group) fn stable(id: Arc<str>, generation: i32, members: Vec<Member>, now: Now) -> Self {
         let mut group = Self::new(id, stamp(now));
         members.into_iter().for_each(|member| group.add(member));
@@ -20,19 +20,18 @@ impl ClassicGroup {
         group
     }
 
-    /// All members.
     pub(in crate::group) fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
 
-    /// What a member has said of itself in this generation's protocol; in its own first one, while there is none.
+    /// A member's metadata for this generation's protocol, falling back to the member's first protocol.
     pub(in crate::group) fn subscription(&self, member: &str) -> Option<&[u8]> {
         let protocols = &self.member(member)?.protocols;
         let agreed = self.protocol_name().and_then(|name| protocols.metadata(name));
         agreed.or_else(|| protocols.iter().next().map(|(_, metadata)| metadata))
     }
 
-    /// Whoever waits is told why it waits no longer.
+    /// Fails all pending JoinGroup and SyncGroup requests with `error`.
     pub(in crate::group) fn refuse_waiting(&mut self, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
         for id in self.member_ids() {
             self.answer_join(&id, refused_join(&id, error), cx);

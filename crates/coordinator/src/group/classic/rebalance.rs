@@ -1,4 +1,4 @@
-//! From one generation of a classic group to the next: members join, the leader assigns, members fetch their assignment.
+//! The rebalance of a classic group: members join, the leader assigns, and members fetch their assignments.
 
 use std::fmt::Arguments;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::group::{GroupCx, Timer, events, stamp};
 use crate::records::Records;
 
 impl ClassicGroup {
-    /// The group was read from the log: its members must be heard of. One with too many members is rebalanced, so that they
-    /// may commit before some are turned away.
+    /// Starts the session timers after loading. A group above the size limit is rebalanced, so that members can commit
+    /// offsets before some are rejected.
     pub(in crate::group) fn loaded(&mut self, cx: &mut GroupCx<'_, '_>) {
         for member in self.members.keys() {
             self.renew_session(member, cx);
         }
         if self.members.len() > cx.settings().max_size {
-            // Nobody has joined, so nothing completes at once.
+            // No member has joined yet, so the rebalance cannot complete here.
             self.prepare_rebalance(format_args!("the group has more members than group.max.size"), cx);
         }
     }
@@ -39,7 +39,7 @@ impl ClassicGroup {
         Timer::Sync(Arc::clone(&self.id))
     }
 
-    /// The longest time that a member takes to join again, ms.
+    /// The largest rebalance timeout of all members, ms.
     fn rebalance_timeout_ms(&self) -> i32 {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
@@ -48,7 +48,7 @@ impl ClassicGroup {
         self.members.len() == self.awaiting_joins && self.pending_joins.is_empty()
     }
 
-    /// Something that the assignment depends on has changed. The record of an empty group comes back, if it became one.
+    /// Starts or advances a rebalance. Returns the group's record if the group became empty.
     pub(in crate::group) fn rebalance(&mut self, reason: Arguments<'_>, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         match self.state {
             State::PreparingRebalance => self.maybe_complete_join(cx),
@@ -56,7 +56,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins to wait for members to join.
+    /// Enters PreparingRebalance and waits for members to join.
     pub(in crate::group) fn prepare_rebalance(
         &mut self,
         reason: Arguments<'_>,
@@ -84,19 +84,19 @@ impl ClassicGroup {
         None
     }
 
-    /// Goes on when everybody has joined; the first rebalance of an empty group takes its time.
+    /// Completes the join phase if all members have joined, except during the initial rebalance delay.
     pub(in crate::group) fn maybe_complete_join(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         let complete = self.state == State::PreparingRebalance && self.initial.is_none() && self.all_have_joined();
         if complete { self.complete_join(cx) } else { None }
     }
 
-    /// A member is gone that others may have waited for. An initial rebalance whose members all wait is complete too then.
+    /// Completes the join phase after a member's removal if all others have joined, even during the initial delay.
     pub(in crate::group) fn after_removal(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         let complete = self.state == State::PreparingRebalance && self.all_have_joined();
         if complete { self.complete_join(cx) } else { None }
     }
 
-    /// The time to join is up.
+    /// Handles the join timer: extends the initial delay or completes the join phase.
     pub(in crate::group) fn join_timeout(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         if self.state != State::PreparingRebalance {
             return None;
@@ -126,7 +126,7 @@ impl ClassicGroup {
             self.end_session(&member, cx);
         }
         if !self.elect_joined_leader() && !self.members.is_empty() {
-            // Nobody has joined; those that don't answer are dropped when their sessions end.
+            // No member has joined. Unresponsive members are removed when their sessions expire.
             cx.set_timer(self.join_timer(), self.rebalance_timeout_ms().into());
             return None;
         }
@@ -147,7 +147,7 @@ impl ClassicGroup {
         None
     }
 
-    /// Makes sure that the leader is one of those that have joined; false when nobody has.
+    /// Ensures that the leader is a member that has joined. Returns false if none has.
     fn elect_joined_leader(&mut self) -> bool {
         let has_joined = |member: &Member| member.join.is_some();
         let Some(leader) = &self.leader else { return false };
@@ -172,7 +172,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member of this generation is told.
+    /// The JoinGroup response for a member of this generation.
     pub(in crate::group) fn joined(&self, member: &str) -> JoinGroupResponse<'static> {
         JoinGroupResponse {
             generation_id: self.generation,
@@ -185,7 +185,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Lets a member wait in JoinGroup. Where it waits already, on another connection, that one is told to come again.
+    /// Parks a member's JoinGroup. An earlier pending one, from another connection, gets REBALANCE_IN_PROGRESS.
     pub(in crate::group) fn await_join(&mut self, member: &str, ticket: Ticket, cx: &mut GroupCx<'_, '_>) {
         self.answer_join(member, refused_join(member, ErrorCode::REBALANCE_IN_PROGRESS), cx);
         if let Some(member) = self.members.get_mut(member) {
@@ -194,7 +194,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers a member's JoinGroup, if it waits.
+    /// Completes a member's pending JoinGroup, if any.
     pub(in crate::group) fn answer_join(
         &mut self,
         member: &str,
@@ -207,19 +207,19 @@ impl ClassicGroup {
         }
     }
 
-    /// Lets a member wait in SyncGroup. Where it waits already, on another connection, that one is told to come again.
+    /// Parks a member's SyncGroup. An earlier pending one, from another connection, gets REBALANCE_IN_PROGRESS.
     pub(in crate::group) fn await_sync(&mut self, member: &str, ticket: Ticket, cx: &mut GroupCx<'_, '_>) {
         if let Some(before) = self.members.get_mut(member).and_then(|member| member.sync.replace(ticket)) {
             cx.reply(before, Reply::Sync(refused_sync(ErrorCode::REBALANCE_IN_PROGRESS)));
         }
     }
 
-    /// The SyncGroup requests of the followers that wait.
+    /// The followers' pending SyncGroup requests.
     pub(in crate::group) fn waiting_followers(&self) -> impl Iterator<Item = Ticket> {
         self.members.values().filter(|member| !self.is_leader(&member.id)).filter_map(|member| member.sync)
     }
 
-    /// Answers a member's SyncGroup, if it waits.
+    /// Completes a member's pending SyncGroup. Returns whether there was one.
     pub(in crate::group) fn answer_sync(
         &mut self,
         member: &str,
@@ -230,7 +230,7 @@ impl ClassicGroup {
         ticket.map(|ticket| cx.reply(ticket, Reply::Sync(response))).is_some()
     }
 
-    /// A member has asked for its assignment.
+    /// Records that a member has sent SyncGroup.
     pub(in crate::group) fn has_synced(&mut self, member: &str, cx: &mut GroupCx<'_, '_>) {
         self.pending_syncs.remove(member);
         if self.pending_syncs.is_empty() {
@@ -238,7 +238,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The time to ask for the assignment is up: who has not is dropped.
+    /// Handles the sync timer: removes the members that have not sent SyncGroup.
     pub(in crate::group) fn sync_timeout(&mut self, cx: &mut GroupCx<'_, '_>) -> Option<Records> {
         let late = std::mem::take(&mut self.pending_syncs);
         if late.is_empty() || !matches!(self.state, State::CompletingRebalance | State::Stable) {
@@ -252,7 +252,7 @@ impl ClassicGroup {
         self.prepare_rebalance(format_args!("members did not send SyncGroup in time"), cx)
     }
 
-    /// The assignment stands: every member that waits for it gets its own.
+    /// Applies the assignment, completes all pending SyncGroup requests and enters Stable.
     pub(in crate::group) fn complete_assignment(
         &mut self,
         mut assignment: impl FnMut(&str) -> Vec<u8>,
@@ -270,7 +270,7 @@ impl ClassicGroup {
         self.enter(State::Stable, cx);
     }
 
-    /// There is no assignment: every member that waits for it is told why.
+    /// Clears the assignment and fails all pending SyncGroup requests with `error`.
     pub(in crate::group) fn refuse_assignment(&mut self, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
         for id in self.member_ids() {
             if let Some(member) = self.members.get_mut(&id) {
@@ -282,7 +282,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member is told of its assignment.
+    /// The SyncGroup response with a member's assignment.
     pub(in crate::group) fn assigned_to(&self, member: &str) -> SyncGroupResponse<'static> {
         SyncGroupResponse {
             protocol_type: self.protocol_type().map(|name| name.to_owned().into()),
@@ -293,7 +293,7 @@ impl ClassicGroup {
     }
 }
 
-/// The answer to a JoinGroup that is refused.
+/// A JoinGroup error response.
 pub(in crate::group) fn refused_join(member: &str, error: ErrorCode) -> JoinGroupResponse<'static> {
     JoinGroupResponse {
         error_code: error.0,
@@ -305,7 +305,7 @@ pub(in crate::group) fn refused_join(member: &str, error: ErrorCode) -> JoinGrou
     }
 }
 
-/// The answer to a SyncGroup that is refused.
+/// A SyncGroup error response.
 pub(in crate::group) fn refused_sync(error: ErrorCode) -> SyncGroupResponse<'static> {
     SyncGroupResponse { error_code: error.0, protocol_type: None, protocol_name: None, ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! A classic group in its record, and in DescribeGroups.
+//! Conversion of a classic group to and from its record, and to a DescribeGroups response.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::records::Records;
 const GROUP_METADATA_VERSION: i16 = 3;
 
 impl ClassicGroup {
-    /// The group as a record has it. Its members are those of a generation that is complete.
+    /// Restores a group from its record. The members are those of a completed generation.
     pub(in crate::group) fn from_record(id: Arc<str>, value: &GroupMetadataValue<'_>) -> Self {
         let mut group = Self::new(id, (value.current_state_timestamp != -1).then_some(value.current_state_timestamp));
         group.generation = value.generation;
@@ -53,7 +53,7 @@ impl ClassicGroup {
         records.put(&group_key(&self.id), &value, GROUP_METADATA_VERSION);
     }
 
-    /// The group as DescribeGroups shows it; the protocol and its metadata only when the members have agreed.
+    /// The DescribeGroups entry. The protocol and member metadata are included only in state Stable.
     pub(in crate::group) fn describe(&self) -> DescribedGroup<'static> {
         let protocol = self.protocol_name().filter(|_| self.state == State::Stable).unwrap_or_default();
         let member = |member: &Member| DescribedGroupMember {

@@ -1,5 +1,5 @@
-//! The assignors: which member should own which partition. `uniform` gives all members the same number of partitions and
-//! leaves as many as it can where they are; `range` gives each member a run of each topic's partitions.
+//! The server-side assignors. `uniform` balances the number of partitions per member and moves as few as it can.
+//! `range` gives each member a contiguous range of each topic's partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,30 +12,30 @@ pub(in crate::group) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 /// A member as assignors see it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Assignee {
-    /// The name of a static member.
+    /// The group instance id of a static member.
     pub(super) instance: Option<String>,
-    /// The topics that it reads and that exist.
+    /// The subscribed topics that exist.
     pub(super) topics: BTreeSet<Uuid>,
-    /// What it should own until now.
+    /// The member's previous target assignment.
     pub(super) target: Partitions,
 }
 
-/// The members, and how many partitions each of their topics has.
+/// The members, and the partition count of each subscribed topic.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Assignees {
     pub(super) members: BTreeMap<Arc<str>, Assignee>,
     pub(super) partitions: BTreeMap<Uuid, i32>,
 }
 
-/// What each member should own.
+/// The target assignment of each member.
 pub(super) type Assignments = BTreeMap<Arc<str>, Partitions>;
 
-/// The assignor of a name; every name that is not known is `uniform`.
+/// Runs the named assignor. Unknown names use `uniform`.
 pub(super) fn assign(name: &str, all: &Assignees) -> Assignments {
     if name == "range" { range(all) } else { uniform(all) }
 }
 
-/// Runs of partitions, in the order of static members' names, then of member ids.
+/// Assigns contiguous ranges, to static members in instance id order first, then to the others in member id order.
 fn range(all: &Assignees) -> Assignments {
     let mut order: Vec<_> = all.members.iter().collect();
     order.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), Arc::clone(id)));
@@ -69,7 +69,7 @@ fn uniform(all: &Assignees) -> Assignments {
     load.assignments
 }
 
-/// Who owns what while partitions are given out.
+/// The assignment being built.
 struct Load {
     assignments: Assignments,
     counts: BTreeMap<Arc<str>, usize>,
@@ -77,7 +77,7 @@ struct Load {
 }
 
 impl Load {
-    /// What members have and may keep.
+    /// Starts from the previous target assignment, keeping the partitions that are still valid.
     fn keeping(all: &Assignees) -> Self {
         let mut load = Self { assignments: Assignments::new(), counts: BTreeMap::new(), owned: BTreeSet::new() };
         for (id, member) in &all.members {
@@ -116,7 +116,7 @@ impl Load {
         }
     }
 
-    /// Where all members read the same topics, nobody keeps more than a fair share.
+    /// Trims each member to its quota. Used when all members subscribe to the same topics.
     fn cut(&mut self, all: &Assignees) {
         let topics = all.members.values().next().map(|member| member.topics.clone()).unwrap_or_default();
         let total: usize =
@@ -135,7 +135,7 @@ impl Load {
         }
     }
 
-    /// Each partition without an owner goes to the reader that has the fewest; topics with few readers come first.
+    /// Gives each unassigned partition to the least loaded subscriber. Topics with few subscribers come first.
     fn give_out(&mut self, all: &Assignees) {
         let readers_of = |topic: &Uuid| -> Vec<&Arc<str>> {
             all.members.iter().filter(|(_, member)| member.topics.contains(topic)).map(|(id, _)| id).collect()
@@ -155,7 +155,7 @@ impl Load {
         }
     }
 
-    /// Moves partitions from members that have two more than another reader of the topic, until there are none.
+    /// Moves partitions until no member has at least two more than another subscriber of one of its assigned topics.
     fn balance(&mut self, all: &Assignees) {
         while let Some((from, to, topic, partition)) = self.unfair(all) {
             self.take(&from, topic, partition);

@@ -1,5 +1,6 @@
-//! Members of the classic protocol in a consumer group: they join, sync, beat and leave as in a classic group, and the
-//! coordinator assigns. A member's generation is its epoch; each step towards its assignment is another JoinGroup.
+//! Classic-protocol members of a consumer group. They send JoinGroup, SyncGroup, Heartbeat and LeaveGroup as usual, but
+//! the coordinator assigns. A member's generation is its member epoch. Each reconciliation step takes another
+//! JoinGroup.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::group::api::{Join, Reply};
 use crate::group::classic::{CONSUMER, Identity, Protocols, refused_join, refused_sync};
 use crate::group::{After, GroupCx, Groups, Timer, events, identity, leave};
 
-/// A JoinGroup that waits for its records.
+/// A JoinGroup response that waits for its records to commit.
 #[derive(Debug)]
 pub struct Joined {
     ticket: Ticket,
@@ -31,14 +32,14 @@ pub struct Joined {
 }
 
 impl Groups {
-    /// JoinGroup into a consumer group that has members.
+    /// Handles JoinGroup for a non-empty consumer group.
     pub(in crate::group) fn classic_joins(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         if let Err((member, error)) = self.classic_join(ticket, join, cx) {
             cx.reply(ticket, Reply::Join(refused_join(&member, error)));
         }
     }
 
-    /// What is refused is told with a member id, of which most answers have none.
+    /// An error comes with the member id for the response, which is usually empty.
     fn classic_join(
         &mut self,
         ticket: Ticket,
@@ -68,7 +69,7 @@ impl Groups {
         let replaced = request.group_instance_id.as_deref().and_then(|instance| group.static_member(instance));
         let downgrades = replaced.is_some_and(|replaced| group.may_downgrade_replacing(replaced, cx.settings()));
         let (after, downgraded) = if downgrades {
-            // Its generation is that of the classic group.
+            // The member's generation becomes that of the classic group.
             let after = Member { epoch: group.epoch, ..wanting };
             let downgraded = group.downgrade_replacing(id, &after, changed, &mut step.writing, cx);
             (after, Some(downgraded))
@@ -87,7 +88,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The records of a JoinGroup are committed, or are not.
+    /// Completes a JoinGroup after its records have committed or failed.
     pub(in crate::group) fn classic_joined(
         &self,
         joined: Joined,
@@ -106,7 +107,7 @@ impl Groups {
         cx.reply(ticket, Reply::Join(response));
     }
 
-    /// SyncGroup of a member of a consumer group: its assignment as of its last JoinGroup.
+    /// Handles SyncGroup in a consumer group. Returns the member's assignment as of its last JoinGroup.
     pub(in crate::group) fn classic_syncs(
         &self,
         ticket: Ticket,
@@ -150,7 +151,7 @@ impl Groups {
         })
     }
 
-    /// Heartbeat of a member of a consumer group: it is told to join again when there is a next step for it.
+    /// Handles Heartbeat in a consumer group. Returns REBALANCE_IN_PROGRESS when the member needs to rejoin.
     pub(in crate::group) fn classic_beats(
         &self,
         request: &HeartbeatRequest<'_>,
@@ -167,7 +168,7 @@ impl Groups {
         Err(ErrorCode::REBALANCE_IN_PROGRESS)
     }
 
-    /// LeaveGroup of members of a consumer group, of either protocol.
+    /// Handles LeaveGroup in a consumer group, for members of either protocol.
     pub(in crate::group) fn classic_leaves(
         &self,
         ticket: Ticket,
@@ -196,13 +197,13 @@ impl Groups {
     }
 }
 
-/// The member is to join again in the time that its rebalance may take.
+/// Starts the timer within which the member must rejoin, unless it is already running.
 fn expect_join(group: &Arc<str>, member: &Member, cx: &mut GroupCx<'_, '_>) {
     let timer = Timer::ClassicJoin { group: Arc::clone(group), member: Arc::clone(&member.id) };
     cx.set_timer_if_absent(timer, member.rebalance_timeout_ms.into());
 }
 
-/// The member with what its JoinGroup asks for.
+/// Returns the member updated from its JoinGroup request.
 fn wanting(before: &Member, join: &Join<'_>, subscription: &Subscription, protocols: Protocols) -> Member {
     let request = &join.request;
     let mut after = before.clone();
@@ -219,7 +220,7 @@ fn wanting(before: &Member, join: &Join<'_>, subscription: &Subscription, protoc
     after
 }
 
-/// The answer to a member: its first protocol is the group's to it, and nobody leads.
+/// The JoinGroup response. It names the member's first protocol as the group's protocol, and no leader.
 fn joined(member: &Member) -> JoinGroupResponse<'static> {
     let protocol = member.classic.as_ref().and_then(|classic| classic.protocols.names().next()).map(str::to_owned);
     JoinGroupResponse {
@@ -249,7 +250,7 @@ impl ConsumerGroup {
         if supported { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
     }
 
-    /// The member that a request is of, in its generation.
+    /// Looks up a request's classic-protocol member and checks its generation.
     fn classic_member(&self, who: Identity<'_>, generation: i32) -> Result<(&Member, &ClassicSide), ErrorCode> {
         let member = self.identified(who)?;
         let classic = member.classic.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
@@ -264,7 +265,7 @@ impl ConsumerGroup {
         if *member.id == *who.member { Ok(member) } else { Err(ErrorCode::FENCED_INSTANCE_ID) }
     }
 
-    /// The member that LeaveGroup names; an administrator names a static one without its id.
+    /// Resolves a LeaveGroup entry. An admin client identifies a static member by instance id alone.
     fn leaving(&self, named: &MemberIdentity<'_>) -> Result<&Arc<str>, ErrorCode> {
         let instance = named.group_instance_id.as_deref();
         let by_name = instance.filter(|_| named.member_id.is_empty()).map(|instance| self.static_member(instance));
@@ -274,7 +275,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether joining again would bring a member further.
+    /// Whether rejoining would advance the member's reconciliation.
     fn has_next_step(&self, member: &Member) -> bool {
         match member.state {
             _ if member.epoch < self.target_epoch => true,
@@ -284,13 +285,13 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether another assignment is due that no heartbeat of the consumer protocol will bring about.
+    /// Whether a new assignment is due and no ConsumerGroupHeartbeat can trigger it, because all members are classic.
     fn waits_for_assignment(&self, id: &str, cx: &GroupCx<'_, '_>) -> bool {
         self.is_assignment_due(id, self.epoch, &*cx.settings().metadata, cx.now().wall_ms)
             && self.members.values().all(|member| member.classic.is_some())
     }
 
-    /// Whether others own something that a member should.
+    /// Whether other members still own partitions of this member's target assignment.
     fn waits_for_others(&self, member: &Member) -> bool {
         let target = self.targets.get(&member.id).into_iter().flatten();
         let mut wanted = target.flat_map(|(topic, partitions)| partitions.iter().map(move |one| (*topic, *one)));

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe, and what ListGroups shows.
+//! ConsumerGroupDescribe, and a consumer group's entry in ListGroups.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::group::{GroupCx, Groups};
 
 /// Type of consumer groups, and protocol type of their members.
 pub(in crate::group) const CONSUMER: &str = "consumer";
-/// A member that speaks the classic protocol, and one of the consumer protocol.
+/// Member types: classic protocol and consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
@@ -38,7 +38,7 @@ impl Groups {
 }
 
 impl ConsumerGroup {
-    /// As ListGroups shows it.
+    /// The group's ListGroups entry.
     pub(in crate::group) fn listed(&self, id: &str) -> ListedGroup<'static> {
         ListedGroup {
             group_id: id.to_owned().into(),
@@ -63,7 +63,7 @@ impl ConsumerGroup {
     }
 
     fn described(&self, member: &Member, metadata: &dyn Metadata) -> Described<'static> {
-        // What it is to give up is its own until it says that it has.
+        // Partitions pending revocation count as owned until the member confirms the revocation.
         let mut owned: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
         for (topic, partitions) in member.assigned.iter().chain(&member.revoking) {
             owned.entry(*topic).or_default().extend(partitions.keys());
@@ -85,7 +85,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Partitions with the names of their topics, as far as these exist.
+/// Adds topic names to an assignment and omits topics that no longer exist.
 fn named(partitions: impl IntoIterator<Item = (Uuid, Vec<i32>)>, metadata: &dyn Metadata) -> Assignment<'static> {
     let topic = |(topic_id, partitions): (Uuid, Vec<i32>)| {
         Some(TopicPartitions { topic_id, topic_name: metadata.name(topic_id)?.into(), partitions: partitions.into() })

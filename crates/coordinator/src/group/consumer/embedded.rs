@@ -1,5 +1,5 @@
-//! What consumers of the classic protocol say to each other inside of JoinGroup and SyncGroup: a version, and behind it a
-//! subscription or an assignment.
+//! The consumer protocol embedded in classic JoinGroup and SyncGroup messages: a version, followed by a subscription or
+//! an assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,20 +11,20 @@ use milena_protocol::{Message, Reader, Uuid, Writer};
 use super::assign::Partitions;
 use super::metadata::Metadata;
 
-/// Highest version of both; what is newer is read, and answered, as this one.
+/// Highest known version of both messages. Newer versions are parsed and answered as this one.
 const HIGHEST_VERSION: i16 = 3;
 
-/// What a consumer is subscribed to.
+/// A consumer's subscription.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::group) struct Subscription {
     pub(super) topics: BTreeSet<String>,
     pub(super) rack: Option<String>,
-    /// What it says that it owns.
+    /// The partitions that the consumer reports as owned.
     owned: Vec<(String, Vec<i32>)>,
 }
 
 impl Subscription {
-    /// The subscription that these bytes are; `None` when they are none.
+    /// Parses a subscription. Returns `None` if it is malformed.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let read: ConsumerProtocolSubscription<'_> = read(bytes)?;
         let owned = |topic: &consumer_protocol_subscription::TopicPartition<'_>| {
@@ -37,7 +37,7 @@ impl Subscription {
         })
     }
 
-    /// What the consumer says that it owns, of topics that exist.
+    /// The partitions that the consumer reports as owned, limited to existing topics.
     pub(super) fn owned(&self, metadata: &dyn Metadata) -> Vec<OwnedPartitions<'static>> {
         let owned = |(name, partitions): &(String, Vec<i32>)| {
             let topic_id = metadata.topic(name)?.id;
@@ -47,16 +47,16 @@ impl Subscription {
     }
 }
 
-/// What a consumer was assigned.
+/// A consumer's parsed assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Assigned {
-    /// These partitions, of topics that exist.
+    /// The assigned partitions, limited to existing topics.
     Partitions(Partitions),
-    /// Something of the assignor's own beside, which would be lost.
+    /// The assignment carries assignor user data, which an upgrade would lose.
     WithUserData,
 }
 
-/// The assignment that these bytes are; `None` when they are none. A member that has not got its assignment yet has no bytes.
+/// Parses an assignment. Returns `None` if it is malformed. Empty bytes mean that the member has no assignment yet.
 pub(super) fn read_assignment(bytes: &[u8], metadata: &dyn Metadata) -> Option<Assigned> {
     if bytes.is_empty() {
         return Some(Assigned::Partitions(Partitions::new()));
@@ -74,7 +74,7 @@ pub(super) fn read_assignment(bytes: &[u8], metadata: &dyn Metadata) -> Option<A
     Some(Assigned::Partitions(partitions))
 }
 
-/// An assignment in the version that the member's subscription is of.
+/// Encodes an assignment in the version of the member's subscription.
 pub(in crate::group) fn assignment<'p>(
     subscription: &[u8],
     partitions: impl Iterator<Item = (Uuid, Vec<i32>)> + 'p,
@@ -93,7 +93,7 @@ pub(in crate::group) fn assignment<'p>(
     writer.into_bytes()
 }
 
-/// The version in front, if there is one.
+/// The leading version, capped at the highest known one.
 fn version_of(bytes: &[u8]) -> Option<i16> {
     let version = Reader::new(bytes).i16().ok().filter(|version| *version >= 0)?;
     Some(version.min(HIGHEST_VERSION))

@@ -1,7 +1,7 @@
-//! ConsumerGroupHeartbeat: a member joins, asks for other topics, and follows its assignment.
+//! ConsumerGroupHeartbeat: a member joins, changes its subscription, and reconciles to its target assignment.
 //!
-//! What a heartbeat changes is worked out on a copy of the member and written as records; the group changes when they are
-//! replayed, and the member is answered when they are committed.
+//! A heartbeat's changes are computed on a copy of the member and written as records. The group changes when the
+//! records are replayed, and the response is sent when they are committed.
 
 use std::sync::Arc;
 
@@ -25,23 +25,23 @@ use crate::records::Records;
 pub(super) const JOIN: i32 = 0;
 /// Epoch of a member that leaves.
 pub(super) const LEAVE: i32 = -1;
-/// Epoch of a static member that will come back.
+/// Epoch of a static member that leaves temporarily.
 pub(super) const LEAVE_FOR_NOW: i32 = -2;
-/// Bytes of a message at most.
+/// Maximum length of an error message, bytes.
 const LONGEST_MESSAGE: usize = 4096;
 
-/// Longest client id, bytes: one that is not UTF-8 gets longer when it is read.
+/// Maximum length of a client id, bytes. An id that is not valid UTF-8 grows when it is decoded.
 const MAX_CLIENT_ID_BYTES: usize = i16::MAX as usize;
 
-/// Why a heartbeat is refused, in a code and in words.
+/// The error code and message of a rejected heartbeat.
 pub(super) type Refusal = (ErrorCode, String);
 
-/// An answer that waits for its records.
+/// A heartbeat response that waits for its records to commit.
 #[derive(Debug)]
 pub struct Beat {
     pub(super) ticket: Ticket,
     pub(super) response: ConsumerGroupHeartbeatResponse<'static>,
-    /// A group with expressions to look up then.
+    /// The group whose regular expressions are resolved after the commit.
     pub(super) resolve: Option<Arc<str>>,
 }
 
@@ -68,11 +68,11 @@ impl Groups {
                 return cx.reply(ticket, Reply::ConsumerHeartbeat(response));
             }
         };
-        // What it is told rests on what was written before, also when nothing is written now.
+        // The response depends on earlier writes, so it waits for their commit even if `records` is empty.
         write(records, downgraded, After::Beat(Beat { ticket, response, resolve }), cx);
     }
 
-    /// The records of a heartbeat are committed, or are not.
+    /// Completes a heartbeat after its records have committed or failed.
     pub(in crate::group) fn complete_heartbeat(
         &mut self,
         beat: Beat,
@@ -90,8 +90,8 @@ impl Groups {
         }
     }
 
-    /// The group that a member joins, where there is none yet. A classic one without members makes way for it, and one with
-    /// members becomes it.
+    /// Creates the consumer group for a joining member if none exists. An empty classic group is replaced, and a
+    /// non-empty one is upgraded.
     fn joined_group(
         &mut self,
         id: &Arc<str>,
@@ -129,7 +129,7 @@ impl Groups {
         let group = self.consumers.get(&id).unwrap_or(&new);
         let writing = Writing { group: &id, records };
         let mut step = Step::new(group, &*metadata, writing);
-        // What the last leader has assigned is not all, if it has not ended.
+        // If the classic group was rebalancing, its last assignment is incomplete and must be recomputed.
         step.is_upgraded = in_rebalance && !new.is_empty();
         let before = step.member(&member_id, request, cx.settings().consumer_max_size)?;
         let wanting = wanting(&before, heartbeat);
@@ -159,16 +159,16 @@ impl Groups {
     }
 }
 
-/// What comes of a heartbeat.
+/// The result of a heartbeat.
 pub(super) struct Outcome {
     pub(super) response: ConsumerGroupHeartbeatResponse<'static>,
-    /// A group with expressions to look up after it.
+    /// The group whose regular expressions are resolved afterwards.
     pub(super) resolve: Option<Arc<str>>,
-    /// A group that becomes a classic one by it.
+    /// Set if the heartbeat downgrades the group to a classic group.
     pub(super) downgraded: Option<Downgraded>,
 }
 
-/// The member with what its heartbeat asks for.
+/// Returns the member updated from its heartbeat.
 fn wanting(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
     let request = &heartbeat.request;
     let mut after = before.clone();
@@ -191,14 +191,14 @@ fn wanting(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
     after
 }
 
-/// Whether a heartbeat says everything that the coordinator may have lost: then it is told everything, too.
+/// Whether this is a full heartbeat, which carries all member state. It always gets the assignment in its response.
 fn says_all(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     request.member_epoch == JOIN
         || (request.rebalance_timeout_ms != -1 && subscribes && request.topic_partitions.is_some())
 }
 
-/// Checks what a heartbeat says about itself, in Kafka's order.
+/// Validates the request's fields, in the same order as Kafka.
 fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), Refusal> {
     let request = &heartbeat.request;
     let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
@@ -244,7 +244,8 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
     }
 }
 
-/// A member may be one epoch behind when it has not got the last answer, and owns nothing that is not its own.
+/// Checks the member epoch. The previous epoch is accepted if the member owns only partitions assigned to it, because
+/// the last response may have been lost.
 pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     let owned = request.topic_partitions.as_deref();
     let received = request.member_epoch;
@@ -261,7 +262,7 @@ pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatReque
     Err((ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// The static member of this name, if `id` is it.
+/// Returns the static member `named` if its member id is `id`.
 pub(super) fn is_static_member<'m>(named: Option<&'m Member>, id: &str, instance: &str) -> Result<&'m Member, Refusal> {
     match named {
         None => Err((ErrorCode::UNKNOWN_MEMBER_ID, format!("Instance id {instance} is unknown."))),
@@ -285,13 +286,13 @@ fn assignment(assigned: &Owned) -> Assignment<'static> {
     Assignment { topic_partitions: assigned.iter().map(topic).collect() }
 }
 
-/// A message that repeats the request's own texts, which are as long as a field can be, and fits a field all the same.
+/// Truncates an error message to fit its field. Messages can quote request strings of the maximum length.
 pub(super) fn clipped(mut message: String) -> String {
     message.truncate(message.floor_char_boundary(LONGEST_MESSAGE));
     message
 }
 
-/// The answer to a heartbeat that is refused.
+/// A heartbeat error response.
 fn refused(error: ErrorCode, message: String) -> ConsumerGroupHeartbeatResponse<'static> {
     let error_message = Some(message).filter(|message| !message.is_empty()).map(clipped).map(Into::into);
     ConsumerGroupHeartbeatResponse { error_code: error.0, error_message, ..Default::default() }

@@ -1,4 +1,4 @@
-//! Members that leave, and those that are not heard of in time.
+//! Removal of members that leave or time out.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::group::{After, GroupCx, Groups, Timer};
 use crate::records::Records;
 
 impl Groups {
-    /// A member leaves; a static one may leave for a while and keeps what it owns until its session ends.
+    /// Handles a leave heartbeat. A static member may leave temporarily and keeps its partitions until its session
+    /// expires.
     pub(super) fn consumer_leaves(
         &self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
@@ -47,18 +48,18 @@ impl Groups {
         Ok(Outcome { response, resolve: None, downgraded })
     }
 
-    /// A member was not heard of for too long.
+    /// Removes a member whose session has expired.
     pub(in crate::group) fn consumer_session_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
         self.drop_late(id, member, Timeout::Session, |_| true, cx);
     }
 
-    /// A member has not given up in time what it was told to.
+    /// Removes a member that did not revoke its partitions in time.
     pub(in crate::group) fn revocation_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
         let is_late = |member: &Member| member.state == MemberState::UnrevokedPartitions && member.classic.is_none();
         self.drop_late(id, member, Timeout::Revocation, is_late, cx);
     }
 
-    /// A member of the classic protocol has not joined, or synced, in time.
+    /// Removes a classic-protocol member that did not send JoinGroup or SyncGroup in time.
     pub(in crate::group) fn classic_timeout(&self, id: &str, member: &str, timeout: Timeout, cx: &mut GroupCx<'_, '_>) {
         self.drop_late(id, member, timeout, |member| member.classic.is_some(), cx);
     }
@@ -82,8 +83,8 @@ impl Groups {
 }
 
 impl ConsumerGroup {
-    /// Writes a group without these members; a classic one, when only members of that protocol stay. `gone` is not empty;
-    /// `how` is the verb for the log.
+    /// Writes the removal of the members in `gone`, which must not be empty. Downgrades the group if only
+    /// classic-protocol members remain. `how` is the verb for the log message.
     pub(super) fn drop_members(
         &self,
         id: &Arc<str>,
@@ -114,7 +115,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A member that is gone can't be late.
+/// Cancels all timers of a member.
 pub(super) fn cancel_timers(group: &Arc<str>, member: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
     let (group, member) = (|| Arc::clone(group), || Arc::clone(member));
     cx.cancel_timer(&Timer::ConsumerSession { group: group(), member: member() });

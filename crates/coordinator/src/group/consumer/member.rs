@@ -1,4 +1,4 @@
-//! A member of a consumer group: what it asks for, what it owns, and the next step towards what it should own.
+//! A consumer group member: its subscription, its current assignment, and reconciliation to its target assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,25 +9,25 @@ use milena_protocol::messages::consumer_group_heartbeat_request::TopicPartitions
 use super::assign::Partitions;
 use crate::group::classic::Protocols;
 
-/// Partitions with the member epochs in which the member got them.
+/// Partitions, each with the member epoch in which it was assigned.
 pub(in crate::group) type Owned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
-/// How a member stands to what it should own.
+/// A member's reconciliation state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum MemberState {
-    /// It owns what it should, as of its epoch.
+    /// The member owns its target assignment as of its epoch.
     #[default]
     Stable,
-    /// It is to give partitions up first.
+    /// The member must revoke partitions first.
     UnrevokedPartitions,
-    /// It waits for partitions that others have not given up.
+    /// The member waits for partitions that other members have not released.
     UnreleasedPartitions,
     /// Written by a release that knows more states.
     Unknown,
 }
 
 impl MemberState {
-    /// The state of a record.
+    /// Decodes the state from a record.
     pub(super) fn of(number: i8) -> Self {
         match number {
             0 => Self::Stable,
@@ -37,7 +37,7 @@ impl MemberState {
         }
     }
 
-    /// As a record has it.
+    /// Encodes the state for a record.
     pub(super) fn number(self) -> i8 {
         match self {
             Self::Stable => 0,
@@ -48,14 +48,14 @@ impl MemberState {
     }
 }
 
-/// What a member has that speaks the classic protocol.
+/// Additional state of a classic-protocol member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::group) struct ClassicSide {
     pub(in crate::group) session_timeout_ms: i32,
     pub(in crate::group) protocols: Protocols,
 }
 
-/// A member.
+/// The coordinator's state for one member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::group) struct Member {
     pub(in crate::group) id: Arc<str>,
@@ -63,50 +63,50 @@ pub(in crate::group) struct Member {
     pub(super) rack: Option<String>,
     pub(in crate::group) client_id: String,
     pub(in crate::group) client_host: String,
-    /// Topics by name, whether they exist or not.
+    /// Subscribed topic names, whether the topics exist or not.
     pub(super) names: BTreeSet<String>,
-    /// Topics by expression; empty for none.
+    /// The subscribed regular expression, or empty.
     pub(super) regex: String,
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(super) assignor: Option<String>,
-    /// `None` when it speaks the consumer protocol.
+    /// `None` if the member uses the consumer protocol.
     pub(in crate::group) classic: Option<ClassicSide>,
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
     pub(super) state: MemberState,
     pub(super) assigned: Owned,
-    /// What it is to give up.
+    /// Partitions pending revocation.
     pub(super) revoking: Owned,
 }
 
-/// Where a member is to get, and what stands in its way.
+/// The inputs of a reconciliation step.
 pub(super) struct Target<'t> {
     /// Epoch of the assignment.
     pub(super) epoch: i32,
-    /// What it should own.
+    /// The member's target assignment.
     pub(super) partitions: &'t Partitions,
-    /// The topics that it reads and that exist.
+    /// The subscribed topics that exist.
     pub(super) topics: &'t BTreeSet<Uuid>,
-    /// Those are others than before.
+    /// Whether this request changed the subscription.
     pub(super) subscription_changed: bool,
-    /// Whether nobody else owns a partition.
+    /// Whether no other member owns a partition.
     pub(super) is_free: &'t dyn Fn(Uuid, i32) -> bool,
-    /// What it says that it owns.
+    /// The partitions that the member reports as owned.
     pub(super) owned: Option<&'t [TopicPartitions<'t>]>,
 }
 
 impl Member {
-    /// Somebody who joins.
+    /// Creates a joining member.
     pub(super) fn new(id: Arc<str>) -> Self {
         Self { id, rebalance_timeout_ms: -1, ..Self::default() }
     }
 
-    /// It owns what the assignment of this epoch gives it.
+    /// Whether the member is fully reconciled to the assignment of `epoch`.
     pub(super) fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// Whether everything in `owned` is assigned to it; not, where it does not say what it owns.
+    /// Whether every partition in `owned` is assigned to the member. False if `owned` is `None`.
     pub(super) fn has_all(&self, owned: Option<&[TopicPartitions<'_>]>) -> bool {
         owned.is_some_and(|owned| {
             owned.iter().all(|topic| {
@@ -117,7 +117,7 @@ impl Member {
         })
     }
 
-    /// The next step of the member towards its target.
+    /// Returns the member after one reconciliation step towards its target.
     pub(super) fn reconciled(&self, to: &Target<'_>) -> Self {
         match self.state {
             MemberState::Stable if self.epoch == to.epoch => self.without_unread(to),
@@ -129,7 +129,7 @@ impl Member {
         }
     }
 
-    /// What it no longer reads it gives up at once, without another assignment.
+    /// Revokes the partitions of unsubscribed topics immediately, without waiting for a new target assignment.
     fn without_unread(&self, to: &Target<'_>) -> Self {
         let mut next = self.clone();
         let unread = |topic: &Uuid| !to.topics.contains(topic);
@@ -188,7 +188,7 @@ impl Member {
     }
 }
 
-/// Whether the member has any of `revoking` left; it has, while it does not say what it owns.
+/// Whether the member still owns any partition in `revoking`. True if it does not report its owned partitions.
 fn still_owns(revoking: &Owned, owned: Option<&[TopicPartitions<'_>]>) -> bool {
     let Some(owned) = owned else { return true };
     owned.iter().any(|topic| {

@@ -1,4 +1,4 @@
-//! What groups see of the cluster's metadata, and Kafka's hash of it: a group whose hash has changed assigns anew.
+//! The groups' view of the cluster metadata, and Kafka's hash of it. A changed hash triggers a new assignment.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -8,10 +8,10 @@ use twox_hash::XxHash3_64;
 
 /// The cluster's metadata as groups see it.
 pub trait Metadata: Debug + Send + Sync {
-    /// Changes with every change of what is below: how far into the metadata log this goes.
+    /// The position in the metadata log. It changes whenever a result of the other methods changes.
     fn version(&self) -> i64;
 
-    /// The topic of a name.
+    /// Looks up a topic by name.
     fn topic(&self, name: &str) -> Option<TopicInfo>;
 
     /// The name of a topic.
@@ -25,31 +25,31 @@ pub trait Metadata: Debug + Send + Sync {
     /// The names of all topics.
     fn names(&self) -> Vec<String>;
 
-    /// The names of the assignors that members may ask for; the first one is that of those who do not ask.
+    /// The names of the assignors that members may request. The first one is the default.
     fn assignors(&self) -> Vec<String>;
 
-    /// The value of a group's configuration, of those that are numbers.
+    /// The value of a numeric group config.
     fn group_config(&self, group: &str, name: &str) -> i64;
 }
 
 /// A topic as groups see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its id.
+    /// The topic id.
     pub id: Uuid,
-    /// For each partition the racks of its replicas, as far as brokers have any.
+    /// For each partition, the racks of those replicas whose brokers have one.
     pub racks: Vec<Vec<String>>,
 }
 
 impl TopicInfo {
-    /// How many partitions it has.
+    /// The number of partitions.
     pub fn partitions(&self) -> i32 {
         i32::try_from(self.racks.len()).unwrap_or(i32::MAX)
     }
 
     fn hash(&self, name: &str) -> i64 {
         let mut hashed = vec![0];
-        // The halves of the id are numbers, which go in backwards like every number.
+        // The id is hashed as two 64-bit numbers, which are little-endian like all others.
         let (most, least) = self.id.as_bytes().split_at(8);
         hashed.extend(most.iter().rev().chain(least.iter().rev()));
         put_text(name, &mut hashed);
@@ -67,7 +67,7 @@ impl TopicInfo {
     }
 }
 
-/// Kafka's hash of the topics of these names, as far as they exist: of their hashes by name; 0 when none does.
+/// Kafka's hash of the named topics that exist: the hash of their hashes in name order, or 0 if none exists.
 pub(super) fn hash_of<'n>(names: impl IntoIterator<Item = &'n String>, metadata: &dyn Metadata) -> i64 {
     let names: BTreeSet<_> = names.into_iter().collect();
     let mut hashed = Vec::new();
@@ -79,7 +79,7 @@ pub(super) fn hash_of<'n>(names: impl IntoIterator<Item = &'n String>, metadata:
     if hashed.is_empty() { 0 } else { XxHash3_64::oneshot(&hashed).cast_signed() }
 }
 
-/// A text goes in as UTF-16, its length behind it.
+/// Appends a string as UTF-16, followed by its length.
 fn put_text(text: &str, hashed: &mut Vec<u8>) {
     hashed.extend(text.encode_utf16().flat_map(u16::to_le_bytes));
     put_int(text.encode_utf16().count(), hashed);
@@ -121,7 +121,7 @@ mod tests {
     fn hashes_are_kafkas() {
         let id = Uuid::from_bytes([1, 2, 3, 4, 5, 6, 7, 8, 0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18]);
         let topic = TopicInfo { id, racks: vec![vec![], vec!["b".to_owned(), "a".to_owned()]] };
-        // Asked of Apache Kafka 4.4.0's own Utils.
+        // Expected values computed with Apache Kafka 4.4.0's own Utils.
         assert_eq!(topic.hash("foo"), -1_822_430_442_748_016_056);
         let names = ["foo".to_owned(), "gone".to_owned()];
         assert_eq!(hash_of(&names, &One(topic.clone())), 7_146_553_049_621_818_925);

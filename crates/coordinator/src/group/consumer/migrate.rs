@@ -1,9 +1,9 @@
-//! From one protocol to the other while members live (`group.consumer.migration.policy`). The first member of the consumer
-//! protocol makes a classic group a consumer group; when the last one has left, or a member of the classic protocol has
-//! taken its place, it becomes a classic group again.
+//! Online migration between the protocols (`group.consumer.migration.policy`). The first consumer-protocol member
+//! upgrades a classic group to a consumer group. The group is downgraded when the last such member leaves or a
+//! classic-protocol member replaces it.
 //!
-//! Both are written as the tombstones of the old group and the records of the new one. The group is the other one when they
-//! are replayed; what only the other one keeps in memory follows when they are committed.
+//! Both directions write tombstones for the old group and records for the new one. The group changes type when the
+//! records are replayed. The new group's in-memory-only state is set up when they are committed.
 
 use std::sync::Arc;
 
@@ -21,19 +21,19 @@ use crate::group::expire::group_key;
 use crate::group::{After, GroupCx, Groups, timeouts};
 use crate::records::Records;
 
-/// A group that becomes a classic one.
+/// A downgrade to a classic group that waits for its records to commit.
 #[derive(Debug)]
 pub struct Downgraded {
     group: Arc<str>,
     generation: i32,
-    /// Its members until then.
+    /// The member ids before the downgrade.
     before: Vec<Arc<str>>,
-    /// What its members know beside the protocol that the record names.
+    /// Each member's full protocol list. The record stores only the selected protocol.
     protocols: Vec<(Arc<str>, Protocols)>,
     rebalances: bool,
 }
 
-/// Writes records; a group that they make a classic one goes on as that when they are committed.
+/// Writes records. If they downgrade the group, the downgrade is completed when they commit.
 pub(super) fn write(records: Records, downgraded: Option<Downgraded>, after: After, cx: &mut GroupCx<'_, '_>) {
     let after = match downgraded {
         Some(downgraded) => After::Downgraded(downgraded, Box::new(after)),
@@ -43,10 +43,10 @@ pub(super) fn write(records: Records, downgraded: Option<Downgraded>, after: Aft
 }
 
 impl Groups {
-    /// The records of a group that has become a classic one are committed.
+    /// Completes a downgrade after its records have committed.
     pub(in crate::group) fn downgraded(&mut self, downgraded: Downgraded, cx: &mut GroupCx<'_, '_>) {
         let Downgraded { group: id, generation, before, protocols, rebalances } = downgraded;
-        // It may be a consumer group again, whose members must be heard of.
+        // The group may have been upgraded again, in which case the members' timers must keep running.
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.generation() == generation) else { return };
         before.iter().for_each(|member| cancel_timers(&id, member, cx));
         for (member, protocols) in protocols {
@@ -63,8 +63,8 @@ impl Groups {
 }
 
 impl ConsumerGroup {
-    /// Makes a consumer group of a classic one with members, in its generation and with its assignment. Who waits is told to
-    /// join again: the member that comes begins another rebalance.
+    /// Upgrades a non-empty classic group, keeping its generation and assignment. Pending requests get
+    /// REBALANCE_IN_PROGRESS, because the joining member starts another rebalance.
     pub(super) fn upgraded(
         classic: &mut ClassicGroup,
         records: &mut Records,
@@ -123,8 +123,8 @@ impl ConsumerGroup {
         Ok(group)
     }
 
-    /// In a rebalance the last assignment may be forgotten, and members may still own what it gave them: what they say counts,
-    /// where it is nobody else's.
+    /// Adds the partitions that members report as owned, unless they already have an owner. During a rebalance the last
+    /// assignment may have been cleared while members still own its partitions.
     fn add_owned(&mut self, members: &[(Arc<str>, Subscription)], metadata: &dyn Metadata) {
         let epoch = self.epoch;
         for (id, subscription) in members {
@@ -142,7 +142,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the group becomes a classic one without these members.
+    /// Whether removing these members downgrades the group.
     pub(super) fn may_downgrade_without(&self, gone: &[Arc<str>], settings: &GroupSettings) -> bool {
         let mut stay = self.members_with(None, gone).peekable();
         stay.peek().is_some()
@@ -150,7 +150,7 @@ impl ConsumerGroup {
             && self.may_downgrade_to(self.members.len() - gone.len(), settings)
     }
 
-    /// Whether the group becomes a classic one when a member of the classic protocol takes this one's place.
+    /// Whether replacing this member with a classic-protocol member downgrades the group.
     pub(super) fn may_downgrade_replacing(&self, replaced: &Member, settings: &GroupSettings) -> bool {
         let mut others = self.members.values().filter(|member| member.id != replaced.id);
         replaced.classic.is_none()
@@ -162,7 +162,7 @@ impl ConsumerGroup {
         settings.migration.downgrades && members <= settings.max_size
     }
 
-    /// Writes the classic group that this one becomes without these members, of whom there was one of the consumer protocol.
+    /// Writes the downgrade to a classic group without `gone`, which includes a consumer-protocol member.
     pub(super) fn downgrade_without(
         &self,
         id: &Arc<str>,
@@ -174,8 +174,8 @@ impl ConsumerGroup {
         self.downgrade(id, self.members_with(None, gone).collect(), true, writing, cx)
     }
 
-    /// Writes the classic group that this one becomes when `joining` takes the place of the static member of its name. Its
-    /// members go on with what they have, unless it reads other topics, or some are on their way to another assignment.
+    /// Writes the downgrade in which `joining` replaces the static member with its instance id. Members keep their
+    /// partitions without a rebalance, unless the subscription changed or the group is still reconciling.
     pub(super) fn downgrade_replacing(
         &self,
         id: &Arc<str>,
@@ -186,7 +186,7 @@ impl ConsumerGroup {
     ) -> Downgraded {
         let replaces = |member: &Member| member.instance.is_some() && member.instance == joining.instance;
         let members = || self.members.values().map(|member| if replaces(member) { joining } else { member });
-        // The records that put it into that place are there already.
+        // The records that replace the static member have already been added.
         writing.remove_group(self, members().map(|member| &*member.id));
         let has_target = |member: &Member| {
             let target = self.targets.get(&member.id).cloned().unwrap_or_default();
@@ -196,8 +196,8 @@ impl ConsumerGroup {
         self.downgrade(id, members().collect(), subscription_changed || !is_settled, writing, cx)
     }
 
-    /// Writes a classic group of these members, with what they own as their assignment: who has not heard of another one yet
-    /// must not lose it to others.
+    /// Writes a classic group of these members. Each member's assignment is what it currently owns, so that a member
+    /// that has not seen a newer assignment does not lose partitions to others.
     fn downgrade(
         &self,
         id: &Arc<str>,
@@ -229,7 +229,7 @@ impl ConsumerGroup {
     }
 }
 
-/// What a member owns, or is still to give up.
+/// A member's assigned partitions plus those pending revocation.
 fn owned_by(member: &Member) -> Partitions {
     let mut owned = Partitions::new();
     for (topic, partitions) in member.assigned.iter().chain(&member.revoking) {

@@ -1,4 +1,4 @@
-//! Consumer groups in their records: one for the group's epoch, one for the assignment's, and three for each member.
+//! The records of a consumer group: one for the group epoch, one for the assignment epoch, and three per member.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl Writing<'_> {
         self.records.put(&key, &value, VERSION);
     }
 
-    /// What the member asks for.
+    /// Writes the member's metadata and subscription.
     pub(super) fn member(&mut self, member: &Member) {
         let key = ConsumerGroupMemberMetadataKey { group_id: self.group.into(), member_id: member.id.as_ref().into() };
         let value = ConsumerGroupMemberMetadataValue {
@@ -80,7 +80,7 @@ impl Writing<'_> {
         self.records.put(&key, &value, VERSION);
     }
 
-    /// What the member owns.
+    /// Writes the member's current assignment.
     pub(super) fn current(&mut self, member: &Member) {
         let key = ConsumerGroupCurrentMemberAssignmentKey {
             group_id: self.group.into(),
@@ -133,7 +133,7 @@ impl Writing<'_> {
         });
     }
 
-    /// Everything of a group that has members of these ids.
+    /// Writes tombstones for all records of a group with these members.
     pub(in crate::group) fn remove_group<'m>(
         &mut self,
         group: &ConsumerGroup,
@@ -143,7 +143,7 @@ impl Writing<'_> {
         members.clone().for_each(|member| self.remove_target(member));
         self.records.remove(&ConsumerGroupTargetAssignmentMetadataKey { group_id: self.group.into() });
         members.for_each(|member| self.remove_subscription(member));
-        // Releases before 4.1 have kept the topics' metadata in a record of its own.
+        // Kafka before 4.1 stored the topic metadata in a separate record.
         self.records.remove(&ConsumerGroupPartitionMetadataKey { group_id: self.group.into() });
         for regex in group.regexes.keys() {
             self.remove_regex(regex);
@@ -190,7 +190,7 @@ fn owned(recorded: &[TopicPartitions<'_>], epoch: i32) -> Owned {
 }
 
 impl Groups {
-    /// Takes a record of a consumer group; false when it is none.
+    /// Replays a consumer group record. Returns false for any other record type.
     pub(in crate::group) fn replay_consumers(&mut self, record: &Replayed<'_>) -> Result<bool, DecodeError> {
         match record.kind {
             GROUP => {
@@ -258,7 +258,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The group, which comes into being with its first record. One that only kept offsets becomes it.
+    /// Returns the consumer group, creating it on its first record. It replaces a simple group of the same id.
     fn consumer_group(&mut self, id: &str) -> &mut ConsumerGroup {
         self.groups.remove(id);
         if !self.consumers.contains_key(id) {
@@ -268,7 +268,7 @@ impl Groups {
         self.consumers.get_mut(id).expect("it was just inserted")
     }
 
-    /// A tombstone of a group that is not there means nothing.
+    /// Applies `change` if the group exists. Tombstones of unknown groups are ignored.
     fn known(&mut self, id: &str, change: impl FnOnce(&mut ConsumerGroup)) {
         if let Some(group) = self.consumers.get_mut(id) {
             change(group);

@@ -1,5 +1,4 @@
-//! Subscriptions by regular expression: which topics an expression stands for is looked up by the coordinator and kept in
-//! a record.
+//! Regex subscriptions. The coordinator resolves each expression to topic names and stores the result in a record.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,21 +8,21 @@ use super::{ConsumerGroup, Metadata, Resolved, Writing};
 use crate::expression::whole_match;
 use crate::group::{After, GroupCx, Groups, events};
 
-/// Expressions are looked up again at most this often, ms.
+/// Minimum interval between resolutions, ms.
 const MIN_INTERVAL_MS: i64 = 10_000;
 
-/// Checks an expression.
+/// Validates an expression.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The error message for the client.
 pub(super) fn check(expression: &str) -> Result<(), String> {
     whole_match(expression)
         .map(drop)
         .map_err(|error| format!("SubscribedTopicRegex `{expression}` is not a valid regular expression: {error}."))
 }
 
-/// Whether the expressions of a group are to be looked up after a heartbeat of `member`: because there are others than
-/// those that were, or because there may be other topics by now.
+/// Whether the group's expressions need resolving after a heartbeat of `member`, because the expressions or the cluster
+/// metadata have changed.
 pub(super) fn is_due(
     group: &ConsumerGroup,
     member: &Member,
@@ -32,7 +31,7 @@ pub(super) fn is_due(
     now_ms: i64,
 ) -> bool {
     let last = group.regexes.values().next();
-    // Under a clock that was set back nobody waits.
+    // The minimum interval does not apply if the clock was set back.
     if last.is_some_and(|last| (last.timestamp..=last.timestamp.saturating_add(MIN_INTERVAL_MS)).contains(&now_ms)) {
         return false;
     }
@@ -43,7 +42,7 @@ pub(super) fn is_due(
 }
 
 impl Groups {
-    /// Looks all expressions of a group up, and begins a new epoch when one of them stands for other topics than before.
+    /// Resolves all expressions of a group, and bumps the group epoch if the matching topics changed.
     pub(super) fn resolve(&mut self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
         let Some(group) = self.consumers.get(id) else { return };
         let metadata = Arc::clone(&cx.settings().metadata);
@@ -54,11 +53,12 @@ impl Groups {
         let mut differ = false;
         let expressions: BTreeSet<_> = group.members.values().map(|member| &member.regex).collect();
         for expression in expressions.into_iter().filter(|expression| !expression.is_empty()) {
-            // Every expression was checked when it came in; one of another release may stand for nothing here.
+            // Expressions are validated on arrival, but one stored by another release may not compile. It matches
+            // nothing.
             let matches = whole_match(expression).ok();
             let matches = |name: &&String| matches.as_ref().is_some_and(|matches| matches(name));
             let topics: BTreeSet<_> = names.iter().filter(matches).cloned().collect();
-            // One that was not looked up stands for nothing.
+            // An unresolved expression counts as matching no topics.
             differ |= group.regexes.get(expression).map_or(!topics.is_empty(), |known| known.topics != topics);
             let found = Resolved { topics, version: metadata.version(), timestamp: cx.now().wall_ms };
             writing.regex(expression, &found);

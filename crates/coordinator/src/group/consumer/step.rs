@@ -1,5 +1,5 @@
-//! One request's way through a group: what its member asks for, whether the group assigns anew for it, and the member's
-//! next step. All of it is worked out on copies and written as records.
+//! Processing of one member request: the subscription update, a new target assignment if needed, and the member's next
+//! reconciliation step. All changes are computed on copies and written as records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use super::member::{Member, Target};
 use super::{ConsumerGroup, Metadata, Writing, regex};
 use crate::group::events;
 
-/// One request's way.
+/// The state of one request's processing.
 pub(super) struct Step<'s> {
     group: &'s ConsumerGroup,
     metadata: &'s dyn Metadata,
-    /// The group's epoch, as the request leaves it.
+    /// The group epoch after the request.
     pub(super) epoch: i32,
-    /// It assigns anew, whatever the member asks for.
+    /// Forces a group epoch bump, whatever the member's subscription.
     pub(super) is_upgraded: bool,
-    /// The member whose place a static member takes.
+    /// The id of the member that a static member replaces.
     gone: Option<Arc<str>>,
     pub(super) writing: Writing<'s>,
 }
@@ -33,7 +33,7 @@ impl<'s> Step<'s> {
         Self { group, metadata, epoch: group.epoch, is_upgraded: false, gone: None, writing }
     }
 
-    /// The member that a heartbeat is of, as it was until now.
+    /// Validates a heartbeat's member and returns its state before the request.
     pub(super) fn member(
         &mut self,
         id: &Arc<str>,
@@ -72,8 +72,8 @@ impl<'s> Step<'s> {
         Ok(self.replace(old, id))
     }
 
-    /// The member that a JoinGroup is of, as it was until now. A dynamic one becomes one by joining; a static one that does
-    /// not know its id takes its predecessor's place.
+    /// Returns a JoinGroup's member in its state before the request. An unknown dynamic member is created. A static
+    /// member without a member id replaces its previous incarnation.
     pub(super) fn classic_member(
         &mut self,
         id: &Arc<str>,
@@ -89,7 +89,7 @@ impl<'s> Step<'s> {
         }
     }
 
-    /// A static member has come back under another id, and goes on with what it had.
+    /// Replaces a static member that rejoined with a new member id. It keeps its assignment.
     fn replace(&mut self, old: &Member, id: &Arc<str>) -> Member {
         let new = Member { id: Arc::clone(id), epoch: 0, previous_epoch: 0, ..old.clone() };
         self.writing.remove_member(&old.id);
@@ -100,8 +100,8 @@ impl<'s> Step<'s> {
         new
     }
 
-    /// Writes what the member asks for, where that has changed, and begins a new epoch of the group where it changes what
-    /// is to be assigned, or the topics have changed. Says whether the member asks for other topics.
+    /// Writes the member's metadata if it changed. Bumps the group epoch if the subscription, the assignor or the topic
+    /// metadata changed. Returns whether the member's subscription changed.
     pub(super) fn subscribe(&mut self, before: &Member, after: &Member) -> Result<bool, Refusal> {
         let is_new = !self.group.members.contains_key(&before.id) && self.gone.is_none();
         if is_new || before != after {
@@ -147,7 +147,7 @@ impl<'s> Step<'s> {
         Ok(names_changed || expression_changed)
     }
 
-    /// The member after its next step; assigns first, if that is due.
+    /// Returns the member after its next reconciliation step. Computes a new target assignment first if one is due.
     pub(super) fn reconcile(
         &mut self,
         member: &Member,
@@ -169,12 +169,12 @@ impl<'s> Step<'s> {
         after
     }
 
-    /// Whether the group's expressions are to be looked up, now that the member is as it is `after` the heartbeat.
+    /// Whether the group's expressions need resolving, given the member's state `after` the heartbeat.
     pub(super) fn is_lookup_due(&self, after: &Member, now_ms: i64) -> bool {
         regex::is_due(self.group, after, self.gone.as_slice(), self.metadata, now_ms)
     }
 
-    /// What the member should own, and in which epoch of the assignment.
+    /// Returns the assignment epoch and the member's target assignment, recomputing them if due.
     fn target(&mut self, member: &Member, now_ms: i64) -> (i32, Partitions) {
         let group = self.group;
         if !group.is_assignment_due(self.writing.group, self.epoch, self.metadata, now_ms) {
