@@ -1,4 +1,4 @@
-//! One file for each API. A file opens with what changed between versions and holds the registry's line.
+//! One file per API. Each opens with the API's version history and defines its registry entry.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;

@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn. v1: throttle time. v2: PRODUCER_FENCED. v3: flexible. v4: TRANSACTION_ABORTABLE.
 //!
-//! The partition of `__consumer_offsets` that the group belongs to becomes one of the transaction's.
+//! Adds the group's `__consumer_offsets` partition to the transaction.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Lets a transaction commit a group's offsets.
 pub const API: Api = Api::new(ApiKey::ADD_OFFSETS_TO_TXN, 0..=4, Handler::MaybeDeferred(serve));
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {

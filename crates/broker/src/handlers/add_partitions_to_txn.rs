@@ -21,15 +21,15 @@ use crate::replicas::is_internal;
 use crate::request::{OwnedRequest, YieldBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Adds partitions to a transaction, or verifies that they are part of it.
 pub const API: Api = Api::new(ApiKey::ADD_PARTITIONS_TO_TXN, 0..=5, Handler::Later(handle));
 
-/// First version that brokers speak; those before are the clients'.
+/// First version that brokers use. Clients use the earlier ones.
 const FIRST_BROKER_VERSION: i16 = 4;
-/// Version of transactions with which brokers add partitions.
+/// Transaction version used when a broker adds partitions.
 const BROKERS_ADD: i16 = 2;
 
-/// What one transaction asks for.
+/// One transaction of the request.
 struct Asked<'r> {
     id: &'r str,
     producer: Producer,
@@ -70,8 +70,8 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// When one partition can't be added, none is. What the coordinator says is answered as it was asked, everything else once for
-/// each partition.
+/// If one partition can't be added, none is. The result of an add mirrors the request's layout. Verifications and
+/// rejected partitions are listed once per partition.
 async fn serve<'r>(asked: &Asked<'r>, version: i16, services: &Services) -> Vec<AddPartitionsToTxnTopicResult<'r>> {
     let all = asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, *partition)));
     let unique: BTreeSet<(&'r str, i32)> = all.collect();
@@ -92,7 +92,7 @@ fn result(partition_index: i32, error: ErrorCode) -> AddPartitionsToTxnPartition
     AddPartitionsToTxnPartitionResult { partition_index, partition_error_code: error.0 }
 }
 
-/// In the order of the request, with everything that it names twice, and topics without partitions.
+/// Results in request order, including duplicates and topics without partitions.
 fn as_asked<'r>(
     asked: &Asked<'r>,
     results: &BTreeMap<(&str, i32), ErrorCode>,
@@ -119,7 +119,7 @@ fn once_each<'r>(results: &BTreeMap<(&'r str, i32), ErrorCode>) -> Vec<AddPartit
     topics
 }
 
-/// The answers if some partition may not be added. Clients have no say over internal topics.
+/// Per-partition errors if any partition may not be added. Clients may not add internal topics.
 fn refused(partitions: &[(Str<'_>, i32)], version: i16, image: &Image) -> Option<Vec<ErrorCode>> {
     let check = |(topic, partition): &(Str<'_>, i32)| {
         if version < FIRST_BROKER_VERSION && is_internal(topic) {

@@ -1,4 +1,5 @@
-//! AddRaftVoter. v1: when the answer comes. A quorum of one takes in nobody: it has no connections to other controllers.
+//! AddRaftVoter. v1: whether to respond only after the commit. A single-node quorum rejects every new voter, because it
+//! has no connections to other controllers.
 
 use milena_controller::ApiError;
 use milena_net::Outgoing;
@@ -11,7 +12,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::{Services, Voting};
 
-/// The registry's line.
+/// Rejects the new voter with the error that Kafka would return.
 pub const API: Api = Api::new(ApiKey::ADD_RAFT_VOTER, 0..=1, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {

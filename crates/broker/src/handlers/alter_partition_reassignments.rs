@@ -8,7 +8,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError, ResponseBudget};
 
-/// The registry's line.
+/// Starts or cancels partition reassignments.
 pub const API: Api = Api::new(ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0..=1, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs. v2: flexible. Answered when the moves have begun; they end when everything is copied.
+//! AlterReplicaLogDirs. v2: flexible. Responds once the moves have started. A move ends when the whole log is copied.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::request::OwnedRequest;
 use crate::services::Services;
 use crate::storage::Move;
 
-/// The registry's line.
+/// Moves replicas between this broker's log directories.
 pub const API: Api = Api::new(ApiKey::ALTER_REPLICA_LOG_DIRS, 1..=2, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -26,7 +26,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let moves: Arc<[Move]> = asked(&call.request()?).into();
         let (storage, replicas, begun) =
             (Arc::clone(&services.storage), Arc::clone(&services.replicas), Arc::clone(&moves));
-        // The controller's thread is the one that changes partitions.
+        // Only the controller thread changes partitions.
         let altered =
             services.controller.change(move |_| (Records::new(), storage.alter_directories(&replicas, &begun)));
         let errors = altered.await.unwrap_or_else(|_| vec![ErrorCode::KAFKA_STORAGE_ERROR; moves.len()]);
@@ -34,8 +34,8 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// Each partition once, topic by topic; the directory that is named last counts. Names are copied once for all their
-/// partitions, however long they are.
+/// One move per partition, grouped by topic. The last directory named for a partition wins. Names can be long, so each
+/// is copied once and shared by its partitions.
 fn asked(request: &AlterReplicaLogDirsRequest<'_>) -> Vec<Move> {
     let mut asked: IndexMap<&str, IndexMap<i32, Arc<str>>> = IndexMap::new();
     for named in &request.dirs {
@@ -52,7 +52,7 @@ fn asked(request: &AlterReplicaLogDirsRequest<'_>) -> Vec<Move> {
     moves.collect()
 }
 
-/// One entry for each topic, whose moves share its name.
+/// One entry per topic. Moves of the same topic share one `Arc` of its name.
 fn answer<'m>(moves: &'m [Move], errors: &[ErrorCode]) -> AlterReplicaLogDirsResponse<'m> {
     let mut errors = errors.iter();
     let topics = moves.chunk_by(|one, next| Arc::ptr_eq(&one.topic, &next.topic));

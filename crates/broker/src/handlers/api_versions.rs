@@ -1,5 +1,5 @@
-//! ApiVersions. v1: throttle time. v3: flexible, client software, features. v4: features whose lowest level is 0 may be
-//! told. v5: the cluster and node that the client means to talk to.
+//! ApiVersions. v1: throttle time. v3: flexible, client software, features. v4: features with minimum level 0. v5: the
+//! cluster and node that the client expects.
 
 use std::borrow::Cow;
 
@@ -15,12 +15,12 @@ use crate::registry::{APIS, Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::{Node, Services};
 
-/// The registry's line.
+/// Lists the supported API versions and features.
 pub const API: Api = Api::new(ApiKey::API_VERSIONS, 0..=5, Handler::Now(handle));
 
-/// First version in which the client says what software it is.
+/// First version with the client's software name and version.
 const FIRST_SOFTWARE_VERSION: i16 = 3;
-/// First version whose clients understand a feature that may have level 0.
+/// First version whose clients accept a feature with minimum level 0.
 const FIRST_LEVEL_0_VERSION: i16 = 4;
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
@@ -37,7 +37,7 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
         response(version, &image, kraft_version, unstable).encode(&mut writer, version)?;
         Ok(writer.into_bytes().into())
     })?;
-    // In every version its header is the correlation id alone.
+    // The response header is just the correlation id, in every version.
     out.bytes.extend_from_slice(&call.header.correlation_id.to_be_bytes());
     out.bytes.extend_from_slice(body);
     if let Some(logged) = &call.header.logged {
@@ -46,10 +46,10 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
     Ok(())
 }
 
-/// Answers a version that is not served: in version 0, with the one API whose versions the client needs to ask again.
+/// Responds to an unsupported version with a v0 response that lists only ApiVersions, so that the client can retry.
 ///
 /// # Errors
-/// When the response can't be said, which does not happen.
+/// If the response can't be encoded, which does not happen.
 pub fn unsupported(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION.0,
@@ -61,8 +61,8 @@ pub fn unsupported(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestErr
     Ok(())
 }
 
-/// Checks what the client says about itself and about where it wants to be. Cluster and node are given together or not
-/// at all.
+/// Validates the client's software name and version, and the cluster and node it expects. The cluster id and node id
+/// must be both set or both unset.
 fn check(request: &ApiVersionsRequest<'_>, version: i16, node: &Node) -> Result<(), ErrorCode> {
     if version < FIRST_SOFTWARE_VERSION {
         return Ok(());
@@ -78,7 +78,7 @@ fn check(request: &ApiVersionsRequest<'_>, version: i16, node: &Node) -> Result<
     }
 }
 
-/// Letters, digits, and between them `-` and `.`.
+/// ASCII letters and digits, with `-` and `.` allowed except at either end.
 fn is_software_word(word: &str) -> bool {
     let word = word.as_bytes();
     let is_edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
@@ -106,8 +106,8 @@ fn advertised(api: &Api, unstable: bool) -> ApiVersion {
     ApiVersion { api_key: api.key.0, min_version: api.advertised_min, max_version: api.newest(unstable) }
 }
 
-/// Features that this software supports. Older clients can't tell a lowest level of 0 from a missing one and fail, so
-/// they are not told of such features.
+/// Supported features. Older clients mistake a minimum level of 0 for a missing one and fail, so such features are
+/// omitted for them.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey<'static>> {
     let is_told = |min: i16| min > 0 || version >= FIRST_LEVEL_0_VERSION;
     let told = features().iter().filter(|feature| is_told(feature.min));

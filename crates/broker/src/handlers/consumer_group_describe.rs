@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe. v1: the protocol that each member speaks.
+//! ConsumerGroupDescribe. v1: each member's group protocol.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Describes groups that use the consumer protocol.
 pub const API: Api = Api::new(ApiKey::CONSUMER_GROUP_DESCRIBE, 0..=1, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -37,7 +37,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// What a group takes in memory.
+/// Memory used by a group's description, in bytes.
 fn bytes_of(group: &DescribedGroup<'_>) -> usize {
     let topic = |topic: &TopicPartitions<'_>| {
         size_of::<TopicPartitions<'_>>() + topic.topic_name.len() + size_of_val(&*topic.partitions)

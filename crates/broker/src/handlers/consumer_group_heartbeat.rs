@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat. v1: members bring their own ids, subscriptions by expression.
+//! ConsumerGroupHeartbeat. v1: client-generated member ids, regex subscriptions.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Joins, stays in or leaves a group that uses the consumer protocol.
 pub const API: Api = Api::new(ApiKey::CONSUMER_GROUP_HEARTBEAT, 0..=1, Handler::MaybeDeferred(serve));
 
-/// First version in which members bring their own ids.
+/// First version in which the client generates the member id.
 const FIRST_OWN_ID_VERSION: i16 = 1;
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {

@@ -10,7 +10,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 
-/// The registry's line.
+/// Adds partitions to existing topics.
 pub const API: Api = Api::new(ApiKey::CREATE_PARTITIONS, 0..=3, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

@@ -11,7 +11,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 
-/// The registry's line.
+/// Creates topics on the controller.
 pub const API: Api = Api::new(ApiKey::CREATE_TOPICS, 2..=7, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

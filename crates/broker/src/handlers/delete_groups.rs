@@ -13,7 +13,7 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, YieldBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Deletes groups. A group that is named twice gets one result.
 pub const API: Api = Api::new(ApiKey::DELETE_GROUPS, 0..=3, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {

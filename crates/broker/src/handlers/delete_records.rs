@@ -1,4 +1,4 @@
-//! DeleteRecords. v2: flexible. An answer without error leaves when the new log start offsets are on disk.
+//! DeleteRecords. v2: flexible. Success is reported only after the new log start offsets are on disk.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::replicas::{Topics, is_internal};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
-/// The registry's line.
+/// Advances the log start offset of partitions.
 pub const API: Api = Api::new(ApiKey::DELETE_RECORDS, 0..=2, Handler::Later(handle));
 
 /// Stands for the high watermark.
@@ -52,7 +52,7 @@ fn failed(partition_index: i32, error: ErrorCode) -> DeleteRecordsPartitionResul
     DeleteRecordsPartitionResult { partition_index, low_watermark: -1, error_code: error.0 }
 }
 
-/// Answers each partition once, under one entry for each topic. Of one that is named several times the last offset counts.
+/// One result per partition, grouped by topic. If a partition is named several times, the last offset wins.
 fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteRecordsResponse<'r> {
     let mut asked: IndexMap<&str, IndexMap<i32, i64>> = IndexMap::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
@@ -73,7 +73,7 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteR
     DeleteRecordsResponse { topics: answered.collect(), ..Default::default() }
 }
 
-/// Checks in Kafka's order, then raises the log start offset; the low watermark is that of the only replica.
+/// Validates in Kafka's order, then advances the log start offset. The low watermark is that of the only replica.
 fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i64) -> Result<i64, ErrorCode> {
     let partition = partition?;
     if is_internal(topic) {
@@ -114,7 +114,7 @@ mod tests {
         DeleteRecordsPartition { partition_index, offset }
     }
 
-    /// A topic's name, and of each answer its partition, low watermark and error.
+    /// A topic name, with the index, low watermark and error of each partition.
     type Answers = (String, Vec<(i32, i64, i16)>);
 
     fn ask(replicas: &Replicas, topics: Vec<(&'static str, Vec<(i32, i64)>)>) -> Vec<Answers> {

@@ -1,4 +1,4 @@
-//! DeleteTopics. v3: an own error when deletion is disabled. v4: flexible. v5: messages. v6: topics by id.
+//! DeleteTopics. v3: a specific error when deletion is disabled. v4: flexible. v5: messages. v6: topics by id.
 
 use milena_controller::{Records, View, delete_topics};
 use milena_net::Outgoing;
@@ -9,7 +9,7 @@ use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 
-/// The registry's line.
+/// Deletes topics by name or id.
 pub const API: Api = Api::new(ApiKey::DELETE_TOPICS, 1..=6, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

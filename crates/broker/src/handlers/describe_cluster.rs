@@ -14,7 +14,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::{Node, Services};
 
-/// The registry's line.
+/// Returns the cluster id, the controller id and the brokers.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_CLUSTER, 0..=2, Handler::Now(handle));
 
 const BROKERS: i8 = 1;

@@ -20,14 +20,14 @@ use crate::request::{Call, OwnedRequest, RequestError, ResponseBudget};
 use crate::services::Services;
 use crate::{dispatch, log_levels};
 
-/// The registry's line.
+/// Returns the configs of topics, brokers, loggers, groups and client metrics subscriptions.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_CONFIGS, 1..=4, Handler::MaybeDeferred(serve));
 
-/// Most resources that are described at once.
+/// Maximum number of resources described inline, on the reactor.
 const MAX_AT_ONCE: usize = 16;
 
-/// Answers few resources at once. More would keep others waiting: each takes far longer than its bytes, so they are for a
-/// reader thread.
+/// Serves small requests inline. Larger ones go to a reader thread: a resource costs far more time than its size
+/// suggests, and would stall other connections.
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
     if request.resources.len() <= MAX_AT_ONCE {
@@ -53,7 +53,7 @@ fn answer_to(
     call.answer(out, &response(request, &described, ResponseBudget::default())?)
 }
 
-/// What a resource takes of the room beside its entries: looking for those that are wanted takes its time, too.
+/// Response budget charged per resource on top of its entries, because selecting the requested entries also takes time.
 const RESOURCE_BYTES: usize = 2048;
 
 fn response<'r>(
@@ -76,7 +76,7 @@ fn response<'r>(
     Ok(DescribeConfigsResponse { results, ..Default::default() })
 }
 
-/// What an entry takes in memory.
+/// Memory used by an entry, in bytes.
 fn bytes_of(entry: &Entry) -> usize {
     let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     let synonym = |synonym: &Synonym| size_of::<Synonym>() + synonym.name.len() + text(&synonym.value);
@@ -84,7 +84,7 @@ fn bytes_of(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.name.len() + text(&entry.value) + text(&entry.documentation) + synonyms
 }
 
-/// What is described.
+/// The sources of the configs.
 struct Described<'i> {
     image: &'i Image,
     config: &'i BrokerConfig,
@@ -92,7 +92,7 @@ struct Described<'i> {
     node: i32,
 }
 
-/// A type of resource that has configurations.
+/// The resource's type, if that type has configs.
 fn kind_of(resource: &DescribeConfigsResource<'_>) -> Option<ConfigResourceType> {
     let kind = ConfigResourceType(resource.resource_type);
     let known = [
@@ -150,7 +150,7 @@ impl Described<'_> {
         Ok(describe::topic(self.config, overrides, options))
     }
 
-    /// Only this node can be asked for its configuration. `also` is what else may be named.
+    /// Only this node's configs can be requested. `also` lists other accepted names for the error message.
     fn check_broker(&self, name: &str, also: &str) -> Result<(), ApiError> {
         match name.parse::<i32>() {
             Ok(id) if id == self.node => Ok(()),

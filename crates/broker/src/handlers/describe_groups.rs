@@ -17,7 +17,7 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Describes groups and their members.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_GROUPS, 0..=6, Handler::Later(handle));
 
 /// First version in which a group that does not exist is an error.
@@ -43,7 +43,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// What a group takes in memory.
+/// Memory used by a group's description, in bytes.
 fn bytes_of(group: &DescribedGroup<'_>) -> usize {
     let member = |member: &DescribedGroupMember<'_>| {
         let texts = member.member_id.len() + member.client_id.len() + member.client_host.len();

@@ -1,5 +1,4 @@
-//! DescribeLogDirs. v2: flexible. v3: an error of the whole answer. v4: how large the file system is and how much of it
-//! is left. v5: cordoned directories.
+//! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,10 +21,10 @@ use crate::replicas::Topics;
 use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Reports each log directory's space and the sizes of its replicas.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_LOG_DIRS, 1..=5, Handler::Later(serve));
 
-/// A file system may take its time to say how large it is, and the lock of each partition is taken.
+/// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken.
 fn serve(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     Box::pin(dispatch::hand_over(&services.readers, request, &services, handle))
 }
@@ -43,7 +42,7 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
     call.answer(out, &DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
 }
 
-/// The partitions that are here and asked for; `None` asks for all.
+/// The requested partitions that this broker hosts. `None` requests all.
 fn asked<'t>(topics: Option<&[DescribableLogDirTopic<'_>]>, hosted: &'t Topics) -> Vec<&'t Arc<Partition>> {
     let Some(topics) = topics else { return hosted.partitions().collect() };
     let mut seen = FxHashSet::default();
@@ -58,7 +57,7 @@ fn asked<'t>(topics: Option<&[DescribableLogDirTopic<'_>]>, hosted: &'t Topics) 
     asked
 }
 
-/// By directory and topic.
+/// The partitions of one directory, by topic.
 type TopicsOfDirectory<'t> = BTreeMap<&'t str, Vec<DescribeLogDirsPartition>>;
 
 fn hosted_by_directory<'t>(partitions: &[&'t Arc<Partition>], directories: usize) -> Vec<TopicsOfDirectory<'t>> {
@@ -73,7 +72,7 @@ fn hosted_by_directory<'t>(partitions: &[&'t Arc<Partition>], directories: usize
     hosted
 }
 
-/// Its log and, if there is one, the future one, with the places of their directories.
+/// Measures the partition's log and its future log, if any. Each comes with the index of its directory.
 fn measure(partition: &Partition) -> impl Iterator<Item = (usize, DescribeLogDirsPartition)> {
     let log = partition.log();
     let measured = |log: &Log, offset_lag, is_future_key| DescribeLogDirsPartition {
@@ -104,7 +103,7 @@ fn describe<'r>(dir: &Path, is_offline: bool, hosted: TopicsOfDirectory<'r>) -> 
     DescribeLogDirsResult { log_dir, topics: topics.collect(), total_bytes, usable_bytes, ..Default::default() }
 }
 
-/// Size of a directory's file system and what an ordinary user may still use of it, bytes.
+/// Total size of a directory's file system and the space available to unprivileged users, in bytes.
 fn space(dir: &Path) -> rustix::io::Result<(i64, i64)> {
     let stat = rustix::fs::statvfs(dir)?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(stat.f_frsize)).unwrap_or(i64::MAX);

@@ -1,4 +1,5 @@
-//! DescribeProducers. v0: flexible. A partition that rejects writes answers KAFKA_STORAGE_ERROR with the cause, which `milena doctor` reports.
+//! DescribeProducers. v0: flexible. A partition that rejects writes returns KAFKA_STORAGE_ERROR with the cause, which
+//! `milena doctor` reports.
 
 use std::borrow::Cow;
 
@@ -17,7 +18,7 @@ use crate::replicas::Topics;
 use crate::request::{Call, RequestError, ResponseBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Lists the active producers of partitions.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_PRODUCERS, 0..=0, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {

@@ -1,4 +1,4 @@
-//! DescribeQuorum. v1: when replicas fetched last. v2: their directories, where voters are, and messages.
+//! DescribeQuorum. v1: last fetch times. v2: directory ids, voter endpoints, error messages.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Describes the leader and voters of the metadata quorum.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_QUORUM, 0..=2, Handler::Now(handle));
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -51,7 +51,7 @@ fn response<'r>(
     if !is_metadata {
         return DescribeQuorumResponse { topics: unknown(request), error_message, ..Default::default() };
     }
-    // What the image has is committed: the quorum has no other voter to wait for.
+    // Everything in the image is committed, because the quorum has no other voter to wait for.
     let end = log.last_contained_offset + 1;
     let partition = PartitionData {
         leader_id: node_id,
@@ -67,7 +67,7 @@ fn response<'r>(
     DescribeQuorumResponse { topics, nodes, error_message, ..Default::default() }
 }
 
-/// The answer for every partition, if one is not that of the metadata.
+/// Fails every partition. Used unless the request names exactly the metadata partition.
 fn unknown<'r>(request: &'r DescribeQuorumRequest<'_>) -> Vec<TopicData<'r>> {
     let unknown = |partition_index| PartitionData {
         partition_index,
@@ -82,7 +82,7 @@ fn unknown<'r>(request: &'r DescribeQuorumRequest<'_>) -> Vec<TopicData<'r>> {
     topics.collect()
 }
 
-/// The leader, which is always up to date with itself.
+/// The state of the leader, which is always caught up.
 fn replica(voter: &Voter, log_end_offset: i64, now_ms: i64) -> ReplicaState {
     ReplicaState {
         replica_id: voter.key.id,

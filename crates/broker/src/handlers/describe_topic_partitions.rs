@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions. v0: topics page by page; a cursor says where the next page begins.
+//! DescribeTopicPartitions. v0: paginated, with a cursor that marks the start of the next page.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Describes topics and their partitions, one page at a time.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0..=0, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
@@ -33,7 +33,7 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
     call.answer(out, &response(&request, &image, &call.peer.listener, most))
 }
 
-/// `most` is the broker's own limit of partitions in an answer.
+/// `most` is the broker's limit on partitions per response.
 fn response<'r>(
     request: &'r DescribeTopicPartitionsRequest<'r>,
     image: &'r Image,
@@ -63,7 +63,7 @@ fn response<'r>(
     DescribeTopicPartitionsResponse { topics: page.topics, next_cursor: page.next, ..Default::default() }
 }
 
-/// Whether a cursor points into what is asked for.
+/// Whether the cursor names a requested topic and a non-negative partition.
 fn is_within(cursor: &AskedCursor<'_>, topics: &[TopicRequest<'_>]) -> bool {
     let is_named = topics.is_empty() || topics.iter().any(|topic| topic.name == cursor.topic_name);
     is_named && cursor.partition_index >= 0
@@ -79,7 +79,7 @@ fn refused<'r>(topics: &'r [TopicRequest<'r>]) -> DescribeTopicPartitionsRespons
     DescribeTopicPartitionsResponse { topics: topics.iter().map(topic).collect(), ..Default::default() }
 }
 
-/// An answer that fills up.
+/// A response page under construction.
 struct Page<'r> {
     view: ClusterView<'r>,
     cursor: Option<&'r AskedCursor<'r>>,
@@ -89,7 +89,7 @@ struct Page<'r> {
 }
 
 impl<'r> Page<'r> {
-    /// Adds a topic, as far as there is room; breaks off when the next page has to go on.
+    /// Adds as many of the topic's partitions as fit. Breaks when the rest belongs on the next page.
     fn add(&mut self, name: &'r str, topic: Option<&'r Topic>) -> ControlFlow<()> {
         if self.left == 0 {
             return self.go_on_with(name, 0);

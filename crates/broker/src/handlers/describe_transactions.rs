@@ -14,7 +14,7 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Returns the transaction state of transactional ids.
 pub const API: Api = Api::new(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -38,7 +38,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// What a transaction takes in memory.
+/// Memory used by a transaction's description, in bytes.
 fn bytes_of(transaction: &TransactionState<'_>) -> usize {
     let topic = |topic: &TopicData<'_>| size_of_val(topic) + topic.topic.len() + size_of_val(&*topic.partitions);
     size_of_val(transaction) + transaction.topics.iter().map(topic).sum::<usize>()

@@ -1,4 +1,4 @@
-//! ElectLeaders. v1: which kind of election, and an error for the whole request. v2: flexible.
+//! ElectLeaders. v1: election type, top-level error. v2: flexible.
 
 use milena_controller::{ApiError, Records, View, elect_leaders, refuse_elections};
 use milena_net::Outgoing;
@@ -8,7 +8,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError, ResponseBudget};
 
-/// The registry's line.
+/// Runs preferred or unclean leader elections.
 pub const API: Api = Api::new(ApiKey::ELECT_LEADERS, 0..=2, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

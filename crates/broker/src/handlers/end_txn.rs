@@ -1,5 +1,5 @@
-//! EndTxn. v1: throttle time. v2: PRODUCER_FENCED. v3: flexible. v4: TRANSACTION_ABORTABLE. v5: transactions of version 2:
-//! the producer's id and epoch from now on.
+//! EndTxn. v1: throttle time. v2: PRODUCER_FENCED. v3: flexible. v4: TRANSACTION_ABORTABLE. v5: transaction version 2,
+//! which returns the producer's next id and epoch.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
-/// The registry's line.
+/// Commits or aborts a transaction.
 pub const API: Api = Api::new(ApiKey::END_TXN, 0..=5, Handler::Later(handle));
 
-/// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that tells a fenced producer so.
+/// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn with PRODUCER_FENCED.
 pub(super) const FIRST_FENCED_VERSION: i16 = 2;
-/// First version of clients that get a new epoch with every transaction.
+/// First version that bumps the producer epoch after every transaction.
 const FIRST_EPOCH_BUMP_VERSION: i16 = 5;
-/// Version of transactions that such clients speak.
+/// Transaction version that bumps the epoch.
 const EPOCH_BUMP: i16 = 2;
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -45,7 +45,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// Asks the coordinator, a second time if it needs an id that no producer ever had.
+/// Sends the request to the coordinator, and retries once if the coordinator needs a new producer id.
 async fn ask(mut end: End<'_>, services: &Services) -> Result<Producer, ErrorCode> {
     if end.id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
@@ -61,7 +61,7 @@ async fn ask(mut end: End<'_>, services: &Services) -> Result<Producer, ErrorCod
     }
 }
 
-/// An error as clients of a version know it.
+/// Maps PRODUCER_FENCED to INVALID_PRODUCER_EPOCH for versions that predate it.
 pub(super) fn fenced(error: ErrorCode, version: i16, first_fenced_version: i16) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED if version < first_fenced_version => ErrorCode::INVALID_PRODUCER_EPOCH,

@@ -2,8 +2,9 @@
 //! diverging epoch. v13: topics by id. v15: replica state. v16: node endpoints. v17: replica directory. v18: high
 //! watermark of the replica.
 //!
-//! A fetch reads where each partition stands without its lock, takes file ranges rather than bytes, and waits only for
-//! the partitions that it names. The disk is another thread's business: what is not recent is looked for there.
+//! A fetch reads each partition's offsets without its lock, returns file ranges rather than bytes, and waits only on
+//! the partitions that it names. Records that are not recent are read on another thread, so that the reactor does not
+//! block on the disk.
 
 mod context;
 mod read;
@@ -21,13 +22,13 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Reads records from partitions.
 pub const API: Api = Api::new(ApiKey::FETCH, 4..=18, Handler::MaybeDeferred(serve));
 
-/// Serves one request: at once, or later when there is not enough yet or the disk must be asked.
+/// Serves one request. The response is deferred if there is not enough data yet or the read needs the disk.
 ///
 /// # Errors
-/// When its bytes are not a Fetch request or its answer is too long to be said.
+/// If the request is malformed or the response is too large to encode.
 pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     if call.is_long() {
         dispatch::later(serve_long(OwnedRequest::new(call, replies), Arc::clone(services)), replies);
@@ -47,7 +48,7 @@ pub fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_
     Ok(())
 }
 
-/// The same on a `worker` thread, up to where the request has to wait.
+/// Serves a large request on a `worker` thread, up to the point where it has to wait.
 async fn serve_long(request: OwnedRequest, services: Arc<Services>) -> Result<Reply, RequestError> {
     let its_services = Arc::clone(&services);
     let served = services.workers.ask(move || {

@@ -1,8 +1,8 @@
 //! FindCoordinator. v1: key type, message. v3: flexible. v4: several keys. v6: share groups.
 //!
-//! A group's coordinator leads its partition of `__consumer_offsets`, a transactional id's its partition of
-//! `__transaction_state`; these topics are made when somebody asks. Other coordinators do not run here: their keys are answered
-//! with an error that makes clients ask again.
+//! A group's coordinator is the leader of its `__consumer_offsets` partition. A transactional id's coordinator is the
+//! leader of its `__transaction_state` partition. Both topics are created on first request. Other coordinators do not
+//! run here, and their keys get a retriable error.
 
 use std::borrow::Cow;
 
@@ -18,7 +18,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Locates the coordinator of a group or transactional id.
 pub const API: Api = Api::new(ApiKey::FIND_COORDINATOR, 0..=6, Handler::Now(handle));
 
 /// First version with a list of keys.
@@ -55,7 +55,7 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
     Ok(())
 }
 
-/// Where a coordinator is.
+/// A coordinator's broker id and endpoint.
 type Place<'i> = (i32, &'i Endpoint);
 
 struct Finder<'i> {
@@ -99,7 +99,7 @@ impl<'i> Finder<'i> {
         }
     }
 
-    /// Where the coordinator of a key is, or why there is none.
+    /// The coordinator for a key, or the error to return.
     fn find(&self, key_type: i8, key: &str, version: i16) -> Result<Place<'i>, ErrorCode> {
         if let Some(topic) = topic_of(key_type) {
             return self.leader(topic, key).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -119,7 +119,7 @@ impl<'i> Finder<'i> {
     }
 }
 
-/// Error, node, host and port of an answer.
+/// The error, node, host and port fields of a response.
 fn fields<'i>(found: Result<Place<'i>, ErrorCode>) -> (ErrorCode, i32, Str<'i>, i32) {
     match found {
         Ok((node, endpoint)) => (ErrorCode::NONE, node, endpoint.host.as_str().into(), i32::from(endpoint.port)),

@@ -12,7 +12,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Keeps a classic group member's session alive.
 pub const API: Api = Api::new(ApiKey::HEARTBEAT, 0..=4, Handler::MaybeDeferred(serve));
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
@@ -29,7 +29,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
 fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let response = match reply {
         Ok(Reply::Heartbeat(response)) => response,
-        // Who the members are is not known yet, so that each may be one.
+        // The members are not loaded yet, so any sender may be one.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => HeartbeatResponse::default(),
         other => {
             let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);

@@ -11,7 +11,7 @@ use crate::log_levels;
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 
-/// The registry's line.
+/// Changes individual configs and logger levels.
 pub const API: Api = Api::new(ApiKey::INCREMENTAL_ALTER_CONFIGS, 0..=1, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

@@ -1,5 +1,5 @@
-//! InitProducerId. v2: flexible. v3: the producer's id and epoch so far. v4: PRODUCER_FENCED. v5: transactions of
-//! version 2. v6, which is not final: transactions that are prepared elsewhere, in two phases (KIP-939).
+//! InitProducerId. v2: flexible. v3: the producer's current id and epoch. v4: PRODUCER_FENCED. v5: transaction version
+//! 2. v6 (unstable): two-phase commit (KIP-939).
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
-/// The registry's line.
+/// Gives an idempotent or transactional producer its id and epoch.
 pub const API: Api = Api::new(ApiKey::INIT_PRODUCER_ID, 0..=5, Handler::Later(handle)).unfinished(6);
 
-/// First version that tells a fenced producer so.
+/// First version with PRODUCER_FENCED.
 const FIRST_FENCED_VERSION: i16 = 4;
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -42,7 +42,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// Asks the coordinator, a second time if it needs an id that no producer ever had.
+/// Sends the request to the coordinator, and retries once if the coordinator needs a new producer id.
 async fn ask(mut init: Init<'_>, services: &Services) -> Result<Producer, ErrorCode> {
     loop {
         match services.coordinators.transactions().request(init.id, Request::Init(init)).get().await? {
@@ -55,18 +55,18 @@ async fn ask(mut init: Init<'_>, services: &Services) -> Result<Producer, ErrorC
     }
 }
 
-/// What is allowed.
+/// Broker configs that constrain the request.
 struct Limits {
-    /// Longest timeout of a transaction, ms.
+    /// Maximum transaction timeout, in ms.
     longest_ms: i32,
-    /// Transactions may be prepared elsewhere; they have no timeout.
+    /// Two-phase commit is enabled. Such transactions have no timeout.
     two_phases: bool,
 }
 
-/// Checks a request in Kafka's order; what the coordinator is asked if it has a transactional id.
+/// Validates a request in Kafka's order. Returns the coordinator request if there is a transactional id.
 ///
 /// # Errors
-/// What a request is answered with that gets no id.
+/// The error code for the response.
 fn check<'r>(asked: &'r InitProducerIdRequest<'r>, limits: &Limits) -> Result<Option<Init<'r>>, ErrorCode> {
     if (asked.producer_id == -1) != (asked.producer_epoch == -1) {
         return Err(ErrorCode::INVALID_REQUEST);
@@ -75,7 +75,7 @@ fn check<'r>(asked: &'r InitProducerIdRequest<'r>, limits: &Limits) -> Result<Op
         None => Ok(None),
         Some("") => Err(ErrorCode::INVALID_REQUEST),
         Some(_) if asked.enable2_pc && !limits.two_phases => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-        // As in Kafka, which does not know how yet.
+        // Kafka does not implement this yet either.
         Some(_) if asked.keep_prepared_txn => Err(ErrorCode::UNSUPPORTED_VERSION),
         Some(_) if !asked.enable2_pc && !(1..=limits.longest_ms).contains(&asked.transaction_timeout_ms) => {
             Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)
@@ -97,7 +97,7 @@ fn refused(error: ErrorCode) -> InitProducerIdResponse {
 mod tests {
     use super::*;
 
-    /// Whether the coordinator is asked, and what the producer believes to be.
+    /// Whether the request goes to the coordinator, and the producer id that it expects.
     fn check_of(
         id: Option<&'static str>,
         timeout: i32,

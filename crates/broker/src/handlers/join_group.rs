@@ -1,5 +1,5 @@
 //! JoinGroup. v1: rebalance timeout. v2: throttle time. v4: a new member is first given an id. v5: static members. v6:
-//! flexible. v7: protocol type in the answer. v8: reason. v9: a leader may be told that its assignment stands.
+//! flexible. v7: protocol type in the response. v8: reason. v9: the leader may skip the assignment.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Joins a classic group.
 pub const API: Api = Api::new(ApiKey::JOIN_GROUP, 0..=9, Handler::MaybeDeferred(serve));
 
 /// First version with a rebalance timeout.
 const FIRST_REBALANCE_TIMEOUT_VERSION: i16 = 1;
-/// First version in which a new member must come back with the id that it is given.
+/// First version in which a new member must rejoin with its assigned id.
 const FIRST_MEMBER_ID_VERSION: i16 = 4;
-/// First version in which the answer may have no protocol.
+/// First version in which the response's protocol name may be null.
 const FIRST_NULL_PROTOCOL_VERSION: i16 = 7;
-/// First version that can say that an assignment stands.
+/// First version in which the leader may skip the assignment.
 const FIRST_SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {

@@ -1,4 +1,4 @@
-//! LeaveGroup. v1: throttle time. v3: several members, static ones by their names. v4: flexible. v5: reason.
+//! LeaveGroup. v1: throttle time. v3: several members, static ones by instance id. v4: flexible. v5: reason.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Removes members from a group.
 pub const API: Api = Api::new(ApiKey::LEAVE_GROUP, 0..=5, Handler::MaybeDeferred(serve));
 
 /// First version with a list of members.
@@ -43,7 +43,7 @@ fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoin
         }
     };
     if header.version < FIRST_MEMBERS_VERSION {
-        // What happened to the one member is what happened.
+        // The only member's error becomes the top-level error.
         let members = std::mem::take(&mut response.members);
         if let Some(member) = members.first().filter(|_| response.error_code == 0) {
             response.error_code = member.error_code;

@@ -1,4 +1,4 @@
-//! ListConfigResources. v0: client metrics subscriptions only. v1: types asked for, none meaning all.
+//! ListConfigResources. v0: client metrics subscriptions only. v1: filter by type, where an empty list means all.
 
 use std::borrow::Cow;
 
@@ -12,10 +12,10 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Lists the resources that have configs.
 pub const API: Api = Api::new(ApiKey::LIST_CONFIG_RESOURCES, 0..=1, Handler::Now(handle));
 
-/// Every type there is, in the order of the answer.
+/// All resource types, in response order.
 const TYPES: [ConfigResourceType; 5] = [
     ConfigResourceType::GROUP,
     ConfigResourceType::CLIENT_METRICS,
@@ -47,8 +47,7 @@ fn response<'i>(image: &'i Image, asked: &[i8], version: i16) -> ListConfigResou
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 
-/// Names of the resources of a type: all topics and running brokers, and those groups and subscriptions that have
-/// something set.
+/// Resource names of one type: all topics, all unfenced brokers, or the groups and subscriptions that have overrides.
 fn names(image: &Image, kind: ConfigResourceType) -> Vec<Cow<'_, str>> {
     match kind {
         ConfigResourceType::TOPIC => image.topics().iter().map(|t| Cow::Borrowed(&*t.name)).collect(),

@@ -12,7 +12,7 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
-/// The registry's line.
+/// Lists the groups that this broker coordinates.
 pub const API: Api = Api::new(ApiKey::LIST_GROUPS, 0..=5, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -26,7 +26,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         for answer in answers {
             match answer.get().await {
                 Ok(GroupReply::List(groups)) => response.groups.extend(groups),
-                // It is another broker's by now.
+                // The partition has moved to another broker.
                 Err(ErrorCode::NOT_COORDINATOR) => {}
                 other => {
                     let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
@@ -39,7 +39,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// Names in the case that does not matter.
+/// Normalizes filter names, which are case-insensitive.
 fn lower_case(names: &[Str<'_>]) -> BTreeSet<String> {
     names.iter().map(|name| name.trim().to_ascii_lowercase()).collect()
 }

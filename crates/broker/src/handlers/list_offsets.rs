@@ -22,16 +22,16 @@ use crate::replicas::Topics;
 use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Looks up a partition's offset by timestamp, or its earliest or latest offset.
 pub const API: Api = Api::new(ApiKey::LIST_OFFSETS, 1..=11, Handler::MaybeDeferred(serve));
 
-/// First version that tells leader epochs.
+/// First version that returns leader epochs.
 const FIRST_LEADER_EPOCH_VERSION: i16 = 4;
 /// The client does not know the current leader epoch.
 const NO_EPOCH: i32 = -1;
-/// No replica asks, but a consumer.
+/// The replica id that a consumer sends.
 const CONSUMER: i32 = -1;
-/// Longest decompressed batch that is searched for a timestamp, bytes.
+/// Maximum decompressed size of a batch that is searched for a timestamp, in bytes.
 const MAX_DECOMPRESSED: usize = 256 << 20;
 
 const LATEST: i64 = -1;
@@ -41,7 +41,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Answers at once what needs no look into the log's files; the rest is for a reader thread.
+/// Responds inline unless a lookup has to read log files. Such requests go to a reader thread.
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
     let mut asked = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -76,10 +76,10 @@ fn response<'r>(request: &'r ListOffsetsRequest<'r>, version: i16, topics: &Topi
     ListOffsetsResponse { topics: answered, ..Default::default() }
 }
 
-/// How far the asker may see.
+/// Upper bound on the offsets visible to the client.
 #[derive(Clone, Copy)]
 enum Bound {
-    /// Up to what all in-sync replicas have.
+    /// Up to the last record that the whole ISR has.
     HighWatermark,
     /// Up to the first open transaction.
     LastStableOffset,
@@ -88,7 +88,7 @@ enum Bound {
 }
 
 impl Bound {
-    /// `None` for an isolation level that does not exist.
+    /// `None` for an invalid isolation level.
     fn of(request: &ListOffsetsRequest<'_>) -> Option<Self> {
         match request.isolation_level {
             0 | 1 if request.replica_id != CONSUMER => Some(Self::LogEnd),
@@ -107,7 +107,7 @@ impl Bound {
     }
 }
 
-/// Answers each partition once, under one entry for each topic. One that is named twice is refused.
+/// One result per partition, grouped by topic. A partition that is named twice gets INVALID_REQUEST.
 fn answer<'r>(
     request: &'r ListOffsetsRequest<'r>,
     lookup: &mut Lookup,
@@ -136,7 +136,7 @@ fn answer<'r>(
     answered.collect()
 }
 
-/// Answers everything that is asked with an error.
+/// Fails every requested partition.
 fn refuse<'r>(request: &'r ListOffsetsRequest<'r>) -> Vec<ListOffsetsTopicResponse<'r>> {
     let refused = |asked: &ListOffsetsPartition| failed(asked.partition_index, ErrorCode::UNKNOWN_SERVER_ERROR);
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
@@ -150,7 +150,7 @@ fn failed(partition_index: i32, error: ErrorCode) -> ListOffsetsPartitionRespons
     ListOffsetsPartitionResponse { partition_index, error_code: error.0, timestamp: -1, offset: -1, leader_epoch: -1 }
 }
 
-/// How offsets are looked up for one request.
+/// State shared by the lookups of one request.
 struct Lookup {
     version: i16,
     bound: Bound,
@@ -206,7 +206,7 @@ impl Lookup {
         }
     }
 
-    /// A record by its timestamp, if the asker may see it.
+    /// Finds a record by timestamp, if it is visible to the client.
     fn find_record(&mut self, timestamp: i64, partition: &Partition) -> Result<Option<TimestampOffset>, ErrorCode> {
         let limit = self.bound.offset(partition);
         let wanted = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
@@ -223,12 +223,12 @@ impl Lookup {
     }
 }
 
-/// Whether a timestamp is looked for in the records.
+/// Whether the lookup has to search the records.
 fn is_in_records(timestamp: i64) -> bool {
     timestamp >= 0 || timestamp == MAX_TIMESTAMP
 }
 
-/// Whether a version has this timestamp, of which the negative ones have meanings of their own.
+/// Whether `version` supports this timestamp. Negative timestamps are special values.
 fn is_served(timestamp: i64, version: i16) -> bool {
     match timestamp {
         LATEST | EARLIEST => true,

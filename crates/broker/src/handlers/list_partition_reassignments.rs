@@ -1,4 +1,4 @@
-//! ListPartitionReassignments: what a reassignment is adding to partitions and taking away.
+//! ListPartitionReassignments: the replicas that reassignments are adding and removing.
 
 use milena_controller::list_partition_reassignments;
 use milena_net::Outgoing;
@@ -8,7 +8,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Lists the reassignments in progress.
 pub const API: Api = Api::new(ApiKey::LIST_PARTITION_REASSIGNMENTS, 0..=0, Handler::Now(handle));
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {

@@ -13,7 +13,7 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::OwnedRequest;
 use crate::services::Services;
 
-/// The registry's line.
+/// Lists the transactions that this broker coordinates.
 pub const API: Api = Api::new(ApiKey::LIST_TRANSACTIONS, 0..=2, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -48,7 +48,7 @@ async fn list<'r>(asked: &ListTransactionsRequest<'r>, services: &Services) -> L
     for answer in answers {
         match answer.get().await {
             Ok(TransactionReply::Listed(listed)) => response.transaction_states.extend(listed),
-            // It is another broker's by now.
+            // The partition has moved to another broker.
             Err(ErrorCode::NOT_COORDINATOR) => {}
             other => return failed(other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),
         }
@@ -56,7 +56,7 @@ async fn list<'r>(asked: &ListTransactionsRequest<'r>, services: &Services) -> L
     response
 }
 
-/// Whether an id is asked for; an empty pattern is none.
+/// Compiles the transactional id filter. An empty pattern means no filter.
 fn pattern(asked: Option<&str>) -> Result<Option<impl Fn(&str) -> bool>, String> {
     asked.filter(|pattern| !pattern.is_empty()).map(whole_match).transpose()
 }

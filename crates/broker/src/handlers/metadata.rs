@@ -1,7 +1,7 @@
-//! Metadata. v1: null asks for all topics, an empty list for none; controller, rack, internal topics. v2: cluster id.
-//! v3: throttle time. v4: whether topics may be created. v5: offline replicas. v6: a listener that the leader lacks is
-//! its own error. v7: leader epochs. v8: authorized operations. v9: flexible. v10: topic ids in answers. v11: without
-//! the cluster's operations. v12: topics by id. v13: an error of the whole answer.
+//! Metadata. v1: null requests all topics, an empty list none; controller, rack, internal topics. v2: cluster id. v3:
+//! throttle time. v4: whether topics may be created. v5: offline replicas. v6: LISTENER_NOT_FOUND. v7: leader epochs.
+//! v8: authorized operations. v9: flexible. v10: topic ids in responses. v11: no cluster authorized operations. v12:
+//! topics by id. v13: top-level error.
 //!
 //! The partitions of a topic are encoded once for each image, version and listener; the rest is borrowed from the image.
 
@@ -25,12 +25,12 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::{Node, Services};
 
-/// The registry's line.
+/// Returns brokers, topics and partition leaders, and may auto-create topics.
 pub const API: Api = Api::new(ApiKey::METADATA, 0..=13, Handler::Now(handle));
 
-/// First version in which an empty list asks for nothing.
+/// First version in which an empty list requests no topics.
 const FIRST_NULL_IS_ALL_VERSION: i16 = 1;
-/// First version that tells a missing listener from a missing leader.
+/// First version that distinguishes a missing listener from a missing leader.
 const FIRST_LISTENER_ERROR_VERSION: i16 = 6;
 /// First version that may name topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 12;
@@ -54,7 +54,8 @@ fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<()
     Ok(())
 }
 
-/// Whether topics are addressed in a way that their version does not have. Where one is named by its id, the others need no name.
+/// Whether topics are identified in a way that the version does not support. If any topic has an id, the others need no
+/// name.
 fn are_unaddressed(topics: &[MetadataRequestTopic<'_>], version: i16) -> bool {
     let (has_id, nameless) = (has_id(topics), topics.iter().any(|topic| topic.name.is_none()));
     if version < FIRST_TOPIC_ID_VERSION { has_id || nameless } else { !has_id && nameless }
@@ -64,7 +65,7 @@ fn has_id(topics: &[MetadataRequestTopic<'_>]) -> bool {
     topics.iter().any(|topic| topic.topic_id != Uuid::ZERO)
 }
 
-/// The answer to a request that can't be understood: its topics, with an error each, and nothing of the cluster.
+/// The response to an invalid request: an error for each topic, and no cluster information.
 fn refused<'r>(topics: &'r [MetadataRequestTopic<'r>]) -> MetadataResponse<'r> {
     let topic = |topic: &'r MetadataRequestTopic<'r>| MetadataResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST.0,
@@ -75,7 +76,7 @@ fn refused<'r>(topics: &'r [MetadataRequestTopic<'r>]) -> MetadataResponse<'r> {
     MetadataResponse { topics: topics.iter().map(topic).collect(), controller_id: -1, ..Default::default() }
 }
 
-/// The topics asked for, each of them once.
+/// The requested topics, deduplicated.
 #[derive(Default)]
 struct Asked<'r> {
     /// Ids that no topic has.
@@ -100,7 +101,7 @@ impl<'r> Asked<'r> {
         Self { topics: image.topics().iter().collect(), ..Default::default() }
     }
 
-    /// Where one topic is named by its id, those named otherwise are passed over.
+    /// If any topic is requested by id, topics without an id are ignored.
     fn by_id(topics: &[MetadataRequestTopic<'_>], image: &'r Image) -> Self {
         let mut asked = Self::default();
         let mut seen = HashSet::new();
@@ -127,7 +128,7 @@ impl<'r> Asked<'r> {
         asked
     }
 
-    /// Names that topics could be created with.
+    /// Unknown names that are valid for a new topic.
     fn creatable(&self) -> impl Iterator<Item = &'r str> {
         self.unknown_names.iter().copied().filter(|name| validate_topic_name(name).is_ok())
     }
@@ -174,7 +175,7 @@ fn response<'r>(
     })
 }
 
-/// Why a name stands for no topic.
+/// The error for a topic name that does not exist.
 pub(super) fn missing(name: &str) -> ErrorCode {
     validate_topic_name(name).err().map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |refusal| refusal.code)
 }
@@ -231,8 +232,8 @@ fn partition_of<'r>(
     answer
 }
 
-/// The oldest clients fail over a replica without an address: it is left out, which is an error when the leader is
-/// there.
+/// V0 clients fail on a replica without an endpoint. Such replicas are omitted, and the partition gets
+/// REPLICA_NOT_AVAILABLE unless it already has an error.
 fn leave_out_unreachable(partition: &mut MetadataResponsePartition<'_>, view: &ClusterView<'_>) {
     for list in [&mut partition.replica_nodes, &mut partition.isr_nodes] {
         if list.iter().any(|&id| !view.is_reachable(id)) {

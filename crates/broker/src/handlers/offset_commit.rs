@@ -1,7 +1,7 @@
-//! OffsetCommit. v2 to v4: how long the offsets are kept. v3: throttle time. v6: leader epochs. v7: static members. v8:
-//! flexible. v9: members of either protocol, GROUP_ID_NOT_FOUND. v10: topics by id.
+//! OffsetCommit. v2 to v4: retention time. v3: throttle time. v6: leader epochs. v7: static members. v8: flexible. v9:
+//! members of either protocol, GROUP_ID_NOT_FOUND. v10: topics by id.
 //!
-//! What does not exist is refused here; the rest is one append of the group's coordinator.
+//! Unknown topics and partitions are rejected here. The group coordinator writes the rest in one append.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -21,13 +21,13 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Commits a group's offsets.
 pub const API: Api = Api::new(ApiKey::OFFSET_COMMIT, 2..=10, Handler::MaybeDeferred(serve));
 
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;
 
-/// The topics of an answer.
+/// The topics of a response.
 pub(super) type Answered = Vec<OffsetCommitResponseTopic<'static>>;
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
@@ -46,12 +46,12 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     answer.send(call, replies, move |header, reply, out| write(header, reply, all, refused, out))
 }
 
-/// What is answered when there is nobody to ask.
+/// Response entries for the requested partitions, used if the coordinator fails the whole request.
 pub(super) fn unanswered(asked: &[OffsetCommitRequestTopic<'_>]) -> Answered {
     asked.iter().map(|topic| answer_topic(topic, topic.partitions.iter().map(|p| p.partition_index))).collect()
 }
 
-/// Those topics and partitions that exist, with names and ids, and the answers for the others.
+/// Splits the topics into existing partitions, with topic name and id filled in, and error responses for the rest.
 pub(super) fn sort<'r>(
     asked: Vec<OffsetCommitRequestTopic<'r>>,
     image: &Image,
@@ -83,7 +83,7 @@ pub(super) fn sort<'r>(
     (good, refused.topics)
 }
 
-/// Answers of which each topic has one, however often it was asked for.
+/// Response topics, merged so that each topic appears once.
 #[derive(Default)]
 struct Gathered {
     topics: Answered,
@@ -134,7 +134,8 @@ fn write(
     answer(header, out, &OffsetCommitResponse { topics, ..Default::default() }).map(drop)
 }
 
-/// What was refused, then what the coordinator says; `all` is what it was asked.
+/// Merges the rejected partitions and the coordinator's results, in that order. `all` lists the partitions sent to the
+/// coordinator.
 pub(super) fn gathered(reply: Result<Reply, ErrorCode>, mut all: Answered, refused: Answered) -> Answered {
     let answered = match reply {
         Ok(Reply::Commit(topics)) => topics,

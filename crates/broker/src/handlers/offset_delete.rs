@@ -16,7 +16,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Deletes a group's committed offsets.
 pub const API: Api = Api::new(ApiKey::OFFSET_DELETE, 0..=0, Handler::MaybeDeferred(serve));
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
@@ -32,7 +32,7 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
             error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
         });
         let partitions: Vec<_> = unknown.collect();
-        // A topic that does not exist is spoken of even where none of its partitions was named.
+        // An unknown topic appears in the response even if the request names none of its partitions.
         if !partitions.is_empty() || found.is_none() {
             refused.entry(topic.name.to_string()).or_default().extend(partitions);
         }
@@ -48,10 +48,11 @@ fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -
     answer.send(call, replies, move |header, reply, out| write(header, reply, refused, out))
 }
 
-/// What is not there, by topic.
+/// Unknown partitions, by topic.
 type Refused = IndexMap<String, Vec<OffsetDeleteResponsePartition>>;
 
-/// What the coordinator answers behind what was refused, each topic once; without refusals it is answered as it is.
+/// Appends the coordinator's results to the rejected partitions, one entry per topic. If nothing was rejected, the
+/// results are returned unchanged.
 fn gathered(
     mut refused: Refused,
     answered: Vec<OffsetDeleteResponseTopic<'static>>,

@@ -1,5 +1,5 @@
-//! OffsetFetch. v2: all topics, an error of the whole answer. v3: throttle time. v5: leader epochs. v6: flexible. v7: offsets
-//! of open transactions may be refused. v8: several groups. v9: members of consumer groups. v10: topics by id.
+//! OffsetFetch. v2: all topics, top-level error. v3: throttle time. v5: leader epochs. v6: flexible. v7: require stable
+//! offsets. v8: several groups. v9: members of consumer groups. v10: topics by id.
 
 use std::sync::Arc;
 
@@ -19,10 +19,10 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, RequestError, ResponseBudget, YieldBudget};
 use crate::services::Services;
 
-/// The registry's line.
+/// Returns the committed offsets of groups.
 pub const API: Api = Api::new(ApiKey::OFFSET_FETCH, 1..=10, Handler::Later(handle));
 
-/// First version with an error of the whole answer.
+/// First version with a top-level error.
 const FIRST_ERROR_VERSION: i16 = 2;
 /// First version with several groups.
 const FIRST_GROUPS_VERSION: i16 = 8;
@@ -49,7 +49,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// The groups of a request; there is one before there were several.
+/// The groups of a request. Before v8 there is exactly one.
 fn in_groups(asked: OffsetFetchRequest<'_>, version: i16) -> Vec<OffsetFetchRequestGroup<'_>> {
     if version >= FIRST_GROUPS_VERSION {
         return asked.groups;
@@ -98,13 +98,13 @@ async fn fetch<'r>(
     })
 }
 
-/// What the answer for a group takes at least in memory.
+/// Lower bound on the memory used by a group's response, in bytes.
 fn bytes_of(asked: &OffsetFetchRequestGroup<'_>) -> usize {
     let partitions: usize = asked.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum();
     size_of::<OffsetFetchResponseGroup<'_>>() + partitions * size_of::<OffsetFetchResponsePartitions<'_>>()
 }
 
-/// Gives the topics their names; answers for those that have none come back.
+/// Resolves topic ids to names. Returns error responses for unknown ids.
 fn name_topics<'r>(group: &mut OffsetFetchRequestGroup<'r>, image: &Image) -> Vec<OffsetFetchResponseTopics<'r>> {
     let mut unknown = Vec::new();
     let Some(topics) = &mut group.topics else { return unknown };
@@ -134,7 +134,7 @@ fn refused<'r>(topic: OffsetFetchRequestTopics<'r>, error: ErrorCode) -> OffsetF
     OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
 }
 
-/// The answer in the response's words. A topic that exists no more has no id that could be told.
+/// Converts fetched offsets to response topics. From v10 on, a deleted topic is omitted because it has no id.
 fn answered(fetched: FetchedGroup, version: i16, image: &Image) -> Vec<OffsetFetchResponseTopics<'static>> {
     let topic = |(name, offsets): (String, Vec<FetchedOffset>)| {
         let topic_id = match image.topics().get(&name) {

@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch. v3: the asking replica. v4: flexible.
+//! OffsetForLeaderEpoch. v3: replica id. v4: flexible.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ use crate::replicas::{HostedTopic, Topics};
 use crate::request::{Call, RequestError};
 use crate::services::Services;
 
-/// The registry's line.
+/// Returns the end offset of a leader epoch.
 pub const API: Api = Api::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, Handler::Now(handle));
 
 /// The client does not know the current leader epoch.
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::test_partitions::{self, EPOCH};
 
-    /// Error, epoch and end offset of one question about a partition of three records.
+    /// Error, epoch and end offset of one lookup in a partition with three records.
     fn ask(partition: i32, leader_epoch: i32, current_leader_epoch: i32) -> (i16, i32, i64) {
         let replicas = test_partitions::topic(&[&[&[1, 2, 3]]]);
         let topics = replicas.topics();

@@ -1,11 +1,11 @@
 //! Produce. v5: log start offset. v8: record errors and a message. v9: flexible. v10: current leader. v12: implicit
 //! transaction partitions. v13: topics by id.
 //!
-//! All consecutive Produce requests of a wake-up are taken together: every batch is checked where it was received, then
-//! each partition appends all of its batches with one write, then the answers leave in request order. A batch that is
-//! refused leaves no trace; partitions fail or succeed on their own. Where `flush.messages` wants a flush first, the answer comes
-//! after it. What batches are decompressed to is bounded for each request, and when it is much a `worker` thread goes on
-//! where the reactor has stopped.
+//! Consecutive Produce requests from one wake-up are processed together. Each batch is validated in the receive buffer,
+//! each partition appends all its batches in one write, and the responses are sent in request order. A rejected batch
+//! has no effect, and partitions fail or succeed independently. If `flush.messages` requires a flush, the response
+//! waits for it. Decompressed bytes are limited per request. When they exceed the reactor's budget, a `worker` thread
+//! continues the append.
 
 mod append;
 mod check;
@@ -30,14 +30,14 @@ use crate::session::Peer;
 use plan::Plan;
 use records::Work;
 
-/// The registry's line.
+/// Appends record batches to partitions.
 pub const API: Api = Api::new(ApiKey::PRODUCE, 3..=13, Handler::Produce).advertised_from(0);
 
-/// Serves consecutive Produce requests of one connection; each frame is whole and has a Produce header.
+/// Serves consecutive Produce requests of one connection. Each frame is complete and has a Produce header.
 ///
 /// # Errors
-/// The first request that gets no answer; those before it are answered. Behind one whose bytes are no request nothing is
-/// looked at; behind one with acks=0 that failed, batches may have been written that are not answered.
+/// The error of the first request that gets no response. Earlier requests get theirs. Requests after a malformed one
+/// are not processed. Requests after a failed acks=0 request may have been written without a response.
 pub fn serve(
     frames: &mut [&mut [u8]],
     peer: &Peer,

@@ -1,4 +1,4 @@
-//! RemoveRaftVoter. The only voter stays one.
+//! RemoveRaftVoter. The only voter can't be removed.
 
 use milena_controller::ApiError;
 use milena_net::Outgoing;
@@ -10,10 +10,10 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 use crate::services::{Services, Voting};
 
-/// The registry's line.
+/// Rejects the removal with the error that Kafka would return.
 pub const API: Api = Api::new(ApiKey::REMOVE_RAFT_VOTER, 0..=0, Handler::Now(handle));
 
-/// Why the voters stay those that they are.
+/// Error code and message of a rejected voter change.
 pub(super) type Refused = (ErrorCode, String);
 
 fn handle(call: &Call<'_>, services: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
@@ -32,7 +32,8 @@ fn refusal(request: &RemoveRaftVoterRequest<'_>, cluster_id: &str, voting: &Voti
     (ErrorCode::VOTER_NOT_FOUND, message)
 }
 
-/// What no change of the voters gets past: another cluster, a voter that can't be, a quorum whose voters the log does not know.
+/// Checks shared by all voter changes. Rejects a wrong cluster id, an invalid voter, and a static quorum
+/// (`kraft.version` 0).
 pub(super) fn check(
     asked: Option<&str>,
     cluster_id: &str,
@@ -54,7 +55,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The voters as Kafka writes a set of them.
+/// Formats the voter set as Kafka does.
 pub(super) fn voters(voting: &Voting) -> String {
     format!("[{}]", voting.voters.iter().map(|voter| voter.key.to_string()).collect::<Vec<_>>().join(", "))
 }

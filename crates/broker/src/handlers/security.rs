@@ -1,5 +1,5 @@
-//! What a cluster without security says to requests about it, as Apache Kafka does on a PLAINTEXT listener without an authorizer:
-//! nobody logs in, no access rule is kept, and no delegation token is given out.
+//! Security APIs on a cluster without security. The responses match Apache Kafka's on a PLAINTEXT listener without an
+//! authorizer: no authentication, no ACLs and no delegation tokens.
 
 use std::borrow::Cow;
 
@@ -19,34 +19,34 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError, ResponseBudget};
 use crate::services::Services;
 
-/// SaslHandshake's line of the registry.
+/// SaslHandshake. Fails with ILLEGAL_SASL_STATE.
 pub const SASL_HANDSHAKE: Api = Api::new(ApiKey::SASL_HANDSHAKE, 0..=1, Handler::Now(sasl_handshake));
-/// DescribeAcls's line of the registry.
+/// DescribeAcls. Fails with SECURITY_DISABLED.
 pub const DESCRIBE_ACLS: Api = Api::new(ApiKey::DESCRIBE_ACLS, 1..=3, Handler::Now(describe_acls));
-/// CreateAcls's line of the registry.
+/// CreateAcls. Fails each ACL with SECURITY_DISABLED.
 pub const CREATE_ACLS: Api = Api::new(ApiKey::CREATE_ACLS, 1..=3, Handler::Now(create_acls));
-/// DeleteAcls's line of the registry.
+/// DeleteAcls. Fails each filter with SECURITY_DISABLED.
 pub const DELETE_ACLS: Api = Api::new(ApiKey::DELETE_ACLS, 1..=3, Handler::Now(delete_acls));
-/// SaslAuthenticate's line of the registry.
+/// SaslAuthenticate. Fails with ILLEGAL_SASL_STATE.
 pub const SASL_AUTHENTICATE: Api = Api::new(ApiKey::SASL_AUTHENTICATE, 0..=2, Handler::Now(sasl_authenticate));
-/// CreateDelegationToken's line of the registry.
+/// CreateDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub const CREATE_DELEGATION_TOKEN: Api = Api::new(ApiKey::CREATE_DELEGATION_TOKEN, 1..=3, Handler::Now(create_token));
-/// RenewDelegationToken's line of the registry.
+/// RenewDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub const RENEW_DELEGATION_TOKEN: Api = Api::new(ApiKey::RENEW_DELEGATION_TOKEN, 1..=2, Handler::Now(renew_token));
-/// ExpireDelegationToken's line of the registry.
+/// ExpireDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub const EXPIRE_DELEGATION_TOKEN: Api = Api::new(ApiKey::EXPIRE_DELEGATION_TOKEN, 1..=2, Handler::Now(expire_token));
-/// DescribeDelegationToken's line of the registry.
+/// DescribeDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub const DESCRIBE_DELEGATION_TOKEN: Api =
     Api::new(ApiKey::DESCRIBE_DELEGATION_TOKEN, 1..=3, Handler::Now(describe_tokens));
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
-/// Who everybody is on a PLAINTEXT listener.
+/// The principal of every client on a PLAINTEXT listener.
 const PRINCIPAL: (&str, &str) = ("User", "ANONYMOUS");
-/// First version in which a token's owner can be another than who asks for it.
+/// First version in which a token's owner can differ from the requester.
 const FIRST_OWNER_VERSION: i16 = 3;
-/// What a token's times are when there is no token.
+/// The timestamps in a response without a token.
 const NO_TIME: i64 = -1;
-/// Bytes of an answer to one rule or filter.
+/// Response budget charged per ACL or filter, in bytes.
 const RESULT_BYTES: usize = 128;
 
 fn sasl_handshake(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), RequestError> {
@@ -103,7 +103,7 @@ fn delete_acls(call: &Call<'_>, _: &Services, out: &mut Outgoing) -> Result<(), 
     call.answer(out, &DeleteAclsResponse { filter_results: vec![refused; filters.len()], ..Default::default() })
 }
 
-/// Refuses what Apache Kafka can't read: a kind, an operation or a permission that is UNKNOWN by its own name.
+/// Rejects an UNKNOWN resource type, pattern type, operation or permission, which Apache Kafka fails to parse.
 fn known(codes: [i8; 4]) -> Result<(), RequestError> {
     const UNKNOWN: i8 = 0;
     if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { Ok(()) }

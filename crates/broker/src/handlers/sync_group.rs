@@ -13,7 +13,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Distributes the leader's assignment to the members of a classic group.
 pub const API: Api = Api::new(ApiKey::SYNC_GROUP, 0..=5, Handler::MaybeDeferred(serve));
 
 /// First version that must name the protocol.

@@ -24,7 +24,7 @@ use crate::registry::{Api, Handler};
 use crate::request::{Call, Header, RequestError, answer};
 use crate::services::Services;
 
-/// The registry's line.
+/// Commits a group's offsets as part of a transaction.
 pub const API: Api = Api::new(ApiKey::TXN_OFFSET_COMMIT, 0..=6, Handler::MaybeDeferred(serve));
 
 /// First version that names members.
@@ -35,7 +35,7 @@ const FIRST_ABORTABLE_VERSION: i16 = 4;
 const FIRST_IMPLICIT_VERSION: i16 = 5;
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 6;
-/// A batch of a coordinator has no sequence.
+/// Batches written by a coordinator have no sequence number.
 const NO_SEQUENCE: i32 = -1;
 
 fn serve(call: &Call<'_>, services: &Arc<Services>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
@@ -66,7 +66,8 @@ fn check_group(id: &str) -> Result<(), ErrorCode> {
     if id.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }
 }
 
-/// What the group's partition asks for if the transaction begins there: its coordinator must know of it.
+/// Returns the verification guard if the transaction starts in the group's partition. The transaction coordinator must
+/// confirm that the partition was added.
 fn begin(
     asked: &TxnOffsetCommitRequest<'_>,
     version: i16,

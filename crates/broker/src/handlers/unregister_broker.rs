@@ -7,7 +7,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 
-/// The registry's line.
+/// Removes a broker's registration.
 pub const API: Api = Api::new(ApiKey::UNREGISTER_BROKER, 0..=0, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

@@ -1,4 +1,4 @@
-//! UpdateFeatures. v1: which way a level may go, and dry runs. v2: one error for all features.
+//! UpdateFeatures. v1: upgrade type, dry runs. v2: one error for all features.
 
 use milena_controller::{ApiError, Records, View, refuse_features, update_features};
 use milena_net::Outgoing;
@@ -8,7 +8,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 use crate::registry::{Api, Handler};
 use crate::request::{Call, RequestError};
 
-/// The registry's line.
+/// Changes finalized feature levels.
 pub const API: Api = Api::new(ApiKey::UPDATE_FEATURES, 0..=2, Handler::Controller(decide, refuse));
 
 fn decide(call: &Call<'_>, view: View<'_>, out: &mut Outgoing) -> Result<Records, RequestError> {

@@ -1,4 +1,4 @@
-//! WriteTxnMarkers. v1: flexible. v2: the transactions' version.
+//! WriteTxnMarkers. v1: flexible. v2: transaction version.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use crate::registry::{Api, Handler, HandlerFuture};
 use crate::request::{OwnedRequest, YieldBudget};
 use crate::services::Services;
 
-/// The id, and the epoch, of no producer.
+/// The producer id or epoch that means "no producer".
 const NOBODY: i16 = -1;
 
-/// The version of transactions that nobody has: a marker with it can be written nowhere.
+/// An invalid transaction version. A marker with it fails on every partition.
 const NO_VERSION: i8 = -1;
 
-/// The registry's line.
+/// Writes commit or abort markers to partitions.
 pub const API: Api = Api::new(ApiKey::WRITE_TXN_MARKERS, 1..=2, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
@@ -34,7 +34,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
         let asked: WriteTxnMarkersRequest<'_> = call.request()?;
         let mut markers = Vec::with_capacity(asked.markers.len());
         let mut turns = YieldBudget::default();
-        // What has no partitions is not spoken of.
+        // A marker without partitions is omitted from the response.
         let has_partitions =
             |marker: &&WritableTxnMarker<'_>| marker.topics.iter().any(|topic| !topic.partition_indexes.is_empty());
         for marker in asked.markers.iter().filter(has_partitions) {
@@ -44,7 +44,7 @@ fn handle(request: OwnedRequest, services: Arc<Services>) -> HandlerFuture {
     })
 }
 
-/// Writes one marker to its partitions, each of them once; comes back when all are committed.
+/// Writes one marker to each of its partitions once, and returns when all writes are committed.
 async fn write<'r>(
     asked: &'r WritableTxnMarker<'r>,
     services: &Services,
@@ -58,7 +58,7 @@ async fn write<'r>(
         log_append_time: false,
     };
     let mut topics = Vec::with_capacity(asked.topics.len());
-    // No batch can name it.
+    // No batch can have such a producer.
     let is_nobody = asked.producer_id == i64::from(NOBODY) || asked.producer_epoch == NOBODY;
     let append = |topic: &str, index: i32| {
         if is_nobody {

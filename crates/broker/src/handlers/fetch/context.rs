@@ -1,4 +1,4 @@
-//! What one Fetch request is about: its limits, its session, its partitions.
+//! The context of one Fetch request: its limits, session and partitions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,39 +18,39 @@ use crate::services::Services;
 const FIRST_SESSION_VERSION: i16 = 7;
 /// First version that names topics by id.
 pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
-/// First version that gives the replica's state instead of its id.
+/// First version with a replica state instead of a replica id.
 const FIRST_REPLICA_STATE_VERSION: i16 = 15;
 
-/// Most bytes of records in an answer, whatever is configured: its length prefix has 31 bits.
+/// Hard limit on record bytes per response, regardless of config, because the size prefix has 31 bits.
 const MAX_BYTES: i32 = 1 << 30;
-/// Most bytes that a session, or a fetch that waits, keeps for partitions that do not exist: there is an end to those that do, and
-/// none to those that a client makes up.
+/// Memory limit for unknown partitions in a session or a waiting fetch, in bytes. Existing partitions are finite, but a
+/// client can invent any number of others.
 const MAX_UNKNOWN_BYTES: usize = 256 << 10;
 
-/// A Fetch request, independent of the bytes it came in.
+/// A decoded Fetch request that does not borrow from its frame.
 #[cfg_attr(test, derive(Default))]
 pub(super) struct Fetch {
     /// Version of the request.
     pub version: i16,
-    /// The node that leads what it serves.
+    /// This broker's id, reported as the leader.
     pub node_id: i32,
-    /// Comes back with the response.
+    /// Echoed in the response.
     pub correlation_id: i32,
     /// Its entry in the request log.
     pub logged: Option<Arc<LoggedRequest>>,
-    /// How long it may wait.
+    /// Maximum time to wait for `min_bytes`.
     pub max_wait: Duration,
-    /// How many bytes it waits for.
+    /// Record bytes to wait for.
     pub min_bytes: i64,
-    /// About how many bytes it takes.
+    /// Soft limit on record bytes in the response.
     pub max_bytes: i64,
-    /// 0 read uncommitted, 1 read committed, anything else is refused as soon as there is something to read.
+    /// 0 is read uncommitted and 1 is read committed. Other values are rejected if any partition exists.
     pub isolation: i8,
-    /// The replica that asks; -1 for a consumer.
+    /// The fetching replica's id, or -1 for a consumer.
     pub replica: i32,
-    /// What it fetches.
+    /// The partitions to fetch.
     pub partitions: Arc<Mutex<FetchPartitions>>,
-    /// Its session.
+    /// How the request uses a fetch session.
     pub session: SessionUse,
 }
 
@@ -60,17 +60,17 @@ impl Fetch {
         Header { logged: self.logged.clone(), ..Header::new(ApiKey::FETCH, self.version, self.correlation_id, None) }
     }
 
-    /// Whether the isolation level is none that exists. Kafka looks at it only when there is a partition to read from.
+    /// Whether the isolation level is invalid. Kafka checks it only when there is a partition to read from.
     pub(super) fn isolation_is_refused(&self) -> bool {
         !(0..=1).contains(&self.isolation) && self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
     }
 
-    /// What the client wants to see.
+    /// The requested isolation level.
     pub(super) fn isolation(&self) -> Isolation {
         if self.isolation == 0 { Isolation::Uncommitted } else { Isolation::Committed }
     }
 
-    /// It is answered: one without a session leaves its memory to the next.
+    /// Call after responding. A sessionless fetch passes its memory on to the next one.
     pub(super) fn recycle(self) {
         if self.session == SessionUse::None {
             FetchPartitions::recycle(self.partitions);
@@ -81,29 +81,29 @@ impl Fetch {
 /// How a request uses a session.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum SessionUse {
-    /// Not at all.
+    /// No session.
     #[default]
     None,
-    /// Begins one with the answer.
+    /// The response creates a session.
     Begin,
-    /// Goes on with one: only what changed is answered.
+    /// Continues a session. The response has only the partitions that changed.
     Incremental {
         /// The session's id.
         id: i32,
         /// Number of this request, see [`FetchPartitions::begin_request`].
         request: u64,
     },
-    /// Asks for one that can't be had: nothing but this error is answered.
+    /// The session can't be used. The response has only this error.
     Refused(ErrorCode),
 }
 
-/// A topic of a request, and what is here of it.
+/// A requested topic, and the hosted topic that it resolves to.
 type Wanted<'r> = (&'r FetchTopic<'r>, Option<&'r Arc<HostedTopic>>);
 
-/// Reads a request and opens its session.
+/// Decodes a request and opens its session.
 ///
 /// # Errors
-/// When its bytes are not a Fetch request.
+/// If the request is malformed.
 pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, RequestError> {
     let mut request: FetchRequest<'_> = call.request()?;
     let version = call.header.version;
@@ -129,7 +129,7 @@ pub(super) fn open(call: &Call<'_>, services: &Services) -> Result<Fetch, Reques
     Ok(fetch)
 }
 
-/// A request with too many partitions that do not exist is served as by a broker without room for its session, and does not wait.
+/// A request with too many unknown partitions gets no session, as if the session cache were full, and does not wait.
 fn open_session(
     request: &mut FetchRequest<'_>,
     version: i16,
@@ -173,21 +173,21 @@ fn open_session(
     }
 }
 
-/// Memory that those partitions of a request's topic would take which are not served, at most.
+/// Upper bound on the memory needed for the topic's requested partitions that are not served here.
 fn unknown_bytes((wanted, found): Wanted<'_>) -> usize {
     let is_unknown = |it: &&FetchPartition| found.is_none_or(|topic| topic.served(it.partition).is_err());
     wanted.partitions.iter().filter(is_unknown).count() * (size_of::<Slot>() + wanted.topic.len())
 }
 
-/// The same of those that a session has already.
+/// Memory used by the unknown partitions that are already in a session.
 fn kept_unknown_bytes(partitions: &Mutex<FetchPartitions>) -> usize {
     let mut partitions = partitions.lock();
     let unknown = partitions.slots().iter().filter(|slot| slot.place.is_err());
     unknown.map(|slot| size_of::<Slot>() + slot.topic.name.len()).sum()
 }
 
-/// Brings a session up to date with an incremental request. One that has no partitions left is over, and the request is answered
-/// without it.
+/// Applies an incremental request to its session. If no partitions remain, the session is closed and the request is
+/// served without one.
 fn apply_incremental_fetch(
     partitions: &Mutex<FetchPartitions>,
     request: &FetchRequest<'_>,
@@ -219,7 +219,7 @@ fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {
     if by_id { TopicKey::Id(id) } else { TopicKey::Name(name.into()) }
 }
 
-/// Adds what a request names, or updates what is there.
+/// Adds the requested partitions, or updates those already present.
 fn add(partitions: &mut FetchPartitions, wanted: &[Wanted<'_>], by_id: bool) {
     for &(topic, found) in wanted {
         let identity = match found {
@@ -251,8 +251,8 @@ fn update(slot: &mut Slot, wanted: &FetchPartition) {
     slot.last_fetched_epoch = wanted.last_fetched_epoch;
 }
 
-/// Looks again for a partition that was not there, or that is gone since. A session by id stays with the topic that it
-/// found under that id, and tells when another one has its name; a session by name takes whatever has the name.
+/// Resolves a partition again if it was unknown or has been removed. A session by id keeps its topic id, and reports
+/// INCONSISTENT_TOPIC_ID if another topic has taken the name. A session by name follows the name.
 fn refresh(slot: &mut Slot, by_id: bool, topics: &Topics) {
     if slot.place.as_ref().is_ok_and(|partition| !partition.is_retired()) {
         return;

@@ -1,4 +1,4 @@
-//! Reads what a Fetch request asks for: for each partition where its records stand in a file, not the records.
+//! Executes the reads of a Fetch. For each partition it locates a file range and does not load the records.
 
 use std::sync::Arc;
 
@@ -10,25 +10,25 @@ use super::context::{Fetch, SessionUse};
 use crate::fetch_sessions::Slot;
 use crate::partition::{FetchedSlice, Partition};
 
-/// What one partition answers.
+/// The read result of one partition.
 pub(super) struct PartitionRead {
-    /// What went wrong.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// Offset after the last record that is on all in-sync replicas, or -1.
+    /// Offset after the last record that the whole ISR has, or -1.
     pub high_watermark: i64,
     /// Offset of the first record of an open transaction, else the high watermark, or -1.
     pub last_stable_offset: i64,
     /// First offset of the log, or -1.
     pub log_start: i64,
-    /// Epoch and its end where the client's log and ours part.
+    /// The epoch and end offset at which the client's log diverges from this one.
     pub diverging: Option<(i32, i64)>,
-    /// Where the records are.
+    /// File range of the records.
     pub slice: Option<Slice>,
-    /// Whose records they are.
+    /// The partition that the records belong to.
     pub partition: Option<Arc<Partition>>,
-    /// The aborted transactions among them that a reader of committed records must know of.
+    /// Aborted transactions in the range, for read-committed consumers.
     pub aborted: Vec<AbortedTxn>,
-    /// The partition does not exist: this is known without reading, and ends no wait.
+    /// The partition does not exist. This is known without reading, and does not end the wait.
     pub unknown: bool,
 }
 
@@ -47,7 +47,7 @@ impl PartitionRead {
         }
     }
 
-    /// Turns it into a failure.
+    /// Replaces the result with an error.
     pub(super) fn fail(&mut self, error: ErrorCode) {
         *self = Self::failed(error, false);
     }
@@ -58,23 +58,23 @@ impl PartitionRead {
     }
 }
 
-/// How far a read goes.
+/// Whether a read may block on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reach {
-    /// Memory: this comes back at once.
+    /// Only recent records. Returns immediately.
     Memory,
-    /// The disk, for as long as it takes.
+    /// Any records. May block on the disk.
     Disk,
 }
 
-/// What all partitions answer, in the order of the fetch's slots.
+/// The read results of all partitions, in the order of the fetch's slots.
 pub(super) struct Read {
     /// One for each slot.
     pub partitions: Reused<PartitionRead>,
     bytes: i64,
     ends_wait: bool,
     nothing_to_wait_for: bool,
-    /// Some records are further away than this read went: it is of no use, another one must go to the disk.
+    /// Some records are not in memory. This result is unusable, and the read must be repeated with [`Reach::Disk`].
     pub wants_disk: bool,
 }
 
@@ -84,7 +84,7 @@ impl Read {
         self.bytes > 0
     }
 
-    /// Whether this is answered as it is, without waiting for more.
+    /// Whether this result completes the fetch without waiting for more data.
     pub(super) fn answers(&self, fetch: &Fetch) -> bool {
         if self.wants_disk {
             return false;
@@ -103,7 +103,8 @@ pub(super) fn read(fetch: &Fetch, reach: Reach) -> Read {
     match reach {
         Reach::Memory => read_slots(partitions.slots(), fetch, reach),
         Reach::Disk => {
-            // Whoever goes on with the session meanwhile does not wait for the disk; the answer notices it.
+            // Release the lock, so that the session's next request does not wait for the disk. Building the response
+            // detects such a request.
             let slots = partitions.slots().to_vec();
             drop(partitions);
             read_slots(&slots, fetch, reach)
@@ -144,7 +145,7 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
 
 fn read_slot(slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) -> PartitionRead {
     let partition = match &slot.place {
-        // It was deleted, or its directory has failed, while the fetch waited.
+        // The partition was deleted, or its log directory failed, while the fetch waited.
         Ok(partition) if partition.is_retired() => return PartitionRead::failed(partition.retired_error(), false),
         Ok(partition) => partition,
         Err(ErrorCode::INCONSISTENT_TOPIC_ID) => {
@@ -167,7 +168,8 @@ fn read_partition(
         partition.check_leader_epoch(slot.current_leader_epoch)?;
     }
     if fetch.replica >= 0 {
-        // There is no other replica. One that knows the epoch may be told of by metadata that is still on its way.
+        // There are no other replicas. If the fetcher sends an epoch, the metadata that makes it a replica may not have
+        // arrived yet.
         let knows_epoch = slot.current_leader_epoch >= 0;
         return Err(if knows_epoch { ErrorCode::UNKNOWN_LEADER_EPOCH } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
     }
@@ -196,7 +198,7 @@ fn read_partition(
     if slot.offset >= partition.readable_to(isolation) {
         return Ok(read);
     }
-    // Kafka finds a negative limit where it begins to read, and not before.
+    // Kafka rejects a negative limit only when it starts to read.
     let limit = i64::from(slot.max_bytes).min(left);
     let limit = usize::try_from(limit).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if limit == 0 && !at_least_one {
@@ -209,7 +211,7 @@ fn read_partition(
     Ok(read)
 }
 
-/// Where the client's log and ours part, if they do.
+/// The epoch and end offset at which the client's log diverges from this one, if it does.
 fn diverging(partition: &Partition, slot: &Slot) -> Result<Option<(i32, i64)>, ErrorCode> {
     let EpochEnd { epoch, end_offset: end } = partition.end_offset_for_epoch(slot.last_fetched_epoch);
     if epoch < 0 || end < 0 {
@@ -247,7 +249,7 @@ mod tests {
     use crate::replicas::Replicas;
     use crate::test_partitions::{append, topic_on};
 
-    /// The partition `t-0` with the records 0 to 3, of which a former run has left the first three.
+    /// Partition `t-0` with offsets 0 to 3. The first three were written before a restart.
     fn partition(disk: &Arc<SimDisk>) -> Arc<Partition> {
         topic_on(disk, &[&[&[1, 2], &[3]]]);
         only(&topic_on(disk, &[&[&[4]]]))
@@ -407,7 +409,7 @@ mod tests {
         };
         let found = Mutex::new(None);
         assert!(while_held(&|| *found.lock() = Some(read(&fetch, Reach::Disk))));
-        // The records are copied into the answer.
+        // The records are copied into the response.
         assert!(while_held(&|| {
             let (sessions, mut out) = (FetchSessions::new(0, Duration::ZERO), Outgoing::new());
             reply::answer(&fetch, found.lock().as_mut().unwrap(), &sessions, &mut out).unwrap();

@@ -1,4 +1,5 @@
-//! Answers of Fetch. Small pieces of records are copied beside the headers; larger ones go from the file to the socket.
+//! Builds Fetch responses. Small slices of records are copied into the response buffer. Larger ones are sent from the
+//! file to the socket.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -22,17 +23,17 @@ use crate::fetch_sessions::{FetchSessions, Slot};
 use crate::partition::Partition;
 use crate::request::{Call, RequestError, answer as put_answer};
 
-/// First version in which a client that is wrong about the leader is told who it is.
+/// First version that returns the current leader with a leadership error.
 const FIRST_LEADER_VERSION: i16 = 16;
-/// Records up to this many bytes are copied: a file range of its own costs a system call.
+/// Slices up to this many bytes are copied, because each file range costs a system call.
 const COPY_UP_TO: usize = 32 << 10;
-/// Most bytes copied for one answer; beyond it, everything goes from the file.
+/// Maximum bytes copied per response. The rest is sent from the files.
 const MAX_COPIED: usize = 1 << 20;
 
-/// Puts the answer onto `out`, and notes in the session what it tells.
+/// Writes the response to `out`, and records the reported offsets in the session.
 ///
 /// # Errors
-/// When the answer is longer than a frame can be.
+/// If the response exceeds the maximum frame size.
 pub(super) fn answer(
     fetch: &Fetch,
     read: &mut Read,
@@ -42,7 +43,7 @@ pub(super) fn answer(
     if let SessionUse::Refused(error) = fetch.session {
         return refuse(fetch, 0, error, out);
     }
-    // This may wait for the disk, so it comes before the lock.
+    // Copying may block on the disk, so it happens before the lock is taken.
     let copied = Copied::small(&mut read.partitions);
     let mut partitions = fetch.partitions.lock();
     let incremental = match fetch.session {
@@ -70,8 +71,8 @@ pub(super) fn answer(
     Ok(())
 }
 
-/// Answers a request whose isolation level does not exist: with an error for the whole of it, and before topics had ids with the same one for
-/// each partition that it names.
+/// Rejects an invalid isolation level with a top-level error. Versions without topic ids repeat the error for each
+/// requested partition.
 pub(super) fn refuse_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: FetchRequest<'_> = call.request()?;
     let error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0;
@@ -93,7 +94,7 @@ pub(super) fn refuse_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<()
     put_answer(&call.header, out, &response).map(drop)
 }
 
-/// Answers nothing but an error.
+/// Responds with only a top-level error.
 fn refuse(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
     put(fetch, out, &FetchResponse { error_code: error.0, session_id, ..Default::default() }, [])
 }
@@ -109,9 +110,9 @@ fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
     }
 }
 
-/// Which slots are answered, and notes for each what the client now knows. A full answer has all of them, an
-/// incremental one those with records, an error or a moved end. Topics that do not exist by their ids come behind those that
-/// could be read, and partitions that do not exist otherwise come last.
+/// Selects the slots to include in the response, and records the offsets reported for each. A full response has all
+/// slots. An incremental one has those with records, an error or changed offsets. Known partitions come first, then
+/// unknown topic ids, then other unknown partitions.
 fn tell(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reused<usize> {
     let mut told = reused!(usize);
     let place = |read: &PartitionRead| match read.error {
@@ -132,14 +133,14 @@ fn tell(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reuse
 }
 
 thread_local! {
-    /// What small pieces are read into. It keeps its length, so that it is not filled with zeros for each answer.
+    /// Buffer for small slices. It keeps its length, so that it is not zeroed for each response.
     static ROOM: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Small pieces of records, read from their files.
+/// Small slices of records, copied from their files.
 struct Copied {
     room: Vec<u8>,
-    /// Bytes of the room that hold them.
+    /// Bytes of `room` in use.
     len: usize,
     ranges: Reused<Option<Range<usize>>>,
 }
@@ -238,7 +239,7 @@ fn aborted(found: &AbortedTxn) -> AbortedTransaction {
     AbortedTransaction { producer_id: found.producer_id, first_offset: found.first_offset }
 }
 
-/// Writes the answer, with file ranges in the gaps that the response leaves.
+/// Encodes the response and inserts file ranges into its gaps.
 fn put<'r>(
     fetch: &Fetch,
     out: &mut Outgoing,
@@ -298,7 +299,7 @@ mod tests {
         partitions.lock().begin_request();
         let mut out = Outgoing::new();
         answer(&fetch, &mut read, &FetchSessions::new(1, Duration::ZERO), &mut out).unwrap();
-        // In front of the body: size, correlation id, no tags.
+        // Skip the size, the correlation id and the empty tagged fields.
         let response = FetchResponse::decode(&mut Reader::new(&out.bytes[9..]), VERSION).unwrap();
         let refused = (ErrorCode::INVALID_FETCH_SESSION_EPOCH.0, 7);
         assert_eq!((response.error_code, response.session_id), refused);

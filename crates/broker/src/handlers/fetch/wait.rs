@@ -1,5 +1,5 @@
-//! A Fetch that waits: for the disk, where its records are further away than memory, or until its partitions have enough for it or its
-//! time is up.
+//! A delayed Fetch. It waits for a disk read of records that are not in memory, or until it has `min_bytes` or times
+//! out.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::purgatory::Waiting;
 use crate::request::RequestError;
 use crate::services::Services;
 
-/// Answers when enough has come, at the latest after the fetch's longest wait.
+/// Responds when enough data has arrived, or after `max_wait` at the latest.
 pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> Result<Reply, RequestError> {
     let deadline = Instant::now() + fetch.max_wait;
     let mut waiting = {
@@ -31,7 +31,7 @@ pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> R
                 answered.map_err(|refusal| refusal.to_string())
             }));
         }
-        // Its memory serves other fetches while this one waits.
+        // Free the read's memory for other fetches during the wait.
         drop(read);
         if wants_disk {
             let its_services = Arc::clone(&services);
@@ -47,7 +47,7 @@ pub(super) async fn answer_later(mut fetch: Fetch, services: Arc<Services>) -> R
     }
 }
 
-/// Not for a reactor. `None` when there is not enough, which is answered all the same if it is late.
+/// Blocks, so it must not run on a reactor. Returns `None` if there is not enough data, unless `is_late` is set.
 pub(super) fn answer_from_disk(
     fetch: &Fetch,
     services: &Services,

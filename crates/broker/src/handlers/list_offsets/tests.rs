@@ -16,7 +16,7 @@ fn request(partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest<'static>
     }
 }
 
-/// For each partition of the answer: index, error, timestamp, offset, leader epoch.
+/// For each partition of the response: index, error, timestamp, offset, leader epoch.
 fn ask(request: &ListOffsetsRequest<'_>, version: i16, partitions: &[&[&[i64]]]) -> Vec<(i32, i16, i64, i64, i32)> {
     let replicas = topic(partitions);
     let topics = replicas.topics();
@@ -26,7 +26,7 @@ fn ask(request: &ListOffsetsRequest<'_>, version: i16, partitions: &[&[&[i64]]])
     response.topics.iter().flat_map(|topic| &topic.partitions).map(told).collect()
 }
 
-/// The answer to one question of version 11 about a partition.
+/// The result of one v11 lookup in one partition.
 fn one(timestamp: i64, batches: &[&[i64]]) -> (i16, i64, i64, i32) {
     let (_, error, timestamp, offset, epoch) = ask(&request(vec![asked(0, timestamp)]), 11, &[batches])[0];
     (error, timestamp, offset, epoch)

@@ -10,7 +10,7 @@ fn node() -> Node {
     Node { id: 1, cluster_id: "c".into() }
 }
 
-/// The whole answer, nothing of it encoded before.
+/// The full response, without pre-encoded partitions.
 fn respond<'r>(
     request: &MetadataRequest<'_>,
     asked: &Asked<'r>,
@@ -27,7 +27,7 @@ fn named(names: &[&'static str]) -> MetadataRequest<'static> {
     MetadataRequest { topics: Some(names.iter().map(topic).collect()), ..Default::default() }
 }
 
-/// The topics of an answer: error, name, how many partitions.
+/// Error, name and partition count of each topic in the response.
 fn ask(request: &MetadataRequest<'_>, version: i16) -> Vec<(i16, String, usize)> {
     let (image, node) = (cluster(), node());
     let asked = Asked::of(request, version, &image);

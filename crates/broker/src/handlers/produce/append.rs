@@ -1,5 +1,5 @@
-//! Appends the batches of taken-together Produce requests: their records are checked before the partition's lock is taken,
-//! then there is one write for each partition.
+//! Appends the batches of Produce requests that are processed together. Records are validated before the partition lock
+//! is taken, and each partition gets one write.
 
 use milena_log::{ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
@@ -9,11 +9,11 @@ use super::plan::{Part, Plan};
 use super::records::{self, Accepted, Tools, Work};
 use super::trace::AppendTrace;
 
-/// Appends the batches that are pending and notes their offsets. False when that is too much `work`: then the last batches
-/// of some partitions are still pending.
+/// Appends the pending batches and records their offsets. Returns false if that exceeds the budget of `work`, in which
+/// case the last batches of some partitions are still pending.
 pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, work: Work, now_ms: i64) -> bool {
     let parts = &mut plan.parts;
-    // What is refused must not depend on which requests came together.
+    // Whether a batch is rejected must not depend on which requests arrived together.
     let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
     let is_due = |part: &Part| part.is_pending() && (work == Work::Short || part.frame == first);
     let due = parts.iter().enumerate().filter(|(_, part)| is_due(part));
@@ -105,7 +105,8 @@ fn append_group(
     }
 }
 
-/// Notes why a batch was not written: its producer's sequences say so. One that was written before is answered as then.
+/// Records why the producer state kept a batch out of the log. A duplicate gets the offset and timestamp of its
+/// original append.
 fn leave_out(part: &mut Part, why: ProducerAppendError) {
     (part.base_offset, part.append_time) = match why {
         ProducerAppendError::Duplicate { first_offset, timestamp } => (first_offset, timestamp),
@@ -120,7 +121,7 @@ fn leave_out(part: &mut Part, why: ProducerAppendError) {
     }
 }
 
-/// Checks the records of one partition's batches. Those that may be stored come back.
+/// Validates the records of one partition's batches, and returns the accepted batches.
 fn check_records(
     group: &[usize],
     parts: &mut [Part],
@@ -135,7 +136,7 @@ fn check_records(
         let settings = partition.settings();
         let accepted = records::accept(bytes, &settings.records, now_ms, tools);
         match accepted {
-            // Refused here and not by the log, which would refuse those of other requests with it.
+            // Reject it here, because the log would also fail the other requests' batches in the same append.
             Ok(accepted) if accepted.rebuilt.as_deref().unwrap_or(bytes).len() as u64 > settings.log.segment_bytes => {
                 part.refuse(ErrorCode::RECORD_LIST_TOO_LARGE, None);
             }
@@ -147,7 +148,7 @@ fn check_records(
     good
 }
 
-/// The offset that an append has stamped into a batch.
+/// The base offset that the append assigned to a batch.
 fn base_offset(batch: &[u8]) -> i64 {
     batch.first_chunk().map_or(-1, |bytes| i64::from_be_bytes(*bytes))
 }

@@ -1,5 +1,5 @@
-//! What a Produce request must satisfy before anything is written, in Kafka's order: addressing, shape, acks, internal
-//! topics, batch header, size, checksum. What is checked record by record is `records`' business.
+//! Validates a Produce request before anything is written, in Kafka's order: topic and partition, structure, acks,
+//! internal topics, batch header, size, checksum. Individual records are validated in `records`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,15 +23,15 @@ pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 /// An error for every partition of a request, with its message.
 type WholeRequestError = (ErrorCode, Option<&'static str>);
 
-/// Checks one request and adds it to the plan.
+/// Validates one request and adds it to the plan.
 ///
 /// # Errors
-/// When its bytes are not a Produce request; the connection is closed for it.
+/// If the request is malformed, which closes the connection.
 pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
     let (header, body_at) = Header::parse(frame)?;
     let body = ProduceRequest::decode(&mut Reader::new(&frame[body_at..]), header.version)?;
     let (first, first_topic) = (plan.parts.len(), plan.topics.len());
-    // A topic without partitions is not answered.
+    // A topic without partitions is omitted from the response.
     let asked = body.topic_data.iter().filter(|topic| !topic.partition_data.is_empty());
     let mut has_null_records = false;
     for (answer, topic) in asked.enumerate() {
@@ -64,8 +64,8 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
     Ok(())
 }
 
-/// Finds the partitions of one topic of a request; `answer` is the place of its answer. True when the records of a
-/// partition that is served here are null.
+/// Resolves the partitions of one requested topic. `answer` is the topic's index in the response. Returns true if a
+/// partition that is served here has null records.
 fn add_topic(
     topic: &TopicProduceData<'_>,
     answer: usize,
@@ -92,7 +92,7 @@ fn add_topic(
     has_null_records
 }
 
-/// Where a partition's records stand in the frame; null and empty ones stand nowhere.
+/// The byte range of a partition's records in the frame. It is empty for null or empty records.
 fn place_in(frame: &[u8], records: Option<&Records<'_>>) -> Range<usize> {
     records.filter(|records| !records.is_empty()).and_then(|records| records.range_in(frame)).unwrap_or(0..0)
 }
@@ -195,7 +195,7 @@ fn check_first_header(bytes: &[u8], version: i16) -> Result<(), WholeRequestErro
     }
 }
 
-/// Checks the headers of batches of transactions, which come after what their coordinators say of them.
+/// Validates the headers of transactional batches. This runs after verification, so coordinator errors take precedence.
 pub(super) fn transactional(frames: &[&mut [u8]], plan: &mut Plan) {
     for part in plan.parts.iter_mut().filter(|part| part.is_good()) {
         let batch = Batch::parse(&frames[part.frame][part.batch.clone()]).ok();
@@ -205,7 +205,7 @@ pub(super) fn transactional(frames: &[&mut [u8]], plan: &mut Plan) {
     }
 }
 
-/// The one whole batch in what a partition is given. A rest that is no whole batch is dropped.
+/// The single complete batch in a partition's records. A trailing partial batch is dropped.
 fn sole_batch(bytes: &[u8], version: i16) -> Result<Batch<'_>, ErrorCode> {
     let mut found = batches(bytes);
     let batch = match found.next() {

@@ -1,4 +1,4 @@
-//! Each rule on requests and batch headers, on a request that breaks it.
+//! Tests each rule for requests and batch headers with a request that breaks it.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use milena_records::{BatchBuilder, BatchMut};
 use super::*;
 use crate::test_partitions::topic;
 
-/// An offset of log start that tells that the request came as far as the log.
+/// The log start offset reported for a request that reached the log.
 const AT_LOG: i64 = 0;
 const BEFORE_LOG: i64 = -1;
 /// Stands for null records.
@@ -81,7 +81,7 @@ fn good() -> Vec<u8> {
     built(BatchBuilder::new())
 }
 
-/// The good batch with bytes replaced, and the checksum that fits them.
+/// The valid batch with some bytes replaced and the checksum updated.
 fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut batch = good();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -194,7 +194,7 @@ fn transactional(id: i64, epoch: i16) -> Vec<u8> {
     built(BatchBuilder::new().transactional(true).producer(id, epoch, 0))
 }
 
-/// The first `size` bytes of a batch, with the length field that fits them.
+/// The first `size` bytes of a batch, with a matching length field.
 fn shortened(batch: &[u8], size: u8) -> Vec<u8> {
     let mut batch = batch[..size.into()].to_vec();
     batch[8..12].copy_from_slice(&(i32::from(size) - 12).to_be_bytes());

@@ -1,4 +1,4 @@
-//! Produce requests that are taken together, between their checks and their answers.
+//! The state of Produce requests that are processed together, from validation to response.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -11,10 +11,10 @@ use super::records::{RejectedRecord, Rejection};
 use crate::partition::{Partition, TopicIdentity};
 use crate::request_log::LoggedRequest;
 
-/// Most parts that the room of a plan is kept for.
+/// A plan with capacity for more parts than this is not reused.
 const MAX_KEPT: usize = 4096;
 
-/// The requests, and what becomes of each of their batches.
+/// The requests and the outcome of each of their batches.
 #[derive(Default)]
 pub(super) struct Plan {
     /// In the order of their frames.
@@ -28,12 +28,12 @@ pub(super) struct Plan {
 thread_local!(static KEPT: Cell<Plan> = Cell::default());
 
 impl Plan {
-    /// An empty plan in the room of an earlier one of this thread.
+    /// An empty plan that reuses the allocations of this thread's previous one.
     pub(super) fn take() -> Self {
         KEPT.take()
     }
 
-    /// Ends it and keeps its room.
+    /// Clears the plan and keeps its allocations for reuse.
     pub(super) fn put_back(mut self) {
         if self.parts.capacity() <= MAX_KEPT {
             self.requests.clear();
@@ -43,7 +43,7 @@ impl Plan {
         }
     }
 
-    /// Bytes of memory that it takes, about.
+    /// Approximate memory use, in bytes.
     pub(super) fn size(&self) -> usize {
         let ids = self.requests.iter().map(|request| request.transactional_id.as_deref().map_or(0, str::len));
         let topics = self.topics.iter().map(|topic| size_of_val(topic) + topic.name.as_str().len());
@@ -56,7 +56,7 @@ impl Plan {
         &self.topics[request.topics.clone()]
     }
 
-    /// Whether a request can be answered.
+    /// Whether the request's response is ready.
     pub(super) fn settle(&mut self, request: usize) -> bool {
         let Self { requests, topics, parts } = self;
         let topics = &topics[requests[request].topics.clone()];
@@ -65,7 +65,7 @@ impl Plan {
         })
     }
 
-    /// The partitions that keep a request from being answered.
+    /// The partitions that the request's response is waiting for.
     pub(super) fn awaited(&self, request: usize) -> impl Iterator<Item = Arc<Partition>> {
         let topics = self.topics(&self.requests[request]);
         let parts = topics.iter().flat_map(|topic| &self.parts[topic.parts.clone()]);
@@ -77,11 +77,11 @@ impl Plan {
 pub(super) struct Request {
     /// Version of the request.
     pub version: i16,
-    /// Comes back with the response.
+    /// Echoed in the response.
     pub correlation_id: i32,
-    /// As the client gave it.
+    /// The request's `acks`, not validated.
     pub acks: i16,
-    /// Of the transaction that some of its batches belong to.
+    /// Set if the request has transactional batches.
     pub transactional_id: Option<Box<str>>,
     /// Its topics, as positions in [`Plan::topics`].
     pub topics: Range<usize>,
@@ -91,26 +91,26 @@ pub(super) struct Request {
 
 /// A topic of a request.
 pub(super) struct Topic {
-    /// What it is called.
+    /// The topic's name.
     pub name: TopicName,
-    /// Its id as the request gives it; zero when it names the topic.
+    /// The topic id from the request, or zero if the request uses names.
     pub id: Uuid,
     /// Its partitions, as positions in [`Plan::parts`].
     pub parts: Range<usize>,
-    /// Place of its answer among those of the request; a topic that comes again has the place of its first entry.
+    /// Index of the topic in the response. A repeated topic has the index of its first entry.
     pub answer: usize,
 }
 
 /// The name of a topic in a request.
 pub(super) enum TopicName {
-    /// Of a topic that exists.
+    /// An existing topic.
     Known(Arc<TopicIdentity>),
-    /// As the request gives it.
+    /// An unknown topic, with the name from the request.
     Unknown(String),
 }
 
 impl TopicName {
-    /// As text.
+    /// The name as a string.
     pub(super) fn as_str(&self) -> &str {
         match self {
             Self::Known(topic) => &topic.name,
@@ -121,37 +121,37 @@ impl TopicName {
 
 /// A batch for a partition, and its outcome.
 pub(super) struct Part {
-    /// Number of the frame it stands in.
+    /// Index of the frame that contains the batch.
     pub frame: usize,
-    /// Where in the frame.
+    /// Byte range of the batch in the frame.
     pub batch: Range<usize>,
-    /// The partition's number.
+    /// The partition index.
     pub index: i32,
-    /// Where it goes; `None` when unknown.
+    /// The target partition, or `None` if it is unknown.
     pub partition: Option<Arc<Partition>>,
-    /// What to answer.
+    /// Error code for the response.
     pub error: ErrorCode,
-    /// Why, for people.
+    /// Error message for the response.
     pub message: Option<&'static str>,
-    /// The records to blame for it, when it is single ones.
+    /// The records that caused the error, if individual records did.
     pub rejected: Vec<RejectedRecord>,
-    /// The broker's time that the records were stored with, ms, or -1.
+    /// The log append time in ms, or -1.
     pub append_time: i64,
     /// First offset of the stored batch, or -1.
     pub base_offset: i64,
-    /// First offset of the log, or -1 when the request never got as far as the log.
+    /// Log start offset, or -1 if the request did not reach the log.
     pub log_start_offset: i64,
-    /// The log end offset that must be reached by what may be acknowledged before this is; 0 when nothing is in the way.
+    /// High watermark required to acknowledge this batch, or 0 if there is nothing to wait for.
     pub awaits: i64,
-    /// What the log asks for before a transaction begins in the partition.
+    /// The guard that the log requires to start a transaction in the partition.
     pub guard: Option<VerificationGuard>,
-    /// A later entry for the same partition in the same request has taken this one's place: it is neither written nor
-    /// answered.
+    /// Superseded by a later entry for the same partition in the same request. It is not written and not in the
+    /// response.
     pub replaced: bool,
 }
 
 impl Part {
-    /// A batch of which nothing is known but where it goes.
+    /// A batch that has not been validated yet.
     pub(super) fn new(frame: usize, batch: Range<usize>, index: i32, to: Result<Arc<Partition>, ErrorCode>) -> Self {
         let error = to.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
         Self {
@@ -171,8 +171,8 @@ impl Part {
         }
     }
 
-    /// Whether it can be answered. One whose flush has failed, or whose partition has gone, turns into a failure, and
-    /// so does one that its worker has never come to.
+    /// Whether the outcome is final. The part fails if its flush failed, its partition was removed, or the worker never
+    /// processed it.
     pub(super) fn settle(&mut self) -> bool {
         if self.is_pending() {
             self.refuse(ErrorCode::REQUEST_TIMED_OUT, None);
@@ -190,12 +190,12 @@ impl Part {
         true
     }
 
-    /// Whether it is to be written.
+    /// Whether the batch is neither rejected nor superseded.
     pub(super) fn is_good(&self) -> bool {
         self.error == ErrorCode::NONE && !self.replaced
     }
 
-    /// Whether it is still to be written.
+    /// Whether the batch still has to be appended.
     pub(super) fn is_pending(&self) -> bool {
         self.is_good() && self.base_offset < 0
     }
@@ -205,14 +205,14 @@ impl Part {
         self.partition.as_ref().map_or(0, |partition| Arc::as_ptr(partition) as usize)
     }
 
-    /// Notes why it is not written. The first reason stands.
+    /// Rejects the batch. The first error wins.
     pub(super) fn refuse(&mut self, error: ErrorCode, message: Option<&'static str>) {
         if self.error == ErrorCode::NONE {
             (self.error, self.message) = (error, message);
         }
     }
 
-    /// Notes what is wrong with its records.
+    /// Rejects the batch because of its records.
     pub(super) fn reject(&mut self, rejection: Rejection) {
         let Rejection { error, message, records } = rejection;
         if error == ErrorCode::MESSAGE_TOO_LARGE {
@@ -222,7 +222,7 @@ impl Part {
         (self.message, self.rejected) = (message, records);
     }
 
-    /// Notes why the log refuses it: the answer tells the log's start.
+    /// Rejects the batch at the log level, so the response includes the log start offset.
     pub(super) fn refuse_at_log(&mut self, error: ErrorCode) {
         self.refuse(error, None);
         self.log_start_offset = self.partition.as_ref().map_or(-1, |partition| partition.log_start_offset());

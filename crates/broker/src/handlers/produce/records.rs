@@ -1,5 +1,5 @@
-//! What the records of a produced batch must satisfy, and in which form it is stored: as it came, with another header, or
-//! rebuilt with another codec. The partition's lock is not held meanwhile. Headers and checksums are `check`'s business.
+//! Validates the records of a produced batch and decides how it is stored: unchanged, with a patched header, or
+//! recompressed with another codec. The partition lock is not held. Headers and checksums are validated in `check`.
 
 use std::cell::RefCell;
 
@@ -12,13 +12,13 @@ use milena_records::{
 
 use crate::settings::{MAX_DECOMPRESSED_BYTES, RecordRules};
 
-/// Most records that the refusals of requests taken together list.
+/// Maximum number of record errors listed, across all requests that are processed together.
 const MAX_REJECTED_RECORDS: usize = 10_000;
-/// How many bytes may be decompressed for each that was received.
+/// Maximum ratio of decompressed to received bytes.
 const MAX_RATIO: usize = 32;
-/// Most decompressed bytes of requests taken together that the other connections of a reactor wait for.
+/// Maximum bytes that a reactor decompresses for requests processed together, while its other connections wait.
 const SHORT_WORK: u64 = 16 << 20;
-/// The stamp of a record that has none.
+/// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
 const NULL_KEY: &str = "A compacted topic needs a key in every record";
@@ -26,26 +26,26 @@ const OUT_OF_WINDOW: &str = "The timestamp is too far from the broker's clock";
 const APPEND_TIME_SET: &str = "Only the broker sets the append time";
 const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not stored";
 
-/// How long the thread may take that looks at records.
+/// How much work the validating thread may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Work {
-    /// A reactor: what is longer is left to a worker.
+    /// On a reactor. Work beyond the budget is handed to a worker.
     Short,
-    /// A worker, with one request at a time: what is longer is refused.
+    /// On a worker, one request at a time. Work beyond the budget is rejected.
     Long,
 }
 
-/// Contexts that are reused from batch to batch, and what the requests that are taken together may still cost: batches of a
-/// few kilobytes can be very long.
+/// Codec contexts that are reused across batches, and the remaining budget of the requests being processed. A batch of
+/// a few kilobytes can decompress to a huge size.
 pub(super) struct Tools {
     decompressor: Decompressor,
     compressor: Compressor,
     work: Work,
-    /// Most decompressed bytes.
+    /// Limit on decompressed bytes.
     budget: u64,
-    /// What the decompressor had produced before.
+    /// The decompressor's output count when the budget was reset.
     produced_before: u64,
-    /// How many more rejected records are listed.
+    /// How many more record errors may be listed.
     listed_left: usize,
 }
 
@@ -61,8 +61,8 @@ impl Tools {
         }
     }
 
-    /// From now on batches belong to other requests, which have so many `bytes` together, and of which so many rejected
-    /// records are `listed` already.
+    /// Resets the budget for new requests. `bytes` is their total size, and `listed` is the number of record errors
+    /// they already have.
     pub(super) fn begin(&mut self, work: Work, bytes: usize, listed: usize) {
         self.work = work;
         self.budget = match work {
@@ -73,7 +73,7 @@ impl Tools {
         self.listed_left = MAX_REJECTED_RECORDS - listed;
     }
 
-    /// Whether a worker, which may take longer, might accept what was rejected.
+    /// Whether a worker, with its larger budget, might accept the rejected batch.
     pub(super) fn gave_up(&self, rejection: &Rejection) -> bool {
         self.work == Work::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
     }
@@ -82,7 +82,8 @@ impl Tools {
         self.decompressor.produced() - self.produced_before
     }
 
-    /// Most decompressed bytes of the next batch: the first may be as long as its topic says, the others share what it leaves.
+    /// Decompression limit for the next batch. On a worker, the first batch gets the topic's full limit. Other batches
+    /// share the remaining budget.
     fn limit(&self, rules: &RecordRules) -> usize {
         let most = rules.max_decompressed_bytes();
         match self.produced() {
@@ -101,14 +102,14 @@ impl Tools {
 /// A batch that may be stored.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Accepted {
-    /// What is stored in place of the received bytes; `None` stores those.
+    /// The recompressed batch, or `None` to store the received bytes.
     pub rebuilt: Option<Vec<u8>>,
-    /// The append time that its records have now, ms; `None` when they keep their own stamps.
+    /// The log append time in ms, or `None` if the records keep their own timestamps.
     pub append_time: Option<i64>,
 }
 
 impl Accepted {
-    /// The bytes to store of a batch that was `received`; one with an append time gets `append_time` in its place.
+    /// The bytes to store for the `received` batch. If it has a log append time, `append_time` replaces it.
     pub(super) fn stored<'b>(&'b mut self, received: &'b mut [u8], append_time: Option<i64>) -> &'b mut [u8] {
         let stored = self.rebuilt.as_deref_mut().unwrap_or(received);
         if let (Some(own), Some(time)) = (&mut self.append_time, append_time) {
@@ -123,20 +124,20 @@ impl Accepted {
 /// A batch that is not stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rejection {
-    /// What to answer.
+    /// Error code for the response.
     pub error: ErrorCode,
-    /// Why, for people; `None` where Kafka gives no reason.
+    /// Error message, or `None` where Kafka gives none.
     pub message: Option<&'static str>,
-    /// The records to blame, when it is single ones.
+    /// The records that caused the error, if individual records did.
     pub records: Vec<RejectedRecord>,
 }
 
-/// A record that keeps its batch from being stored.
+/// A record that caused its batch to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RejectedRecord {
-    /// Its place in the batch, from 0.
+    /// Zero-based index in the batch.
     pub index: i32,
-    /// Why, for people.
+    /// Error message for this record.
     pub reason: &'static str,
 }
 
@@ -165,11 +166,11 @@ impl From<RebuildError> for Rejection {
     }
 }
 
-/// Checks the records of `bytes`, a whole batch with a sound header, and gives it the form in which it is stored. `now` is
-/// the broker's clock, ms.
+/// Validates the records of `bytes`, a complete batch with a valid header, and converts it to its stored form. `now` is
+/// the broker's time in ms.
 ///
 /// # Errors
-/// [`Rejection`]; the bytes are then as they were.
+/// [`Rejection`]. The bytes are then unchanged.
 pub(super) fn accept(
     bytes: &mut [u8],
     rules: &RecordRules,
@@ -194,7 +195,7 @@ pub(super) fn accept(
     Ok(stamped(bytes, rebuilt, newest, append_time))
 }
 
-/// Whether the header's word is taken for the records.
+/// Whether the header is trusted, so that the records need no validation.
 fn trusted(batch: &Batch<'_>, rules: &RecordRules, now: i64) -> bool {
     rules.trust_headers
         && !rules.keyed
@@ -203,8 +204,8 @@ fn trusted(batch: &Batch<'_>, rules: &RecordRules, now: i64) -> bool {
             || all_in_window(batch.base_timestamp(), batch.max_timestamp(), rules, now))
 }
 
-/// Checks the records; returns their newest stamp, at least [`NO_TIMESTAMP`]. When the batch is not stored `as_it_is`, its
-/// records are counted anew, so that their own offsets do not matter.
+/// Validates the records and returns their largest timestamp, at least [`NO_TIMESTAMP`]. Unless the batch is stored
+/// `as_it_is`, its records are renumbered, so their offsets are not checked.
 fn check(
     batch: &Batch<'_>,
     as_it_is: bool,
@@ -221,7 +222,7 @@ fn check(
     if as_it_is && is_compressed && !summary.offsets_sequential {
         return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD));
     }
-    // An append time from the client hides the records' own stamps.
+    // A log append time set by the client overrides the records' own timestamps.
     let (oldest, newest) = match batch.timestamp_type() {
         TimestampType::CreateTime => (summary.min_timestamp, summary.max_timestamp),
         TimestampType::LogAppendTime => (batch.max_timestamp(), batch.max_timestamp()),
@@ -234,14 +235,14 @@ fn check(
     if !(keys_fit && stamps_fit) {
         refuse_offenders(batch, rules, now, tools)?;
     }
-    // Kafka builds no batch with such stamps or such a producer, though it stores one that it need not build.
+    // Kafka can't rebuild a batch with such timestamps or producer fields, though it stores one that needs no rebuild.
     if !as_it_is && (oldest < NO_TIMESTAMP || !is_producer_whole(batch)) {
         return Err(Rejection::of_batch(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
     Ok(newest.max(NO_TIMESTAMP))
 }
 
-/// The batch has an id with epoch and sequence, or none and is of no transaction.
+/// Whether the batch has a producer id with an epoch and a sequence, or has no producer id and is not transactional.
 fn is_producer_whole(batch: &Batch<'_>) -> bool {
     match batch.producer_id() {
         NO_PRODUCER_ID => !batch.is_transactional(),
@@ -249,24 +250,24 @@ fn is_producer_whole(batch: &Batch<'_>) -> bool {
     }
 }
 
-/// All stamps from `oldest` to `newest` surely lie within the topic's window around the clock.
+/// Whether all timestamps from `oldest` to `newest` are certainly within the topic's allowed range around `now`.
 fn all_in_window(oldest: i64, newest: i64, rules: &RecordRules, now: i64) -> bool {
     oldest >= now.saturating_sub(rules.before_max_ms) && newest <= now.saturating_add(rules.after_max_ms)
 }
 
-/// A stamp lies within the topic's window around the clock. Differences wrap, as they do in Kafka.
+/// Whether a timestamp is within the topic's allowed range around `now`. Differences wrap, as in Kafka.
 fn in_window(timestamp: i64, rules: &RecordRules, now: i64) -> bool {
     let behind = now.wrapping_sub(timestamp);
     behind <= rules.before_max_ms && behind.wrapping_neg() <= rules.after_max_ms
 }
 
-/// The stamp is an append time that the client has set, and none that passes for a record's own.
+/// Whether the client set a log append time that can't be treated as a create time.
 fn is_append_time(batch: &Batch<'_>, timestamp: i64, rules: &RecordRules) -> bool {
     batch.timestamp_type() == TimestampType::LogAppendTime
         && (rules.timestamp_type == TimestampType::LogAppendTime || timestamp == NO_TIMESTAMP)
 }
 
-/// Looks for the records to blame; there may be none.
+/// Scans for invalid records, and rejects the batch if it finds any.
 #[cold]
 fn refuse_offenders(batch: &Batch<'_>, rules: &RecordRules, now: i64, tools: &mut Tools) -> Result<(), Rejection> {
     let mut records = Vec::new();
@@ -312,7 +313,7 @@ fn rebuilt(
     let mut out = Vec::with_capacity(batch.size());
     let checked = tools.decompressor.produced();
     let size = rebuild(batch, target, &mut tools.decompressor, &mut tools.compressor, &mut out)?;
-    // These bytes have counted when they were checked.
+    // These bytes were already charged during validation.
     tools.produced_before += tools.decompressor.produced() - checked;
     if size > rules.max_batch_bytes {
         return Err(Rejection::of_batch(ErrorCode::MESSAGE_TOO_LARGE));
@@ -320,7 +321,7 @@ fn rebuilt(
     Ok(out)
 }
 
-/// Writes timestamp type and newest stamp into the header of what is stored; the checksum follows where they are new.
+/// Writes the timestamp type and max timestamp into the stored batch's header. The checksum is updated if they change.
 fn stamped(bytes: &mut [u8], mut rebuilt: Option<Vec<u8>>, newest: i64, append_time: Option<i64>) -> Accepted {
     let stored = rebuilt.as_deref_mut().unwrap_or(bytes);
     let mut header = BatchMut::parse(stored).expect("both are whole batches: one was parsed, one was built");

@@ -1,4 +1,4 @@
-//! Each rule on records, on a batch that breaks it.
+//! Tests each rule for records with a batch that breaks it.
 
 use milena_records::{BatchBuilder, crc32c};
 
@@ -33,7 +33,7 @@ fn to(codec: Compression) -> RecordRules {
     RecordRules { codec: Some(codec), level: codec.default_level(), ..rules() }
 }
 
-/// Records of these keys and stamps.
+/// A batch of records with these keys and timestamps.
 fn batch_of(codec: Compression, records: &[(Option<&[u8]>, i64)]) -> Vec<u8> {
     let mut builder = BatchBuilder::new().compression(codec, codec.default_level());
     for (key, timestamp) in records {
@@ -42,12 +42,12 @@ fn batch_of(codec: Compression, records: &[(Option<&[u8]>, i64)]) -> Vec<u8> {
     builder.build().unwrap()
 }
 
-/// Three records with keys, stamped now.
+/// Three records with keys and current timestamps.
 fn good(codec: Compression) -> Vec<u8> {
     batch_of(codec, &[(Some(b"a"), NOW), (Some(b"b"), NOW + 1), (Some(b"c"), NOW + 2)])
 }
 
-/// Sets a byte and the checksum that fits it.
+/// Sets a byte and updates the checksum.
 fn with_byte(mut bytes: Vec<u8>, at: usize, byte: u8) -> Vec<u8> {
     bytes[at] = byte;
     BatchMut::parse(&mut bytes).unwrap().update_crc();
@@ -63,7 +63,7 @@ fn accept_now(bytes: &mut [u8], rules: &RecordRules) -> Result<Accepted, Rejecti
     accept(bytes, rules, NOW, &mut Tools::new())
 }
 
-/// The bytes that are stored of a batch that must be accepted.
+/// The stored bytes of a batch that must be accepted.
 fn stored(mut bytes: Vec<u8>, rules: &RecordRules) -> Vec<u8> {
     let accepted = accept_now(&mut bytes, rules).unwrap();
     let stored = accepted.rebuilt.unwrap_or(bytes);
@@ -71,7 +71,7 @@ fn stored(mut bytes: Vec<u8>, rules: &RecordRules) -> Vec<u8> {
     stored
 }
 
-/// Error and places of the records to blame; the bytes must be as they were.
+/// The error and the indexes of the rejected records. Asserts that the bytes are unchanged.
 fn refusal(bytes: Vec<u8>, rules: &RecordRules) -> (ErrorCode, Vec<i32>) {
     let mut after = bytes.clone();
     let rejection = accept_now(&mut after, rules).unwrap_err();
@@ -366,7 +366,7 @@ fn whatever_is_damaged_is_refused_or_stays_readable() {
         let codec = Compression::ALL[round % 5];
         let mut bytes = good(codec);
         for _ in 0..=random.usize(..2) {
-            // Codec and payload; lengths and counts of the header are checked before.
+            // Corrupt only the codec and payload. The header's lengths and counts are validated earlier.
             let at = if random.u8(..8) == 0 { 22 } else { random.usize(61..bytes.len()) };
             bytes[at] = random.u8(..);
         }

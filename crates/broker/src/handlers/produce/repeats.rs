@@ -1,4 +1,4 @@
-//! What a request names more than once: of the entries for a partition the last one counts, and a topic is answered once.
+//! Duplicates in a request. The last entry for a partition wins, and each topic appears once in the response.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use milena_protocol::{Uuid, reused};
 
 use super::plan::{Part, Topic};
 
-/// Whether a topic, or a partition within a topic's entry, comes twice. It does not in what usual clients send.
+/// Whether a topic, or a partition within one topic entry, appears twice. Ordinary clients never send duplicates.
 pub(super) fn are_in(topics: &[TopicProduceData<'_>]) -> bool {
     let has_repeats = |topic: &TopicProduceData<'_>| {
         let indexes = topic.partition_data.iter().map(|data| data.index);
@@ -22,8 +22,8 @@ fn has_twins(keys: &mut [impl Ord]) -> bool {
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Gives the topics of one request the places of their answers, and takes out of its parts those that a later one replaces.
-/// `parts` are all parts of the plan.
+/// Assigns each topic of one request its index in the response, and marks the parts that a later one supersedes.
+/// `parts` is all parts of the plan.
 pub(super) fn mark(topics: &mut [Topic], parts: &mut [Part]) {
     let mut answers = HashMap::new();
     for topic in topics.iter_mut() {

@@ -1,4 +1,4 @@
-//! Answers of Produce.
+//! Builds Produce responses.
 
 use std::borrow::Cow;
 
@@ -13,10 +13,10 @@ use super::plan::{Part, Plan, Request, Topic};
 use crate::dispatch::frame;
 use crate::request::{Header, RequestError, answer as put_answer};
 
-/// Answers one request, or stays silent for acks=0.
+/// Responds to one request. With acks=0 nothing is sent.
 ///
 /// # Errors
-/// [`RequestError::SilentFailure`] when a request that wants no answer failed: closing tells its client.
+/// [`RequestError::SilentFailure`] if an acks=0 request failed. Closing the connection notifies the client.
 pub(super) fn answer(request: &Request, plan: &Plan, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     if request.acks == 0 {
         silence(request, plan)?;
@@ -26,7 +26,7 @@ pub(super) fn answer(request: &Request, plan: &Plan, replies: &mut Replies<'_>) 
     replies.try_ready(|out| put(request, plan, out))
 }
 
-/// The same for an answer that comes later.
+/// Like [`answer`], for a deferred response.
 pub(super) fn later(request: &Request, plan: &Plan) -> Reply {
     let reply = if request.acks == 0 {
         silence(request, plan).map(|()| Reply::none())

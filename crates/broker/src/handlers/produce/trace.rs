@@ -35,7 +35,7 @@ impl AppendTrace {
         Self { began: Instant::now(), thread }
     }
 
-    /// Logs where the batches went, which now have their offsets.
+    /// Logs the offsets and file positions of the appended batches.
     #[cold]
     pub(super) fn end(self, partition: &Partition, batches: &[&mut [u8]], appended: &Appended) {
         let (thread, time_ms) = (self.thread, self.began.elapsed().as_secs_f64() * 1e3);

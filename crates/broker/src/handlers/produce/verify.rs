@@ -1,5 +1,6 @@
-//! Transactions that begin in a partition: their coordinator must know that the partition belongs to them before their first
-//! batch is written. Batches of transactions that are open there already cost one look at the partition.
+//! Transaction verification. Before a transaction's first batch is written to a partition, the coordinator must confirm
+//! that the partition was added to it. Batches of a transaction that is already open there cost one lookup in the
+//! partition.
 
 use milena_coordinator::transaction::Producer;
 use milena_log::VerificationStart;
@@ -17,8 +18,8 @@ const FIRST_IMPLICIT_VERSION: i16 = 12;
 const NOT_ADDED: &str = "The partition was not added to the transaction";
 const NOT_VERIFIED: &str = "It can't be verified at present that the partition was added to the transaction";
 
-/// Refuses the batches whose transaction may not begin in their partitions; the others get what the log asks for. With
-/// `always_verify` off, only what clients leave to the broker is done.
+/// Rejects batches whose transaction may not start in their partition, and gives the others a verification guard. With
+/// `always_verify` off, only requests that add partitions implicitly are handled.
 pub(super) fn verify(
     frames: &[&mut [u8]],
     plan: &mut Plan,
@@ -56,7 +57,7 @@ fn support(version: i16) -> TransactionSupportedOperation {
 /// The producer of a batch whose transaction is not known to be open in the partition.
 fn begin(part: &mut Part, batch: &[u8], support: TransactionSupportedOperation, now_ms: i64) -> Option<Producer> {
     let partition = part.partition.as_ref().filter(|_| part.is_good())?;
-    // What no producer sends belongs to no transaction, whatever it says.
+    // A batch without a producer id belongs to no transaction, even if its transactional flag is set.
     let batch = Batch::parse(batch).ok().filter(|batch| batch.is_transactional() && batch.producer_id() >= 0)?;
     let producer = Producer { id: batch.producer_id(), epoch: batch.producer_epoch() };
     let start = VerificationStart {
@@ -78,7 +79,7 @@ fn begin(part: &mut Part, batch: &[u8], support: TransactionSupportedOperation, 
     }
 }
 
-/// Asks the coordinator once for all that begins with one request. Its batches were checked to have one producer.
+/// Verifies all new partitions of one request in one coordinator call. Its batches are known to have a single producer.
 fn ask(
     request: &Request,
     topics: &[Topic],

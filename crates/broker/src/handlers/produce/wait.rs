@@ -1,5 +1,5 @@
-//! Answers of Produce that come later: after a flush, or after a worker has appended what takes long. The reactor goes on
-//! meanwhile.
+//! Deferred Produce responses, sent after a flush or after a worker has finished an expensive append. The reactor is
+//! not blocked.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use crate::purgatory::Waiting;
 use crate::services::Services;
 use crate::thread_pool::ThreadPool;
 
-/// Answers each request when what it waits for is durable. Later requests of the connection are served meanwhile.
+/// Responds to each request once its batches are flushed. Later requests of the connection are served meanwhile.
 pub(super) fn for_flush(plan: Plan, replies: &mut Replies<'_>) {
     answer_each(plan, Pipelining::Continue, replies);
 }
 
-/// Has a worker append what is pending, and answers afterwards. Later requests of the connection wait, or their batches
-/// would overtake these.
+/// Hands the pending batches to a worker and responds afterwards. Later requests of the connection wait, so that their
+/// batches do not overtake these.
 pub(super) fn for_worker(frames: &[&mut [u8]], plan: Plan, services: &Services, replies: &mut Replies<'_>) {
     let frames: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
     let _claim = replies.claim(frames.iter().map(Vec::len).sum());
@@ -30,7 +30,7 @@ pub(super) fn for_worker(frames: &[&mut [u8]], plan: Plan, services: &Services, 
     Job { frames, plan, workers: services.workers.clone(), clock: Arc::clone(&services.clock), _claim }.queue();
 }
 
-/// What is left to the workers.
+/// Pending appends that were handed to the workers.
 struct Job {
     frames: Vec<Vec<u8>>,
     plan: OwnedMutexGuard<Plan>,
@@ -44,9 +44,10 @@ impl Job {
         self.workers.clone().run(move || self.take_turn());
     }
 
-    /// Appends one request, and lets other jobs go before the next.
+    /// Appends one request, then requeues so that other jobs can run.
     fn take_turn(mut self) {
-        // The connection may have ended, as all do at a stop, which should not wait for what nobody is told of.
+        // The connection may have closed, as all do at shutdown. Shutdown should not wait for appends that no client
+        // will hear about.
         if Arc::strong_count(OwnedMutexGuard::mutex(&self.plan)) == 1 {
             return;
         }
@@ -57,7 +58,7 @@ impl Job {
     }
 }
 
-/// Gives each request a later answer. None of them comes while the plan is locked.
+/// Defers the response of each request. None completes while the plan is locked.
 fn answer_each(plan: Plan, pipelining: Pipelining, replies: &mut Replies<'_>) -> Arc<Mutex<Plan>> {
     let (requests, claim) = (plan.requests.len(), Rc::new(replies.claim(plan.size())));
     let plan = Arc::new(Mutex::new(plan));
@@ -74,7 +75,7 @@ async fn answer(plan: Arc<Mutex<Plan>>, request: usize, _claim: Rc<Claim>) -> Re
     }
     let mut plan = plan.lock().await;
     let reply = reply::later(&plan.requests[request], &plan);
-    // The plan lives on until its last request is answered.
+    // The plan lives until its last response is built, so release the log entry now.
     plan.requests[request].logged = None;
     reply
 }
