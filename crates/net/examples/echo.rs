@@ -1,4 +1,4 @@
-//! An echo service on this crate, and a client that drives it: what a request costs here, apart from any API.
+//! An echo service and a load client. They measure the per-request cost of this crate, without any Kafka API.
 //!
 //! `echo serve ADDRESS [reactors]` serves until killed. `echo drive ADDRESS DEPTH REQUESTS` sends frames of 100 bytes,
 //! DEPTH at a time, on one connection. `echo idle ADDRESS COUNT` opens connections, sends one frame on each, and keeps them.

@@ -1,4 +1,4 @@
-//! Accepting: from one listener, and dealing what comes to the reactors in turn.
+//! The accept loop of one listener. It assigns connections to the reactors round-robin.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -14,14 +14,14 @@ use crate::Peer;
 use crate::reactor::{Accepted, Shared};
 use crate::server::Listener;
 
-/// How long accepting rests when the process or the system is out of descriptors or memory.
+/// Backoff after `accept` fails because the process or system is out of descriptors or memory.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
-/// Descriptors of a reactor's runtime, and those of the process besides files: locks, listeners, standard streams.
+/// Descriptors reserved for each reactor's runtime, and for the process's locks, listeners and standard streams.
 const DESCRIPTORS_PER_REACTOR: usize = 4;
 const OTHER_DESCRIPTORS: usize = 32;
 
-/// Number of the next connection.
+/// Id of the next connection.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Accepts until dropped.
@@ -55,7 +55,7 @@ pub(crate) async fn run(listener: Listener, shared: Arc<Shared>, outboxes: Arc<[
                 }
                 tokio::time::sleep(EXHAUSTED_PAUSE).await;
             }
-            // The connection that came is gone already.
+            // The incoming connection has already closed.
             Err(e) => tracing::debug!("listener {name} at {address}: {e}"),
         }
     }
@@ -91,7 +91,8 @@ async fn deal(
     let _ = outboxes[reactor].send(Accepted { socket, peer, permit }).await;
 }
 
-/// Connections that fit into a limit of open files. An eighth of it is left to the logs, so that connections cannot stop writes.
+/// Maximum connections under an open-files limit. An eighth is reserved for the logs, so that connections cannot block
+/// writes.
 fn max_connections(limit: usize, reactors: usize) -> usize {
     let reserved = limit / 8 + OTHER_DESCRIPTORS + reactors * DESCRIPTORS_PER_REACTOR;
     limit.saturating_sub(reserved).max(limit / 4)

@@ -1,5 +1,5 @@
-//! What a server listens on, and every limit of this crate, with its configuration name where it has one. Reading and
-//! checking the configuration itself is not done here.
+//! A server's listeners and all limits of this crate, with their Kafka config names. Configs are parsed and validated
+//! elsewhere.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -17,25 +17,25 @@ pub struct ListenerConfig {
     pub port: u16,
 }
 
-/// How many connections there may be.
+/// Limits on the number and rate of connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// At once; further ones wait to be accepted (`max.connections`).
+    /// Maximum open connections. Further ones wait to be accepted (`max.connections`).
     pub max: usize,
-    /// At once from one address; further ones are closed (`max.connections.per.ip`).
+    /// Maximum open connections from one address. Further ones are closed (`max.connections.per.ip`).
     pub max_per_ip: usize,
     /// Exceptions to `max_per_ip` (`max.connections.per.ip.overrides`).
     pub per_ip_overrides: HashMap<IpAddr, usize>,
     /// New connections per second; further ones are delayed (`max.connection.creation.rate`).
     pub max_rate: u32,
-    /// Additional limits of single listeners, by name.
+    /// Additional per-listener limits, by listener name.
     pub listeners: HashMap<Arc<str>, ListenerLimits>,
 }
 
 /// The connection limits of one listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListenerLimits {
-    /// At once; further ones wait (`listener.name.{name}.max.connections`).
+    /// Maximum open connections. Further ones wait (`listener.name.{name}.max.connections`).
     pub max: usize,
     /// New connections per second (`listener.name.{name}.max.connection.creation.rate`).
     pub max_rate: u32,
@@ -53,36 +53,34 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// Everything a server needs to know.
+/// A server's configuration.
 #[derive(Debug, Clone)]
 pub struct NetConfig {
     /// The listeners; one socket each.
     pub listeners: Vec<ListenerConfig>,
     /// Reactor threads (`num.network.threads`); `None` is one per available core.
     pub reactors: Option<usize>,
-    /// Longest frame taken, in bytes without the prefix (`socket.request.max.bytes`).
+    /// Maximum frame size in bytes, excluding the length prefix (`socket.request.max.bytes`).
     pub max_frame_bytes: usize,
-    /// Bytes that half-received frames, requests that wait, and the unsent replies of connections that have more than
-    /// `max_unsent_bytes` of them may take in memory together, before connections that need more wait to be read
-    /// (`queued.max.request.bytes`).
+    /// Shared memory limit for partial frames, pending requests, and the unsent replies of connections above
+    /// `max_unsent_bytes`. At the limit, connections that need more memory are not read (`queued.max.request.bytes`).
     pub max_receive_memory_bytes: u64,
-    /// While this memory is short, connections that hold some and made no progress for this long are closed, and of those
-    /// whose frame or reply began so long ago one after the other.
+    /// At the memory limit, connections that hold memory and have made no progress for this long are closed.
+    /// Connections whose frame or reply started this long ago are closed one at a time.
     pub stalled_frame_timeout: Duration,
-    /// Replies of one connection that may be outstanding before its next frames wait.
+    /// Maximum outstanding replies per connection before its next frames wait.
     pub max_in_flight: usize,
-    /// Unsent reply bytes of one connection from which on its next frames wait.
+    /// Maximum unsent reply bytes per connection before its next frames wait.
     pub max_unsent_bytes: usize,
-    /// A connection without traffic is closed after this, whether or not a reply is outstanding
-    /// (`connections.max.idle.ms`); `None` is never.
+    /// Idle timeout, which applies even while a reply is outstanding (`connections.max.idle.ms`). `None` disables it.
     pub max_idle: Option<Duration>,
-    /// How many connections there may be; see [`BoundServer::limits`](crate::BoundServer::limits) to change them.
+    /// Initial connection limits. Change them through [`BoundServer::limits`](crate::BoundServer::limits).
     pub connections: ConnectionLimits,
     /// Kernel send buffer in bytes (`socket.send.buffer.bytes`); `None` lets the kernel adapt it.
     pub send_buffer_bytes: Option<usize>,
     /// Kernel receive buffer in bytes (`socket.receive.buffer.bytes`); `None` lets the kernel adapt it.
     pub receive_buffer_bytes: Option<usize>,
-    /// Connections that the kernel keeps ready to be accepted (`socket.listen.backlog.size`).
+    /// Length of the kernel's accept queue (`socket.listen.backlog.size`).
     pub backlog: u32,
 }
 

@@ -1,5 +1,5 @@
-//! One connection, as one task: what it does in a wake-up. It polls later replies, serves what is in the buffer, sends
-//! what is ready, and reads once, until nothing more can be done without waiting.
+//! One connection, run as one task. Each wake-up polls deferred replies, serves buffered frames, sends ready replies
+//! and reads once, and repeats until it would block.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -23,19 +23,19 @@ use crate::stream::Stream;
 use crate::warm::Warmth;
 use crate::{Peer, Service};
 
-/// Bytes sent in one turn, after which other connections have theirs.
+/// Bytes sent per turn before yielding to other connections.
 const MAX_SENT_PER_TURN: usize = 512 << 10;
 
 /// Why a connection ends.
 enum End {
-    /// The peer is done.
+    /// The peer closed the connection.
     Peer,
     /// The socket failed.
     Failed(io::Error),
-    /// The service, or a frame that is none.
+    /// The service closed the connection, or a frame was invalid.
     Reason(Cow<'static, str>),
     Swept(Verdict),
-    /// The server stops.
+    /// The server is shutting down.
     Stopped,
 }
 
@@ -52,18 +52,18 @@ impl fmt::Display for End {
     }
 }
 
-/// A connection; its future ends when it does.
+/// A connection. The future completes when the connection closes.
 pub(crate) struct Connection<S: Service> {
     stream: Stream,
     peer: Peer,
     service: Arc<S>,
-    /// There until the end.
+    /// `Some` until the connection is dropped.
     session: Option<S::Session>,
     received: Received,
     queue: ReplyQueue,
     warmth: Warmth,
     place: Place,
-    /// The peer sends no more.
+    /// The peer has closed its sending side.
     eof: bool,
     entry: Rc<Entry>,
     reactor: Rc<Reactor>,
@@ -106,12 +106,12 @@ impl<S: Service> Connection<S> {
         self.reactor.shared.config.max_frame_bytes
     }
 
-    /// Everything that can be done now.
+    /// Does all work that is possible without blocking.
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.queue.poll(cx);
         let mut sent = 0;
         let mut buffer_was_full = false;
-        // More than these bytes are there only after a read.
+        // The buffer exceeds this length only after a read.
         let mut unserved = self.received.len();
         loop {
             let received = self.received.len();
@@ -139,7 +139,7 @@ impl<S: Service> Connection<S> {
                 return Poll::Pending;
             }
             if buffer_was_full {
-                // There may be more, but others come first.
+                // More data may be available, but other connections go first.
                 yield_turn(cx);
                 return Poll::Pending;
             }
@@ -150,7 +150,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// What has become of so many received bytes.
+    /// Classifies the turn that served `received` bytes as brief or long.
     fn outcome(&self, received: usize) -> Served {
         let out = &self.queue.out;
         let is_answered = self.received.len() == 0 && !self.queue.has_outstanding();
@@ -160,7 +160,7 @@ impl<S: Service> Connection<S> {
         Served::Briefly { has_replies: !out.is_empty() }
     }
 
-    /// Whether nothing more is read, ever.
+    /// Whether reading has stopped for good.
     fn is_last_turn(&self) -> bool {
         self.eof || self.reactor.is_stopping()
     }
@@ -177,7 +177,7 @@ impl<S: Service> Connection<S> {
         self.queue.may_serve(self.limits()) && matches!(self.received.head(self.max_frame_bytes()), Head::Complete(_))
     }
 
-    /// Lets the service take the complete frames, as far as it may.
+    /// Passes complete frames to the service, as far as the reply limits allow.
     fn serve(&mut self) {
         let (limits, max_frame_bytes) = (self.limits(), self.max_frame_bytes());
         let Some(session) = &mut self.session else { return };
@@ -208,7 +208,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Sends what is ready; pending while the socket is full or the disk reads, and after much was sent.
+    /// Sends ready replies. Pending while the socket is full, during a disk read, or after the per-turn limit.
     fn flush(&mut self, cx: &mut Context<'_>, sent: &mut usize) -> Poll<io::Result<()>> {
         while let Some(piece) = self.queue.out.next() {
             if *sent >= MAX_SENT_PER_TURN {
@@ -249,7 +249,7 @@ impl<S: Service> Connection<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Whether the next frames are wanted; if only memory is in the way, waits for it.
+    /// Whether to read more frames. If only the memory limit prevents it, registers for a wake-up.
     fn may_read(&mut self, cx: &Context<'_>) -> bool {
         let wanted = !self.is_last_turn() && self.queue.may_serve(self.limits());
         let memory = &self.reactor.shared.memory;
@@ -263,7 +263,7 @@ impl<S: Service> Connection<S> {
         wanted && !waits
     }
 
-    /// Reads once; whether the buffer is full now, so that there may be more.
+    /// Reads once. Returns whether the buffer filled up, in which case more data may be available.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         ready!(self.stream.poll_readable(cx))?;
         let mut pool = self.reactor.pool.borrow_mut();
@@ -282,7 +282,7 @@ impl<S: Service> Connection<S> {
         Poll::Ready(Ok(was_full))
     }
 
-    /// The turn is over: gives back what is not needed while waiting.
+    /// Ends the turn, and returns unneeded buffers to the pool.
     fn settle(&mut self) {
         let mut pool = self.reactor.pool.borrow_mut();
         self.received.settle(&mut pool);
@@ -293,7 +293,7 @@ impl<S: Service> Connection<S> {
         self.claim(self.received.held() + self.held_by_replies());
     }
 
-    /// Memory of replies, when it is more than every connection may have.
+    /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.
     fn held_by_replies(&self) -> u64 {
         let held = self.queue.held();
         if held > self.reactor.shared.config.max_unsent_bytes as u64 { held } else { 0 }
@@ -369,20 +369,20 @@ impl<S: Service> Drop for Connection<S> {
     }
 }
 
-/// Asks for another turn, after those of the connections that are known to be ready.
+/// Reschedules the task behind the connections that are already known to be ready.
 fn go_behind(cx: &Context<'_>) -> Poll<End> {
     cx.waker().wake_by_ref();
     Poll::Pending
 }
 
-/// Asks for another turn, after the runtime has looked for what else is ready: a plain wake-up would come before that,
-/// and a few busy connections could keep the others waiting for many turns.
+/// Reschedules the task for after the runtime has polled for I/O. A plain wake-up would run before that, so a few busy
+/// connections could starve the others for many turns.
 fn yield_turn(cx: &mut Context<'_>) {
     let first_poll_defers = std::pin::pin!(tokio::task::yield_now()).poll(cx);
     debug_assert!(first_poll_defers.is_pending());
 }
 
-/// What a panic said.
+/// The message of a panic payload.
 fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a message")

@@ -1,4 +1,4 @@
-//! Why a server could not start. What goes wrong on one connection ends that connection and is logged there.
+//! Server startup errors. An error on a connection is logged and closes only that connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ pub enum NetError {
         listener: Arc<str>,
         /// The host as configured.
         host: String,
-        /// What the resolver said.
+        /// The resolver's error.
         source: io::Error,
     },
     /// Another socket listens at that address.
@@ -22,17 +22,17 @@ pub enum NetError {
     AddressInUse {
         /// The listener's name.
         listener: Arc<str>,
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// The system refused the address for another reason.
+    /// Binding failed for another reason.
     #[error("listener {listener}: cannot listen at {address}: {source}")]
     Bind {
         /// The listener's name.
         listener: Arc<str>,
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// A reactor thread could not be started.

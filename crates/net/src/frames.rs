@@ -5,14 +5,14 @@ use std::cell::Cell;
 /// Length of the prefix that holds a frame's length.
 pub(crate) const PREFIX_BYTES: usize = 4;
 
-/// What lies at the front of received bytes.
+/// The state of the first frame in the receive buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Head {
-    /// Not even a whole prefix.
+    /// The length prefix is incomplete.
     Unknown,
-    /// A frame of this many bytes has begun.
+    /// A frame of this many bytes is partly received.
     Partial(usize),
-    /// A frame of this many bytes is there.
+    /// A frame of this many bytes is fully received.
     Complete(usize),
     /// The prefix is negative or above the limit.
     Hostile(i32),
@@ -32,7 +32,7 @@ impl Head {
     }
 }
 
-/// Shut by replies that forbid to serve further frames now; then [`Frames`] has none.
+/// Shut when a reply prevents serving more frames for now. [`Frames`] then yields none.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     shut: Cell<bool>,
@@ -46,8 +46,8 @@ impl Gate {
 
 /// The complete frames of one wake-up, oldest first, without their length prefixes.
 ///
-/// It is empty as well when no further frame may be served now: after a reply that holds the connection, after
-/// `close`, and when the connection has too much unsent. The frames left over come with a later call.
+/// It also yields nothing while serving is paused: after a reply that holds the connection, after `close`, or when the
+/// connection has too much unsent data. Remaining frames are passed to a later call.
 #[derive(Debug)]
 pub struct Frames<'a> {
     rest: &'a mut [u8],

@@ -1,5 +1,5 @@
-//! The future and the writer of a later reply, in boxes that are used again. A box holds an `Option`, so that it can be
-//! emptied and become a [`spare`] for the next one of the same type.
+//! Reusable boxes for the future and the writer of a deferred reply. A box holds an `Option`, so that it can be emptied
+//! and kept as a [`spare`] for the next value of the same type.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -32,9 +32,9 @@ impl<F: Future<Output = Reply> + 'static> LaterReply for Option<F> {
     }
 }
 
-/// What writes a reply when its turn has come.
+/// Writes a reply once all earlier replies are written.
 pub(crate) trait WriteReply {
-    /// Writes, and keeps the box.
+    /// Writes the reply and keeps the box for reuse.
     fn write(self: Box<Self>, out: &mut Outgoing) -> Result<(), String>;
 }
 

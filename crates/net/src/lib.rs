@@ -1,41 +1,41 @@
-//! Listeners, reactor threads, framing, pooled buffers and ordered replies. Knows no API: a [`Service`] turns
-//! frames into replies.
+//! Listeners, reactor threads, framing, pooled buffers and ordered replies. This crate knows no Kafka API: a
+//! [`Service`] turns frames into replies.
 
-/// Accepting, and dealing connections to the reactors in turn.
+/// Accepts connections and assigns them to the reactors round-robin.
 mod accept;
 /// Host names and addresses, resolved as a JVM resolves them.
 pub mod address;
-/// What a server listens on, and every limit.
+/// Listener configuration and limits.
 mod config;
-/// One connection: what it does in a wake-up.
+/// The task that runs one connection.
 mod connection;
-/// Why a server could not start.
+/// Server startup errors.
 mod error;
 /// The complete frames at the front of a receive buffer.
 mod frames;
-/// The boxes of later replies.
+/// Reusable boxes for deferred replies.
 mod later;
-/// How many connections there may be, and how much memory half-received frames and unsent replies may take.
+/// Connection limits, and the memory limit for partial frames and unsent replies.
 mod limits;
-/// Bytes and file ranges on their way out.
+/// The output buffer of bytes and file ranges.
 mod outgoing;
-/// Buffers that no connection holds now.
+/// The pool of free buffers.
 mod pool;
 /// The replies of one connection in request order.
 mod queue;
 /// One thread with its connections, and the sweep that closes idle ones.
 mod reactor;
-/// Received bytes that are not served yet.
+/// The receive buffer.
 mod received;
-/// What a service answers with, at once or later.
+/// Immediate and deferred replies.
 mod replies;
-/// The order in which a reactor's connections are served, and send.
+/// The order in which a reactor's connections are served and send their replies.
 mod round;
 /// Starting and stopping.
 mod server;
 /// The contract between this crate and the broker.
 mod service;
-/// What a thread keeps of one request for the next.
+/// Per-thread reuse of allocations between requests.
 pub mod spare;
 /// The socket of one connection.
 mod stream;

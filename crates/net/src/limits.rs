@@ -1,4 +1,4 @@
-//! What connections of all reactors share: how many there may be, and how much memory frames and long replies may take.
+//! Limits shared by all reactors: the number of connections, and the memory for frames and large replies.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 
 use crate::ConnectionLimits;
 
-/// Connections that a creation rate allows in this time may arrive at once. Kafka measures the rate over the same window.
+/// A creation rate allows a burst of this window's worth of connections. Kafka measures the rate over the same window.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// Longest delay of one connection for a creation rate, as in Kafka.
 const MAX_RATE_DELAY: Duration = Duration::from_secs(1);
 
-/// How many connections there are, and from where.
+/// Counts open connections by listener and address, and enforces their limits.
 #[derive(Debug)]
 pub struct Connections {
     counts: Mutex<Counts>,
@@ -81,7 +81,7 @@ impl Counts {
     }
 }
 
-/// The right to be a connection; given back when dropped.
+/// A slot under the connection limits, released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     connections: Arc<Connections>,
@@ -89,7 +89,7 @@ pub(crate) struct Permit {
     ip: IpAddr,
 }
 
-/// Nothing that can panic runs under these locks, so a poisoned one is as good as any.
+/// No code panics while holding these locks, so poisoning is ignored.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -101,13 +101,13 @@ impl Connections {
         Self { counts: Mutex::new(counts), room: Notify::new() }
     }
 
-    /// From now on these limits hold. Connections that are there stay.
+    /// Replaces the limits. Existing connections stay open.
     pub fn limit(&self, limits: ConnectionLimits) {
         lock(&self.counts).limits = limits;
         self.room.notify_waiters();
     }
 
-    /// Connections now.
+    /// Number of open connections.
     pub(crate) fn total(&self) -> usize {
         lock(&self.counts).total
     }
@@ -155,14 +155,14 @@ impl Drop for Permit {
     }
 }
 
-/// Memory for bytes received whose requests are not done, and for long replies that are not sent. Once claims reach the limit,
-/// connections that would need more memory are not read; those that have what their frame needs are. The last claim may exceed
-/// the limit.
+/// Memory budget for the received bytes of unfinished requests, and for large unsent replies. At the limit, connections
+/// that need more memory are not read, but those whose frame fits their buffer are. The last claim may exceed the
+/// limit.
 #[derive(Debug)]
 pub(crate) struct ReceiveMemory {
     limit: u64,
     claimed: AtomicU64,
-    /// Connections that wait, by number, each with the bytes that it has claimed itself.
+    /// Waiting connections by id, each with the bytes it has claimed.
     waiting: Mutex<HashMap<u64, (Waker, u64)>>,
 }
 
@@ -171,17 +171,17 @@ impl ReceiveMemory {
         Self { limit, claimed: AtomicU64::new(0), waiting: Mutex::default() }
     }
 
-    /// Whether those that need more must wait.
+    /// Whether the limit is reached, so that connections needing more memory must wait.
     pub(crate) fn is_short(&self) -> bool {
         self.claimed.load(Ordering::SeqCst) >= self.limit
     }
 
-    /// Whether somebody waits.
+    /// Whether any connection is waiting for memory.
     pub(crate) fn is_wanted(&self) -> bool {
         !lock(&self.waiting).is_empty()
     }
 
-    /// Whether most of it is held by those who wait, so that waiting alone gets nobody on.
+    /// Whether waiting connections hold at least half of the claimed memory, so that waiting alone won't free enough.
     pub(crate) fn is_held_by_waiting(&self) -> bool {
         let held: u64 = lock(&self.waiting).values().map(|(_, held)| held).sum();
         held >= self.claimed.load(Ordering::SeqCst) / 2
@@ -200,10 +200,11 @@ impl ReceiveMemory {
         }
     }
 
-    /// Wakes connection `id`, which has claimed `held` bytes, when memory is no longer short; `false` when it is not short any more.
+    /// Registers connection `id`, which has claimed `held` bytes, to be woken when memory is available. Returns `false`
+    /// if it already is.
     pub(crate) fn wait(&self, id: u64, held: u64, waker: &Waker) -> bool {
         lock(&self.waiting).insert(id, (waker.clone(), held));
-        // Freed before the waker was there: nobody may come to wake it.
+        // Check again: memory may have been freed before the waker was registered.
         if self.is_short() {
             return true;
         }
@@ -211,14 +212,14 @@ impl ReceiveMemory {
         false
     }
 
-    /// Connection `id` does not wait any more.
+    /// Removes connection `id` from the waiters.
     pub(crate) fn forget(&self, id: u64) {
         lock(&self.waiting).remove(&id);
     }
 }
 
-/// Memory that a request takes while it waits for its answer, among what received bytes may take together. It is given
-/// back when this is dropped, whether or not the connection is still there.
+/// Memory that a pending request holds, counted against the receive memory limit. It is released on drop, even if the
+/// connection has closed.
 #[derive(Debug)]
 pub struct Claim {
     memory: Arc<ReceiveMemory>,
@@ -232,7 +233,7 @@ impl Claim {
         claim
     }
 
-    /// The request takes so many bytes more.
+    /// Grows the claim by `bytes`.
     pub fn add(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.memory.change(0, bytes);

@@ -1,4 +1,4 @@
-//! Bytes and file ranges on their way out, in order. Sending them is the connection's business.
+//! The output buffer: bytes and file ranges in sending order. The connection sends them.
 
 use std::sync::Arc;
 use std::{fmt, io};
@@ -8,31 +8,31 @@ use milena_io::File;
 use crate::frames::PREFIX_BYTES;
 use crate::spare;
 
-/// To whom a file belongs that is sent from.
+/// The owner of a file that replies are sent from.
 pub trait FileOwner: Send + Sync + fmt::Debug {
-    /// The disk does not give a part of the file.
+    /// Reports that part of the file could not be read from disk.
     fn unreadable(&self, error: io::Error);
 }
 
 /// A range of a file.
 #[derive(Debug)]
 pub struct FileRange {
-    /// The file. It takes a descriptor only while it is being sent.
+    /// The file. It needs a descriptor only while it is being sent.
     pub file: Arc<dyn File>,
-    /// Where the range begins, bytes.
+    /// Start of the range, in bytes.
     pub position: u64,
-    /// How many bytes.
+    /// Length of the range, in bytes.
     pub len: u64,
-    /// It may not be in the page cache: it is looked for there, and if need be read by a thread before it is sent.
+    /// The range may not be in the page cache. It is probed before sending, and read in by a thread if necessary.
     pub cold: bool,
-    /// Is told when the disk fails under it.
+    /// Notified of a disk error in the range.
     pub owner: Option<Arc<dyn FileOwner>>,
 }
 
 impl FileRange {
-    /// It could not be sent. Most reasons are the connection's.
+    /// Handles a send error. Only disk errors are reported to the owner, and most errors are the socket's.
     pub(crate) fn failed(&self, error: &io::Error) {
-        // A socket does not give this one.
+        // A socket never returns EIO.
         let is_the_disks = rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO);
         if let Some(owner) = self.owner.as_ref().filter(|_| is_the_disks) {
             owner.unreadable(rustix::io::Errno::IO.into());
@@ -47,7 +47,7 @@ pub(crate) struct PlacedRange {
     pub(crate) range: FileRange,
 }
 
-/// File ranges that are sent and still kept.
+/// Number of sent file ranges that triggers compaction of the buffer.
 const MAX_SENT_RANGES: usize = 64;
 
 /// A part of an [`Outgoing`] that one system call sends.
@@ -59,12 +59,12 @@ pub(crate) enum Piece<'a> {
     File(&'a FileRange),
 }
 
-/// A reply is longer than a frame can be.
+/// A reply exceeds the maximum frame size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooLong;
 
 impl TooLong {
-    /// For the log.
+    /// The close reason that is logged.
     pub(crate) const REASON: &str = "a reply of 2 GiB or more";
 }
 
@@ -76,17 +76,17 @@ pub(crate) struct Mark {
     file_bytes: u64,
 }
 
-/// Replies as bytes with file ranges between them. A writer only ever appends; length prefixes are not its business.
+/// Replies as bytes interleaved with file ranges. Writers only append, and do not write length prefixes.
 #[derive(Debug)]
 pub struct Outgoing {
-    /// Bytes to send. Other replies may stand before this one's: append, never touch what is there.
+    /// Bytes to send. Earlier replies may already be in the buffer, so only append.
     pub bytes: Vec<u8>,
     pub(crate) ranges: Vec<PlacedRange>,
-    /// Length of all ranges that are not sent.
+    /// Total unsent bytes in file ranges.
     file_bytes: u64,
-    /// Bytes that are sent.
+    /// Number of bytes already sent.
     sent: usize,
-    /// Ranges that are sent.
+    /// Number of ranges already sent.
     ranges_sent: usize,
 }
 
@@ -97,8 +97,8 @@ impl Default for Outgoing {
 }
 
 impl Outgoing {
-    /// Room for one later reply, see [`Reply::frame`](crate::Reply::frame); `bytes` begins with 4 bytes that are
-    /// kept for its length prefix.
+    /// A buffer for one deferred reply, see [`Reply::frame`](crate::Reply::frame). The first 4 bytes of `bytes` are
+    /// reserved for the length prefix.
     pub fn new() -> Self {
         Self { bytes: vec![0; PREFIX_BYTES], ..Self::empty() }
     }
@@ -116,7 +116,7 @@ impl Outgoing {
     /// Sends a range of a file before the byte at `at` of [`Self::bytes`].
     ///
     /// # Panics
-    /// When `at` is beyond the end, or before a file range that is there already: ranges are given in order.
+    /// If `at` is past the end or before an existing file range. Ranges must be added in order.
     pub fn file_at(&mut self, at: usize, range: FileRange) {
         let earliest = self.ranges.last().map_or(0, |placed| placed.at);
         assert!(
@@ -137,12 +137,12 @@ impl Outgoing {
         self.bytes.is_empty() && self.ranges.is_empty()
     }
 
-    /// Bytes that were put in here and not sent, those in files included.
+    /// Unsent bytes, including those in file ranges.
     pub(crate) fn len(&self) -> u64 {
         (self.bytes.len() - self.sent) as u64 + self.file_bytes
     }
 
-    /// File ranges that are not sent.
+    /// Number of unsent file ranges.
     pub(crate) fn ranges_left(&self) -> usize {
         self.ranges.len() - self.ranges_sent
     }
@@ -154,7 +154,7 @@ impl Outgoing {
         mark
     }
 
-    /// Ends the frame begun at `mark`: sets its length prefix. One that is longer than a prefix can say is dropped.
+    /// Ends the frame begun at `mark` by setting its length prefix. A frame too long for the prefix is dropped.
     ///
     /// # Errors
     /// [`TooLong`].
@@ -176,7 +176,7 @@ impl Outgoing {
         self.file_bytes = mark.file_bytes;
     }
 
-    /// Appends what is in `other`, of which nothing is sent.
+    /// Appends `other`, which must be entirely unsent.
     pub(crate) fn append(&mut self, other: Self) {
         if self.is_empty() && self.bytes.capacity() < other.bytes.len() {
             *self = other;
@@ -189,7 +189,7 @@ impl Outgoing {
         }
     }
 
-    /// Appends a frame of its own, see [`Self::new`].
+    /// Appends a standalone frame, see [`Self::new`].
     ///
     /// # Errors
     /// [`TooLong`].
@@ -199,7 +199,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// What is to be sent next.
+    /// The next piece to send.
     pub(crate) fn next(&self) -> Option<Piece<'_>> {
         let placed = self.ranges.get(self.ranges_sent);
         let end = placed.map_or(self.bytes.len(), |placed| placed.at);
@@ -209,7 +209,7 @@ impl Outgoing {
         placed.map(|placed| Piece::File(&placed.range))
     }
 
-    /// Notes that `count` bytes of [`Self::next`] are sent.
+    /// Records that `count` bytes of [`Self::next`] were sent.
     pub(crate) fn advance(&mut self, count: usize) {
         let placed = self.ranges.get_mut(self.ranges_sent);
         let end = placed.as_ref().map_or(self.bytes.len(), |placed| placed.at);
@@ -227,7 +227,7 @@ impl Outgoing {
         }
     }
 
-    /// Forgets what is sent, once that pays: a reader that is never quite up to date must not make this grow.
+    /// Discards sent data once that is worth the copy, so that a peer that always lags can't make the buffer grow.
     pub(crate) fn compact(&mut self) {
         if self.sent < self.bytes.len() / 2 && self.ranges_sent < MAX_SENT_RANGES {
             return;
@@ -240,7 +240,7 @@ impl Outgoing {
         (self.sent, self.ranges_sent) = (0, 0);
     }
 
-    /// Forgets what is sent, which is everything.
+    /// Clears the buffer after everything has been sent.
     pub(crate) fn reset(&mut self) {
         debug_assert!(self.next().is_none());
         (self.sent, self.ranges_sent) = (0, 0);
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(owner.0.load(std::sync::atomic::Ordering::Relaxed), 1);
     }
 
-    /// What goes out: bytes as they are, a file range as its position and length.
+    /// Drains `out`, returning bytes as they are and each file range as its position and length.
     fn pieces(out: &mut Outgoing, at_once: usize) -> Vec<(Vec<u8>, u64, u64)> {
         let mut pieces = Vec::new();
         while let Some(piece) = out.next() {

@@ -1,13 +1,13 @@
-//! Buffers of one reactor that no connection holds now. They are whole-length vectors, so that reading into them needs
-//! no uninitialised memory.
+//! One reactor's pool of free buffers. Receive buffers are initialised to their full length, so reads need no
+//! uninitialised memory.
 
 use crate::round::{BRIEF_BYTES, MAX_PUT_OFF};
 
-/// Bytes of the buffer that a wake-up reads into.
+/// Size of the standard receive buffer, in bytes.
 pub(crate) const WAKE_BYTES: usize = 256 << 10;
-/// Longest buffer kept, in bytes.
+/// Largest buffer that is pooled, in bytes.
 pub(crate) const MAX_KEPT_BYTES: usize = 4 << 20;
-/// Buffers kept of `WAKE_BYTES`; of those longer; of those for long output.
+/// Maximum pooled buffers of each kind: `WAKE_BYTES`, larger ones, and long output.
 const MAX_KEPT: [usize; 3] = [16, 4, 4];
 /// Largest capacity of a buffer for brief output, in bytes: a vector grows by doubling.
 const MAX_BRIEF_OUTPUT_BYTES: usize = 2 * BRIEF_BYTES;
@@ -23,7 +23,7 @@ pub(crate) struct Pool {
     brief_output: Shelf,
 }
 
-/// Free buffers of one kind, the one used last at the end.
+/// Free buffers of one kind, with the most recently used last.
 #[derive(Debug, Default)]
 struct Shelf {
     free: Vec<Vec<u8>>,
@@ -45,7 +45,7 @@ impl Shelf {
         }
     }
 
-    /// Frees what nobody needed since the last trim, but `keep` buffers.
+    /// Frees the buffers that were unused since the last trim, keeping at least `keep`.
     fn trim(&mut self, keep: usize) {
         let unused = self.fewest.min(self.free.len().saturating_sub(keep));
         self.free.drain(..unused);
@@ -63,7 +63,7 @@ impl Pool {
         self.large.take(len).unwrap_or_else(|| vec![0; rounded])
     }
 
-    /// Takes a receive buffer back.
+    /// Returns a receive buffer to the pool.
     pub(crate) fn put(&mut self, buffer: Vec<u8>) {
         match buffer.len() {
             WAKE_BYTES => self.wake.put(buffer, MAX_KEPT[0]),
@@ -72,14 +72,14 @@ impl Pool {
         }
     }
 
-    /// An empty buffer for output; where there is a choice, a short one for what is likely to be `brief`.
+    /// An empty output buffer. Prefers a small one if the output is likely to be `brief`.
     pub(crate) fn take_output(&mut self, brief: bool) -> Vec<u8> {
         let (short, long) = (&mut self.brief_output, &mut self.output);
         let (first, second) = if brief { (short, long) } else { (long, short) };
         first.take(0).or_else(|| second.take(0)).unwrap_or_default()
     }
 
-    /// Takes an output buffer back, emptied.
+    /// Returns an empty output buffer to the pool.
     pub(crate) fn put_output(&mut self, buffer: Vec<u8>) {
         debug_assert!(buffer.is_empty());
         match buffer.capacity() {
@@ -89,7 +89,7 @@ impl Pool {
         }
     }
 
-    /// Frees what was not needed since the last call.
+    /// Frees the buffers that were unused since the last call.
     pub(crate) fn trim(&mut self) {
         self.wake.trim(1);
         self.large.trim(0);

@@ -1,5 +1,5 @@
-//! The replies of one connection in request order: what is ready, and what must come first. Polls later replies in the
-//! connection's task: the first one with the task's own waker, those behind it only when they woke.
+//! One connection's replies, in request order. Deferred replies are polled in the connection's task: the first with the
+//! task's own waker, and the others only after their own wakers fire.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -12,16 +12,16 @@ use crate::later::{self, LaterReply};
 use crate::outgoing::{Outgoing, TooLong};
 use crate::replies::{Content, Pipelining, Reply, ReplyLimits};
 
-/// File ranges in one connection's output from which on its next frames wait.
+/// Number of unsent file ranges at which a connection's next frames wait.
 const MAX_UNSENT_RANGES: usize = 1024;
 
-/// Room for later replies that a connection without any keeps.
+/// Maximum slot capacity kept by a connection with no deferred replies.
 const MAX_IDLE_SLOTS: usize = 8;
 
-/// A later reply, and what is ready behind it.
+/// A deferred reply, and the ready replies queued behind it.
 struct Slot {
     state: SlotState,
-    /// No further frame is served until its reply is made.
+    /// No further frame is served until this reply is built.
     holds: bool,
     after: Outgoing,
 }
@@ -29,15 +29,15 @@ struct Slot {
 enum SlotState {
     /// Not polled yet.
     Fresh(Pin<Box<dyn LaterReply>>),
-    /// Polled with the task's waker, for it was the first.
+    /// Polled with the task's waker, because it was at the front.
     First(Pin<Box<dyn LaterReply>>),
-    /// Polled with a waker of its own, for others were before it.
+    /// Polled with its own waker, because other replies were ahead of it.
     Behind(Pin<Box<dyn LaterReply>>, Arc<SlotWaker>),
     /// Resolved.
     Done(Reply),
 }
 
-/// Remembers which of many later replies woke the task.
+/// Records which deferred reply woke the task.
 struct SlotWaker {
     woken: AtomicBool,
     task: Waker,
@@ -57,26 +57,26 @@ impl Wake for SlotWaker {
 /// How a connection is about to end.
 #[derive(Debug)]
 pub(crate) struct Closing {
-    /// For the log.
+    /// The reason that is logged.
     pub(crate) reason: Cow<'static, str>,
-    /// Without sending what is left.
+    /// Close without sending the remaining replies.
     pub(crate) now: bool,
 }
 
 /// The replies of one connection that are not sent yet.
 pub(crate) struct ReplyQueue {
-    /// What can be sent.
+    /// Output that is ready to send.
     pub(crate) out: Outgoing,
     slots: VecDeque<Slot>,
-    /// Length of all `after` of the slots.
+    /// Total bytes of the replies waiting in slots.
     behind: u64,
-    /// How many of the last slots were never polled.
+    /// Number of trailing slots that have never been polled.
     fresh: usize,
-    /// Slots that hold the connection.
+    /// Number of slots that pause serving.
     held: usize,
-    /// The connection ends after some reply: no further frame is served.
+    /// A queued reply closes the connection, so no further frame is served.
     shut: bool,
-    /// Set when that reply's turn has come.
+    /// Set when that reply reaches the front of the queue.
     closing: Option<Closing>,
 }
 
@@ -93,7 +93,7 @@ impl ReplyQueue {
         }
     }
 
-    /// Lets `write` append where the next ready reply goes.
+    /// Calls `write` with the buffer that the next ready reply belongs in.
     pub(crate) fn append<R>(&mut self, write: impl FnOnce(&mut Outgoing) -> R) -> R {
         let Some(slot) = self.slots.back_mut() else { return write(&mut self.out) };
         let before = slot.after.len();
@@ -102,7 +102,7 @@ impl ReplyQueue {
         result
     }
 
-    /// Takes a later reply.
+    /// Queues a deferred reply.
     pub(crate) fn push(&mut self, reply: Pin<Box<dyn LaterReply>>, pipelining: Pipelining) {
         let holds = pipelining == Pipelining::Hold;
         self.held += usize::from(holds);
@@ -110,17 +110,17 @@ impl ReplyQueue {
         self.slots.push_back(Slot { state: SlotState::Fresh(reply), holds, after: Outgoing::empty() });
     }
 
-    /// Ends the connection after what is there.
+    /// Closes the connection after the queued replies are sent.
     pub(crate) fn close(&mut self, reason: Cow<'static, str>) {
         self.shut = true;
         match self.slots.back_mut() {
-            // Comes behind the last later reply.
+            // Queue the close behind the last deferred reply.
             Some(_) => self.push(later::future(std::future::ready(Reply::close(reason))), Pipelining::Hold),
             None => self.close_as(Closing { reason, now: false }),
         }
     }
 
-    /// Ends the connection without what is there.
+    /// Closes the connection and discards the queued replies.
     pub(crate) fn close_now(&mut self, reason: Cow<'static, str>) {
         self.close_as(Closing { reason, now: true });
     }
@@ -132,7 +132,7 @@ impl ReplyQueue {
         self.closing.get_or_insert(closing);
     }
 
-    /// Whether no further frame is ever served.
+    /// Whether serving has stopped for good.
     pub(crate) fn is_shut(&self) -> bool {
         self.shut
     }
@@ -142,7 +142,7 @@ impl ReplyQueue {
         self.closing.as_ref()
     }
 
-    /// As [`Self::closing`], once.
+    /// Like [`Self::closing`], but takes the value.
     pub(crate) fn take_closing(&mut self) -> Option<Closing> {
         self.closing.take()
     }
@@ -152,7 +152,7 @@ impl ReplyQueue {
         !self.slots.is_empty()
     }
 
-    /// Bytes of memory that the replies take until they are sent.
+    /// Memory held by unsent replies, in bytes.
     pub(crate) fn held(&self) -> u64 {
         let behind = match self.behind {
             0 => 0,
@@ -170,12 +170,12 @@ impl ReplyQueue {
             && self.out.len() + self.behind <= limits.max_unsent_bytes as u64
     }
 
-    /// Polls what woke since the last call, and moves what is in turn to the output.
+    /// Polls the replies that were woken since the last call, and moves finished ones from the front to the output.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
         self.poll_from(0, cx);
     }
 
-    /// As [`Self::poll`], for those only that came since.
+    /// Like [`Self::poll`], but only for replies queued since the last poll.
     pub(crate) fn poll_fresh(&mut self, cx: &mut Context<'_>) {
         if self.fresh > 0 {
             self.poll_from(self.slots.len() - self.fresh, cx);
@@ -187,7 +187,7 @@ impl ReplyQueue {
         for (index, slot) in self.slots.iter_mut().enumerate().skip(from) {
             let Some(reply) = slot.state.poll(index == 0, cx) else { continue };
             self.behind += reply.len();
-            // What is still to be written must not see what later requests do.
+            // A reply that is written later must not see the effects of later requests.
             if !matches!(reply.content, Content::Write(_)) {
                 self.held -= usize::from(std::mem::take(&mut slot.holds));
             }
@@ -228,7 +228,7 @@ impl ReplyQueue {
 }
 
 impl Slot {
-    /// Bytes of memory that it takes.
+    /// Memory held by the slot, in bytes.
     fn held(&self) -> usize {
         let reply = match &self.state {
             SlotState::Done(Reply { content: Content::Frame(frame), .. }) => frame.bytes.capacity(),
@@ -239,14 +239,14 @@ impl Slot {
 }
 
 impl SlotState {
-    /// Puts the reply in the place of its future.
+    /// Replaces the future with its reply.
     fn resolve(&mut self, reply: Reply) {
         if let Self::First(future) | Self::Behind(future, _) = std::mem::replace(self, Self::Done(reply)) {
             future.recycle();
         }
     }
 
-    /// Polls what may have woken; the reply, when it has just come.
+    /// Polls the future if it may have been woken. Returns the reply if it has just completed.
     fn poll(&mut self, first: bool, cx: &mut Context<'_>) -> Option<Reply> {
         if let Self::Fresh(_) = self
             && let Self::Fresh(reply) = std::mem::replace(self, Self::Done(Reply::none()))

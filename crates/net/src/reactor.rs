@@ -1,5 +1,5 @@
-//! One reactor: a thread with a runtime of its own, the connections that live on it, and the sweep that looks after
-//! them once a second. What a connection does in a wake-up is not here.
+//! One reactor: a thread with its own runtime, its connections, and a sweep that checks them at least once a second.
+//! The per-connection logic is in `connection`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,64 +19,64 @@ use crate::pool::{Pool, WAKE_BYTES};
 use crate::server::Listener;
 use crate::{NetConfig, Peer, Service, accept, round};
 
-/// Most threads of one reactor that read what is to be sent from the disk.
+/// Maximum threads per reactor that read file ranges from disk before they are sent.
 const MAX_READERS: usize = 4;
 /// Shortest and longest time between two sweeps.
 const SWEEP_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
-/// What all reactors of a server share.
+/// State shared by all reactors of a server.
 pub(crate) struct Shared {
     pub(crate) config: NetConfig,
     pub(crate) connections: Arc<Connections>,
     pub(crate) memory: Arc<ReceiveMemory>,
 }
 
-/// A connection on its way to its reactor.
+/// An accepted connection being handed to its reactor.
 pub(crate) struct Accepted {
     pub(crate) socket: TcpStream,
     pub(crate) peer: Peer,
     pub(crate) permit: Permit,
 }
 
-/// What the connections of one reactor share.
+/// State shared by the connections of one reactor.
 pub(crate) struct Reactor {
     pub(crate) shared: Arc<Shared>,
     pub(crate) pool: RefCell<Pool>,
-    /// Time of the last sweep, counted from the start; coarse, and free to read.
+    /// Time of the last sweep, since the reactor started. A coarse clock that costs nothing to read.
     now: Cell<Duration>,
     entries: RefCell<HashMap<u64, Rc<Entry>>>,
     stopping: Cell<bool>,
-    /// Told when the last connection goes.
+    /// Notified when the last connection closes.
     empty: Notify,
 }
 
 /// Why the sweep ends a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// No traffic for too long. A reply that is outstanding makes no difference: the peer may be gone, and nothing else
-    /// would tell.
+    /// No traffic for too long. This applies even with a reply outstanding, because nothing else would detect a dead
+    /// peer.
     Idle,
-    /// No progress in its frame, or the slowest of those that take too long, while others need the memory.
+    /// Other connections need memory, and this one's frame has made no progress or is the oldest overdue one.
     Stalled,
 }
 
-/// What the reactor knows of a connection.
+/// The reactor's record of a connection.
 #[derive(Default)]
 pub(crate) struct Entry {
     /// When the connection last had traffic, in the reactor's time.
     last_active: Cell<Duration>,
-    /// Bytes claimed from the receive memory, for what is received and for long replies.
+    /// Bytes claimed from the receive memory, for received data and large replies.
     pub(crate) claim: Cell<u64>,
-    /// When the frame began for which they are claimed, in the reactor's time.
+    /// When the frame that holds the claim started, in the reactor's time.
     frame_began: Cell<Duration>,
-    /// Whether the connection is not read because memory is short: that it does not get on is not its fault.
+    /// Reading is paused by the memory limit, so the lack of progress is not the connection's fault.
     pub(crate) waits_for_memory: Cell<bool>,
     verdict: Cell<Option<Verdict>>,
     waker: RefCell<Option<Waker>>,
 }
 
 impl Entry {
-    /// Notes whom to wake for a verdict.
+    /// Stores the waker to notify of a verdict.
     pub(crate) fn remember(&self, waker: &Waker) {
         let mut known = self.waker.borrow_mut();
         if !known.as_ref().is_some_and(|known| known.will_wake(waker)) {
@@ -104,7 +104,7 @@ impl Reactor {
         entry
     }
 
-    /// Forgets a connection.
+    /// Unregisters a connection.
     pub(crate) fn leave(&self, id: u64) {
         let mut entries = self.entries.borrow_mut();
         entries.remove(&id);
@@ -113,17 +113,17 @@ impl Reactor {
         }
     }
 
-    /// Notes traffic.
+    /// Records traffic on a connection.
     pub(crate) fn touch(&self, entry: &Entry) {
         entry.last_active.set(self.now.get());
     }
 
-    /// Notes that what comes next is another frame.
+    /// Records the start of a new frame.
     pub(crate) fn begin_frame(&self, entry: &Entry) {
         entry.frame_began.set(self.now.get());
     }
 
-    /// Whether nothing more is read.
+    /// Whether the reactor is shutting down and has stopped reading.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.get()
     }
@@ -137,13 +137,13 @@ impl Reactor {
         let for_long = |since: &Cell<Duration>| now.saturating_sub(since.get()) > config.stalled_frame_timeout;
         let holds = |entry: &Rc<Entry>| memory_is_wanted && entry.claim.get() > 0;
         let waits = |entry: &Rc<Entry>| entry.waits_for_memory.get();
-        // Those that wait themselves give up theirs only where others can't: most of the memory is held by such.
+        // Waiting connections are closed only if they hold most of the memory, so that closing others would not help.
         let waiting_give = memory_is_wanted && self.shared.memory.is_held_by_waiting();
-        // Those with a few bytes and no buffer stay while others hold more.
+        // Waiting connections with a few bytes and no buffer are spared while others hold more.
         let most = entries.values().filter(|entry| waits(entry)).map(|entry| entry.claim.get()).max().unwrap_or(0);
         let holds_much = |entry: &Rc<Entry>| entry.claim.get() >= most.min(WAKE_BYTES as u64);
         let may_give = |entry: &Rc<Entry>| holds(entry) && (!waits(entry) || (waiting_give && holds_much(entry)));
-        // A byte now and then is no progress: the one that holds its memory longest gives it up.
+        // Trickling bytes is not progress: the connection that has held its memory longest is closed.
         let slowest = entries.values().filter(|entry| may_give(entry) && for_long(&entry.frame_began));
         let slowest = slowest.min_by_key(|entry| entry.frame_began.get());
         for entry in entries.values() {
@@ -188,7 +188,7 @@ impl Reactor {
     }
 }
 
-/// What a reactor's thread starts with.
+/// The initial state of a reactor thread.
 pub(crate) struct Seed<S> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) service: Arc<S>,
@@ -207,7 +207,7 @@ pub(crate) fn runtime() -> std::io::Result<LocalRuntime> {
     builder.on_thread_unpark(round::begin).build_local(LocalOptions::default())
 }
 
-/// Runs until the server stops; dropping the runtime afterwards ends what is left.
+/// Runs until the server stops. Dropping the runtime afterwards cancels the remaining tasks.
 pub(crate) async fn run<S: Service>(mut seed: Seed<S>) {
     let reactor = Rc::new(Reactor {
         shared: Arc::clone(&seed.shared),

@@ -1,12 +1,12 @@
-//! Received bytes of one connection that are not served yet. An idle connection holds none and no buffer; one that is
-//! in the middle of a short frame holds little more than the bytes it got.
+//! One connection's receive buffer. An idle connection holds no buffer. A connection in the middle of a short frame
+//! holds little more than the bytes received.
 
 use crate::frames::{Head, PREFIX_BYTES};
 use crate::pool::{MAX_KEPT_BYTES, Pool, WAKE_BYTES};
 
-/// So few bytes are kept between wake-ups in a buffer of just their length.
+/// Up to this many leftover bytes are kept between wake-ups in an exactly sized buffer.
 const STASH_BYTES: usize = 16 << 10;
-/// How much longer than what has arrived a buffer may become, when the frame is longer than a wake-up's buffer.
+/// For frames larger than the standard buffer, the maximum ratio of buffer size to bytes received.
 const GROWTH: usize = 4;
 
 /// Received bytes.
@@ -15,8 +15,8 @@ pub(crate) struct Received {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
-    /// Length with prefix of the last frame longer than a wake-up's buffer, while such frames keep coming: the peer
-    /// has shown that it fills buffers of this length.
+    /// Size, with prefix, of the last frame larger than the standard buffer, as long as such frames keep arriving. The
+    /// peer has shown that it fills buffers of this size.
     usual: usize,
 }
 
@@ -26,7 +26,7 @@ impl Received {
         self.end - self.start
     }
 
-    /// What they begin with.
+    /// The state of the first frame.
     pub(crate) fn head(&self, max_frame_bytes: usize) -> Head {
         Head::of(&self.buffer[self.start..self.end], max_frame_bytes)
     }
@@ -36,7 +36,7 @@ impl Received {
         &mut self.buffer[self.start..self.end]
     }
 
-    /// The first `bytes` bytes are served; they held `frames` frames.
+    /// Consumes the first `bytes` bytes, which held `frames` frames.
     pub(crate) fn served(&mut self, bytes: usize, frames: usize) {
         debug_assert!(bytes <= self.len());
         self.start += bytes;
@@ -52,14 +52,14 @@ impl Received {
         (self.start, self.end) = (0, 0);
     }
 
-    /// Room to read into, at least one byte.
+    /// Free space to read into, at least one byte.
     pub(crate) fn room(&mut self, pool: &mut Pool, max_frame_bytes: usize) -> &mut [u8] {
         let len = self.len();
         let need = match self.head(max_frame_bytes) {
             Head::Partial(frame) | Head::Complete(frame) => frame + PREFIX_BYTES,
             Head::Unknown | Head::Hostile(_) => PREFIX_BYTES,
         };
-        // A buffer never gets much longer than what has arrived, whatever the prefix says.
+        // The buffer never grows far beyond the bytes received, whatever length the prefix claims.
         let allowed = len.saturating_mul(GROWTH).max(self.usual).max(WAKE_BYTES);
         let wanted = need.max(self.usual).clamp(WAKE_BYTES, allowed).max(len + 1);
         if self.buffer.len() < wanted {
@@ -74,13 +74,13 @@ impl Received {
         &mut self.buffer[self.end..]
     }
 
-    /// `count` bytes were read into the room.
+    /// Records that `count` bytes were read into the free space.
     pub(crate) fn filled(&mut self, count: usize) {
         self.end += count;
         debug_assert!(self.end <= self.buffer.len());
     }
 
-    /// The wake-up ends: gives back what is not needed until the next one.
+    /// Ends the wake-up, and returns the buffer to the pool if little or nothing is left in it.
     pub(crate) fn settle(&mut self, pool: &mut Pool) {
         if self.buffer.len() < WAKE_BYTES && self.len() > 0 {
             return;
@@ -97,7 +97,7 @@ impl Received {
         self.buffer.len() as u64
     }
 
-    /// Whether the frame that has begun fits into the memory held for it.
+    /// Whether the partial frame fits in the current buffer.
     pub(crate) fn fits(&self, max_frame_bytes: usize) -> bool {
         match self.head(max_frame_bytes) {
             Head::Partial(frame) => frame + PREFIX_BYTES <= self.buffer.len(),

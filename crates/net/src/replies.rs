@@ -1,5 +1,4 @@
-//! What a service answers with: replies that are ready, and replies that come later. Their order and their polling are
-//! the queue's business.
+//! A service's replies, immediate or deferred. The queue orders and polls them.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,10 +11,10 @@ use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::ReplyQueue;
 
-/// Whether frames behind a later reply are served before it is there. Replies leave in order either way.
+/// Whether later frames are served while a deferred reply is pending. Replies are sent in order either way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pipelining {
-    /// No further frame of the connection is served until the reply is there.
+    /// No further frame of the connection is served until the reply is ready.
     Hold,
     /// Further frames are served; their replies wait behind this one.
     Continue,
@@ -27,30 +26,31 @@ pub(crate) enum Content {
     Write(Box<dyn WriteReply>),
 }
 
-/// The outcome of a later reply.
+/// The outcome of a deferred reply.
 pub struct Reply {
     pub(crate) content: Content,
     pub(crate) close: Option<Cow<'static, str>>,
 }
 
 impl Reply {
-    /// A frame; `frame` was made by [`Outgoing::new`] and holds one reply without its length prefix.
+    /// A complete frame. `frame` must come from [`Outgoing::new`], with one reply appended and no length prefix
+    /// written.
     pub fn frame(frame: Outgoing) -> Self {
         Self { content: Content::Frame(frame), close: None }
     }
 
-    /// A frame that is written straight into the connection's buffer, when its turn has come. After an error there is no
-    /// frame, and the connection is closed for that reason.
+    /// A frame that is written directly into the connection's buffer when it reaches the front of the queue. If `write`
+    /// fails, no frame is sent and the connection is closed with that reason.
     pub fn write(write: impl FnOnce(&mut Outgoing) -> Result<(), String> + 'static) -> Self {
         Self { content: Content::Write(later::writer(write)), close: None }
     }
 
-    /// The request has no answer, as a Produce with acks=0.
+    /// No response, as for a Produce with acks=0.
     pub fn none() -> Self {
         Self { content: Content::Nothing, close: None }
     }
 
-    /// Closes the connection after everything before is sent; what comes after is dropped.
+    /// Closes the connection after all earlier replies are sent. Later replies are dropped.
     pub fn close(reason: impl Into<Cow<'static, str>>) -> Self {
         Self::none().then_close(reason)
     }
@@ -63,7 +63,7 @@ impl Reply {
 }
 
 impl Reply {
-    /// Bytes it keeps until its turn, those in files included.
+    /// Bytes held while the reply is queued, including those in file ranges.
     pub(crate) fn len(&self) -> u64 {
         match &self.content {
             Content::Frame(frame) => frame.len(),
@@ -83,7 +83,7 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// Takes the replies to the frames of one call of [`Service::serve`](crate::Service::serve), in the frames' order.
+/// Collects the replies to the frames of one [`Service::serve`](crate::Service::serve) call, in frame order.
 pub struct Replies<'a> {
     queue: &'a mut ReplyQueue,
     gate: &'a Gate,
@@ -92,7 +92,7 @@ pub struct Replies<'a> {
     given: usize,
 }
 
-/// From where on a connection's replies forbid further frames.
+/// Limits on a connection's queued replies, at which serving pauses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReplyLimits {
     pub(crate) max_in_flight: usize,
@@ -109,13 +109,13 @@ impl<'a> Replies<'a> {
         Self { queue, gate, memory, limits, given: 0 }
     }
 
-    /// Counts `bytes` among the memory of received bytes: whoever copies a frame to answer it later keeps this with the
-    /// copy. While memory is short, connections that need more are not read.
+    /// Counts `bytes` against the receive memory limit. A handler that copies a frame to reply later keeps the claim
+    /// with the copy. At the limit, connections that need more memory are not read.
     pub fn claim(&self, bytes: usize) -> Claim {
         Claim::new(self.memory, bytes as u64)
     }
 
-    /// A reply that is ready: `write` appends it to the connection's buffer, without a length prefix.
+    /// An immediate reply. `write` appends it to the connection's buffer, without a length prefix.
     pub fn ready<R>(&mut self, write: impl FnOnce(&mut Outgoing) -> R) -> R {
         let (result, sealed) = self.queue.append(|out| {
             let mark = out.begin();
@@ -126,7 +126,7 @@ impl<'a> Replies<'a> {
         result
     }
 
-    /// A reply is ready; one that is too long ends the connection.
+    /// Completes an immediate reply. One that is too long closes the connection.
     fn sealed(&mut self, sealed: Result<(), TooLong>) {
         if sealed.is_err() {
             self.queue.close(Cow::Borrowed(TooLong::REASON));
@@ -134,7 +134,7 @@ impl<'a> Replies<'a> {
         self.given();
     }
 
-    /// As [`Self::ready`]; after an error there is no reply, and the frame still waits for one.
+    /// Like [`Self::ready`]. After an error nothing is queued, and the frame still needs a reply.
     ///
     /// # Errors
     /// Those of `write`.
@@ -154,26 +154,26 @@ impl<'a> Replies<'a> {
         result
     }
 
-    /// A reply that is there when `reply` resolves. It is polled by the connection's task, first right after this
-    /// call of the service; replies to later frames wait behind it. It is dropped when the connection ends.
+    /// A deferred reply. The connection's task polls `reply`, starting right after this call of the service. Replies to
+    /// later frames wait behind it. It is dropped if the connection closes.
     pub fn later(&mut self, reply: impl Future<Output = Reply> + 'static, pipelining: Pipelining) {
         self.queue.push(later::future(reply), pipelining);
         self.given();
     }
 
-    /// The frame has no reply, as a Produce with acks=0.
+    /// Sends no reply for the frame, as for a Produce with acks=0.
     pub fn none(&mut self) {
         self.given();
     }
 
-    /// Serves no further frame, and closes the connection after the replies so far are sent. Counts as the reply to
-    /// one frame, or comes after the reply to the last one. The reason goes to the log.
+    /// Stops serving frames, and closes the connection after the queued replies are sent. It may replace the reply to a
+    /// frame, or follow the reply to the last one. The reason is logged.
     pub fn close(&mut self, reason: impl Into<Cow<'static, str>>) {
         self.queue.close(reason.into());
         self.given();
     }
 
-    /// Closes the connection at once; the replies so far may be lost.
+    /// Closes the connection immediately. Queued replies may be lost.
     pub fn close_now(&mut self, reason: impl Into<Cow<'static, str>>) {
         self.queue.close_now(reason.into());
         self.given();

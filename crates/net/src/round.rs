@@ -1,32 +1,32 @@
-//! The order of work in a reactor's round, which lasts until it has nothing left to do.
+//! Scheduling within a reactor's round, which lasts until the reactor goes idle.
 //!
-//! Sends that follow one another are cheaper than sends with other work between them: the receiver, or the device, is woken once. So a
-//! connection that has answered brief requests sends behind the others that are ready, and one that is known for long turns lets
-//! those send first. The first of a round waits for nobody.
+//! Back-to-back sends are cheaper than sends with other work between them, because the receiver or device is woken
+//! once. So a connection that has served brief requests delays its send until the other ready connections have run. A
+//! connection whose last turn was long lets those sends go first. The first connection of a round never waits.
 
 use std::cell::Cell;
 
-/// Most bytes of a brief turn's requests, and of its replies.
+/// Maximum bytes of requests, and of replies, in a brief turn.
 pub(crate) const BRIEF_BYTES: usize = 4 << 10;
-/// Most connections of a reactor that have put off their sending.
+/// Maximum connections per reactor with a delayed send.
 pub(crate) const MAX_PUT_OFF: usize = 256;
 
 thread_local! {
-    /// Whether a connection has had a read in this round.
+    /// Whether any connection has read in this round.
     static UNDER_WAY: Cell<bool> = const { Cell::new(false) };
-    /// Connections that have put off their sending.
+    /// Number of connections with a delayed send.
     static PUT_OFF: Cell<usize> = const { Cell::new(0) };
 }
 
-/// This thread's reactor was idle.
+/// Starts a new round after this thread's reactor was idle.
 pub(crate) fn begin() {
     UNDER_WAY.set(false);
 }
 
-/// What a connection has made of what it read.
+/// How a connection served the bytes that it read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Served {
-    /// Few bytes, and all of them have short replies or none.
+    /// The requests were small, and all have short replies or none.
     Briefly {
         /// There is something to send.
         has_replies: bool,
@@ -35,21 +35,21 @@ pub(crate) enum Served {
     AtLength,
 }
 
-/// Where a connection stands in the round. It goes behind the others by waking itself.
+/// A connection's scheduling state in the round. It moves behind the others by waking itself.
 #[derive(Debug, Default)]
 pub(crate) enum Place {
-    /// What it read last was not served briefly.
+    /// Its last read was not served briefly.
     #[default]
     Long,
-    /// As `Long`, and it has let others go first.
+    /// Like `Long`, and it has already yielded once.
     SteppedBack,
-    /// What it read last was served briefly.
+    /// Its last read was served briefly.
     Brief,
-    /// As `Brief`, and its replies wait for its next turn.
+    /// Like `Brief`, and its replies wait for its next turn.
     PutOff { _counted: Counted },
 }
 
-/// One of [`PUT_OFF`], until it is dropped.
+/// Counts one connection in [`PUT_OFF`] until dropped.
 #[derive(Debug)]
 pub(crate) struct Counted(());
 
@@ -70,7 +70,8 @@ impl Drop for Counted {
 }
 
 impl Place {
-    /// A turn begins: whether it is to wait behind the others, which it does once.
+    /// Called at the start of a turn. Returns whether to yield to the others first, which happens at most once per
+    /// turn.
     pub(crate) fn steps_back(&mut self) -> bool {
         match self {
             Self::Long if PUT_OFF.get() > 0 => *self = Self::SteppedBack,
@@ -81,7 +82,7 @@ impl Place {
         matches!(self, Self::SteppedBack)
     }
 
-    /// What was read is served: whether the replies are to be sent behind the others' turns.
+    /// Called after serving a read. Returns whether to delay the send until the other connections have run.
     pub(crate) fn puts_off(&mut self, served: Served) -> bool {
         let is_first = !UNDER_WAY.replace(true);
         *self = match served {

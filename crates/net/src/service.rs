@@ -1,4 +1,4 @@
-//! The contract between this crate and the broker: who connects, and what turns frames into replies.
+//! The interface between this crate and the broker: peers, and the service that turns frames into replies.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use crate::{Frames, Replies};
 /// The two ends of a connection.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// Number of this connection; never used again while the process runs.
+    /// Connection id, unique for the life of the process.
     pub id: u64,
     /// Name of the listener that accepted it.
     pub listener: Arc<str>,
-    /// The address it came to.
+    /// The local address.
     pub local: SocketAddr,
-    /// The address it came from; IPv4 even when it was accepted by an IPv6 socket.
+    /// The remote address. An IPv4 peer has an IPv4 address even on an IPv6 socket.
     pub remote: SocketAddr,
-    /// Index of the reactor that it lives on, below the number of reactors.
+    /// Index of the connection's reactor, less than the number of reactors.
     pub reactor: usize,
 }
 
@@ -29,14 +29,13 @@ pub trait Service: Send + Sync + 'static {
     /// A connection was accepted.
     fn connect(&self, peer: &Peer) -> Self::Session;
 
-    /// Takes one or more of the complete frames that one wake-up brought, and gives each frame taken exactly one
-    /// reply, in the order of the frames: ready, later, or none. It is called again while frames are left. It must
-    /// not block.
+    /// Takes one or more of the complete frames from a wake-up, and gives each exactly one reply, in frame order:
+    /// immediate, deferred or none. It is called again while frames remain. It must not block.
     fn serve(&self, session: &mut Self::Session, frames: &mut Frames<'_>, replies: &mut Replies<'_>);
 
     /// The connection has ended; outstanding replies were dropped.
     fn disconnect(&self, session: Self::Session);
 
-    /// A reactor no longer accepts connections, or no longer looks after idle ones, as after a panic.
+    /// A reactor has stopped accepting connections or sweeping idle ones, for example after a panic.
     fn reactor_failed(&self) {}
 }

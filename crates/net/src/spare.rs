@@ -1,13 +1,13 @@
-//! What a thread keeps of a request that is over, so that the next one need not allocate it. Spares are found by their type,
-//! which may be one without a name, as a future's. They are the thread's: a silent connection has none.
-//! (Lists that borrow from a request are not `'static`; they have `milena_protocol`'s `reuse`.)
+//! A per-thread cache of allocations from finished requests, for reuse by later ones. Spares are looked up by type,
+//! which may be unnameable, like a future's. They belong to the thread, so an idle connection holds none. Lists that
+//! borrow from a request are not `'static`, and use `milena_protocol`'s `reuse` instead.
 
 use std::any::Any;
 use std::cell::RefCell;
 
-/// Most bytes of one spare.
+/// Maximum size of one spare, in bytes.
 const MAX_SPARE_BYTES: usize = 128 << 10;
-/// Most bytes of a thread's spares of one type.
+/// Maximum total size of a thread's spares of one type, in bytes.
 const MAX_SHELF_BYTES: usize = 1 << 20;
 
 thread_local! {
@@ -16,12 +16,12 @@ thread_local! {
 }
 
 struct Shelf<T> {
-    /// Each with its bytes.
+    /// Each spare with its size in bytes.
     spares: Vec<(T, usize)>,
     bytes: usize,
 }
 
-/// The `T` that this thread kept last, if it has one.
+/// Takes this thread's most recently kept `T`, if any.
 pub fn take<T: 'static>() -> Option<T> {
     with_shelf(|shelf| {
         let (spare, bytes) = shelf.spares.pop()?;
@@ -30,8 +30,8 @@ pub fn take<T: 'static>() -> Option<T> {
     })
 }
 
-/// Keeps `spare`, which has `bytes` on the heap, unless that is too much. Empty it first: what it refers to may live as long as
-/// the thread. Its `Drop` must not come back here.
+/// Caches `spare`, which has `bytes` on the heap, unless that exceeds a limit. Empty it first, because anything it
+/// references may live as long as the thread. Its `Drop` must not call into this module.
 pub fn keep<T: 'static>(spare: T, bytes: usize) {
     let bytes = bytes + size_of::<(T, usize)>();
     with_shelf(|shelf| {

@@ -1,4 +1,4 @@
-//! The socket of one connection: the only place that knows how bytes and file ranges get in and out.
+//! One connection's socket. All reading and sending of bytes and file ranges happens here.
 
 use std::io;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Bytes of a file handed to the kernel at once, so that a fast reader of a large range leaves others their turn. Each call ends
-/// with a short packet, so this is no less than the default `max.partition.fetch.bytes`.
+/// Maximum bytes per `sendfile` call, so that a fast reader of a large range does not starve other connections. Each
+/// call ends with a short packet, so this is at least the default `max.partition.fetch.bytes`.
 const MAX_SENDFILE_BYTES: u64 = 1 << 20;
 /// Bytes of a file that are read at once where `sendfile` does not work.
 pub(crate) const COPY_BYTES: usize = 64 << 10;
-/// Unread bytes that are thrown away at the end of a connection.
+/// Maximum unread bytes discarded when a connection closes.
 const MAX_DRAINED_BYTES: usize = 1 << 20;
 
 /// Whether `sendfile` failed because the file system, the kernel or a sandbox does not offer it.
@@ -28,29 +28,29 @@ pub(crate) fn lacks_sendfile(error: &io::Error) -> bool {
 pub(crate) struct Stream(TcpStream);
 
 impl Stream {
-    /// Takes over an accepted, non-blocking socket; only inside a runtime.
+    /// Wraps an accepted, non-blocking socket. Must be called inside a runtime.
     pub(crate) fn new(socket: std::net::TcpStream) -> io::Result<Self> {
         TcpStream::from_std(socket).map(Self)
     }
 
-    /// Waits for something to read, without a buffer.
+    /// Waits until the socket is readable, without holding a buffer.
     pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.poll_read_ready(cx)
     }
 
-    /// Reads once; 0 is the peer's end. When less than `buffer` came, the next wait costs no system call.
+    /// Reads once, and returns 0 at EOF. After a short read, the next wait needs no system call.
     pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let (room, mut short) = (buffer.len(), None);
         let read = self.0.try_io(Interest::READABLE, || {
             let (count, _) = rustix::net::recv(&self.0, buffer, RecvFlags::empty())?;
             short = (1..room).contains(&count).then_some(count);
-            // This is how the runtime is told that nothing more is there.
+            // `WouldBlock` makes the runtime clear the socket's readiness.
             if short.is_some() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(count) }
         });
         short.map_or(read, Ok)
     }
 
-    /// Waits for room to send.
+    /// Waits until the socket is writable.
     pub(crate) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.poll_write_ready(cx)
     }
@@ -62,7 +62,7 @@ impl Stream {
         self.0.try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.0, bytes, flags)?))
     }
 
-    /// Sends a range of a file; less than asked for when the socket is full or the range is long.
+    /// Sends a range of a file. Sends less than requested if the socket fills up or the range is long.
     pub(crate) fn try_send_file(&self, file: &Arc<dyn File>, position: u64, len: u64) -> io::Result<usize> {
         let (file, len) = (file.os_file()?, len.min(MAX_SENDFILE_BYTES) as usize);
         let sendfile = || Ok(rustix::fs::sendfile(&self.0, &*file, Some(&mut { position }), len)?);
@@ -76,7 +76,7 @@ impl Stream {
         Ok(sent)
     }
 
-    /// Reads and sends the beginning of a range. What the socket does not take is read again by the next call.
+    /// Reads and sends the start of a range. Bytes that the socket does not accept are read again by the next call.
     #[cold]
     fn try_copy_file(&self, file: &dyn File, position: u64, len: usize) -> io::Result<usize> {
         let mut buffer = vec![0; len.min(COPY_BYTES)];
@@ -84,8 +84,8 @@ impl Stream {
         self.try_send(&buffer[..read], false)
     }
 
-    /// Ends the connection in good order. What was received and not read goes first: with it, the kernel would reset
-    /// the connection, and the peer might lose the last reply.
+    /// Prepares a graceful close by draining unread input. Otherwise the kernel would reset the connection, and the
+    /// peer might lose the last reply.
     pub(crate) fn end(&self) {
         let mut scratch = [0; 4096];
         let mut drained = 0;

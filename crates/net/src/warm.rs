@@ -1,5 +1,5 @@
-//! Bringing ranges of files into the page cache before they are sent, so that no reactor waits for the disk: a thread
-//! reads what is not there, and the connection goes on when it is.
+//! Loads file ranges into the page cache before they are sent, so that a reactor does not block on the disk. A thread
+//! reads the missing pages, and the connection then resumes.
 
 use std::io::{self, IoSliceMut};
 use std::pin::Pin;
@@ -12,31 +12,31 @@ use tokio::task::JoinHandle;
 
 use crate::stream::{COPY_BYTES, lacks_sendfile};
 
-/// Bytes that are looked for at once.
+/// Bytes probed at a time.
 const PROBED: u64 = 1 << 20;
-/// Distance between the bytes that are looked at: the pages of a log come and go in their order, so in long runs. A shorter run
-/// that is missing can be overlooked; then the reactor waits for one read.
+/// Distance between probed bytes. A log's pages are cached and evicted in order, so they form long runs. A shorter
+/// missing run can go undetected, and then the reactor blocks for one read.
 const GAP: u64 = 512 << 10;
-/// Bytes that a thread brings in before sending goes on.
+/// Bytes that a thread loads before sending resumes.
 const AHEAD: u64 = 4 << 20;
 
-/// What is known of the file range that a connection is about to send.
+/// The page cache state of the file range that a connection is about to send.
 #[derive(Debug, Default)]
 pub(crate) struct Warmth {
-    /// Bytes from the place on where sending goes on that are in the page cache.
+    /// Bytes known to be cached, starting at the send position.
     warm: u64,
-    /// A thread that makes so many bytes warm.
+    /// The background read in progress, and its length.
     reading: Option<(JoinHandle<io::Result<()>>, u64)>,
 }
 
 impl Warmth {
-    /// How many of the next bytes can be sent without waiting for the disk, at least one; pending while a thread reads
-    /// them. A read that fails is no news: sending finds out what is wrong with the file.
+    /// How many of the next bytes can be sent without blocking on the disk, at least one. Pending while a thread reads
+    /// them. Read errors are ignored, because the send will hit them too.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, file: &Arc<dyn File>, position: u64, len: u64) -> Poll<u64> {
         self.poll_with(cx, file, position, len, |at| is_cached(&**file, at))
     }
 
-    /// As [`poll`](Self::poll); `is_cached` says whether the byte at a position is in the page cache.
+    /// Like [`poll`](Self::poll). `is_cached` returns whether the byte at a position is in the page cache.
     fn poll_with(
         &mut self,
         cx: &mut Context<'_>,
@@ -55,7 +55,7 @@ impl Warmth {
             }
         }
         if let Some((thread, ahead)) = &mut self.reading {
-            // A panic of the thread is no news either.
+            // A panic in the thread is ignored too.
             let _ = ready!(Pin::new(thread).poll(cx));
             self.warm = *ahead;
             self.reading = None;
@@ -63,26 +63,28 @@ impl Warmth {
         Poll::Ready(self.warm)
     }
 
-    /// So many bytes were sent.
+    /// Records that `count` bytes were sent.
     pub(crate) fn sent(&mut self, count: u64) {
         self.warm = self.warm.saturating_sub(count);
     }
 }
 
-/// Whether reading this byte would not wait for the disk. False on a file system that cannot tell.
+/// Whether this byte can be read without blocking on the disk. False if the file system cannot report that.
 fn is_cached(file: &dyn File, position: u64) -> bool {
     let read = |file| preadv2(file, &mut [IoSliceMut::new(&mut [0])], position, ReadWriteFlags::NOWAIT).is_ok();
     file.os_file().is_ok_and(read)
 }
 
-/// The bytes that are looked at: the last of each gap, for the start mostly shares a page with what was just read or sent. They go
-/// upwards, since Linux fetches a page that is looked for: one that lies alone ahead of the rest makes it read ahead in small pages.
+/// The positions to probe: the last byte of each gap, because the first usually shares a page with data that was just
+/// read or sent. They ascend, because Linux loads a probed page, and an isolated page ahead of the rest makes it read
+/// ahead in small pages.
 fn probes(position: u64, len: u64) -> impl Iterator<Item = u64> {
     (1..=len.div_ceil(GAP)).map(move |gaps| position + len.min(gaps * GAP) - 1)
 }
 
-/// Brings a range into the page cache by sending it nowhere. That copies nothing, and is an ordinary read to Linux: it reads ahead, into
-/// large pages, which are cheaper to make and to send than those of `POSIX_FADV_WILLNEED`.
+/// Loads a range into the page cache by sending it to `/dev/null`. That copies nothing, and Linux treats it as an
+/// ordinary read: it reads ahead into large pages, which are cheaper to allocate and send than those of
+/// `POSIX_FADV_WILLNEED`.
 fn read(file: &dyn File, mut position: u64, len: u64) -> io::Result<()> {
     let (file, nowhere) = (file.os_file()?, std::fs::File::options().write(true).open("/dev/null")?);
     let end = position + len;
@@ -96,13 +98,13 @@ fn read(file: &dyn File, mut position: u64, len: u64) -> io::Result<()> {
             break;
         }
         position += read as u64;
-        // A reactor on the same processor does not wait for the whole range.
+        // Yield, so that a reactor on the same CPU does not wait for the whole range.
         std::thread::yield_now();
     }
     Ok(())
 }
 
-/// The tests supply the answers of the page cache: what the kernel keeps there is its own choice.
+/// The tests stub the page cache probe, because they can't control what the kernel caches.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -115,7 +117,8 @@ mod tests {
         Arc::new(file)
     }
 
-    /// The first answer for a range: [`PROBED`] bytes if it counts as cached, else all that a thread has read.
+    /// The state after the first poll of a range: [`PROBED`] bytes if it counts as cached, otherwise all that a thread
+    /// has read.
     fn first_answer(position: u64, is_cached: impl Fn(u64) -> bool) -> Warmth {
         let (file, mut warmth) = (file(LEN), Warmth::default());
         let warm = std::future::poll_fn(|cx| warmth.poll_with(cx, &file, position, LEN - position, &is_cached));

@@ -124,7 +124,7 @@ fn a_file_that_has_become_shorter_ends_the_connection() {
         let mut client = running.connect();
         client.send(&[command]);
         let mut rest = Vec::new();
-        // What was there has come, then the end; never bytes that were not in the file.
+        // The bytes that exist arrive, then EOF. Bytes that were not in the file are never sent.
         let _ = client.0.read_to_end(&mut rest);
         assert!(rest.len() < 100_000);
         running.lab.wait_for(&Event::Disconnected, at + 1);
@@ -142,7 +142,7 @@ fn who_does_not_read_is_not_served() {
     client.send_raw(&framed(b"b\x01").repeat(count));
     let mut reply = vec![0; REPLY];
     for received in 0..count {
-        // Whenever this looks, the server has at most one reply more than its limit and the kernel's buffers hold.
+        // At any time, the server is at most one reply ahead of its limit plus the kernel's buffers.
         let served = running.lab.served();
         let room = BUFFERS.max(client_buffer_bytes(&client)) + (1 << 20) + REPLY;
         assert!(served * REPLY <= received * REPLY + room, "{served} replies were made, {received} received");
@@ -151,7 +151,7 @@ fn who_does_not_read_is_not_served() {
     assert_eq!(running.lab.served(), count);
 }
 
-/// What the kernel takes for a receiver at most.
+/// The kernel's maximum receive buffer size.
 fn client_buffer_bytes(_client: &Client) -> usize {
     let limits = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_rmem").unwrap();
     limits.split_whitespace().next_back().unwrap().parse().unwrap()

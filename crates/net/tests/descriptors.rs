@@ -1,4 +1,4 @@
-//! Running out of file descriptors. Alone in its process, whose limit it lowers.
+//! Running out of file descriptors. This test has its own process, because it lowers the limit.
 
 mod common;
 
@@ -13,12 +13,12 @@ fn without_descriptors_the_connections_that_are_there_go_on_and_others_wait() {
     let running = Running::start(config());
     let mut first = running.connect();
     first.echo(b"r0");
-    // A client that has its descriptor, while the server will find none.
+    // This client connects before the descriptors run out.
     let mut second = Client::connect(running.address());
     second.echo(b"r0");
     let old = getrlimit(Resource::Nofile);
     let lowest_free = File::open("/dev/null").unwrap().as_raw_fd() as u64;
-    // The client's own end takes the last one.
+    // The client's socket takes the last descriptor.
     setrlimit(Resource::Nofile, Rlimit { current: Some(lowest_free + 1), ..old }).unwrap();
     let mut third = Client::connect(running.address());
     third.send(&[b"r1"]);

@@ -1,4 +1,4 @@
-//! Limits that connections share: their number, their number from one address, memory, and time without traffic.
+//! Limits shared by connections: total count, count per address, memory and idle time.
 
 mod common;
 
@@ -134,7 +134,7 @@ fn while_memory_is_short_frames_that_fit_go_on_and_others_wait() {
     let frame = framed(&[1; 200_000]);
     holder.send_raw(&[&framed(b"r1"), &frame[..150_000]].concat());
     assert_eq!(holder.receive(), b"r1");
-    // The rest is read even though the memory is short, which lets the others go on.
+    // The rest of the frame is read despite the memory limit, which unblocks the other clients.
     let mut others: Vec<Client> = (0..4).map(|_| running.connect()).collect();
     others.iter_mut().for_each(|other| other.send(&[b"r2"]));
     holder.send_raw(&frame[150_000..]);
@@ -169,7 +169,7 @@ fn while_memory_is_short_a_frame_of_which_a_byte_comes_now_and_then_is_given_up(
     let mut holder = running.connect();
     holder.send_raw(&[&framed(b"r1"), &framed(&[1; 200_000])[..150_000]].concat());
     assert_eq!(holder.receive(), b"r1");
-    // So slowly that the frame never ends, so often that the connection is never quiet.
+    // Slow enough that the frame never completes, but often enough that the connection is never idle.
     let trickle = std::thread::spawn(move || {
         while holder.try_send_raw(&[1]) {
             std::thread::sleep(Duration::from_millis(10));
@@ -188,10 +188,10 @@ fn while_memory_is_short_a_long_reply_that_nobody_reads_is_given_up() {
     });
     let mut holders = [running.connect(), running.connect()];
     holders[0].send(&[b"b\x40"]);
-    // The same as a reply for which another one waits.
+    // The same reply, queued behind a deferred one.
     holders[1].send(&[b"l1", b"b\x40"]);
     running.lab.wait_for(&Event::Served(b"b\x40".to_vec()), 2);
-    // Others that need memory wait until it is there.
+    // Other clients that need memory wait until it is freed.
     let (mut other, started) = (running.connect(), Instant::now());
     while running.server.connections() > 1 {
         assert!(started.elapsed() < PATIENCE, "replies are kept for those who do not read them");
@@ -230,12 +230,12 @@ fn of_connections_that_all_wait_for_memory_those_that_hold_next_to_nothing_stay(
         other.send_raw(&[&short, &short[..3]].concat());
         assert_eq!(other.receive(), b"r1");
     }
-    // The reactor hears of the rest of their frames when memory is short, and before it sweeps again.
+    // The reactor sees the rest of their frames after memory runs short and before its next sweep.
     let mut holder = running.connect();
     holder.send_raw(&[&framed(b"B0"), &long[..20_000]].concat());
     running.lab.wait_for(&Event::Served(b"B0".to_vec()), 1);
     others.iter_mut().for_each(|other| other.send_raw(&short[3..]));
-    // It learns that it has to wait when more of its frame comes.
+    // The holder starts waiting for memory when more of its frame arrives.
     holder.send_raw(&long[20_000..20_001]);
     running.lab.open(b'0');
     assert_eq!(holder.receive(), b"B0");

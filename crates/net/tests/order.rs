@@ -1,4 +1,4 @@
-//! The order of replies, whether ready or later, and the ways in which a service ends a connection.
+//! The order of immediate and deferred replies, and the ways in which a service closes a connection.
 
 mod common;
 
@@ -185,7 +185,7 @@ fn a_reply_that_is_written_in_its_turn_holds_until_then_and_leaves_nothing_when_
     running.lab.open(b'2');
     client.send(&[b"l1", b"w2 holds", b"w3 fails"]);
     running.lab.wait_for(&served(b"w2 holds"), 1);
-    // The only reactor has ended that turn when it answers another connection.
+    // Once the only reactor replies on another connection, it has finished that turn.
     running.connect().echo(b"r0");
     assert!(!running.lab.events().contains(&served(b"w3 fails")));
     running.lab.open(b'1');
@@ -194,7 +194,7 @@ fn a_reply_that_is_written_in_its_turn_holds_until_then_and_leaves_nothing_when_
     client.assert_gone();
 }
 
-/// Has the only reactor find all that `send` sends in one round.
+/// Blocks the only reactor while `send` runs, so that it handles all of that data in one round.
 fn in_one_round(running: &Running, send: impl FnOnce()) {
     let mut busy = running.connect();
     busy.send(&[b"B0"]);
@@ -216,7 +216,7 @@ fn a_brief_reply_does_not_wait_for_a_connection_that_is_known_for_long_turns() {
         long.send(&[b"B1"]);
     });
     running.lab.wait_for(&served(b"B1"), 1);
-    // The kernel does not promise the order in which it tells of them.
+    // The kernel does not guarantee the order of readiness events.
     if !running.lab.events().contains(&served(b"r2")) {
         running.lab.open(b'1');
     }

@@ -20,7 +20,7 @@ fn requests_in_flight_finish_and_idle_connections_end_at_once() {
     let (address, lab) = (running.address(), Arc::clone(&running.lab));
     let stopping = std::thread::spawn(move || running.server.stop(PATIENCE));
     idle.assert_finished();
-    // Accepted by nobody, or refused.
+    // The connection is either never accepted or refused.
     if let Ok(mut late) = TcpStream::connect(address) {
         late.set_read_timeout(Some(PATIENCE)).unwrap();
         assert!(!matches!(late.read(&mut [0]), Ok(1..)));

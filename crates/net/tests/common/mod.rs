@@ -1,5 +1,5 @@
-//! A service that does what each frame says, and a blocking client. The first byte of a frame is the command, the second
-//! its argument; replies repeat the frame unless a command says otherwise.
+//! A service controlled by its frames, and a blocking client. A frame's first byte is the command and its second the
+//! argument. Replies echo the frame unless the command specifies otherwise.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
 
 use std::collections::HashMap;
@@ -14,22 +14,22 @@ use milena_net::{
 };
 use tokio::sync::Semaphore;
 
-/// Longest wait for something that must come; reached only when a test fails.
+/// Timeout for expected events. Only a failing test reaches it.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What has happened in the service, in order.
+/// An event recorded by the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     Connected,
     /// A call of `serve` began.
     Called,
     Served(Vec<u8>),
-    /// A request that counted its bytes is done.
+    /// A request has released its memory claim.
     Released,
     Disconnected,
 }
 
-/// The service, and its remote control.
+/// The test service and its controls.
 #[derive(Default)]
 pub struct Lab {
     events: Arc<Mutex<Vec<Event>>>,
@@ -54,7 +54,7 @@ impl Lab {
         self.events.lock().unwrap().clone()
     }
 
-    /// Who has connected, in order.
+    /// The peers that have connected, in order.
     pub fn peers(&self) -> Vec<Peer> {
         self.peers.lock().unwrap().clone()
     }
@@ -78,7 +78,7 @@ impl Lab {
         Arc::clone(gates.entry(number).or_insert_with(|| Arc::new(Semaphore::new(0))))
     }
 
-    /// Lets one reply that waits at a gate through, or the next one that comes.
+    /// Releases one reply that waits at a gate, or the next one to arrive.
     pub fn open(&self, number: u8) {
         self.gate(number).add_permits(1);
     }
@@ -116,7 +116,7 @@ impl Lab {
         replies.ready(|out| out.bytes.extend_from_slice(frame));
     }
 
-    /// Answers later, and counts the frame's bytes until then.
+    /// Defers the reply, and claims the frame's bytes until then.
     fn keep(&self, frame: &[u8], replies: &mut Replies<'_>) {
         let (events, gate) = (Arc::clone(&self.events), self.gate(frame[1]));
         let claim = replies.claim(frame.len());
@@ -156,7 +156,7 @@ impl Lab {
                 let file = Arc::clone(self.file.as_ref().expect("the test has a file"));
                 out.file(FileRange { file, position: 0, len: 1 << 31, cold: false, owner: None });
             }),
-            // As many MiB as the argument says.
+            // The argument is the reply size in MiB.
             Some(b'b') => replies.ready(|out| out.bytes.resize(out.bytes.len() + (usize::from(frame[1]) << 20), 1)),
             Some(b'e') => {
                 let failed = replies.try_ready(|out| {
@@ -182,7 +182,7 @@ impl Service for Lab {
     fn serve(&self, (): &mut (), frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
         self.note(Event::Called);
         match frames.peek().and_then(<[u8]>::first) {
-            // Takes them all before it answers the first.
+            // Take all frames before replying to the first.
             Some(b'a') => {
                 let taken: Vec<&mut [u8]> = std::iter::from_fn(|| frames.take()).collect();
                 for frame in taken {
@@ -275,18 +275,18 @@ impl Client {
         reply
     }
 
-    /// One frame there and back.
+    /// Sends one frame and expects it back.
     pub fn echo(&mut self, frame: &[u8]) {
         self.send(&[frame]);
         assert_eq!(self.receive(), frame);
     }
 
-    /// Waits for the server's end: nothing more comes, in good order.
+    /// Waits for a graceful close with no more data.
     pub fn assert_finished(&mut self) {
         assert_eq!(self.0.read(&mut [0; 1]).unwrap(), 0);
     }
 
-    /// Waits for the server's end, however it comes.
+    /// Waits for a close or a reset.
     pub fn assert_gone(&mut self) {
         match self.0.read(&mut [0; 1]) {
             Ok(0) => {}
