@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use milena_protocol::ErrorCode;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -91,10 +91,18 @@ impl Admin {
         F: Future<Output = Result<Vec<T>, Error>>,
     {
         let until = Instant::now() + self.client.config().api_timeout;
+        let mut failures = 0;
         loop {
             let lists: Vec<F> = self.brokers().await?.into_iter().map(&list).collect();
-            match try_join_all(lists).await {
-                Err(error) if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) && Instant::now() < until => {}
+            let listed = try_join_all(lists).await;
+            failures += 1;
+            let wait = self.client.config().retry_backoff.after(failures);
+            match listed {
+                Err(error)
+                    if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) && Instant::now() + wait < until =>
+                {
+                    sleep(wait).await
+                }
                 listed => return Ok(listed?.into_iter().flatten().collect()),
             }
         }

@@ -17,13 +17,20 @@ impl Backoff {
     pub(crate) fn after(self, failures: u32) -> Duration {
         let doubled = self.first.saturating_mul(1 << failures.saturating_sub(1).min(20));
         let middle = doubled.min(self.max.max(self.first));
-        middle.mul_f64(1.0 - JITTER + 2.0 * JITTER * fastrand::f64())
+        let factor = 1.0 - JITTER + 2.0 * JITTER * fastrand::f64();
+        Duration::try_from_secs_f64(middle.as_secs_f64() * factor).unwrap_or(Duration::MAX)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_longest_wait_saturates() {
+        let backoff = Backoff { first: Duration::MAX, max: Duration::ZERO };
+        assert!((1..100).all(|failures| backoff.after(failures) > Duration::MAX / 2));
+    }
 
     #[test]
     fn waits_double_up_to_the_maximum_give_or_take_a_fifth() {

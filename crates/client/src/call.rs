@@ -1,5 +1,6 @@
 //! One request with all its tries: who answers, in which version, how often and how long.
 
+use std::borrow::Borrow;
 use std::ops::{RangeBounds, RangeInclusive};
 use std::time::Duration;
 
@@ -40,23 +41,35 @@ pub struct Call<'a, R> {
     within: Duration,
     request_timeout: Duration,
     once: bool,
+}
+
+/// A call whose request is rewritten for older brokers. As a field of [`Call`], the function would make that invariant in `R`.
+#[must_use = "nothing is sent before `read`"]
+pub(crate) struct DowngradingCall<'a, R> {
+    call: Call<'a, R>,
     downgrade: Downgrade<R>,
+}
+
+impl<R: Request> DowngradingCall<'_, R> {
+    /// As [`Call::read`].
+    pub(crate) async fn read<T>(
+        self,
+        mut read: impl for<'r> FnMut(R::Response<'r>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.call.in_span(self.downgrade, |reply| read(reply.decode()?)).await
+    }
+}
+
+/// Keeps the request in every version. The reference in its type spares the call's future from needing `R: Send`.
+fn unchanged<'a, R>(_: &R, _: i16) -> Option<&'a R> {
+    None
 }
 
 impl<'a, R: Request> Call<'a, R> {
     pub(crate) fn new(client: &'a Client, target: Target<'a>, request: &'a R) -> Self {
         let config = client.config();
         let (within, request_timeout) = (config.api_timeout, config.request_timeout);
-        Self {
-            client,
-            target,
-            request,
-            versions: 0..=i16::MAX,
-            within,
-            request_timeout,
-            once: false,
-            downgrade: |_, _| None,
-        }
+        Self { client, target, request, versions: 0..=i16::MAX, within, request_timeout, once: false }
     }
 
     /// Versions that the request may be sent in, where its content needs some of them.
@@ -95,9 +108,8 @@ impl<'a, R: Request> Call<'a, R> {
     }
 
     /// Rewrites the request for versions that cannot hold it.
-    pub(crate) fn downgrade(mut self, downgrade: Downgrade<R>) -> Self {
-        self.downgrade = downgrade;
-        self
+    pub(crate) fn downgrade(self, downgrade: Downgrade<R>) -> DowngradingCall<'a, R> {
+        DowngradingCall { call: self, downgrade }
     }
 
     /// The response as it came. Only what goes wrong on the way is tried again: a response that refuses is a response.
@@ -105,7 +117,7 @@ impl<'a, R: Request> Call<'a, R> {
     /// # Errors
     /// The last try's error, in an [`Error::Timeout`] when time was up.
     pub async fn reply(self) -> Result<Reply<R>, Error> {
-        self.in_span(Ok).await
+        self.in_span(unchanged, Ok).await
     }
 
     /// What `read` makes of the response. An error that it gives is tried again if it is retriable: for what concerns only a
@@ -114,20 +126,28 @@ impl<'a, R: Request> Call<'a, R> {
     /// # Errors
     /// The last try's error, in an [`Error::Timeout`] when time was up.
     pub async fn read<T>(self, mut read: impl for<'r> FnMut(R::Response<'r>) -> Result<T, Error>) -> Result<T, Error> {
-        self.in_span(|reply| read(reply.decode()?)).await
+        self.in_span(unchanged, |reply| read(reply.decode()?)).await
     }
 
-    async fn in_span<T>(self, read: impl FnMut(Reply<R>) -> Result<T, Error>) -> Result<T, Error> {
+    async fn in_span<T>(
+        self,
+        downgrade: Downgrade<R, impl Borrow<R>>,
+        read: impl FnMut(Reply<R>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let span = tracing::debug_span!("call", api = R::KEY.name(), target = ?self.target);
-        self.tried(read).instrument(span).await
+        self.tried(downgrade, read).instrument(span).await
     }
 
-    async fn tried<T>(self, mut read: impl FnMut(Reply<R>) -> Result<T, Error>) -> Result<T, Error> {
+    async fn tried<T>(
+        self,
+        downgrade: Downgrade<R, impl Borrow<R>>,
+        mut read: impl FnMut(Reply<R>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let until = Instant::now() + self.within;
         let mut failures = 0;
         let mut last = None;
         loop {
-            let tried = timeout_at(until, self.attempt()).await;
+            let tried = timeout_at(until, self.attempt(downgrade)).await;
             let Ok(result) = tried.map(|reply| reply.and_then(&mut read)) else {
                 let error = Error::timeout(R::KEY.name(), self.within, last);
                 self.client.note_error(self.target, &error);
@@ -152,20 +172,25 @@ impl<'a, R: Request> Call<'a, R> {
         }
     }
 
-    async fn attempt(&self) -> Result<Reply<R>, Error> {
+    async fn attempt(&self, downgrade: Downgrade<R, impl Borrow<R>>) -> Result<Reply<R>, Error> {
         match self.client.route(self.target).await? {
             Some(broker) => {
-                let exchange = async { self.exchange(self.client.connection_to(&broker).await?).await };
+                let exchange = async { self.exchange(self.client.connection_to(&broker).await?, downgrade).await };
                 self.client.unless_gone(&broker, exchange).await
             }
-            None => self.exchange(self.client.any().await?).await,
+            None => self.exchange(self.client.any().await?, downgrade).await,
         }
     }
 
-    async fn exchange(&self, connection: Connection) -> Result<Reply<R>, Error> {
+    async fn exchange(
+        &self,
+        connection: Connection,
+        downgrade: Downgrade<R, impl Borrow<R>>,
+    ) -> Result<Reply<R>, Error> {
         let version = connection.versions().highest(R::KEY, &self.versions)?;
-        let older = (self.downgrade)(self.request, version);
-        connection.send(older.as_ref().unwrap_or(self.request), version, self.request_timeout).await?.await
+        let older = downgrade(self.request, version);
+        let request = older.as_ref().map_or(self.request, Borrow::borrow);
+        connection.send(request, version, self.request_timeout).await?.await
     }
 }
 

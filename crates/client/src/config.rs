@@ -229,13 +229,17 @@ impl ClientConfig {
     }
 }
 
-/// Host and port; the host without the brackets of an IPv6 address. As in Kafka, the brackets are optional before a port, and an
-/// empty host is the local one.
+/// Host and port; the host without the brackets of an IPv6 address. As in Kafka, an empty host is the local one, and the
+/// brackets are optional before a port. But a text that is an IPv6 address as a whole has no port, except for `::1:PORT`.
 fn address(text: &str) -> Result<(String, u16), Error> {
     let is_ipv6 = |host: &str| host.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok());
     let rest = text.rsplit_once("://").map_or(text, |(_, rest)| rest);
+    let has_port_after_zone = rest.split_once('%').is_some_and(|(_, zone)| zone.contains(':'));
+    let precedes_port = |host: &str| is_ipv6(host) && (has_port_after_zone || !is_ipv6(rest));
     let (host, port) = match rest.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') || host.ends_with(']') || is_ipv6(host) => (host, Some(port)),
+        Some((host, port)) if !host.contains(':') || host.ends_with(']') || precedes_port(host) => (host, Some(port)),
+        // No host has an address in `::1:0/112`.
+        Some(("::1", port)) if port.parse::<u16>().is_ok() => ("::1", Some(port)),
         _ => (rest, None),
     };
     let host = if host.is_empty() && port.is_some() { "localhost" } else { host };
@@ -280,12 +284,21 @@ mod tests {
         assert_eq!(address("PLAINTEXT://host:7").unwrap(), ("host".to_owned(), 7));
     }
 
+    #[test]
+    fn a_bare_ipv6_address_has_the_default_port() {
+        for text in ["2001:db8::1:a", "2001:db8::1:2", "2001:db8::1:9092", "fe80::1:2%lo", "::ffff:192.0.2.1", "::1:a"]
+        {
+            assert_eq!(address(text).unwrap(), (text.to_owned(), 9092));
+        }
+    }
+
     /// Hosts and ports are those of `Utils.getHost` and `Utils.getPort` in Apache Kafka 4.4.0, where an empty host is loopback.
     #[test]
     fn addresses_are_split_as_in_kafka() {
         for (text, host, port) in [
             ("::1:9092", "::1", 9092),
-            ("2001:db8::1:9092", "2001:db8::1", 9092),
+            ("2001:db8::1:19092", "2001:db8::1", 19092),
+            ("2001:db8:0:0:0:0:0:1:9092", "2001:db8:0:0:0:0:0:1", 9092),
             ("PLAINTEXT://[::1]:9092", "::1", 9092),
             ("[fe80::1%lo]:9", "fe80::1%lo", 9),
             ("fe80::1%lo:9", "fe80::1%lo", 9),

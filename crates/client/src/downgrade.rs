@@ -6,7 +6,7 @@ use milena_protocol::messages::{
 };
 
 /// Returns the request to send in a version instead of the given one; `None` when the given one fits.
-pub(crate) type Downgrade<R> = fn(&R, i16) -> Option<R>;
+pub(crate) type Downgrade<R, Older = R> = fn(&R, i16) -> Option<Older>;
 
 /// Before v8 (Kafka 3.0) the only group is at the top level. Before v7 (2.5) open transactions cannot be waited for.
 pub(crate) fn offset_fetch<'a>(request: &OffsetFetchRequest<'a>, version: i16) -> Option<OffsetFetchRequest<'a>> {

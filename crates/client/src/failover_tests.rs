@@ -157,6 +157,25 @@ async fn a_producer_follows_a_failed_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_producer_without_acks_follows_a_moved_leader_with_one_refresh() {
+    let cluster = Cluster::new(&[1]);
+    let producer = cluster.client(&[]).producer().set("acks", "0").unwrap().build().unwrap();
+    let send_and_wait = async || {
+        producer.send(&Record::to(TOPIC).partition(0).value("v")).await.unwrap().await.unwrap();
+        sleep(SECOND).await;
+    };
+    send_and_wait().await;
+    let before = cluster.count(ApiKey::METADATA);
+    move_leader(&cluster, 2);
+    for _ in 0..10 {
+        send_and_wait().await;
+    }
+    // One record makes the old leader close the connection, and the next may overtake the refresh.
+    assert!(cluster.state().partitions[0].batches.len() >= 9);
+    assert_eq!(cluster.count(ApiKey::METADATA), before + 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_partition_without_a_live_leader_does_not_stall_the_others() {
     let cluster = Cluster::new(&[1, 2]);
     let producer = cluster.client(&[]).producer().build().unwrap();
@@ -236,6 +255,15 @@ async fn calls_to_coordinator_controller_and_all_brokers_survive_a_failed_broker
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_to_all_brokers_backs_off_while_one_is_unavailable() {
+    let cluster = Cluster::new(&[1]);
+    cluster.state().refused_lists = 3;
+    let start = Instant::now();
+    assert_eq!(cluster.client(&[]).admin().list_groups(&[], &[]).await.unwrap().len(), 1);
+    assert!(start.elapsed() > SECOND / 2, "100, 200 and 400 ms with jitter");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_config_change_follows_a_controller_that_has_moved() {
     let cluster = Cluster::new(&[1]);
     let admin = cluster.client(&[]).admin();
@@ -253,6 +281,19 @@ async fn a_transaction_without_a_coordinator_times_out_and_can_begin_later() {
     assert!(matches!(within(61, producer.begin()).await, Err(Error::Timeout { .. })));
     cluster.state().coordinator = 2;
     drop(within(5, producer.begin()).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn aborting_a_transaction_that_never_started_fences_no_successor_on_kafka_2_1() {
+    let cluster = Cluster::new(&[-1]);
+    cluster.state().is_2_1 = true;
+    let producer = cluster.client(&[]).producer().transactional_id("x").build().unwrap();
+    let transaction = producer.begin().await.unwrap();
+    let delivery = transaction.send(&Record::to(TOPIC).partition(0).value("v")).await.unwrap();
+    assert!(matches!(delivery.await, Err(Error::Timeout { .. })));
+    transaction.abort().await.unwrap();
+    drop(producer.begin().await.unwrap());
+    assert_eq!(cluster.count(ApiKey::INIT_PRODUCER_ID), 1);
 }
 
 /// Broker 4 replaces all others, and `seed` resolves to it.
@@ -289,6 +330,21 @@ async fn the_client_rebootstraps_when_a_broker_requires_it() {
     let producer = client.producer().build().unwrap();
     assert_eq!(within(2, send(&producer, 0)).await.unwrap(), 0);
     assert!(old.is_closed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_required_rebootstrap_does_not_rebalance_a_group() {
+    let cluster = Cluster::new(&[1]);
+    append(&cluster).await;
+    let client = cluster.client(&[("metadata.recovery.strategy", "none"), ("metadata.max.age.ms", "1000")]);
+    let mut consumer = member(&client);
+    assert_eq!(next_offset(&mut consumer).await, 0);
+    let joins = cluster.count(ApiKey::JOIN_GROUP);
+    for retired in [vec![1, 2, 3], Vec::new()] {
+        cluster.state().retired = retired;
+        assert!(consumer.poll(10 * SECOND).await.unwrap().is_none());
+    }
+    assert_eq!(cluster.count(ApiKey::JOIN_GROUP), joins);
 }
 
 #[tokio::test(start_paused = true)]

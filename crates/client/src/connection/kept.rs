@@ -22,6 +22,11 @@ impl KeptConnection {
         self.open.as_ref().filter(|connection| !connection.is_closed())
     }
 
+    /// Whether it holds a connection. A closed one is held until the next [`get`](Self::get).
+    pub(crate) fn is_held(&self) -> bool {
+        self.open.is_some()
+    }
+
     /// Whether one is being made.
     pub(crate) fn is_connecting(&self) -> bool {
         self.connecting.is_some()

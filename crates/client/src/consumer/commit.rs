@@ -140,6 +140,6 @@ pub(super) async fn fetch(
     };
     let request = OffsetFetchRequest { groups: vec![asked], require_stable: true, ..Default::default() };
     let target = Target::Coordinator(CoordinatorKind::Group, &group.group);
-    let call = client.call(target, &request).versions(..=topics.last_version).downgrade(downgrade::offset_fetch).once();
+    let call = client.call(target, &request).versions(..=topics.last_version).once().downgrade(downgrade::offset_fetch);
     call.read(|response| fetched_offsets(&response, |name, id| topics.name(name, id))).await
 }

@@ -76,6 +76,8 @@ pub(super) struct State {
     pub(super) mute_metadata: bool,
     /// Brokers that answer Metadata with `REBOOTSTRAP_REQUIRED`.
     pub(super) retired: Vec<i32>,
+    /// How many more ListGroups requests the coordinator answers with `BROKER_NOT_AVAILABLE`.
+    pub(super) refused_lists: u32,
     pub(super) is_2_1: bool,
     /// Every request with the broker that received it.
     pub(super) requests: Vec<(i32, ApiKey)>,
@@ -161,6 +163,12 @@ impl Cluster {
             let muted = came.api == ApiKey::METADATA && self.state().mute_metadata;
             match self.health(id) {
                 Health::Down => return,
+                Health::Up if came.api == ApiKey::PRODUCE && came.body::<ProduceRequest<'_>>().acks == 0 => {
+                    let response = self.state().produce(id, &came.body());
+                    if response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0) {
+                        return;
+                    }
+                }
                 Health::Up if !muted => self.respond(id, &came, &mut peer).await,
                 _ => while peer.try_next().await.is_some() {},
             }
@@ -201,6 +209,10 @@ impl Cluster {
             }
             ApiKey::OFFSET_COMMIT => send!(self.state().commit(&came.body(), error_code)),
             ApiKey::OFFSET_FETCH => send!(self.state().committed(came.version, error_code)),
+            ApiKey::LIST_GROUPS if error_code == 0 && self.state().refused_lists > 0 => {
+                self.state().refused_lists -= 1;
+                send!(ListGroupsResponse { error_code: ErrorCode::BROKER_NOT_AVAILABLE.0, ..Default::default() });
+            }
             ApiKey::LIST_GROUPS => {
                 let group = list_groups_response::ListedGroup { group_id: "g".into(), ..Default::default() };
                 let groups = if error_code == 0 { vec![group] } else { Vec::new() };

@@ -164,8 +164,10 @@ impl Sender {
         let happened = !events.is_empty();
         for (broker, event) in events {
             match event {
-                Event::Connected => {}
                 Event::NotConnected(error) => self.not_connected(broker, &error),
+                // With acks=0, closing the connection is the broker's only way to say that it is not the leader.
+                Event::Closed if self.config.acks.code() == 0 => self.refresh_topics_led_by(broker),
+                Event::Connected | Event::Closed => {}
                 Event::Answered(request, answer) => self.answered(request, answer),
             }
         }
@@ -178,6 +180,10 @@ impl Sender {
         if let Some(link) = self.links.get_mut(&broker) {
             link.not_before = Some(Instant::now() + self.client.config().retry_backoff.after(1));
         }
+        self.refresh_topics_led_by(broker);
+    }
+
+    fn refresh_topics_led_by(&mut self, broker: i32) {
         for (place, topic) in self.accumulator.topics_led_by(broker) {
             self.refresh.request(place, &topic);
         }

@@ -385,7 +385,9 @@ async fn learn(client: Client, asked: BTreeSet<String>, create: bool) -> Result<
                 topics.insert(name.clone(), racks(&client.known(), &topic));
             }
             Err(error) => {
-                let Some(code) = error.code() else { return Err(error) };
+                // `REBOOTSTRAP_REQUIRED` is about the cluster and says nothing of the topic.
+                let code = error.code().filter(|code| *code != ErrorCode::REBOOTSTRAP_REQUIRED);
+                let Some(code) = code else { return Err(error) };
                 tracing::debug!(topic = name, %error, "is not there");
                 if REFUSALS.iter().any(|(refusal, _)| *refusal == code) {
                     refused.insert(name.clone(), code);

@@ -28,6 +28,8 @@ pub(super) struct InFlight {
 #[derive(Default)]
 pub(super) struct Link {
     connection: KeptConnection,
+    /// Whether [`Event::Closed`] is due.
+    closed: bool,
     pub(super) in_flight: VecDeque<InFlight>,
     /// No new attempt to connect before this.
     pub(super) not_before: Option<Instant>,
@@ -39,6 +41,8 @@ pub(super) enum Event {
     Connected,
     /// There is none.
     NotConnected(Error),
+    /// The connection was found closed, and a new one is being made.
+    Closed,
     /// A request was answered, or will not be.
     Answered(InFlight, Result<Bytes, Error>),
 }
@@ -46,7 +50,9 @@ pub(super) enum Event {
 impl Link {
     /// The connection, if it is open; if not, one begins to be made.
     pub(super) fn connection(&mut self, client: &Client, broker: i32) -> Option<&Connection> {
+        let was_connected = self.connection.is_held();
         self.connection.get(|| {
+            self.closed |= was_connected;
             let client = client.clone();
             async move { client.connection(Target::Broker(broker)).await }
         })
@@ -73,6 +79,9 @@ impl Link {
 
     /// The next thing that happened.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        if std::mem::take(&mut self.closed) {
+            return Poll::Ready(Event::Closed);
+        }
         if let Poll::Ready(connected) = self.connection.poll(cx) {
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));
         }

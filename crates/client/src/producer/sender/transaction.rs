@@ -193,7 +193,11 @@ impl Sender {
             Err(_) => self.identity = None,
         }
         (transactional.added, transactional.to_add) = (HashSet::new(), HashSet::new());
-        if std::mem::take(&mut transactional.needs_epoch) && !transactional.shared.is_version_2() {
+        // A transaction that never started has used no sequence numbers and sent no EndTxn, so the producer may be fenced
+        // without knowing it. It keeps its epoch, because before Kafka 2.5 asking for a new one fences any successor. On those
+        // brokers, a successor that starts between a successful EndTxn and the InitProducerId that follows is still fenced.
+        let needs_epoch = std::mem::take(&mut transactional.needs_epoch) && transactional.shared.is_started();
+        if needs_epoch && !transactional.shared.is_version_2() {
             transactional.before = self.identity.take();
         }
         if let Some(identity) = self.identity {
