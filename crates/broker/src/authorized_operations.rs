@@ -1,27 +1,27 @@
-//! What a client may do, as sets of operations. Nothing is authorized here: without an authorizer everybody may do
-//! everything, and is told so.
+//! The authorized operations reported to clients, as bit sets. Nothing is enforced here: without an authorizer every
+//! operation is allowed.
 
-/// Said when the client did not ask.
+/// Returned when the client did not request authorized operations.
 pub const NOT_ASKED: i32 = i32::MIN;
-/// Everything that can be done with a topic.
+/// All operations on a topic.
 const TOPIC: i32 = 3576;
-/// Everything that can be done with the cluster.
+/// All operations on the cluster.
 const CLUSTER: i32 = 8096;
 
-/// Everything that can be done with a group.
+/// All operations on a group.
 const GROUP: i32 = 3400;
 
-/// What the client may do with a group, if it asked.
+/// The authorized operations on a group, if the client requested them.
 pub fn group(asked: bool) -> i32 {
     if asked { GROUP } else { NOT_ASKED }
 }
 
-/// What the client may do with a topic, if it asked.
+/// The authorized operations on a topic, if the client requested them.
 pub fn topic(asked: bool) -> i32 {
     if asked { TOPIC } else { NOT_ASKED }
 }
 
-/// What the client may do with the cluster, if it asked.
+/// The authorized operations on the cluster, if the client requested them.
 pub fn cluster(asked: bool) -> i32 {
     if asked { CLUSTER } else { NOT_ASKED }
 }

@@ -1,4 +1,4 @@
-//! Topics that come into being because somebody asks for them. The asker is not kept waiting: it asks again.
+//! Automatic topic creation. The client does not wait for the creation: it retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,34 +11,34 @@ use parking_lot::Mutex;
 
 use crate::controller::ControllerHandle;
 
-/// Topics that were asked for since the controller last made some, each of them once.
+/// The distinct topics requested since the controller last created some.
 #[derive(Default)]
 pub struct AutoTopics {
     wanted: Arc<Mutex<BTreeSet<String>>>,
     refusals: Arc<Refusals>,
 }
 
-/// How long the same refusal is not told again: who asks for a topic does so many times a second.
+/// How long a repeated error is suppressed: a client requests a missing topic many times a second.
 const QUIET: Duration = Duration::from_secs(60);
-/// Refusals that are remembered; clients can name any number of topics.
+/// Limit on remembered errors, because clients can name any number of topics.
 const MAX_REFUSALS: usize = 100;
 
-/// What was told of topics that are not made: name and code, and when.
+/// When each creation error was logged, by topic name and error code.
 #[derive(Default)]
 struct Refusals {
     told: Mutex<BTreeMap<(String, i16), Instant>>,
 }
 
 impl Refusals {
-    /// Tells, in Kafka's words, why a topic is not made.
+    /// Logs why a topic was not created, in Kafka's wording.
     fn tell(&self, name: &str, refusal: &ApiError, now: Instant) {
         if let Some(line) = self.line(name, refusal, now) {
             tracing::warn!("{line}");
         }
     }
 
-    /// The line, unless it was told a short time ago, or there are too many. A topic that is there already was made for another
-    /// asker.
+    /// The log line, unless it was logged recently or too many errors are remembered. TOPIC_ALREADY_EXISTS is not
+    /// logged: the topic was created for another client.
     fn line(&self, name: &str, refusal: &ApiError, now: Instant) -> Option<String> {
         if refusal.code == ErrorCode::TOPIC_ALREADY_EXISTS {
             return None;
@@ -56,7 +56,7 @@ impl Refusals {
 }
 
 impl AutoTopics {
-    /// Has topics created that do not exist. Whatever forbids one is logged and not answered: it stays unknown.
+    /// Asks the controller to create missing topics. Errors are logged, not returned, and the topic stays unknown.
     pub fn create<'n>(&self, names: impl IntoIterator<Item = &'n str>, controller: &ControllerHandle) {
         let mut wanted = self.wanted.lock();
         let is_told = !wanted.is_empty();
@@ -75,13 +75,13 @@ impl AutoTopics {
     }
 }
 
-/// Adds names as far as topics can be made of them together. The others' turn comes when they are asked for again.
+/// Adds names up to the limit of one commit. The rest are dropped until clients request them again.
 fn add<'n>(wanted: &mut BTreeSet<String>, names: impl IntoIterator<Item = &'n str>) {
     let room = MAX_RECORDS.saturating_sub(wanted.len());
     wanted.extend(names.into_iter().take(room).map(str::to_owned));
 }
 
-/// The records of those topics that may be made, as many as are committed together.
+/// The records of the topics that may be created, as many as fit in one commit.
 fn records(view: View<'_>, names: &BTreeSet<String>, refusals: &Refusals) -> Records {
     let (records, refused) = create_topics_automatically(view, names.iter().map(String::as_str), &mut RealRng);
     for (name, refusal) in refused {

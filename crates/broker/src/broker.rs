@@ -1,7 +1,7 @@
-//! A node from start to stop: the order in which its parts come and go.
+//! A node's lifecycle: the order in which its components start and stop.
 //!
-//! Start: bind the listeners, so that a port in use changes nothing; check the directories; lock them; load the
-//! metadata; register; open the partitions; become leader; serve. Stop is the same backwards.
+//! Startup: bind the listeners (first, so that a port conflict changes nothing), check the directories, lock them, load
+//! the metadata, register, open the partitions, become leader, serve. Shutdown runs in reverse order.
 
 mod directories;
 mod registration;
@@ -29,7 +29,7 @@ pub use crate::storage::Fatal;
 use crate::storage::{OpenReport, Storage};
 use crate::thread_pool::ThreadPool;
 
-/// How long a stop waits for requests in flight.
+/// How long shutdown waits for in-flight requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running node.
@@ -51,50 +51,50 @@ pub struct Broker {
     report: StartReport,
 }
 
-/// What the start did.
+/// A summary of startup.
 #[derive(Debug, Clone)]
 pub struct StartReport {
-    /// Lines about what was formatted.
+    /// The output of formatting the directories.
     pub formatted: Vec<String>,
     /// The partitions that were found.
     pub found: OpenReport,
-    /// Whether the last stop was in order.
+    /// Whether the last shutdown was clean.
     pub clean: bool,
 }
 
-/// Why a node does not start, or does not stop in order.
+/// Why a node fails to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
-    /// It would have to be something else than a combined node.
+    /// The node is not configured as a combined broker and controller.
     #[error("process.roles must be broker,controller: a node here is both")]
     Roles,
-    /// It would not be the only voter of its quorum.
+    /// The quorum has more than one voter.
     #[error("controller.quorum.voters has the nodes {voters}: only a quorum of one is served")]
     Voters {
-        /// Their ids.
+        /// The voters' node ids.
         voters: String,
     },
-    /// A listener wants a security protocol other than plaintext.
+    /// A listener uses a security protocol other than PLAINTEXT.
     #[error("listener {listener} is not PLAINTEXT, which is all that is served")]
     Protocol {
         /// The listener's name.
         listener: String,
     },
-    /// A setting asks for what is not there and must not be left out unnoticed.
+    /// A setting enables an unsupported feature that must not be silently ignored.
     #[error("{name} is set, and Milena has nothing of the kind; take it out if the node may serve without it")]
     NotServed {
-        /// The setting.
+        /// The setting's name.
         name: &'static str,
     },
-    /// A directory that was never formatted holds something.
+    /// An unformatted directory is not empty.
     #[error(
         "{} is not empty and has no meta.properties; if it is the right one, run `milena storage format`", dir.display()
     )]
     Foreign {
-        /// The directory.
+        /// The directory's path.
         dir: std::path::PathBuf,
     },
-    /// There are partitions, and nothing that tells of them.
+    /// Partitions exist on disk, but the metadata log is empty.
     #[error(
         "the metadata log in {} is empty, but {} is there: it was lost; restore it, or move the partitions away",
         dir.display(), partition.display()
@@ -120,7 +120,7 @@ pub enum BrokerError {
     /// A partition or a log directory's own files can't be used.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Log directories have failed without which the node can't go on.
+    /// Log directories that the node can't run without have failed.
     #[error(transparent)]
     Fatal(#[from] Fatal),
     /// A thread can't be started.
@@ -129,13 +129,13 @@ pub enum BrokerError {
     /// The controller's thread has panicked.
     #[error("the controller has failed; the next start recovers")]
     ControllerFailed,
-    /// Something has not ended that uses the log directories.
+    /// The log directories are still in use at shutdown.
     #[error("the log directories are still in use and can't be left in order; the next start recovers")]
     StillInUse,
 }
 
 impl BrokerError {
-    /// The log directory that another process has.
+    /// The log directory that another process has locked, if that is the error.
     pub fn locked_dir(&self) -> Option<&Path> {
         match self {
             Self::Log(LogError::Locked { dir }) => Some(dir),
@@ -143,7 +143,7 @@ impl BrokerError {
         }
     }
 
-    /// Whether another socket listens where this node would.
+    /// Whether a listener's address is already in use.
     pub fn is_address_in_use(&self) -> bool {
         matches!(self, Self::Net(NetError::AddressInUse { .. }))
     }
@@ -160,12 +160,12 @@ impl Broker {
         self.node_id
     }
 
-    /// What the start did.
+    /// The summary of startup.
     pub fn report(&self) -> &StartReport {
         &self.report
     }
 
-    /// Waits until the node can't go on, which may be for ever.
+    /// Waits for a fatal error, which may never occur.
     pub fn failed(&self) -> impl Future<Output = Fatal> + use<> {
         let mut fatal = self.storage.fatal();
         async move {
@@ -176,10 +176,10 @@ impl Broker {
         }
     }
 
-    /// Stops serving, then leaves the directories as Kafka's clean stop does.
+    /// Stops serving, then leaves the directories as Kafka's clean shutdown does.
     ///
     /// # Errors
-    /// When something can't be written; the next start then recovers.
+    /// When a write fails. The next start then runs recovery.
     pub fn stop(self) -> Result<(), BrokerError> {
         self.server.stop(STOP_TIMEOUT);
         self.workers.stop();

@@ -1,5 +1,5 @@
-//! The threads that compact logs: which log is next, the budget of their I/O, what is told and kept of each cleaning. How
-//! a log is cleaned is the log's business.
+//! The log cleaner threads: log selection, I/O throttling, and logging and checkpointing each cleaning. Compaction
+//! itself is in the log crate.
 
 mod budget;
 mod choice;
@@ -23,14 +23,14 @@ use crate::storage::Storage;
 use budget::Budget;
 use choice::{Choices, Chosen};
 
-/// While there is no log to clean, or no budget for it, the settings are looked at this often.
+/// How often an idle or throttled thread rereads the settings.
 const GLANCE: Duration = Duration::from_secs(1);
-/// Looking for a log without a pause would keep a core busy.
+/// Minimum backoff: scanning for dirty logs without a pause would keep a core busy.
 const LEAST_BACKOFF: Duration = Duration::from_millis(10);
-/// A cleaner gives its processor away this often, so that a reactor which shares it does not wait for the end of a time slice.
+/// How often a cleaner yields the CPU, so that a reactor on the same core need not wait for the end of a time slice.
 const TURN: Duration = Duration::from_millis(1);
 
-/// The threads, as many as `log.cleaner.threads` says at the moment.
+/// The cleaner threads. Their number follows the current value of `log.cleaner.threads`.
 pub struct LogCleaner(Arc<Shared>);
 
 struct Shared {
@@ -47,7 +47,7 @@ struct Shared {
 struct Threads {
     stopping: bool,
     handles: Vec<JoinHandle<()>>,
-    /// The numbers of those that have not ended.
+    /// The numbers of the running threads.
     alive: BTreeSet<usize>,
 }
 
@@ -72,7 +72,7 @@ impl LogCleaner {
         Ok(Self(shared))
     }
 
-    /// Ends the threads. What they are at is given up, and done again after the next start.
+    /// Stops the threads. Cleanings in progress are aborted and redone after the next start.
     pub fn stop(self) {
         let handles = {
             let mut threads = self.0.threads.lock();
@@ -81,7 +81,7 @@ impl LogCleaner {
             std::mem::take(&mut threads.handles)
         };
         for handle in handles {
-            // A panic in it has been printed; there is nothing more to do.
+            // A panic in the thread has already been printed.
             let _ = handle.join();
         }
     }
@@ -92,7 +92,7 @@ impl Shared {
         usize::try_from(self.live.config.load().log_cleaner_threads()).unwrap_or(0)
     }
 
-    /// Starts the threads that are wanted and not there.
+    /// Starts threads until the configured number is running.
     fn start_missing(self: &Arc<Self>) -> std::io::Result<()> {
         let mut threads = self.threads.lock();
         if threads.stopping || threads.alive.len() >= self.wanted() {
@@ -111,7 +111,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether thread `number` is to go on; starts those that are missing.
+    /// Whether thread `number` should keep running. Also starts missing threads.
     fn goes_on(self: &Arc<Self>, number: usize) -> bool {
         if let Err(error) = self.start_missing() {
             tracing::error!(%error, "a log cleaner thread can't be started");
@@ -124,7 +124,7 @@ impl Shared {
         goes_on && !threads.stopping
     }
 
-    /// Waits, but not beyond the beginning of a stop.
+    /// Sleeps for `duration`, or until shutdown begins.
     fn wait(&self, duration: Duration) {
         let mut threads = self.threads.lock();
         if !threads.stopping {
@@ -148,7 +148,7 @@ impl Shared {
         }
     }
 
-    /// Cleans the log that needs it most; false when there was none, or when it could not be cleaned.
+    /// Cleans the dirtiest log. Returns false if no log was due or the cleaning failed.
     fn clean_filthiest(self: &Arc<Self>, number: usize) -> bool {
         let now_ms = self.storage.now_ms();
         let Some(chosen) = self.choices.choose(&self.replicas, now_ms) else { return false };
@@ -178,7 +178,7 @@ impl Shared {
         outcome
     }
 
-    /// The log would fail again and again: it is left alone until the next start.
+    /// Marks the log uncleanable until the next start, because a retry would fail again.
     fn set_aside(&self, partition: &Arc<Partition>, error: &dyn std::fmt::Display) -> bool {
         tracing::warn!(%partition, %error, "the log can't be cleaned; it is left as it is until the next start");
         self.choices.set_aside(partition);
@@ -216,8 +216,9 @@ impl Shared {
         }
     }
 
-    /// What is cleaned lies below the recovery point, on disk too. So a start never looks into it for a torn tail, where the offsets that a
-    /// cleaning takes out would look like lost ones once the topic is not compacted any more.
+    /// Ensures that the range to clean is below the recovery point, including the checkpointed one. Recovery then never
+    /// scans it for a torn tail, where offsets removed by compaction would look like data loss once the topic is no
+    /// longer compacted.
     fn make_durable(&self, partition: &Arc<Partition>, end: i64) -> Result<(), CleanError> {
         if partition.log().recovery_point() < end {
             partition.flush(false)?;
@@ -228,7 +229,7 @@ impl Shared {
         Ok(self.storage.checkpoint(&self.replicas, Checkpoint::RecoveryPoint)?)
     }
 
-    /// The cleaner looks after the retention of compacted logs too, since it knows which ones are being cleaned.
+    /// The cleaner also applies retention to compacted logs, because it knows which ones are being cleaned.
     fn delete_old_segments(&self) {
         for partition in self.replicas.topics().partitions().filter(|it| it.settings().log.compact) {
             if !partition.directory().is_offline() && self.choices.take(partition) {
@@ -279,7 +280,7 @@ impl Host for AtWork<'_> {
     }
 }
 
-/// How much was cleaned, as Kafka tells it.
+/// Logs the statistics of a cleaning, as Kafka does.
 fn log_cleaning(partition: &Partition, thread: usize, chosen: &Chosen, cleaned: &Cleaned) {
     let stats = &cleaned.stats;
     let mb = |bytes: u64| format!("{:.1}", bytes as f64 / (1 << 20) as f64);

@@ -1,5 +1,5 @@
-//! The cluster as a client sees it that came in by one listener: the brokers it can reach by it, and what that makes of
-//! a partition's leader and replicas.
+//! The cluster as seen through one listener: the brokers a client can reach, and the resulting state of a partition's
+//! leader and replicas.
 
 use milena_metadata::{Broker, Cluster, Endpoint, Partition};
 use milena_protocol::{ErrorCode, Uuid};
@@ -13,9 +13,9 @@ pub struct ClusterView<'i> {
 /// A registered broker.
 #[derive(Clone, Copy)]
 pub struct Node<'i> {
-    /// Its registration.
+    /// The broker's registration.
     pub broker: &'i Broker,
-    /// Its address at the listener; `None` when it has no such listener.
+    /// The broker's endpoint for the listener; `None` when it has no such listener.
     pub endpoint: Option<&'i Endpoint>,
 }
 
@@ -36,8 +36,7 @@ impl<'i> ClusterView<'i> {
         self.reachable().filter(|(broker, _)| !broker.fenced)
     }
 
-    /// A broker that takes requests for the controller: `preferred` when it is alive, else the first one that is, else
-    /// -1.
+    /// The broker to report as the controller: `preferred` if it is alive, else the first live broker, else -1.
     pub fn controller_id(&self, preferred: i32) -> i32 {
         match self.node(preferred) {
             Some(node) if !node.broker.fenced => preferred,

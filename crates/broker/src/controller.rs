@@ -1,5 +1,5 @@
-//! The thread that owns the metadata log. A change of metadata is a function from the image to records and a response:
-//! the records are made durable, the image and the partitions follow them, and only then the response leaves.
+//! The thread that owns the metadata log. A metadata change is a function from the image to records and a response. The
+//! records are fsynced, then applied to the image and the partitions, and only then is the response sent.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::replica_directories;
 use crate::services::MetadataCache;
 use crate::vital;
 
-/// Most changes that wait for their turn.
+/// Limit on queued changes.
 const QUEUE: usize = 1000;
 
-/// Why a change was not made.
+/// Why a change failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
     /// The metadata log can't be written.
     #[error("the metadata log can't be written")]
     Storage,
-    /// The decision has panicked.
+    /// The function that decides the change panicked.
     #[error("the controller could not decide")]
     Undecided,
     /// The broker is stopping.
@@ -37,15 +37,15 @@ pub enum ControllerError {
 type Change = Box<dyn FnOnce(View<'_>) -> (Records, Answer) + Send>;
 type Answer = Box<dyn FnOnce(bool) + Send>;
 
-/// Gives changes to the controller.
+/// Submits changes to the controller.
 #[derive(Clone)]
 pub struct ControllerHandle {
     changes: mpsc::Sender<Change>,
 }
 
 impl ControllerHandle {
-    /// Makes a change: `decide` sees the newest state; what it returns beside the records comes back when the records
-    /// are durable and the image has them.
+    /// Applies a change. `decide` sees the latest state and returns records and a response. The response is returned
+    /// once the records are durable and in the image.
     ///
     /// # Errors
     /// [`ControllerError`]; then nothing was changed.
@@ -56,19 +56,19 @@ impl ControllerHandle {
         let (send, receive) = oneshot::channel();
         let change = with_answer(decide, send);
         self.changes.send(change).await.map_err(|_| ControllerError::Stopping)?;
-        // While the controller runs, only a panic leaves a change without an answer.
+        // While the controller runs, only a panic leaves a change without a response.
         let unanswered =
             || if self.changes.is_closed() { ControllerError::Stopping } else { ControllerError::Undecided };
         receive.await.unwrap_or_else(|_| Err(unanswered()))
     }
 
-    /// Makes a change that nobody waits for, unless the controller has too much to do: then false.
+    /// Queues a change without waiting for its result. Returns false if the queue is full.
     pub fn try_change(&self, decide: impl FnOnce(View<'_>) -> Records + Send + 'static) -> bool {
         let (send, _) = oneshot::channel();
         self.changes.try_send(with_answer(move |view| (decide(view), ()), send)).is_ok()
     }
 
-    /// That of a controller which has stopped.
+    /// The handle of a stopped controller.
     #[cfg(test)]
     pub(crate) fn stopped() -> Self {
         Self { changes: mpsc::channel(1).0 }
@@ -82,7 +82,7 @@ fn with_answer<R: Send + 'static>(
     Box::new(move |view| {
         let (records, response) = decide(view);
         let answer = move |committed: bool| {
-            // The asker may have gone away with its connection.
+            // The caller's connection may have closed.
             let _ = send.send(committed.then_some(response).ok_or(ControllerError::Storage));
         };
         (records, Box::new(answer) as Answer)
@@ -112,7 +112,7 @@ impl Controller {
         Ok((Self { thread }, ControllerHandle { changes }))
     }
 
-    /// Waits for the end of the thread and gives the metadata log back.
+    /// Waits for the thread to exit and returns the metadata log.
     pub fn join(self) -> Option<MetadataLog> {
         self.thread.join().ok()
     }
@@ -141,14 +141,14 @@ fn run(
     log
 }
 
-/// What a change decides; `None` when it panics. It has changed nothing then, and its asker learns that there is no
-/// answer: one bad decision does not end the controller.
+/// Runs a change's decision, or returns `None` if it panics. A panic changes nothing and does not stop the controller.
+/// The caller gets an error.
 fn decide(change: Change, view: View<'_>) -> Option<(Records, Answer)> {
     let decided = catch_unwind(AssertUnwindSafe(|| change(view)));
     decided.inspect_err(|_| tracing::error!("a decision of the controller has panicked; nothing was changed")).ok()
 }
 
-/// Makes records durable, then visible.
+/// Fsyncs records, then publishes them.
 fn commit(
     log: &mut MetadataLog,
     mut records: Records,
@@ -165,7 +165,7 @@ fn commit(
     });
     let Err(error) = committed else { return true };
     tracing::error!(%error, "the metadata log can't be written");
-    // The log has waited a minute for a descriptor and takes no more records.
+    // The log has waited a minute for a file descriptor and accepts no more records.
     let gave_up = matches!(&error, QuorumError::Log(error) if error.is_out_of_files());
     if error.is_disk_failure() || gave_up {
         publisher.storage.metadata_failed();

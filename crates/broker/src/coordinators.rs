@@ -1,14 +1,14 @@
-//! The coordinators of this broker: one engine for each partition that is hosted here of an internal topic. A request runs
-//! on the reactor that received it, under the lock of its partition's engine; the `coordinator` thread fires timers.
+//! This broker's coordinators: one engine for each hosted partition of an internal topic. A request runs on the reactor
+//! that received it, under the engine's lock. The `coordinator` thread fires timers.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | `coordinator` | all engines of one topic: which of them a key belongs to, loading, unloading |
-//! | `shard` | one engine with its partition: requests, writes, answers |
-//! | `load` | reading a partition into an engine |
-//! | `alarm` | when the thread wakes |
-//! | `groups` | what groups take from the broker |
-//! | `transactions` | what transactions take from the broker, and the markers that they have written |
+//! | `coordinator` | all engines of one topic: routing by key, loading, unloading |
+//! | `shard` | one engine with its partition: requests, writes, responses |
+//! | `load` | replaying a partition into an engine |
+//! | `alarm` | waking the timer thread |
+//! | `groups` | the group coordinator's settings and metadata |
+//! | `transactions` | the transaction coordinator's settings and marker writes |
 //! | `verify` | whether a transaction may write to partitions |
 
 mod alarm;
@@ -40,22 +40,22 @@ use crate::storage::Failures;
 use crate::vital;
 use alarm::Alarm;
 
-/// What a coordinator does beside answering requests.
+/// A coordinator's duties other than handling requests.
 trait HostedCoordinator: Send + Sync {
-    /// Makes the engines follow the partitions hosted here.
+    /// Loads and unloads engines to match the hosted partitions.
     fn follow(&self, topics: &Topics, image: &Image);
 
-    /// Topics are gone.
+    /// Notifies the engines of deleted topics.
     fn topics_deleted(&self, names: &[String]);
 
-    /// Fires the timers that are due, and says when to come again, in ticks.
+    /// Fires the timers that are due and returns the next deadline, in ticks.
     fn fire(&self) -> Option<i64>;
 
-    /// Ends all engines.
+    /// Stops all engines.
     fn stop(&self);
 }
 
-/// What all engines use.
+/// State shared by all engines.
 struct Shared {
     live: Arc<MetadataCache>,
     clock: Arc<dyn Clock>,
@@ -63,7 +63,7 @@ struct Shared {
 }
 
 impl Shared {
-    /// The clock that timers run by, ms.
+    /// The monotonic clock that timers use, in ms.
     fn ticks_ms(&self) -> i64 {
         i64::try_from(self.clock.monotonic().as_millis()).unwrap_or(i64::MAX)
     }
@@ -77,14 +77,14 @@ pub struct Coordinators {
     transactions: Coordinator<Transactions>,
 }
 
-/// The running thread.
+/// The running timer thread.
 pub struct CoordinatorThread {
     coordinators: Arc<Coordinators>,
     thread: JoinHandle<()>,
 }
 
 impl Coordinators {
-    /// Coordinators without partitions.
+    /// Creates coordinators without partitions.
     pub fn new(live: Arc<MetadataCache>, clock: Arc<dyn Clock>, replicas: Arc<Replicas>) -> Self {
         let shared = Arc::new(Shared { live, clock, alarm: Alarm::default() });
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
@@ -93,37 +93,37 @@ impl Coordinators {
         Self { transactions: Coordinator::new(Arc::clone(&shared), perform), groups, markers, shared }
     }
 
-    /// That of transactions.
+    /// The transaction coordinator.
     pub fn transactions(&self) -> &Coordinator<Transactions> {
         &self.transactions
     }
 
-    /// Writes the markers that end transactions.
+    /// The writer of transaction markers.
     pub fn markers(&self) -> &MarkerWriter {
         &self.markers
     }
 
-    /// That of groups and their offsets.
+    /// The group coordinator, which also stores committed offsets.
     pub fn groups(&self) -> &Coordinator<Groups> {
         &self.groups
     }
 
-    /// Whether groups of the consumer protocol are served.
+    /// Whether the consumer group protocol is enabled.
     pub fn speaks_consumer(&self) -> bool {
         groups::speaks_consumer(&self.shared.live)
     }
 
-    /// Groups first: the markers of transactions go to their partitions.
+    /// Groups come first, because transaction markers are written to their partitions.
     fn all(&self) -> [&dyn HostedCoordinator; 2] {
         [&*self.groups, &self.transactions]
     }
 
-    /// Makes the engines follow the partitions hosted here. Only the thread that follows the metadata calls this.
+    /// Loads and unloads engines to match the hosted partitions. Only the thread that applies metadata calls this.
     pub fn follow(&self, topics: &Topics, image: &Image) {
         self.all().into_iter().for_each(|coordinator| coordinator.follow(topics, image));
     }
 
-    /// Topics are gone.
+    /// Notifies the engines of deleted topics.
     pub fn topics_deleted(&self, names: &[String]) {
         self.all().into_iter().for_each(|coordinator| coordinator.topics_deleted(names));
     }
@@ -147,16 +147,16 @@ impl Coordinators {
 }
 
 impl CoordinatorThread {
-    /// Ends the thread and all engines: who waits for an answer is sent to another broker.
+    /// Stops the thread and all engines. Pending requests get NOT_COORDINATOR.
     pub fn stop(self) {
         self.coordinators.shared.alarm.stop();
-        // A panic in it has been told; there is nothing more to do.
+        // A panic in the thread has already been reported.
         let _ = self.thread.join();
         self.coordinators.all().into_iter().for_each(HostedCoordinator::stop);
     }
 }
 
-/// What a broker answers when a marker, or a batch of a coordinator, may not be written.
+/// The error code for a rejected transaction marker or coordinator batch.
 fn marker_error(why: ProducerAppendError) -> ErrorCode {
     match why {
         ProducerAppendError::Duplicate { .. } | ProducerAppendError::OutOfOrderSequence => {

@@ -1,6 +1,6 @@
-//! Requests that the controller decides. The request is decoded and the response encoded on the controller's thread, so
-//! that nothing of either is copied; the response leaves when the records are durable and the partitions follow them.
-//! When they can't be made durable, everything that was asked for is refused.
+//! Requests that the controller handles. The request is decoded and the response encoded on the controller thread, so
+//! neither is copied. The response is sent once the records are durable and applied to the partitions. If the records
+//! can't be written, every item of the request fails.
 
 use std::sync::Arc;
 
@@ -12,22 +12,22 @@ use crate::controller::{ControllerError, ControllerHandle};
 use crate::dispatch::frame;
 use crate::request::{Call, OwnedRequest, RequestError};
 
-/// Decides one request: puts the response onto the buffer and returns the records that it promises.
+/// Handles one request: writes the response to the buffer and returns the records to commit before it is sent.
 ///
 /// # Errors
-/// When the bytes are not such a request or the response can't be said; then no record is written.
+/// When the request can't be decoded or the response can't be encoded. No record is written then.
 pub type Decide = fn(&Call<'_>, View<'_>, &mut Outgoing) -> Result<Records, RequestError>;
 
-/// Answers one request with an error for each thing that it asks for.
+/// Writes a response with an error for every item of the request.
 ///
 /// # Errors
 /// As for [`Decide`].
 pub type Refuse = fn(&Call<'_>, ErrorCode, &mut Outgoing) -> Result<(), RequestError>;
 
-/// Has a request decided and answers it.
+/// Runs a request on the controller and returns the response.
 ///
 /// # Errors
-/// Those of `decide`; [`RequestError::Controller`] when nobody is there to decide.
+/// Those of `decide`; [`RequestError::Controller`] when the controller has stopped.
 pub async fn answer(
     request: OwnedRequest,
     controller: ControllerHandle,

@@ -1,4 +1,4 @@
-//! From frames to handlers: header, version range, registry lookup. What an API does is its handler's business.
+//! Routes frames to handlers: parses the header, checks the version range and looks up the API in the registry.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::session::Peer;
 use crate::storage::Fatal;
 use crate::thread_pool::ThreadPool;
 
-/// Most Produce requests that are taken together.
+/// Limit on Produce requests that are handled as one batch.
 const MAX_TAKEN_TOGETHER: usize = 256;
 
-/// The broker as connections see it.
+/// The service that handles the requests of all connections.
 pub struct Dispatch {
     services: Arc<Services>,
-    /// Versions of APIs that are not final are offered.
+    /// Whether unstable API versions are enabled.
     unstable: bool,
 }
 
@@ -67,7 +67,7 @@ impl Dispatch {
         }
     }
 
-    /// Takes the Produce requests at the front together; `false` when there are none.
+    /// Handles the leading Produce requests as one batch. Returns `false` when there are none.
     fn serve_produce(
         &self,
         frames: &mut Frames<'_>,
@@ -86,13 +86,13 @@ impl Dispatch {
     }
 }
 
-/// Answers when `answer` is there; later requests of the connection wait.
+/// Responds when `answer` completes. Later requests on the connection wait until then.
 pub fn later(answer: impl Future<Output = Result<Reply, RequestError>> + 'static, replies: &mut Replies<'_>) {
     let reply = async move { answer.await.unwrap_or_else(|refusal| Reply::close(refusal.to_string())) };
     replies.later(reply, Pipelining::Hold);
 }
 
-/// Has one of `threads` answer a request that looks at files, takes many locks or is long.
+/// Runs a handler on one of `threads`, for a request that reads files, takes many locks or is large.
 ///
 /// # Errors
 /// Those of `handle`.
@@ -117,7 +117,7 @@ fn find(header: &Header<'_>, unstable: bool) -> Result<&'static Api, RequestErro
         .ok_or(RequestError::Unsupported { key: header.key.0, version: header.version })
 }
 
-/// Whether a frame is a Produce request of a version that is served.
+/// Whether a frame is a Produce request of a supported version.
 fn is_produce(frame: &[u8]) -> bool {
     let Some(&[k0, k1, v0, v1]) = frame.first_chunk::<4>() else { return false };
     let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
@@ -149,7 +149,7 @@ impl Service for Dispatch {
     }
 }
 
-/// A later answer that is a whole frame.
+/// Builds a deferred reply that consists of one whole frame.
 ///
 /// # Errors
 /// Those of `write`.

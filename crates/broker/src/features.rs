@@ -1,4 +1,5 @@
-//! What follows when levels of features go up: the quorum's own records, and what older metadata could not say of this node.
+//! Follow-up work after a feature upgrade: the quorum's control records, and registration data that the older metadata
+//! version could not store.
 
 use milena_controller::Records;
 use milena_metadata::{Image, KRAFT_VERSION, MetadataVersion};
@@ -11,15 +12,16 @@ use crate::published::Published;
 use crate::publisher::Publisher;
 use crate::services::Voting;
 
-/// How this node has registered.
+/// This node's registrations.
 pub struct Registrations {
-    /// As a controller.
+    /// The controller registration.
     pub controller: ControllerRegistration,
-    /// As a broker.
+    /// The broker registration.
     pub broker: BrokerRegistration,
 }
 
-/// Writes the level of `kraft.version` that is among decided records, which is none of the metadata log's, as the quorum does.
+/// If `records` set `kraft.version`, writes the level through the quorum instead, because it is not stored as a
+/// metadata record.
 ///
 /// # Errors
 /// As [`MetadataLog::append`].
@@ -42,15 +44,15 @@ pub fn raise_kraft_version(
     });
     log.raise_kraft_version(level, endpoints.collect(), now_ms)?;
     publisher.live.voting.store(Voting::of(log).into());
-    // The answers to ApiVersions that are kept with the image tell the level before.
+    // The ApiVersions responses cached with the image still have the old level.
     publisher.live.image.store(Published::from(Image::clone(&publisher.live.image.load())).into());
-    // In its place goes a record that says nothing: what the quorum has written comes into no image.
+    // Replace the record with a no-op record: the quorum's own records never reach an image.
     records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(level) if level.name == KRAFT_VERSION));
     records.push(NoOpRecord {}.into());
     Ok(())
 }
 
-/// Tells of this node what metadata of version `before` had no room for.
+/// Registers the data of this node that metadata version `before` could not store.
 ///
 /// # Errors
 /// As [`MetadataLog::append`].

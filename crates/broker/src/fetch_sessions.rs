@@ -1,5 +1,5 @@
-//! Fetch sessions (KIP-227): what a client fetches stays here between its requests, so that it sends and gets only what
-//! changed. Sessions keep resolved partitions. How a session is read is `handlers::fetch`'s business.
+//! Fetch sessions (KIP-227). The broker caches a client's partitions between requests, so that requests and responses
+//! carry only changes. Sessions keep resolved partitions. `handlers::fetch` does the reading.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -21,29 +21,29 @@ pub const FINAL_EPOCH: i32 = -1;
 /// One partition that is fetched.
 #[derive(Clone)]
 pub struct Slot {
-    /// Its topic: both name and id when it is known, else the one that the request gave.
+    /// The topic: both name and id if it is known, else only the one that the request gave.
     pub topic: Arc<TopicIdentity>,
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// Where it is, or why it can't be served.
+    /// The hosted partition, or the error to return for it.
     pub place: Result<Arc<Partition>, ErrorCode>,
     /// Next offset to fetch.
     pub offset: i64,
-    /// Most bytes to answer for it.
+    /// Limit on the bytes returned for this partition.
     pub max_bytes: i32,
     /// Leader epoch that the client knows, or negative.
     pub current_leader_epoch: i32,
     /// Epoch of the last record that the client has, or negative.
     pub last_fetched_epoch: i32,
-    /// High watermark that the client was last told.
+    /// The high watermark last sent to the client.
     pub told_high_watermark: i64,
-    /// Log start that the client was last told.
+    /// The log start offset last sent to the client.
     pub told_log_start: i64,
     forgotten: bool,
 }
 
 impl Slot {
-    /// A slot that has told nothing yet.
+    /// Creates a slot that has not been in a response yet.
     pub fn new(topic: Arc<TopicIdentity>, index: i32, place: Result<Arc<Partition>, ErrorCode>) -> Self {
         Self {
             topic,
@@ -59,22 +59,22 @@ impl Slot {
         }
     }
 
-    /// Whether there is no such partition.
+    /// Whether the topic or partition is unknown.
     pub fn is_unknown(&self) -> bool {
         matches!(self.place, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID))
     }
 }
 
-/// Names a topic as the session's requests do.
+/// Identifies a topic the way the session's requests do.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum TopicKey {
-    /// By its id.
+    /// By topic id.
     Id(Uuid),
-    /// By its name.
+    /// By topic name.
     Name(TopicName),
 }
 
-/// A topic of which only the name counts; that of one which exists need not be copied.
+/// A topic compared and hashed by name only. An existing topic's name is shared instead of copied.
 #[derive(Clone, Debug, Eq)]
 pub struct TopicName(pub Arc<TopicIdentity>);
 
@@ -100,26 +100,27 @@ impl Hash for TopicName {
 #[derive(Default)]
 pub struct FetchPartitions {
     slots: Vec<Slot>,
-    /// A topic's name is kept, and looked for, once for all its partitions. Clients choose the keys, so the maps have seeds of
-    /// their own.
+    /// A topic's name is stored and looked up once for all its partitions. Clients choose the keys, so the maps use
+    /// randomly seeded hashers.
     topics: HashMap<TopicKey, FetchedTopic>,
     /// Number of the topic that was added last.
     last_topic: u64,
-    /// Places of the slots.
+    /// Each slot's index in `slots`.
     places: HashMap<SlotKey, usize>,
-    /// Slots that are in no place any more.
+    /// The number of slots removed from `places` but still in `slots`.
     forgotten: usize,
-    /// Counts the requests that went on with the session.
+    /// Counts the session's incremental requests.
     request: u64,
 }
 
 impl FetchPartitions {
-    /// None yet, in the memory of an earlier fetch. Not for a session, which would keep more room than it needs.
+    /// An empty set that reuses the memory of an earlier fetch. Not for a session, which would keep the excess
+    /// capacity.
     pub fn recycled() -> Arc<Mutex<Self>> {
         spare::take().unwrap_or_default()
     }
 
-    /// Lets go of the partitions and keeps their memory for [`Self::recycled`], unless somebody else has them too.
+    /// Clears the partitions and keeps their memory for [`Self::recycled`], unless they are still shared.
     pub fn recycle(mut partitions: Arc<Mutex<Self>>) {
         let Some(Self { slots, topics, last_topic, places, forgotten, request }) =
             Arc::get_mut(&mut partitions).map(Mutex::get_mut)
@@ -137,7 +138,7 @@ impl FetchPartitions {
         spare::keep(partitions, bytes);
     }
 
-    /// The partitions of a topic, to add some or to change those that are there.
+    /// The partitions of a topic, for adding or updating slots.
     pub fn topic(&mut self, key: TopicKey) -> TopicSlots<'_> {
         let topic = self.topics.entry(key).or_insert_with(|| {
             self.last_topic += 1;
@@ -146,7 +147,7 @@ impl FetchPartitions {
         TopicSlots { topic, slots: &mut self.slots, places: &mut self.places }
     }
 
-    /// Takes partitions out.
+    /// Removes partitions.
     pub fn forget(&mut self, topics: impl IntoIterator<Item = (TopicKey, impl IntoIterator<Item = i32>)>) {
         for (key, partitions) in topics {
             let Some(topic) = self.topics.get_mut(&key) else { continue };
@@ -162,28 +163,28 @@ impl FetchPartitions {
         self.drop_forgotten();
     }
 
-    /// All of them.
+    /// All slots, in serving order.
     pub fn slots(&mut self) -> &mut [Slot] {
         &mut self.slots
     }
 
-    /// Notes that another request goes on with the session, and gives it its number.
+    /// Counts a new incremental request of the session and returns its number.
     pub fn begin_request(&mut self) -> u64 {
         self.request += 1;
         self.request
     }
 
-    /// Number of the newest request. What an older one has read is not for these slots any more.
+    /// The number of the newest request. An older request's results no longer apply to these slots.
     pub fn newest_request(&self) -> u64 {
         self.request
     }
 
-    /// Whether there are none.
+    /// Whether there are no partitions.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// Moves those for which `served` holds behind the others, so that every partition gets its turn.
+    /// Moves the slots for which `served` is true to the back, so that no partition starves.
     pub fn rotate(&mut self, served: impl Fn(usize) -> bool) {
         let mut new_place = reused!(usize);
         new_place.resize(self.slots.len(), 0);
@@ -230,15 +231,15 @@ impl FetchPartitions {
     }
 }
 
-/// A topic of which partitions are fetched.
+/// A topic with fetched partitions.
 struct FetchedTopic {
-    /// Stands for it in a [`SlotKey`].
+    /// Identifies the topic in a [`SlotKey`].
     number: u64,
-    /// How many slots it has.
+    /// The topic's slot count.
     slots: usize,
 }
 
-/// The number of a topic, and a partition of it.
+/// A topic number and a partition index.
 type SlotKey = (u64, i32);
 
 /// The partitions of one topic that are fetched.
@@ -249,7 +250,7 @@ pub struct TopicSlots<'p> {
 }
 
 impl TopicSlots<'_> {
-    /// Adds a partition, or returns the one that is there.
+    /// Returns a partition's slot, adding it if it is missing.
     pub fn entry(&mut self, index: i32, new: impl FnOnce() -> Slot) -> &mut Slot {
         let slots = &mut *self.slots;
         let at = *self.places.entry((self.topic.number, index)).or_insert_with(|| {
@@ -261,16 +262,16 @@ impl TopicSlots<'_> {
     }
 }
 
-/// A session.
+/// A cached fetch session.
 pub struct Session {
-    /// Its number, never 0.
+    /// The session id, never 0.
     pub id: i32,
     /// Whether its requests name topics by id.
     pub uses_topic_ids: bool,
-    /// What it fetches.
+    /// The session's partitions.
     pub partitions: Arc<Mutex<FetchPartitions>>,
     epoch: i32,
-    /// How many partitions.
+    /// The partition count.
     size: usize,
     began: Instant,
     used: Instant,
@@ -284,13 +285,14 @@ pub struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// Room for `most` sessions (`max.incremental.fetch.session.cache.slots`); one that was not used for `eviction` may
-    /// have to go for a new one, and one that was used for longer than that for a new one with more partitions.
+    /// Creates a cache of `most` sessions (`max.incremental.fetch.session.cache.slots`). A session that is idle for
+    /// longer than `eviction` may be evicted by any new session. A session in use for longer than that may be evicted
+    /// by a new one with more partitions.
     pub fn new(most: usize, eviction: Duration) -> Self {
         Self { most, eviction, sessions: Mutex::default() }
     }
 
-    /// Begins a session over `partitions`, which are `size` many; 0 when there is no room.
+    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full.
     pub fn begin(
         &self,
         partitions: &Arc<Mutex<FetchPartitions>>,
@@ -313,7 +315,7 @@ impl FetchSessions {
         id
     }
 
-    /// A session has `size` partitions now.
+    /// Updates a session's partition count.
     pub fn resized(&self, id: i32, size: usize) {
         self.sessions.lock().entry(id).and_modify(|session| session.size = size);
     }
@@ -323,7 +325,7 @@ impl FetchSessions {
         self.sessions.lock().remove(&id);
     }
 
-    /// Goes on with a session: its partitions.
+    /// Continues a session and returns its partitions.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR or INVALID_FETCH_SESSION_EPOCH, in Kafka's order.
@@ -347,17 +349,17 @@ impl FetchSessions {
         Ok(Arc::clone(&session.partitions))
     }
 
-    /// How many there are.
+    /// The number of sessions.
     pub fn len(&self) -> usize {
         self.sessions.lock().len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no sessions.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Makes room for a session of `size` partitions, if it may.
+    /// Evicts a session in favour of a new one with `size` partitions. Returns false if none may be evicted.
     fn evict_one(&self, sessions: &mut FxHashMap<i32, Session>, size: usize, now: Instant) -> bool {
         let stale = sessions.values().filter(|session| now - session.used > self.eviction);
         let smaller =

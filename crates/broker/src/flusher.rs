@@ -1,6 +1,5 @@
-//! Who makes logs durable while the broker runs. A partition asks for a flush and is queued once, however many appends ask;
-//! what was appended until its turn comes is flushed together. When one is due and what waits for it is the partition's
-//! business.
+//! Fsyncs logs in the background. A partition is queued once, however many appends request a flush. One flush covers
+//! everything appended before it starts. The partition decides when a flush is due and what waits for it.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -17,21 +16,21 @@ use crate::storage::Failures;
 use crate::thread_pool::ThreadPool;
 use crate::vital;
 
-/// Flushes partitions on threads of its own.
+/// Flushes partitions on dedicated threads.
 pub struct Flusher {
     threads: ThreadPool,
-    /// One thread for each log directory, by its id; `None` once a stop has begun. Partitions that fill evenly roll together, and the
-    /// sync of a whole segment keeps a processor busy: many at once would take the reactors' time.
+    /// One thread per log directory, by directory id; `None` once shutdown has begun. Partitions that fill evenly roll
+    /// together, and the fsync of a whole segment keeps a CPU busy, so many at once would starve the reactors.
     roll_threads: Mutex<Option<FxHashMap<Uuid, ThreadPool>>>,
     clock: Arc<dyn Clock>,
-    /// Partitions that have records which `flush.ms` will make due.
+    /// Partitions with unflushed records that are subject to `flush.ms`.
     watched: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose flush could not open a file, by topic id and index.
     retries: Mutex<FxHashMap<(Uuid, i32), Arc<Partition>>>,
 }
 
 impl Flusher {
-    /// One that has a thread when there is something to flush.
+    /// Creates a flusher. Threads start on demand.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let roll_threads = Mutex::new(Some(FxHashMap::default()));
         Self {
@@ -58,8 +57,8 @@ impl Flusher {
         self.threads.run(move || flush(&partition));
     }
 
-    /// Queues a partition for the flush after a roll, which nobody waits for. Until its turn comes it may be
-    /// [queued](Self::queue) as well.
+    /// Queues a partition for the flush after a segment roll, which no request waits for. The partition may also be
+    /// [queued](Self::queue) normally in the meantime.
     pub(crate) fn queue_roll(self: &Arc<Self>, partition: Arc<Partition>) {
         let thread = match &mut *self.roll_threads.lock() {
             Some(threads) => {
@@ -70,7 +69,7 @@ impl Flusher {
         let flusher = Arc::clone(self);
         thread.run(move || {
             if partition.take_roll_turn() {
-                // A stop waits for these flushes, so it spreads them over all threads.
+                // Shutdown waits for these flushes, so spread them over all threads.
                 let stopping = flusher.roll_threads.lock().is_none();
                 if stopping { flusher.queue(partition) } else { flush(&partition) }
             }
@@ -82,18 +81,19 @@ impl Flusher {
         self.retries.lock().insert((partition.topic.id, partition.index), partition);
     }
 
-    /// Queues the flushes again that could not open a file.
+    /// Requeues the flushes that could not open a file.
     pub(crate) fn retry(&self) {
         let retries = std::mem::take(&mut *self.retries.lock());
         retries.values().for_each(Partition::queue_flush);
     }
 
-    /// Looks at the partition at every tick until it is flushed.
+    /// Checks the partition at every tick until it is flushed.
     pub(crate) fn watch(&self, partition: Arc<Partition>) {
         self.watched.lock().push(partition);
     }
 
-    /// Looks after `flush.ms`: first after `delay_ms`, then every `interval_ms`. Without an interval nobody does, as in Kafka.
+    /// Starts the `flush.ms` timer: it ticks first after `delay_ms`, then every `interval_ms`. Without an interval
+    /// there is no timer, as in Kafka.
     ///
     /// # Errors
     /// When no thread can be started.
@@ -119,7 +119,7 @@ impl Flusher {
         Ok(Some(FlushTimer { stop, thread }))
     }
 
-    /// Queues those of the watched partitions whose `flush.ms` is over.
+    /// Queues the watched partitions whose `flush.ms` has elapsed.
     pub(crate) fn tick(&self) {
         let now_ms = self.now_ms();
         let mut watched = std::mem::take(&mut *self.watched.lock());
@@ -127,7 +127,7 @@ impl Flusher {
         self.watched.lock().append(&mut watched);
     }
 
-    /// Flushes what is queued, and nothing more.
+    /// Finishes the queued flushes and accepts no new ones.
     pub fn stop(&self) {
         let roll_threads = self.roll_threads.lock().take().unwrap_or_default();
         roll_threads.values().for_each(ThreadPool::stop);
@@ -143,17 +143,17 @@ fn flush(partition: &Arc<Partition>) {
     partition.flush_now();
 }
 
-/// The thread that looks after `flush.ms`.
+/// The thread that enforces `flush.ms`.
 pub struct FlushTimer {
     stop: Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl FlushTimer {
-    /// Ends the thread.
+    /// Stops the thread.
     pub fn stop(self) {
         drop(self.stop);
-        // A panic in it has been told; there is nothing more to do.
+        // A panic in the thread has already been reported.
         let _ = self.thread.join();
     }
 }

@@ -1,10 +1,10 @@
 //! The broker: API registry, handlers, partitions, wiring.
 
-/// What a client may do, as sets of operations.
+/// The authorized operations reported to clients.
 pub mod authorized_operations;
-/// Topics that come into being because somebody asks for them.
+/// Automatic topic creation.
 pub mod auto_topics;
-/// A node from start to stop.
+/// Node startup and shutdown.
 pub mod broker;
 /// The threads that compact logs.
 pub mod cleaner;
@@ -12,59 +12,59 @@ pub mod cleaner;
 pub mod cluster_view;
 /// The thread that owns the metadata log.
 pub mod controller;
-/// The coordinators of groups and transactions that are hosted here.
+/// The hosted group and transaction coordinators.
 pub mod coordinators;
-/// Requests that the controller decides.
+/// Requests that the controller handles.
 pub mod decided;
-/// From frames to handlers.
+/// Routes frames to handlers.
 pub mod dispatch;
-/// What follows when levels of features go up.
+/// Follow-up work after a feature upgrade.
 pub mod features;
-/// What clients fetch, kept between their requests.
+/// Fetch sessions (KIP-227).
 pub mod fetch_sessions;
-/// Who makes logs durable while the broker runs.
+/// Fsyncs logs in the background.
 pub mod flusher;
 /// One file for each API.
 pub mod handlers;
 /// Log levels, by the names of Kafka's loggers.
 pub mod log_levels;
-/// Checkpoints, retention and deletions, on the side.
+/// Background checkpoints, retention and file deletion.
 pub mod maintenance;
-/// Who copies logs to other log directories.
+/// Copies logs between log directories.
 pub mod mover;
 /// One partition that this broker hosts.
 pub mod partition;
-/// Ids for producers, from blocks that the controller gives out.
+/// Producer ids, from blocks that the controller allocates.
 pub mod producer_ids;
 /// The metadata image as requests see it.
 pub mod published;
-/// Makes the partitions hosted here, and dynamic settings, follow the metadata.
+/// Applies metadata changes to the hosted partitions and dynamic settings.
 pub mod publisher;
 /// Requests that wait for a partition to change.
 pub mod purgatory;
 /// The one table of APIs.
 pub mod registry;
-/// Tells the metadata what becomes of log directories.
+/// Reports log directory changes to the controller.
 pub mod replica_directories;
 /// The partitions hosted here, by topic.
 pub mod replicas;
-/// A request as handlers meet it.
+/// A request as handlers receive it.
 pub mod request;
 /// One log line for each request.
 pub mod request_log;
-/// Removal of the segments that are due.
+/// Deletes segments that are past retention.
 pub mod retention;
-/// What handlers may ask for.
+/// The services available to handlers.
 pub mod services;
-/// What is remembered of a connection.
+/// Per-connection state.
 pub mod session;
-/// From configuration to what the lower layers take.
+/// Converts configuration to the settings of the lower layers.
 pub mod settings;
 /// The log directories: where partitions are put, opened, checkpointed and deleted.
 pub mod storage;
-/// Threads for what may wait for the disk or take long.
+/// Threads for blocking disk I/O and long-running work.
 pub mod thread_pool;
-/// Threads that a node can't go on without.
+/// Threads whose failure is fatal to the node.
 mod vital;
 
 #[cfg(test)]

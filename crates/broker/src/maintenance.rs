@@ -1,5 +1,5 @@
-//! What a broker does on the side: checkpoints, retention, deletion of files whose time has come, forgetting of silent producers and of
-//! what was recent. One thread, which wakes once a second and does what is due.
+//! Background tasks: checkpoints, retention, delayed file deletion, producer expiry, and aging the estimate of which
+//! records are in the page cache. One thread wakes once a second and runs the tasks that are due.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,38 +18,39 @@ use crate::services::MetadataCache;
 use crate::storage::Storage;
 use crate::vital;
 
-/// How often the thread looks for what is due.
+/// How often the thread checks for due tasks.
 const TICK: Duration = Duration::from_secs(1);
-/// Records are taken to be in the page cache for one to two times this long, ms: Linux writes a page back after 30 s, and may drop it then.
+/// Records are assumed to stay in the page cache for one to two times this long, in ms. Linux writes a page back after
+/// 30 s and may then evict it.
 const RECENT_MS: i64 = 30_000;
 
-/// The running thread.
+/// The running maintenance thread.
 pub struct Maintenance {
     handle: MaintenanceHandle,
     thread: JoinHandle<()>,
 }
 
-/// What others want of the thread.
+/// Sends requests to the maintenance thread.
 #[derive(Clone)]
 pub struct MaintenanceHandle(Arc<Wants>);
 
 struct Wants {
-    /// Ends the thread's pause; one is enough.
+    /// Wakes the thread. One pending message is enough.
     wake: SyncSender<()>,
     stop: AtomicBool,
-    /// Who waits until the log start offsets of now are on disk.
+    /// Callers that wait for the current log start offsets to be checkpointed.
     log_starts: Mutex<Vec<oneshot::Sender<bool>>>,
 }
 
 impl Wants {
     fn wake(&self) {
-        // A full channel wakes it as well; without a receiver there is nobody to wake.
+        // A full channel wakes the thread anyway, and a closed one means that it has exited.
         let _ = self.wake.try_send(());
     }
 }
 
 impl MaintenanceHandle {
-    /// Makes the log start offsets of now last. All who ask at the same time share one write. False when that failed.
+    /// Checkpoints the current log start offsets. Concurrent callers share one write. Returns false if it failed.
     pub async fn keep_log_starts(&self) -> bool {
         let (kept, told) = oneshot::channel();
         self.0.log_starts.lock().push(kept);
@@ -76,7 +77,7 @@ impl Maintenance {
         let run = move || {
             let mut work = Work::new(storage, replicas, live, controller);
             loop {
-                // Woken or not: those who want something must not keep it from what is due.
+                // Check for due tasks even when woken, so that requests can't starve them.
                 let _ = woken.recv_timeout(work.pause());
                 work.keep_log_starts(&wants);
                 if wants.stop.load(Ordering::Acquire) {
@@ -91,16 +92,16 @@ impl Maintenance {
         Ok(Self { handle, thread })
     }
 
-    /// For those who want something of the thread.
+    /// A handle for sending requests to the thread.
     pub fn handle(&self) -> MaintenanceHandle {
         self.handle.clone()
     }
 
-    /// Ends the thread after what it is doing.
+    /// Stops the thread after its current task.
     pub fn stop(self) {
         self.handle.0.stop.store(true, Ordering::Release);
         self.handle.0.wake();
-        // A panic in it has been told; there is nothing more to do.
+        // A panic in the thread has already been reported.
         let _ = self.thread.join();
     }
 }
@@ -110,35 +111,35 @@ struct Work {
     replicas: Arc<Replicas>,
     live: Arc<MetadataCache>,
     controller: ControllerHandle,
-    /// For what is looked after all the time.
+    /// For the tasks that run on every tick.
     tick: Timer,
     /// For each kind of checkpoint.
     checkpoints: [Timer; 3],
-    /// For looking through producers for those to forget.
+    /// For producer expiry.
     expiry: Timer,
-    /// For looking through segments for those that are due to go.
+    /// For segment retention.
     retention: Timer,
-    /// For ceasing to trust that the ends of logs are in memory.
+    /// For aging the estimate of which log tails are in the page cache.
     aging: Timer,
 }
 
-/// Says when something is due that is done again and again. Times are those of the monotonic clock.
+/// The deadline of a periodic task, on the monotonic clock.
 struct Timer {
     due: Duration,
 }
 
 impl Timer {
-    /// Due at `now` plus this long, ms.
+    /// Due `ms` milliseconds after `now`.
     fn after(now: Duration, ms: i64) -> Self {
         Self { due: now.saturating_add(millis(ms)) }
     }
 
-    /// Until it is due.
+    /// The time until the timer is due.
     fn left(&self, now: Duration) -> Duration {
         self.due.saturating_sub(now)
     }
 
-    /// Whether it is due; then it is again after this long, ms.
+    /// Whether the timer is due. If so, it is rescheduled `again_ms` from now.
     fn is_due(&mut self, now: Duration, again_ms: i64) -> bool {
         let due = self.left(now).is_zero();
         if due {
@@ -166,7 +167,7 @@ impl Work {
         Self { storage, replicas, live, controller, tick, checkpoints, expiry, retention, aging }
     }
 
-    /// Until the next tick.
+    /// The time until the next tick.
     fn pause(&self) -> Duration {
         let now = self.storage.monotonic();
         self.tick.left(now).min(self.retention.left(now))
@@ -177,7 +178,7 @@ impl Work {
         if !waiting.is_empty() {
             let kept = self.checkpoint(Checkpoint::LogStart);
             for waiting in waiting {
-                // Who has gone does not need to know.
+                // The caller may have stopped waiting.
                 let _ = waiting.send(kept);
             }
         }
@@ -191,7 +192,7 @@ impl Work {
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
         if self.storage.has_missing() || self.storage.has_unreported() {
-            // Partitions are made by the controller's thread, which tries again after each change.
+            // The controller thread creates partitions and retries after each change, so send it an empty one.
             self.controller.try_change(|_| Vec::new());
         }
         if self.retention.is_due(now, self.live.config.load().log_retention_check_interval_ms()) {
@@ -222,7 +223,7 @@ impl Work {
         }
     }
 
-    /// Compacted logs are looked after by the cleaner, where there is one.
+    /// Skips compacted logs if the cleaner is enabled, because it applies their retention.
     fn delete_old_segments(&self) {
         let has_cleaner = self.live.config.load().log_cleaner_enable();
         for partition in self.replicas.topics().partitions() {
@@ -233,7 +234,7 @@ impl Work {
         }
     }
 
-    /// False when it can't be written.
+    /// Writes a checkpoint. Returns false on failure.
     fn checkpoint(&self, which: Checkpoint) -> bool {
         let written = self.storage.checkpoint(&self.replicas, which);
         written

@@ -1,5 +1,5 @@
-//! Who copies logs to other log directories (AlterReplicaLogDirs) while they are written to. What has been copied whole waits here until the
-//! controller's thread has told the metadata and puts it in the log's place.
+//! Copies live logs to other log directories (AlterReplicaLogDirs). A copy that has caught up waits here until the
+//! controller thread records the move in the metadata and swaps the copy in.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,38 +11,38 @@ use parking_lot::{Condvar, Mutex};
 use crate::partition::{FutureReplica, Partition};
 use crate::thread_pool::ThreadPool;
 
-/// How often a thread that pauses looks whether it still has to.
+/// How often a throttled thread checks whether it must keep waiting.
 const GLANCE: Duration = Duration::from_millis(500);
 /// The rate without a limit.
 const UNLIMITED: u64 = i64::MAX as u64;
 
 type Wake = Box<dyn Fn() + Send + Sync>;
 
-/// Copies logs on threads of its own.
+/// Copies logs on dedicated threads.
 pub struct Mover {
     threads: ThreadPool,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
     stopping: AtomicBool,
-    /// Ends pauses.
+    /// Wakes throttled threads.
     changed: Condvar,
-    /// Has the controller's thread look here.
+    /// Notifies the controller thread of caught-up partitions.
     wake: Mutex<Option<Wake>>,
 }
 
 struct State {
-    /// Bytes a second, over all threads (`replica.alter.log.dirs.io.max.bytes.per.second`).
+    /// Bytes per second, over all threads (`replica.alter.log.dirs.io.max.bytes.per.second`).
     rate: u64,
-    /// When the next piece may be copied, by the monotonic clock.
+    /// When the next chunk may be copied, on the monotonic clock.
     free_at: Duration,
-    /// Those that lack nothing.
+    /// Partitions whose future replica has caught up.
     caught_up: Vec<Arc<Partition>>,
-    /// Those that can't go on now.
+    /// Partitions whose move failed and waits for a retry.
     stalled: Vec<Arc<Partition>>,
 }
 
 impl Mover {
-    /// One that has threads when there is something to copy.
+    /// Creates a mover. Threads start on demand.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (free_at, rate) = (clock.monotonic(), UNLIMITED);
         let state = State { rate, free_at, caught_up: Vec::new(), stalled: Vec::new() };
@@ -56,7 +56,7 @@ impl Mover {
         }
     }
 
-    /// Copies up to this many logs at once, and this many bytes a second of all together.
+    /// Sets the number of concurrent copies and their combined rate limit.
     pub fn configure(&self, threads: usize, bytes_per_second: i64) {
         self.threads.set_most(threads);
         let mut state = self.state.lock();
@@ -65,18 +65,18 @@ impl Mover {
         self.changed.notify_all();
     }
 
-    /// Calls this when there is something to [take](Self::take_caught_up).
+    /// Sets the callback that runs when there are partitions to [take](Self::take_caught_up).
     pub fn on_caught_up(&self, wake: impl Fn() + Send + Sync + 'static) {
         *self.wake.lock() = Some(Box::new(wake));
     }
 
-    /// Has the future replica of a partition copied.
+    /// Queues the copy to a partition's future replica.
     pub fn queue(self: &Arc<Self>, partition: Arc<Partition>) {
         let mover = Arc::clone(self);
         self.threads.run(move || mover.copy(partition));
     }
 
-    /// Tries those again that could not go on.
+    /// Requeues the stalled moves.
     pub fn retry_stalled(self: &Arc<Self>) {
         let stalled = std::mem::take(&mut self.state.lock().stalled);
         stalled.into_iter().for_each(|partition| self.queue(partition));
@@ -87,23 +87,23 @@ impl Mover {
         !self.state.lock().caught_up.is_empty()
     }
 
-    /// The partitions whose future replicas lack nothing, which are then no longer here.
+    /// Removes and returns the partitions whose future replicas have caught up.
     pub fn take_caught_up(&self) -> Vec<Arc<Partition>> {
         std::mem::take(&mut self.state.lock().caught_up)
     }
 
-    /// From now on copies only when it is called.
+    /// Stops the threads, so that copying happens only on explicit calls.
     #[cfg(test)]
     pub(crate) fn by_hand(&self) {
         self.threads.stop();
     }
 
-    /// Tries these later.
+    /// Keeps these moves for a later retry.
     pub fn stall(&self, partitions: Vec<Arc<Partition>>) {
         self.state.lock().stalled.extend(partitions);
     }
 
-    /// Ends the threads, each after its piece. What is not copied goes on after the next start.
+    /// Stops each thread after its current chunk. Unfinished moves resume after the next start.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
         self.wake.lock().take();
@@ -115,7 +115,7 @@ impl Mover {
         *self.state.lock() = State { rate: 1, free_at, caught_up: Vec::new(), stalled: Vec::new() };
     }
 
-    /// A thread's turn: copies until nothing is missing.
+    /// Copies until the future replica has caught up.
     pub(crate) fn copy(&self, partition: Arc<Partition>) {
         let Some(future) = partition.future() else { return };
         while !self.stopping.load(Ordering::Acquire) && !partition.is_retired() && !future.is_dropped() {
@@ -148,7 +148,7 @@ impl Mover {
         }
     }
 
-    /// Keeps to the rate.
+    /// Sleeps to stay within the rate limit.
     fn pause_after(&self, copied: u64, future: &FutureReplica) {
         let mut state = self.state.lock();
         if state.rate == UNLIMITED {

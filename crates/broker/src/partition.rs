@@ -1,5 +1,5 @@
-//! One partition that this broker hosts: its log behind a short lock, and what readers see without the lock.
-//! Which partitions exist is `replicas`' business; what a request asks of them is the handlers'.
+//! A hosted partition: its log behind a briefly held lock, and the offsets that readers load without the lock.
+//! `replicas` tracks which partitions exist, and the handlers implement requests on them.
 
 mod flush;
 mod future;
@@ -30,43 +30,43 @@ const RECENT_FAILURE_MS: i64 = 30_000;
 /// The name and id of a topic, shared by its partitions.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TopicIdentity {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id.
+    /// The topic id.
     pub id: Uuid,
 }
 
-/// Somebody who is told when the high watermark moves later than an append, or never will.
+/// Notified when a flush advances the high watermark or fails, or the partition is removed.
 pub trait CommitListener: Send + Sync {
-    /// Look at the partition. False when there is no need to be told again.
+    /// Called when the partition's commit status may have changed. Returns false to unsubscribe.
     fn committed(&self) -> bool;
 }
 
-/// A partition on this broker, of which it is the leader.
+/// A partition that this broker leads.
 pub struct Partition {
-    /// Its topic.
+    /// The partition's topic.
     pub topic: Arc<TopicIdentity>,
-    /// Its number in the topic.
+    /// The partition index.
     pub index: i32,
     directory: ArcSwap<Directory>,
     log: Mutex<Log>,
-    /// The copy of the log in another directory that will take its place. Its log is locked after the one above.
+    /// The future replica, while the log is moved to another directory. Lock its log after `log`.
     future: Mutex<Option<Arc<FutureReplica>>>,
-    /// Held, before the log is locked, from reading an append time until its batches are appended.
+    /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
     stamping: Mutex<()>,
     leader_epoch: AtomicI32,
     high_watermark: AtomicI64,
-    /// Changes after the high watermark, so that who reads it first finds it not above.
+    /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
     last_stable_offset: AtomicI64,
     log_start: AtomicI64,
-    /// Everything below is compacted; -1 while nothing is.
+    /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
-    /// Offset from which on reads find what they need in memory.
+    /// Reads from this offset on are served from memory.
     recent_from: AtomicI64,
     settings: ArcSwap<PartitionSettings>,
     retired: AtomicBool,
     failing: AtomicBool,
-    /// When the disk last rejected an append, ms since 1970, and why. Of use while `failing` is set.
+    /// When the disk last rejected an append, in ms since 1970, and why. Valid while `failing` is set.
     last_failure: Mutex<Option<(i64, String)>>,
     waiters: Waiters,
     flushes: Flushes,
@@ -75,7 +75,7 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// A partition over an open log, led from its log end on with `leader_epoch`.
+    /// Creates a partition over an open log. `leader_epoch` starts at the log end offset.
     ///
     /// # Errors
     /// When the epoch can't be recorded.
@@ -114,7 +114,7 @@ impl Partition {
         })
     }
 
-    /// Goes on leading with a newer epoch.
+    /// Continues as leader in a newer epoch.
     ///
     /// # Errors
     /// When the epoch can't be recorded.
@@ -128,13 +128,14 @@ impl Partition {
         Ok(())
     }
 
-    /// Appends whole batches, gives them their offsets in the buffers, and wakes who waits for records. The only replica
-    /// is this one, so the high watermark follows at once, or after the flush that `flush.messages` demands: what may be
-    /// acknowledged is known from [`commit_status`](Self::commit_status). What an idempotent producer may not write is left out.
-    /// The `guards` of [`begin_verification`](Self::begin_verification) stand at the places of batches that begin a transaction.
+    /// Appends whole batches, assigns their offsets in place, and wakes waiting fetches. This is the only replica, so
+    /// the high watermark advances at once, or after the flush that `flush.messages` requires.
+    /// [`commit_status`](Self::commit_status) reports what may be acknowledged. Batches that fail the idempotent
+    /// producer checks are skipped. `guards`, from [`begin_verification`](Self::begin_verification), has a guard at the
+    /// index of each batch that begins a transaction.
     ///
     /// # Errors
-    /// When the log can't take them; then none of them is there.
+    /// When the append fails. None of the batches is in the log then.
     pub fn append_as_leader(
         self: &Arc<Self>,
         batches: &mut [&mut [u8]],
@@ -144,13 +145,14 @@ impl Partition {
         self.append_with(|log, leader_epoch| log.append(batches, guards, leader_epoch, now_ms))
     }
 
-    /// The LogAppendTime, ms, of what is appended while the guard is held: so times do not go back within the log.
+    /// The LogAppendTime, in ms, for batches appended while the guard is held. The guard keeps the log's timestamps in
+    /// order.
     pub fn append_time(&self) -> (MutexGuard<'_, ()>, i64) {
         (self.stamping.lock(), self.flusher.now_ms())
     }
 
-    /// Appends a batch of the coordinator that lives on this partition; with the guard that
-    /// [`begin_verification`](Self::begin_verification) gave if it begins a transaction.
+    /// Appends a batch from this partition's coordinator. A batch that begins a transaction needs the guard from
+    /// [`begin_verification`](Self::begin_verification).
     ///
     /// # Errors
     /// As `append_as_leader`.
@@ -163,8 +165,8 @@ impl Partition {
         self.append_with(|log, leader_epoch| log.append_as_coordinator(batch, guard, leader_epoch, now_ms))
     }
 
-    /// Before the first batch of a transaction is written, its coordinator must know of it: the guard goes with the batch.
-    /// `None` when the transaction is open here already.
+    /// Starts verifying a transaction with its coordinator, which must precede its first batch. Pass the guard with
+    /// that batch. Returns `None` when the transaction is already open in this partition.
     ///
     /// # Errors
     /// [`ProducerAppendError::InvalidProducerEpoch`] when the producer has written here in a later epoch.
@@ -213,7 +215,8 @@ impl Partition {
         Ok(appended)
     }
 
-    /// Tells of the first of consecutive failures only: a full disk fails every request, and its log may be on it.
+    /// Logs only the first of consecutive failures: a full disk fails every request, and may also hold the broker's own
+    /// log file.
     fn failed(&self, error: &LogError) {
         if !self.failing.swap(true, Ordering::Relaxed) {
             tracing::error!(partition = %self, %error, "appends fail");
@@ -232,19 +235,19 @@ impl Partition {
         (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
     }
 
-    /// The log directory that it is in.
+    /// The partition's log directory.
     pub fn directory(&self) -> Guard<Arc<Directory>> {
         self.directory.load()
     }
 
-    /// To be told when records that [`read`](Self::read) has found can't be read from the segment with this base offset.
+    /// Call when records found by [`read`](Self::read) can't be read from the segment with this base offset.
     pub fn read_failed(&self, segment: i64, source: std::io::Error) {
         let path = self.log().dir().join(format!("{segment:020}.log"));
         self.note_error(&LogError::Io { operation: "reading", path, source });
     }
 
-    /// To be told of every error of its log: one of the disk takes the directory offline. That the files of a deleted
-    /// partition are gone is none.
+    /// Call for every error of the log. A disk failure takes the directory offline. Missing files of a deleted
+    /// partition are ignored.
     pub fn note_error(&self, error: &LogError) {
         if !(error.is_not_found() && self.is_retired()) {
             self.directory().note_error(error);
@@ -280,9 +283,9 @@ impl Partition {
         }
     }
 
-    /// What the checkpoint of each directory that it is in says of it; nothing where it has no line.
+    /// The checkpoint entries for the log's directory and the future replica's; `None` where there is no entry.
     pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, i64)>; 2] {
-        // It changes its directory with the log locked.
+        // The directory changes only while the log is locked.
         let log = self.log();
         let here = match which {
             Checkpoint::RecoveryPoint => Some(log.recovery_point()),
@@ -294,7 +297,7 @@ impl Partition {
             let offset = match which {
                 Checkpoint::RecoveryPoint => future.log().recovery_point(),
                 Checkpoint::HighWatermark => self.high_watermark().min(future.log().log_end_offset()),
-                // It must not come back with more than the log has.
+                // After a restart the future replica must not have records that the log has dropped.
                 Checkpoint::LogStart => log.log_start_offset(),
                 Checkpoint::Cleaner => self.cleaned_to()?,
             };
@@ -308,17 +311,17 @@ impl Partition {
         Some(self.cleaned_to.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
     }
 
-    /// Everything below is compacted. The caller writes the checkpoint.
+    /// Sets the first dirty offset. The caller writes the checkpoint.
     pub fn set_cleaned_to(&self, offset: Option<i64>) {
         self.cleaned_to.store(offset.unwrap_or(-1), Ordering::Release);
     }
 
-    /// The log with its lock, for who takes it again and again.
+    /// The log's mutex, for callers that lock it repeatedly.
     pub fn log_mutex(&self) -> &Mutex<Log> {
         &self.log
     }
 
-    /// The log, locked: for what is rare.
+    /// Locks the log. For infrequent operations.
     pub fn log(&self) -> MutexGuard<'_, Log> {
         self.log.lock()
     }
@@ -335,7 +338,7 @@ impl Partition {
         changed
     }
 
-    /// Takes new settings.
+    /// Applies new settings.
     pub fn set_settings(self: &Arc<Self>, settings: Arc<PartitionSettings>) {
         let timed = settings.log.flush_ms < i64::MAX;
         let unflushed = {
@@ -352,12 +355,12 @@ impl Partition {
         }
     }
 
-    /// Its settings as of now.
+    /// The current settings.
     pub fn settings(&self) -> Guard<Arc<PartitionSettings>> {
         self.settings.load()
     }
 
-    /// The partition is gone: nothing is appended any more, and who waits for it finds out.
+    /// Marks the partition as removed: appends fail, and waiters and listeners are notified.
     pub fn retire(&self) {
         let log = self.log.lock();
         self.retired.store(true, Ordering::Release);
@@ -366,12 +369,12 @@ impl Partition {
         self.committed();
     }
 
-    /// Whether the partition is gone.
+    /// Whether the partition has been removed.
     pub fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Acquire)
     }
 
-    /// What those are told who still ask a partition that is gone.
+    /// The error code for requests to a removed partition.
     pub fn retired_error(&self) -> ErrorCode {
         match self.directory().is_offline() {
             true => ErrorCode::KAFKA_STORAGE_ERROR,
@@ -379,7 +382,7 @@ impl Partition {
         }
     }
 
-    /// What those are told whose read or write has failed: that the partition is gone, if that is why.
+    /// The error code for a failed read or write. The partition's removal takes precedence over a storage error.
     pub fn failure_error(&self) -> ErrorCode {
         if self.is_retired() { self.retired_error() } else { ErrorCode::KAFKA_STORAGE_ERROR }
     }
@@ -389,7 +392,7 @@ impl Partition {
         self.high_watermark.load(Ordering::Acquire)
     }
 
-    /// Shows what is below `end` and not in an open transaction. Under the log's lock.
+    /// Sets the high watermark to `end` and updates the last stable offset. The log must be locked.
     fn set_high_watermark(&self, log: &mut Log, end: i64) {
         self.high_watermark.store(end, Ordering::Release);
         self.last_stable_offset.store(log.last_stable_offset(end), Ordering::Release);
@@ -410,12 +413,12 @@ impl Partition {
         self.leader_epoch.load(Ordering::Acquire)
     }
 
-    /// Has somebody told of commits. What has happened before is not told: look at the partition after this.
+    /// Registers a commit listener. Earlier commits are not reported, so check the partition after this call.
     pub fn add_listener(&self, listener: Arc<dyn CommitListener>) {
         self.listeners.lock().push(listener);
     }
 
-    /// Commits may have happened that no append has told of.
+    /// Notifies the listeners that the commit status may have changed outside of an append.
     fn committed(&self) {
         let listeners = self.listeners.lock().clone();
         for one in listeners.iter().filter(|one| !one.committed()) {
@@ -423,7 +426,7 @@ impl Partition {
         }
     }
 
-    /// Those who wait for records.
+    /// The requests that wait for this partition to change.
     pub fn waiters(&self) -> &Waiters {
         &self.waiters
     }

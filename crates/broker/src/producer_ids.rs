@@ -1,5 +1,5 @@
-//! Ids for producers. The controller gives them out in blocks, so that an id costs no write to the metadata log; what is
-//! left of a block when the broker stops is lost.
+//! Producer ids. The controller allocates them in blocks, so that most ids need no write to the metadata log. The rest
+//! of a block is lost when the broker stops.
 
 use std::ops::Range;
 
@@ -13,15 +13,15 @@ use crate::controller::ControllerHandle;
 /// The ids this broker may give out.
 #[derive(Default)]
 pub struct ProducerIds {
-    /// Ids of the current block that are left. Locked while the next block is fetched: whoever else needs an id waits.
+    /// The unused ids of the current block. Stays locked while the next block is allocated, so other callers wait.
     left: Mutex<Range<i64>>,
 }
 
 impl ProducerIds {
-    /// An id that no producer ever had; `broker` is who gives it out.
+    /// Returns an unused producer id. `broker` is this broker's id.
     ///
     /// # Errors
-    /// When a new block is needed and can't be had: COORDINATOR_LOAD_IN_PROGRESS when it may be had later.
+    /// When a new block can't be allocated: COORDINATOR_LOAD_IN_PROGRESS if a retry may succeed.
     pub async fn next(&self, broker: i32, controller: &ControllerHandle) -> Result<i64, ErrorCode> {
         let mut left = self.left.lock().await;
         if left.is_empty() {

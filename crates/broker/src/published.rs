@@ -1,5 +1,5 @@
-//! The metadata image as requests see it, and the answers made of it that are the same for every client: they are
-//! encoded at the first request and go with the image.
+//! The metadata image as requests see it, with a cache of the responses that are the same for every client. They are
+//! encoded on first use and dropped with the image.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,7 @@ use milena_protocol::{EncodeError, Message, Uuid};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-/// Most bytes of encoded partitions kept beside one image; what comes later is encoded for every answer.
+/// Limit on the encoded partitions cached per image, in bytes. Beyond it they are encoded for every response.
 const MAX_ENCODED_BYTES: usize = 8 << 20;
 
 /// An image that requests see.
@@ -18,23 +18,22 @@ const MAX_ENCODED_BYTES: usize = 8 << 20;
 pub struct Published {
     image: Image,
     encoded: Mutex<Encoded>,
-    /// The body of the answer to ApiVersions, by version.
+    /// The ApiVersions response body, by version.
     api_versions: [OnceLock<Box<[u8]>>; ApiVersionsResponse::MAX_VERSION as usize + 1],
 }
 
-/// The partitions of topics as Metadata tells them, by version and topic.
+/// The encoded partitions of topics in Metadata responses, by version and topic.
 #[derive(Default)]
 struct Encoded {
     topics: FxHashMap<(i16, Uuid), Vec<AtListener>>,
     bytes: usize,
 }
 
-/// A listener, and what is told there.
+/// A listener's name and the encoded partitions for it.
 type AtListener = (Arc<str>, Arc<[u8]>);
 
 impl Published {
-    /// The encoded partitions of a topic of this image, as clients of a listener and a version see them; `encode` says
-    /// what they are.
+    /// The encoded partitions of a topic in this image, for one listener and version. Calls `encode` on a cache miss.
     ///
     /// # Errors
     /// Those of `encode`.
@@ -62,7 +61,7 @@ impl Published {
         Ok(bytes)
     }
 
-    /// The body of the answer to ApiVersions in a version that it has; `encode` says what it is.
+    /// The ApiVersions response body for a supported version. Calls `encode` on a cache miss.
     ///
     /// # Errors
     /// Those of `encode`.

@@ -1,5 +1,5 @@
-//! Makes the partitions hosted here follow the metadata. Only the controller's thread calls it, so the set of
-//! partitions has one writer.
+//! Applies metadata changes to the hosted partitions. Only the controller thread calls it, so the set of partitions has
+//! a single writer.
 
 mod changes;
 
@@ -21,32 +21,32 @@ use crate::settings::{PartitionSettings, changes_connection_limits, connection_l
 use crate::storage::{New, Storage};
 use crate::thread_pool::ThreadPool;
 
-/// Follows the metadata.
+/// Applies metadata changes to the broker.
 pub struct Publisher {
     /// `node.id`.
     pub node_id: i32,
-    /// What requests see.
+    /// The metadata and settings that requests see.
     pub live: Arc<MetadataCache>,
-    /// The partitions.
+    /// The hosted partitions.
     pub replicas: Arc<Replicas>,
-    /// Their files.
+    /// The log directories.
     pub storage: Arc<Storage>,
-    /// What lives on partitions of internal topics.
+    /// The group and transaction coordinators.
     pub coordinators: Arc<Coordinators>,
-    /// What reads from the disk for requests.
+    /// The threads that read from disk for requests.
     pub readers: ThreadPool,
-    /// How many connections there may be.
+    /// The connection limits.
     pub connections: Arc<Connections>,
 }
 
 impl Publisher {
-    /// Follows images in their order: settings and partitions first, then requests see the image.
+    /// Applies images in order. Settings and partitions are updated before requests see each image.
     pub fn follow(&self, loaded: Vec<Loaded>) {
         for Loaded { image, delta } in loaded {
             changes::log(&self.live.image.load(), &image, &delta);
             self.publish(&image, &delta);
             self.live.image.store(Arc::new(image.into()));
-            // Nobody commits offsets of these topics any more.
+            // The new image is visible, so no more offsets are committed for these topics.
             let deleted: Vec<_> = delta.topics.deleted.values().map(|topic| topic.name.to_string()).collect();
             if !deleted.is_empty() {
                 self.coordinators.topics_deleted(&deleted);
@@ -54,7 +54,7 @@ impl Publisher {
         }
     }
 
-    /// Brings settings and partitions to what `image` says; `delta` says what is different from before.
+    /// Updates settings and partitions to match `image`. `delta` holds the changes since the previous image.
     fn publish(&self, image: &Image, delta: &Delta) {
         self.publish_broker_config(image, &delta.configs);
         self.delete(delta);
@@ -72,7 +72,7 @@ impl Publisher {
         let before = self.live.config.load();
         let config = with_dynamic(&before, image, self.node_id);
         self.set_io_threads(&config);
-        // Not each time: names of hosts may have to be looked up.
+        // Only on a change, because host names may need DNS lookups.
         if changes_connection_limits(&before, &config) {
             self.connections.limit(connection_limits(&config));
         }
@@ -83,7 +83,7 @@ impl Publisher {
         }
     }
 
-    /// As many threads for the disk as `num.io.threads` allows, of each kind; those that copy logs have their own settings.
+    /// Sizes the flusher and reader pools to `num.io.threads` each. The log movers have their own settings.
     pub fn set_io_threads(&self, config: &BrokerConfig) {
         let most = usize::try_from(config.num_io_threads()).unwrap_or(1);
         self.storage.flusher().set_threads(most);
@@ -134,7 +134,7 @@ impl Publisher {
         self.storage.create(new)
     }
 
-    /// Tries again to make the partitions that could not be made; not all of them when the first one fails again.
+    /// Retries creating the missing partitions, stopping at the first failure.
     pub fn make_missing(&self) {
         if !self.storage.has_missing() {
             return;
@@ -153,7 +153,7 @@ impl Publisher {
         self.coordinators.follow(&self.replicas.topics(), &image);
     }
 
-    /// Makes the changed partitions of a topic follow; those that are new come back.
+    /// Applies the changes to a topic's partitions and returns the newly created ones.
     fn follow_topic(&self, image: &Image, topic: &Topic, changed: &BTreeSet<i32>) -> Vec<Arc<Partition>> {
         let hosted = self.replicas.topics().by_id(topic.id).cloned();
         let identity = match &hosted {
@@ -191,7 +191,7 @@ impl Publisher {
     }
 }
 
-/// The settings with the dynamic ones of `image`. A dynamic value that is not valid has no effect.
+/// The configuration with the dynamic settings of `image` applied. Invalid dynamic values are ignored.
 pub fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: i32) -> BrokerConfig {
     let overrides = |resource: ConfigResource| -> Overrides {
         image.configs().get(&resource).map_or_else(Overrides::new, |map| Overrides::clone(map))

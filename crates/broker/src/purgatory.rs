@@ -1,5 +1,4 @@
-//! Requests that wait for a partition to change. A partition wakes only those who wait for it; what they then do is
-//! theirs.
+//! Requests that wait for a partition to change. A partition wakes only its own waiters, which then decide what to do.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
@@ -13,22 +12,22 @@ use tokio::time::{Instant, timeout_at};
 use crate::partition::Partition;
 use crate::request::YieldBudget;
 
-/// A place among the waiters of several partitions; given up when dropped.
+/// A registration as a waiter on several partitions. Dropping it unregisters.
 pub struct Waiting {
     notify: Arc<Notify>,
     places: Vec<Place>,
     turns: YieldBudget,
 }
 
-/// A partition, and the ticket among its waiters.
+/// A partition and the waiter's ticket in it.
 type Place = (Arc<Partition>, u64);
 
-/// The memory of a [`Waiting`] that is over: not notified, no places.
+/// The reusable allocations of a finished [`Waiting`]: no pending notification and no partitions.
 #[derive(Default)]
 struct SpareWaiting(Arc<Notify>, Vec<Place>);
 
 impl Waiting {
-    /// Waits for these. What has happened before is not told: look at them after this.
+    /// Registers with these partitions. Earlier changes are not reported, so check the partitions after this call.
     pub fn join(partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
         let SpareWaiting(notify, mut places) = spare::take().unwrap_or_default();
         let join = |partition: Arc<Partition>| {
@@ -39,13 +38,13 @@ impl Waiting {
         Self { notify, places, turns: YieldBudget::default() }
     }
 
-    /// Comes back when one of them may have changed.
+    /// Returns when one of the partitions may have changed.
     pub async fn changed(&self) {
         self.notify.notified().await;
     }
 
-    /// Whether that is so before the deadline. Partitions that change during every look at them put off neither the deadline nor
-    /// the other connections of the reactor.
+    /// Waits for a change and returns whether it came before the deadline. Partitions that change constantly neither
+    /// extend the deadline nor starve the reactor's other connections.
     pub async fn changed_before(&mut self, deadline: Instant) -> bool {
         self.turns.tick().await;
         Instant::now() < deadline && timeout_at(deadline, self.changed()).await.is_ok()
@@ -58,7 +57,7 @@ impl Drop for Waiting {
             partition.waiters().leave(ticket);
         }
         if let Some(notify) = Arc::get_mut(&mut self.notify) {
-            // A wake-up that came too late is not for the next one.
+            // Discard a late wake-up, so that the next user does not see it.
             *notify = Notify::new();
             let bytes = size_of::<Notify>() + self.places.capacity() * size_of::<Place>();
             spare::keep(SpareWaiting(Arc::clone(&self.notify), std::mem::take(&mut self.places)), bytes);
@@ -66,7 +65,7 @@ impl Drop for Waiting {
     }
 }
 
-/// Those who wait for one partition.
+/// The waiters of one partition.
 #[derive(Default)]
 pub struct Waiters {
     waiting: Mutex<Tickets>,
@@ -88,7 +87,7 @@ impl Waiters {
         waiting.by_ticket.insert(ticket, Arc::clone(notify));
         self.count.store(waiting.by_ticket.len(), Ordering::Relaxed);
         drop(waiting);
-        // Either the waiter sees what has changed, or who changed it sees the waiter.
+        // Either the waiter sees the change, or the writer sees the waiter.
         fence(Ordering::SeqCst);
         ticket
     }
@@ -100,7 +99,7 @@ impl Waiters {
         self.count.store(waiting.by_ticket.len(), Ordering::Relaxed);
     }
 
-    /// Wakes everyone who waits. A fence and a load when nobody does.
+    /// Wakes all waiters. Costs only a fence and a load when there are none.
     pub fn wake(&self) {
         fence(Ordering::SeqCst);
         if self.count.load(Ordering::Relaxed) == 0 {

@@ -1,5 +1,5 @@
-//! The one table of APIs. ApiVersions, dispatch, and the README's table read it, so what is advertised is what is served.
-//! What an API does lives in its own file under `handlers/`.
+//! The single table of APIs. ApiVersions, dispatch and the README's table read it, so the advertised APIs are the
+//! served ones. Each API is implemented in its own file under `handlers/`.
 
 pub mod markdown;
 
@@ -15,52 +15,53 @@ use crate::handlers;
 use crate::request::{Call, OwnedRequest, RequestError};
 use crate::services::Services;
 
-/// One API: its key, the versions it serves, and who answers.
+/// One API: its key, its versions and its handler.
 pub struct Api {
-    /// Which API.
+    /// The API key.
     pub key: ApiKey,
     /// Versions that are served.
     pub versions: RangeInclusive<i16>,
-    /// The newest version, served only where versions that are not final are offered (`unstable.api.versions.enable`).
+    /// An unstable newest version, served only with `unstable.api.versions.enable`.
     pub unfinished: Option<i16>,
-    /// Lowest version that ApiVersions names. Differs from the served one only for Produce, where a higher minimum
-    /// makes old librdkafka versions switch compression off.
+    /// The lowest version that ApiVersions advertises. Differs from the served one only for Produce, where a higher
+    /// minimum makes old librdkafka versions disable compression.
     pub advertised_min: i16,
-    /// Who answers.
+    /// The handler of its requests.
     pub handler: Handler,
 }
 
-/// What a handler that waits answers with. It stays on its reactor.
+/// The future of an asynchronous handler. It stays on its reactor.
 pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
 
 /// How an API is served.
 #[derive(Clone, Copy)]
 pub enum Handler {
-    /// Answers at once from memory, reading the frame where it was received; a long request on a `worker` thread.
+    /// Responds immediately from memory, reading the frame in the receive buffer. A large request runs on a `worker`
+    /// thread.
     Now(fn(&Call<'_>, &Services, &mut Outgoing) -> Result<(), RequestError>),
-    /// Decided by the controller, and answered when its records are durable; later requests of the connection wait.
+    /// Runs on the controller and responds once its records are durable. Later requests on the connection wait.
     Controller(Decide, Refuse),
-    /// Waits for something: owns a copy of the frame; later requests of the connection wait.
+    /// Asynchronous, with its own copy of the frame. Later requests on the connection wait.
     Later(fn(OwnedRequest, Arc<Services>) -> HandlerFuture),
-    /// Consecutive Produce requests of one wake-up, taken together.
+    /// Consecutive Produce requests of one wake-up, handled as a batch.
     Produce,
-    /// Answers at once or later, as it turns out.
+    /// Responds immediately or later, as the handler decides.
     MaybeDeferred(fn(&Call<'_>, &Arc<Services>, &mut Replies<'_>) -> Result<(), RequestError>),
 }
 
 impl Api {
-    /// An API of which every version that is served is final, and advertised.
+    /// An API whose served versions are all stable and advertised.
     pub const fn new(key: ApiKey, versions: RangeInclusive<i16>, handler: Handler) -> Self {
         Self { key, advertised_min: *versions.start(), versions, unfinished: None, handler }
     }
 
-    /// The same API, with a newest version that is not final.
+    /// The same API with an unstable newest version.
     pub const fn unfinished(mut self, version: i16) -> Self {
         self.unfinished = Some(version);
         self
     }
 
-    /// The newest version that is served; `unstable` where versions that are not final are offered.
+    /// The newest served version. `unstable` is whether unstable versions are enabled.
     pub fn newest(&self, unstable: bool) -> i16 {
         self.unfinished.filter(|_| unstable).unwrap_or(*self.versions.end())
     }

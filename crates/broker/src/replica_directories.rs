@@ -1,5 +1,5 @@
-//! Tells the metadata what becomes of the log directories: which have failed, and in which of them replicas are. It is the way back of the
-//! publisher, and like it only for the controller's thread.
+//! Records log directory changes in the metadata: which directories have failed, and which one holds each replica. This
+//! is the reverse direction of the publisher, and likewise runs only on the controller thread.
 
 use std::time::Duration;
 
@@ -16,8 +16,9 @@ pub fn topic_defaults(config: &BrokerConfig) -> TopicDefaults {
     }
 }
 
-/// Takes the partitions of failed directories away and tells the metadata of those and of new replicas. What can't be told is told by the next
-/// call; failures that can't be told for `log.dir.failure.timeout.ms` end the broker.
+/// Takes the partitions of failed directories offline and records the failures and new replica assignments in the
+/// metadata. The next call retries a failed report. A directory failure that stays unreported for
+/// `log.dir.failure.timeout.ms` stops the broker.
 pub fn report_to_controller(log: &mut MetadataLog, publisher: &Publisher, now_ms: i64) {
     if !publisher.storage.has_unreported() {
         return;
@@ -47,7 +48,7 @@ pub fn report_to_controller(log: &mut MetadataLog, publisher: &Publisher, now_ms
     end_moves(log, publisher, defaults, now_ms);
 }
 
-/// Has future replicas that lack nothing take over, after the metadata knows of it.
+/// Records the new directories of caught-up future replicas in the metadata, then promotes them.
 fn end_moves(log: &mut MetadataLog, publisher: &Publisher, defaults: TopicDefaults, now_ms: i64) {
     let caught_up = publisher.storage.mover().take_caught_up();
     if caught_up.is_empty() {

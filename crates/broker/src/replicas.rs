@@ -1,4 +1,4 @@
-//! The partitions hosted here, by topic. Which ones there should be is the metadata's word; this follows it.
+//! The hosted partitions, by topic. The metadata determines which ones should exist.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use crate::partition::{Partition, TopicIdentity};
 
 /// A topic with partitions here.
 pub struct HostedTopic {
-    /// Its name and id.
+    /// The topic's name and id.
     pub identity: Arc<TopicIdentity>,
     partitions: Vec<HostedPartition>,
 }
 
-/// What there is of a partition here.
+/// The state of a partition on this broker.
 #[derive(Clone)]
 enum HostedPartition {
     Nothing,
@@ -28,12 +28,12 @@ enum HostedPartition {
 }
 
 impl HostedTopic {
-    /// A partition of it; `None` when it does not exist or its directory has failed.
+    /// Looks up a partition; `None` when it does not exist or its directory has failed.
     pub fn partition(&self, index: i32) -> Option<&Arc<Partition>> {
         self.served(index).ok()
     }
 
-    /// A partition of it.
+    /// Looks up a partition.
     ///
     /// # Errors
     /// KAFKA_STORAGE_ERROR when its directory has failed, else UNKNOWN_TOPIC_OR_PARTITION.
@@ -45,7 +45,7 @@ impl HostedTopic {
         }
     }
 
-    /// All partitions that are here and online.
+    /// All hosted partitions that are online.
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.partitions.iter().filter_map(|hosted| match hosted {
             HostedPartition::Online(partition) => Some(partition),
@@ -54,27 +54,27 @@ impl HostedTopic {
     }
 }
 
-/// All topics with partitions here, at one moment. A clone shares everything with its source, so a change does not copy the other topics.
+/// A snapshot of the hosted topics. Clones share their structure, so a change does not copy the other topics.
 #[derive(Default, Clone)]
 pub struct Topics {
-    /// Clients choose the names, so this map has a seed of its own.
+    /// Clients choose the names, so this map uses a randomly seeded hasher.
     by_name: HashTrieMapSync<String, Arc<HostedTopic>>,
     by_id: HashTrieMapSync<Uuid, Arc<HostedTopic>, FxBuildHasher>,
 }
 
 impl Topics {
-    /// The topic of a name.
+    /// Looks up a topic by name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<HostedTopic>> {
-        // A longer one is nobody's, and hashing it would take time, for each partition that a request asks for.
+        // No topic has a longer name, and hashing it for each requested partition would be slow.
         if name.len() > MAX_NAME_LENGTH { None } else { self.by_name.get(name) }
     }
 
-    /// The topic of an id.
+    /// Looks up a topic by id.
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<HostedTopic>> {
         self.by_id.get(&id)
     }
 
-    /// All of them.
+    /// All topics.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<HostedTopic>> {
         self.by_name.values()
     }
@@ -91,7 +91,7 @@ impl Topics {
         Some(topic)
     }
 
-    /// Adds partitions of one topic, or puts them in the place of others.
+    /// Adds or replaces partitions of one topic.
     fn put(&mut self, added: &[(Arc<TopicIdentity>, i32, HostedPartition)]) {
         let Some((identity, ..)) = added.first() else { return };
         let known = self.by_id.get(&identity.id);
@@ -117,12 +117,12 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// The topics as of now.
+    /// A snapshot of the current topics.
     pub fn topics(&self) -> Guard<Arc<Topics>> {
         self.topics.load()
     }
 
-    /// Adds partitions. Only the thread that follows the metadata calls this.
+    /// Adds partitions. Only the thread that applies metadata calls this.
     pub fn add(&self, added: Vec<Arc<Partition>>) {
         self.put(
             added
@@ -131,13 +131,13 @@ impl Replicas {
         );
     }
 
-    /// Adds partitions whose log directory does not work. Only the thread that follows the metadata calls this.
+    /// Adds partitions whose log directory is offline. Only the thread that applies metadata calls this.
     pub fn add_offline(&self, added: impl IntoIterator<Item = (Arc<TopicIdentity>, i32)>) {
         self.put(added.into_iter().map(|(topic, index)| (topic, index, HostedPartition::Offline)));
     }
 
-    /// Takes the partitions that are in failed directories offline and retires them; they come back. Only the thread that
-    /// follows the metadata calls this.
+    /// Takes the partitions in failed directories offline, retires them and returns them. Only the thread that applies
+    /// metadata calls this.
     pub fn take_offline(&self) -> Vec<Arc<Partition>> {
         let failed = |partition: &&Arc<Partition>| partition.directory().is_offline();
         let partitions: Vec<Arc<Partition>> = self.topics().partitions().filter(failed).cloned().collect();
@@ -159,8 +159,7 @@ impl Replicas {
         self.topics.store(Arc::new(topics));
     }
 
-    /// Takes topics out and retires their partitions, which come back. Only the thread that follows the metadata calls
-    /// this.
+    /// Removes topics, retires their partitions and returns them. Only the thread that applies metadata calls this.
     pub fn remove(&self, ids: impl IntoIterator<Item = Uuid>) -> Vec<Arc<Partition>> {
         let mut topics = Topics::clone(&self.topics.load());
         let removed: Vec<_> = ids.into_iter().filter_map(|id| topics.remove(id)).collect();

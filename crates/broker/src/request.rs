@@ -1,5 +1,5 @@
-//! A request as handlers meet it: header, body, and the way back. Framing is `net`'s business, the meaning of a body
-//! the handler's.
+//! A request as handlers receive it: header, body and response encoding. `net` does the framing, and the handler
+//! interprets the body.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use crate::controller::ControllerError;
 use crate::request_log::LoggedRequest;
 use crate::session::Peer;
 
-/// What a request says about itself.
+/// A request header.
 #[derive(Clone, Debug)]
 pub struct Header<'a> {
-    /// Which API.
+    /// The API key.
     pub key: ApiKey,
     /// Version of the request, and so of the response.
     pub version: i16,
-    /// Comes back with the response.
+    /// Echoed in the response.
     pub correlation_id: i32,
-    /// The client's name for itself.
+    /// The client's `client.id`.
     pub client_id: Option<Cow<'a, str>>,
     /// Its entry in the request log, if that is enabled.
     pub logged: Option<Arc<LoggedRequest>>,
 }
 
 impl<'a> Header<'a> {
-    /// Reads the header of a frame; also says where the body begins.
+    /// Parses a frame's header. Also returns the position of the body.
     ///
     /// # Errors
     /// [`RequestError::Malformed`] when the frame ends within the header or its tagged section is broken.
@@ -62,18 +62,18 @@ impl<'a> Header<'a> {
 
 /// A request of one connection, borrowed from the buffer it was received in.
 pub struct Call<'a> {
-    /// Its header.
+    /// The request header.
     pub header: Header<'a>,
-    /// Its body.
+    /// The encoded request body.
     pub body: &'a [u8],
-    /// Who sent it.
+    /// The connection that sent the request.
     pub peer: &'a Peer,
-    /// What its decoded form counts in while the request waits for its answer.
+    /// The memory claim that the decoded request is charged to while it waits for its response.
     pub claim: Option<&'a Claim>,
 }
 
 impl<'a> Call<'a> {
-    /// Whether it may name so many things that other connections should not wait until it is answered.
+    /// Whether the request is large enough that handling it on the reactor could stall other connections.
     pub fn is_long(&self) -> bool {
         const LONG_BODY_BYTES: usize = 256 << 10;
         self.body.len() > LONG_BODY_BYTES
@@ -82,7 +82,7 @@ impl<'a> Call<'a> {
     /// Decodes the body.
     ///
     /// # Errors
-    /// [`RequestError::Malformed`] when the body is not one of this version. Bytes after it are ignored, as by Kafka.
+    /// [`RequestError::Malformed`] when the body is invalid for this version. Trailing bytes are ignored, as in Kafka.
     pub fn request<M: Message<'a>>(&self) -> Result<M, RequestError> {
         let mut reader = Reader::new(self.body);
         let request = M::decode(&mut reader, self.header.version)?;
@@ -92,10 +92,10 @@ impl<'a> Call<'a> {
         Ok(request)
     }
 
-    /// Puts a response onto `out`.
+    /// Encodes a response into `out`.
     ///
     /// # Errors
-    /// [`RequestError::Unanswerable`] when the response says something that this version has no words for.
+    /// [`RequestError::Unanswerable`] when the response can't be represented in this version.
     pub fn answer<'r, M: Message<'r>>(&self, out: &mut Outgoing, response: &M) -> Result<(), RequestError> {
         let gaps = answer(&self.header, out, response)?;
         debug_assert!(gaps.is_empty(), "only Fetch leaves gaps");
@@ -103,11 +103,11 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Puts a response to a request with `header` onto `out`. Bytes of gaps are the caller's to send: where they go comes
-/// back.
+/// Encodes the response to a request with `header` into `out`. Returns the positions of the gaps, whose bytes the
+/// caller must send.
 ///
 /// # Errors
-/// [`RequestError::Unanswerable`] when the response says something that this version has no words for.
+/// [`RequestError::Unanswerable`] when the response can't be represented in this version.
 pub fn answer<'r, M: Message<'r>>(
     header: &Header<'_>,
     out: &mut Outgoing,
@@ -139,8 +139,8 @@ pub struct OwnedRequest {
 }
 
 impl OwnedRequest {
-    /// Copies a request out of its connection's buffer. As long as there is the copy, it counts among received bytes, and so does what is
-    /// decoded of it.
+    /// Copies a request out of its connection's buffer. The copy and its decoded form count against the receive memory
+    /// limit until it is dropped.
     pub fn new(call: &Call<'_>, replies: &Replies<'_>) -> Self {
         let client_id = call.header.client_id.as_deref().map(|id| Cow::Owned(id.to_owned()));
         let header = Header { client_id, ..call.header.detached() };
@@ -159,11 +159,11 @@ impl OwnedRequest {
     }
 }
 
-/// Most bytes that one answer may take in memory before it is encoded, about. Some requests ask for much with few bytes, and
-/// can name the same thing again and again.
+/// The approximate limit on a response's size in memory before encoding. A small request can ask for a large response,
+/// for example by repeating the same item.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
 
-/// How much longer an answer may get that is put together from many parts.
+/// The remaining size budget of a response that is built from many parts.
 pub struct ResponseBudget {
     left: usize,
 }
@@ -175,7 +175,7 @@ impl Default for ResponseBudget {
 }
 
 impl ResponseBudget {
-    /// Room for this many bytes.
+    /// A budget of `bytes` bytes.
     pub(crate) fn of(bytes: usize) -> Self {
         Self { left: bytes }
     }
@@ -185,37 +185,37 @@ impl ResponseBudget {
         self.left
     }
 
-    /// Takes room for a part of this many bytes.
+    /// Charges a part of `bytes` bytes to the budget.
     ///
     /// # Errors
-    /// [`RequestError::TooLong`] when there is none.
+    /// [`RequestError::TooLong`] when the budget is exceeded.
     pub fn take(&mut self, bytes: usize) -> Result<(), RequestError> {
         self.left = self.left.checked_sub(bytes).ok_or(RequestError::TooLong)?;
         Ok(())
     }
 
-    /// Takes room for `count` parts that each may repeat a topic's name.
+    /// Charges `count` parts that may each repeat a topic's name.
     ///
     /// # Errors
     /// As [`take`](Self::take).
     pub fn take_with_name(&mut self, count: usize, name: &str) -> Result<(), RequestError> {
-        /// What is told of a part beside the name, about.
+        /// The approximate size of a part without the name.
         const REST_BYTES: usize = 128;
         self.take(count.saturating_mul(name.len() + REST_BYTES))
     }
 }
 
-/// How many parts of an answer are put together before other connections of the reactor are served.
+/// How many parts of a response are built before yielding to the reactor's other connections.
 const PARTS_A_TURN: u32 = 256;
 
-/// Turns of an answer that is put together from many parts, none of which has to wait for anything.
+/// Yields periodically while a response is built from many parts that never wait.
 #[derive(Default)]
 pub struct YieldBudget {
     parts: u32,
 }
 
 impl YieldBudget {
-    /// Before each part: lets others in when it is their turn.
+    /// Call before each part. Yields when the budget is used up.
     pub async fn tick(&mut self) {
         if self.parts == PARTS_A_TURN {
             self.parts = 0;
@@ -231,30 +231,30 @@ pub enum RequestError {
     /// The bytes are not a request.
     #[error("malformed request: {0}")]
     Malformed(#[from] DecodeError),
-    /// Nobody here serves this API.
+    /// The API or its version is not supported.
     #[error("api key {key} version {version} is not served")]
     Unsupported {
-        /// The key asked for.
+        /// The requested API key.
         key: i16,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// The answer can't be said in the request's version.
+    /// The response can't be represented in the request's version.
     #[error("response can't be encoded: {0}")]
     Unanswerable(#[from] EncodeError),
-    /// It names an element of an access rule as UNKNOWN, which Apache Kafka can't read.
+    /// The request has an ACL element of type UNKNOWN, which Apache Kafka can't parse.
     #[error("an element of an access rule is UNKNOWN")]
     UnknownElement,
-    /// It asks for more than one answer may be.
+    /// The response would exceed the size limit.
     #[error("the answer would take more than {MAX_ANSWER_BYTES} bytes")]
     TooLong,
-    /// A Produce request with acks=0 failed; closing is the only way to say so.
+    /// A Produce request with acks=0 failed. Closing the connection is the only way to report it.
     #[error("a produce request with acks=0 failed: {0}")]
     SilentFailure(&'static str),
-    /// The thread that was to answer it has panicked, or the broker stops.
+    /// The handler's thread panicked, or the broker is stopping.
     #[error("its answer was given up")]
     GivenUp,
-    /// What was decided can't be promised.
+    /// The controller could not commit the change.
     #[error(transparent)]
     Controller(#[from] ControllerError),
 }

@@ -1,4 +1,5 @@
-//! Removal of the segments that are due. When it happens is `maintenance`'s business, which segments are due is the log's.
+//! Deletes segments that are past retention. `maintenance` decides when this runs, and the log decides which segments
+//! are due.
 
 use std::sync::Arc;
 
@@ -7,12 +8,14 @@ use milena_log::{Due, Log, LogError, LogView};
 use crate::partition::Partition;
 use crate::storage::Storage;
 
-/// Takes the oldest segments that are due out of a partition's log; their files go after `file.delete.delay.ms`.
+/// Removes the oldest segments that are due from a partition's log. Their files are deleted after
+/// `file.delete.delay.ms`.
 ///
-/// The lock is held to begin and to rename; files are looked into, and what must be durable before is synced, without it.
+/// The log's lock is held to begin the removal and to rename files. File reads and the fsyncs that must precede the
+/// removal run without it.
 ///
 /// # Errors
-/// When the disk fails. What was removed until then stays removed.
+/// When the disk fails. Segments removed before the failure stay removed.
 pub fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Result<Due, LogError> {
     let now_ms = storage.now_ms();
     if partition.is_retired() || partition.log().is_poisoned() {
@@ -38,7 +41,7 @@ pub fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Res
         log_deletion(partition, &due);
     }
     match removed {
-        // Deleted meanwhile, as a whole.
+        // The whole partition was deleted in the meantime.
         Err(_) if partition.is_retired() => Ok(Due::default()),
         removed => removed.map(|()| due),
     }
@@ -57,7 +60,7 @@ fn log_deletion(partition: &Partition, due: &Due) {
     }
 }
 
-/// [`delete_old_segments`] for who can only tell of a failure.
+/// Like [`delete_old_segments`], but logs a failure instead of returning it.
 pub fn delete_old_segments_or_log(partition: &Arc<Partition>, storage: &Storage) {
     if let Err(error) = delete_old_segments(partition, storage) {
         tracing::error!(%partition, %error, "old segments can't be deleted");

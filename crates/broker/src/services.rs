@@ -1,4 +1,4 @@
-//! What handlers may ask for. Each handler takes from here the one or two things it uses.
+//! The services available to handlers. Each handler uses only one or two of them.
 
 use std::sync::Arc;
 
@@ -24,29 +24,29 @@ use crate::thread_pool::ThreadPool;
 pub struct Services {
     /// The partitions hosted here.
     pub replicas: Arc<Replicas>,
-    /// The cluster's metadata and the broker's settings, as of now.
+    /// The current cluster metadata and broker settings.
     pub live: Arc<MetadataCache>,
-    /// Where changes of metadata are made.
+    /// Submits metadata changes to the controller.
     pub controller: ControllerHandle,
-    /// Topics that are made because somebody asks for them.
+    /// Automatic topic creation.
     pub auto_topics: AutoTopics,
-    /// What the maintenance thread does on demand.
+    /// Sends requests to the maintenance thread.
     pub maintenance: MaintenanceHandle,
-    /// Groups and what else lives on internal topics.
+    /// The group and transaction coordinators.
     pub coordinators: Arc<Coordinators>,
     /// Fetch sessions of consumers.
     pub fetch_sessions: FetchSessions,
-    /// Ids for producers.
+    /// The producer id allocator.
     pub producer_ids: ProducerIds,
-    /// What reads from the disk without a reactor's waiting for it.
+    /// Threads for disk reads that must not block a reactor.
     pub readers: ThreadPool,
-    /// What computes for so long that the other connections of a reactor would notice.
+    /// Threads for computations that would stall a reactor's other connections.
     pub workers: ThreadPool,
     /// Wall clock.
     pub clock: Arc<dyn Clock>,
     /// The log directories.
     pub storage: Arc<Storage>,
-    /// Who this is.
+    /// This node's identity.
     pub node: Node,
 }
 
@@ -56,10 +56,10 @@ impl Services {
         self.live.config.load()
     }
 
-    /// An id that no producer ever had.
+    /// Returns an unused producer id.
     ///
     /// # Errors
-    /// COORDINATOR_LOAD_IN_PROGRESS when it may be had later.
+    /// COORDINATOR_LOAD_IN_PROGRESS if a retry may succeed.
     pub async fn next_producer_id(&self) -> Result<i64, ErrorCode> {
         self.producer_ids.next(self.node.id, &self.controller).await
     }
@@ -70,27 +70,27 @@ impl Services {
     }
 }
 
-/// What changes under running requests: each request takes one state of it.
+/// State that changes while requests run. Each request loads one snapshot.
 pub struct MetadataCache {
     /// The cluster's metadata.
     pub image: ArcSwap<Published>,
     /// The broker's settings.
     pub config: ArcSwap<BrokerConfig>,
-    /// What the quorum's own log says.
+    /// The quorum state.
     pub voting: ArcSwap<Voting>,
 }
 
-/// What the quorum's own log says, and the metadata image has no word of.
+/// The quorum state that is in the Raft log but not in the metadata image.
 #[derive(Debug, Clone, Default)]
 pub struct Voting {
     /// Level of `kraft.version`.
     pub kraft_version: i16,
-    /// Who votes.
+    /// The quorum's voters.
     pub voters: VoterSet,
 }
 
 impl Voting {
-    /// What a metadata log says now.
+    /// The current quorum state of a metadata log.
     pub fn of(log: &MetadataLog) -> Self {
         Self { kraft_version: log.kraft_version(), voters: log.voters().clone() }
     }

@@ -1,6 +1,6 @@
-//! What the broker remembers of a connection.
+//! Per-connection state.
 
 use std::sync::Arc;
 
-/// The other end of a connection, and the listener it came in by.
+/// A connection's remote end and the listener that accepted it.
 pub type Peer = Arc<milena_net::Peer>;

@@ -1,4 +1,4 @@
-//! From configuration to what the lower layers take.
+//! Converts configuration to the settings of the lower layers.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,61 +12,61 @@ use milena_metadata::Image;
 use milena_net::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig, address};
 use milena_records::{Compression, TimestampType};
 
-/// Whether the records of every produced batch are looked at.
+/// Whether the records of every produced batch are validated.
 const PRODUCE_VALIDATION: &str = "milena.produce.validation";
-/// Most decompressed bytes of a batch, unless `max.message.bytes` is larger.
+/// Limit on the decompressed size of a batch, unless `max.message.bytes` is larger.
 pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
-/// What a partition takes from its topic's configuration.
+/// A partition's settings, from its topic's configuration.
 pub struct PartitionSettings {
-    /// For its log.
+    /// The log's settings.
     pub log: Arc<LogConfig>,
     /// How long a deleted partition's files stay, ms (`file.delete.delay.ms`).
     pub file_delete_delay_ms: i64,
-    /// For the records of a produced batch.
+    /// The rules for produced records.
     pub records: RecordRules,
-    /// For its compaction.
+    /// The compaction settings.
     pub compaction: CompactionRules,
 }
 
-/// When a compacted log is cleaned, and what of it stays for a while.
+/// When a compacted log is cleaned, and which records are retained for a while.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CompactionRules {
-    /// More than this part of the log must be dirty (`min.cleanable.dirty.ratio`).
+    /// The dirty ratio must exceed this (`min.cleanable.dirty.ratio`).
     pub min_dirty_ratio: f64,
-    /// Younger records are left alone, ms (`min.compaction.lag.ms`).
+    /// Younger records are not compacted, ms (`min.compaction.lag.ms`).
     pub min_lag_ms: i64,
-    /// Older dirty records are cleaned however few there are, ms (`max.compaction.lag.ms`).
+    /// Older dirty records trigger a cleaning regardless of the dirty ratio, ms (`max.compaction.lag.ms`).
     pub max_lag_ms: i64,
     /// How long tombstones and markers stay, ms (`delete.retention.ms`).
     pub delete_retention_ms: i64,
 }
 
-/// What a topic demands of the records of a produced batch, and how it stores them.
+/// How a topic validates and stores the records of a produced batch.
 #[derive(Debug, Clone)]
 pub struct RecordRules {
-    /// Every record has a key (`cleanup.policy` with `compact`).
+    /// Every record must have a key (`cleanup.policy` with `compact`).
     pub keyed: bool,
-    /// Whose time a stored record has (`message.timestamp.type`).
+    /// CreateTime or LogAppendTime (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
-    /// How far a record's stamp may lie behind the broker's clock, ms (`message.timestamp.before.max.ms`).
+    /// How far a record's timestamp may be behind the broker's clock, ms (`message.timestamp.before.max.ms`).
     pub before_max_ms: i64,
-    /// How far a record's stamp may lie ahead of the broker's clock, ms (`message.timestamp.after.max.ms`).
+    /// How far a record's timestamp may be ahead of the broker's clock, ms (`message.timestamp.after.max.ms`).
     pub after_max_ms: i64,
     /// Codec that batches are stored with; `None` keeps the producer's (`compression.type`).
     pub codec: Option<Compression>,
     /// The level for that codec (`compression.<codec>.level`).
     pub level: i32,
-    /// Longest batch, bytes (`max.message.bytes`).
+    /// Maximum batch size, bytes (`max.message.bytes`).
     pub max_batch_bytes: usize,
-    /// Longest record of a compressed batch, bytes (`max.decompressed.message.bytes`).
+    /// Maximum size of a record in a compressed batch, bytes (`max.decompressed.message.bytes`).
     pub max_record_bytes: i32,
-    /// Batches that are stored as they came are taken at their header's word (`milena.produce.validation`).
+    /// Only the header is validated for batches that are stored unchanged (`milena.produce.validation`).
     pub trust_headers: bool,
 }
 
 impl RecordRules {
-    /// Most decompressed bytes of a batch.
+    /// Limit on the decompressed size of a batch.
     pub fn max_decompressed_bytes(&self) -> usize {
         self.max_batch_bytes.max(MAX_DECOMPRESSED_BYTES)
     }
@@ -136,10 +136,10 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig) -> LogConfig {
     }
 }
 
-/// What the network layer takes. Without `num.network.threads` there is a reactor for each core, and without
-/// `socket.receive.buffer.bytes` and `socket.send.buffer.bytes` the system sizes the buffers of a connection: Kafka's
-/// default of 100 KiB makes receiving large requests half as dear again. Controller listeners are not opened: a quorum of
-/// one has nobody to talk to.
+/// The network layer's configuration. Without `num.network.threads` there is one reactor per core. Without
+/// `socket.receive.buffer.bytes` and `socket.send.buffer.bytes` the OS sizes the socket buffers, because Kafka's
+/// default of 100 KiB makes receiving large requests cost 50% more. Controller listeners are not opened, because a
+/// single voter has no peers.
 pub fn net_config(config: &BrokerConfig) -> NetConfig {
     let listeners = config.broker_listeners().map(|listener| ListenerConfig {
         name: listener.name.as_str().into(),
@@ -164,7 +164,7 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
     }
 }
 
-/// How many connections there may be.
+/// The limits on connections.
 pub fn connection_limits(config: &BrokerConfig) -> ConnectionLimits {
     let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
     ConnectionLimits {
@@ -184,7 +184,7 @@ fn listener_limits(config: &BrokerConfig) -> HashMap<Arc<str>, ListenerLimits> {
     config.broker_listeners().map(|listener| (listener.name.as_str().into(), limits(&listener.name))).collect()
 }
 
-/// Whether the limits of connections are others.
+/// Whether the connection limits differ between two configurations.
 pub fn changes_connection_limits(old: &BrokerConfig, new: &BrokerConfig) -> bool {
     old.max_connections() != new.max_connections()
         || old.max_connections_per_ip() != new.max_connections_per_ip()
@@ -193,7 +193,7 @@ pub fn changes_connection_limits(old: &BrokerConfig, new: &BrokerConfig) -> bool
         || listener_limits(old) != listener_limits(new)
 }
 
-/// Addresses with a limit of their own. A name stands for one address, as in Kafka.
+/// Per-address connection limits. A host name resolves to a single address, as in Kafka.
 fn per_ip_overrides(config: &BrokerConfig) -> HashMap<IpAddr, usize> {
     let resolve = |(host, limit): (String, i32)| match address::resolve(&host, 0) {
         Ok(address) => Some((address.ip(), usize::try_from(limit).unwrap_or(0))),

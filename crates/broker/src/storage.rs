@@ -1,12 +1,12 @@
-//! The broker's log directories: where partitions are put, opened, checkpointed and deleted. Which partitions there
-//! are is the metadata's word.
+//! The broker's log directories: placing, opening, checkpointing and deleting partitions. The metadata determines which
+//! partitions exist.
 //!
-//! A checkpoint names partitions without their topic ids. So that no line of a deleted topic is taken for one of a later
-//! topic of the same name, the lines go before that later topic is created. Otherwise they go with the next periodic
-//! checkpoint: a deletion does not pay for rewriting the lines of all other topics.
+//! Checkpoints identify partitions without topic ids. A deleted topic's lines are therefore removed before a new topic
+//! of the same name is created, so that the new topic does not inherit them. Otherwise the next periodic checkpoint
+//! removes them, so a deletion need not rewrite the lines of all other topics.
 //!
-//! Order of a stop, so that a crash at any point is seen as one: every log is closed and synced, then the checkpoints
-//! are written, then the clean marker, then the locks go.
+//! Shutdown order, chosen so that a crash at any point is detected: close and fsync every log, write the checkpoints,
+//! write the clean-shutdown marker, release the locks.
 
 mod checkpoints;
 mod claim;
@@ -41,7 +41,8 @@ pub use moving::Move;
 pub use open::{OpenReport, Opened, Wanted};
 pub use placing::{EVERY_DIRECTORY, New};
 
-/// More new partitions than this are synced with their whole file system: two syncs for each would take seconds.
+/// Above this many new partitions the whole file system is synced instead, because two fsyncs for each would take
+/// seconds.
 const MAX_SYNCED_APART: usize = 100;
 
 /// All log directories.
@@ -53,37 +54,38 @@ pub struct Storage {
     directories: Vec<Arc<Directory>>,
     failures: Arc<Failures>,
     deletions: Mutex<Vec<Deletion>>,
-    /// New partitions whose files' names and topic ids are not synced yet.
+    /// New partitions whose directory entries and topic ids are not fsynced yet.
     created: Mutex<Vec<PathBuf>>,
     checkpointed: Mutex<Checkpointed>,
-    /// Partitions that could not be made, by topic id.
+    /// Partitions that could not be created, by topic id and index.
     missing: Mutex<BTreeSet<(Uuid, i32)>>,
-    /// Replicas and their directories, which the metadata may not know yet.
+    /// Replica directory assignments that may not be in the metadata yet.
     placed: Mutex<Vec<Assignment>>,
-    /// Directories were cordoned or freed, which the metadata does not know yet.
+    /// The set of cordoned directories has changed and is not in the metadata yet.
     cordons_changed: AtomicBool,
-    /// Lock of the metadata log's directory, where that is none of the others.
+    /// The lock on the metadata directory, if that is not one of the log directories.
     metadata: Option<LogDirectory>,
 }
 
-/// What is deleted, and when it goes.
+/// A scheduled deletion.
 struct Deletion {
     what: Deleted,
     due_ms: i64,
 }
 
-/// What waits for its deletion under its last name.
+/// A file or directory that awaits deletion, under its final name.
 enum Deleted {
-    /// The directory of a deleted partition, which may live on: in the session of a consumer that has gone, for one.
+    /// The directory of a deleted partition. The partition may still be referenced, for example by an abandoned fetch
+    /// session.
     Partition(PathBuf, Weak<Partition>),
-    /// The directory of a log that is no partition's.
+    /// The directory of a log that belongs to no partition.
     Directory(PathBuf),
     /// A file of a removed segment.
     File(PathBuf),
 }
 
 impl Storage {
-    /// Who flushes their partitions.
+    /// The flusher of all partitions.
     pub fn flusher(&self) -> &Arc<Flusher> {
         &self.flusher
     }
@@ -93,12 +95,12 @@ impl Storage {
         &self.directories
     }
 
-    /// Those that have not failed.
+    /// The directories that have not failed.
     pub fn online(&self) -> impl Iterator<Item = &Arc<Directory>> {
         self.directories.iter().filter(|directory| !directory.is_offline())
     }
 
-    /// Whether a directory has failed whose partitions are still to be taken away.
+    /// Whether a directory has failed whose partitions must still be taken offline.
     pub fn has_failed(&self) -> bool {
         self.failures.has_new()
     }
@@ -111,22 +113,24 @@ impl Storage {
         self.directories.iter().filter(|directory| directory.is_offline()).cloned().collect()
     }
 
-    /// Failed directories that the metadata does not know of yet must be told again. The broker ends when that goes on for longer than `timeout`.
+    /// Records that reporting failed directories to the metadata must be retried. The broker stops if that lasts longer
+    /// than `timeout`.
     pub fn failures_unreported(&self, timeout: Duration) {
         self.failures.unreported(timeout);
     }
 
-    /// The metadata knows of all failed directories.
+    /// Records that all failed directories are in the metadata.
     pub fn failures_reported(&self) {
         self.failures.reported();
     }
 
-    /// The metadata log's disk has failed.
+    /// Stops the broker because the metadata log's disk has failed.
     pub fn metadata_failed(&self) {
         self.failures.end(Fatal::Metadata { dir: self.failures.metadata_dir().to_owned() });
     }
 
-    /// Whether the metadata may not know all of failed directories, placed replicas, and those whose move is to end.
+    /// Whether failed directories, replica assignments, cordon changes or caught-up moves may still need reporting to
+    /// the metadata.
     pub fn has_unreported(&self) -> bool {
         self.has_failed()
             || !self.placed.lock().is_empty()
@@ -134,29 +138,30 @@ impl Storage {
             || self.mover.has_caught_up()
     }
 
-    /// Where failures are told that the node can't go on with.
+    /// The shared failure state, for reporting fatal errors.
     pub(crate) fn failures(&self) -> &Arc<Failures> {
         &self.failures
     }
 
     /// # Errors
-    /// Why the broker can't go on.
+    /// The fatal error, if one has occurred.
     pub fn check(&self) -> Result<(), Fatal> {
         self.fatal().borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Tells when and why the broker can't go on.
+    /// Subscribes to the broker's fatal error.
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.failures.fatal()
     }
 
-    /// Moves a retired partition's directory out of the way; its files go after `file.delete.delay.ms`.
+    /// Renames a retired partition's directory for deletion. Its files are deleted after `file.delete.delay.ms`.
     pub fn delete_later(&self, partition: &Arc<Partition>) {
-        // What fails is found at the next start, which deletes it: its topic is gone.
+        // If this fails, the next start deletes the future replica, because its topic is gone.
         let _ = self.drop_future(partition);
         let mut log = partition.log();
         if self.created.lock().iter().any(|path| path == log.dir()) {
-            // A power loss may take the rename back. Without its id the directory would be taken for a later topic's.
+            // A power loss may undo the rename. Without its topic id, the directory would be adopted by a later topic
+            // of the same name.
             self.sync_created();
         }
         if let Err(error) = log.rename_for_deletion(fastrand::u128(..)) {
@@ -169,7 +174,7 @@ impl Storage {
         self.queue_deletions([deleted], partition.settings().file_delete_delay_ms);
     }
 
-    /// Queues what is removed after `delay_ms` (`file.delete.delay.ms`).
+    /// Schedules deletions after `delay_ms` (`file.delete.delay.ms`).
     fn queue_deletions(&self, what: impl IntoIterator<Item = Deleted>, delay_ms: i64) {
         let due_ms = self.clock.now_ms().saturating_add(delay_ms);
         self.deletions.lock().extend(what.into_iter().map(|what| Deletion { what, due_ms }));
@@ -180,7 +185,7 @@ impl Storage {
         self.queue_deletions(files.into_iter().map(Deleted::File), delay_ms);
     }
 
-    /// Makes the names and topic ids of new partitions last.
+    /// Fsyncs the directory entries and topic ids of new partitions.
     pub fn sync_created(&self) {
         let created = std::mem::take(&mut *self.created.lock());
         if created.is_empty() {
@@ -218,7 +223,7 @@ impl Storage {
         self.disk.sync_dir(root).map_err(|source| LogError::Io { operation: "syncing", path: root.to_owned(), source })
     }
 
-    /// What a failed sync has lost no later one brings back: the next start must look for itself.
+    /// A failed fsync cannot be retried. Skips the clean-shutdown marker so that the next start recovers.
     fn sync_failed(&self, path: &Path, error: &LogError) {
         tracing::error!(path = %path.display(), %error, "a new partition can't be synced; the next start checks it");
         if let Some(directory) = self.directory_of(path) {
@@ -227,7 +232,7 @@ impl Storage {
         }
     }
 
-    /// Time since some fixed moment, which never goes backwards.
+    /// The monotonic clock.
     pub fn monotonic(&self) -> Duration {
         self.clock.monotonic()
     }
@@ -243,7 +248,7 @@ impl Storage {
         holding.max_by_key(|directory| directory.path().as_os_str().len())
     }
 
-    /// Removes the files of deleted partitions and of removed segments whose time has come.
+    /// Deletes the files of deleted partitions and removed segments whose delay has elapsed.
     pub fn delete_due(&self) {
         let now_ms = self.clock.now_ms();
         let due: Vec<Deletion> = self.deletions.lock().extract_if(.., |deletion| deletion.due_ms <= now_ms).collect();
@@ -254,7 +259,7 @@ impl Storage {
                 Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
                 Deleted::File(path) => self.disk.remove_file(path),
             };
-            // Only now can nobody open them again.
+            // Only now is it impossible to reopen the files.
             if let Deleted::Partition(_, partition) = &deletion.what
                 && let Some(partition) = partition.upgrade()
             {
@@ -262,7 +267,7 @@ impl Storage {
             }
             match removed {
                 Err(source) if milena_io::is_out_of_files(&source) => self.deletions.lock().push(deletion),
-                // A segment's file has gone with its partition.
+                // NotFound is fine: a segment's file may have been deleted with its partition.
                 Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
                     let error = LogError::Io { operation: "removing", path: path.clone(), source };
                     tracing::error!(%error, "a deleted file can't be removed");
@@ -273,8 +278,8 @@ impl Storage {
         }
     }
 
-    /// Closes every partition and leaves the directories as a clean stop does. A directory in which anything failed
-    /// gets no clean marker.
+    /// Closes every partition and completes a clean shutdown of the directories. A directory with any failure gets no
+    /// clean-shutdown marker.
     ///
     /// # Errors
     /// The first failure.
@@ -295,7 +300,7 @@ impl Storage {
         let closed: Vec<Result<(), LogError>> = online.iter().map(close).collect();
         self.sync_created();
         let synced = self.created.lock().is_empty();
-        // That of the cleaner is written whenever it changes.
+        // The cleaner's checkpoint is written whenever it changes.
         for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::Cleaner) {
             self.checkpoint(replicas, which)?;
         }

@@ -1,4 +1,4 @@
-//! A small cluster for unit tests: what its metadata log would hold.
+//! Metadata records of a small cluster, for unit tests.
 
 use milena_metadata::Image;
 use milena_protocol::messages::register_broker_record::BrokerEndpoint;
@@ -48,7 +48,7 @@ pub(crate) fn broker(broker_id: i32, fenced: bool) -> MetadataRecord<'static> {
     .into()
 }
 
-/// A broker leaves.
+/// Unregisters a broker.
 pub(crate) fn without_broker(broker_id: i32) -> MetadataRecord<'static> {
     UnregisterBrokerRecord { broker_id, broker_epoch: 5 }.into()
 }

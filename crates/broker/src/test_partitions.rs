@@ -70,7 +70,7 @@ pub(crate) fn append(partition: &Arc<Partition>, timestamps: &[i64]) {
     partition.append_as_leader(&mut [&mut batch], &[], 0).unwrap();
 }
 
-/// Flushes when asked.
+/// A flusher without a `flush.ms` timer.
 pub(crate) fn flusher() -> Arc<Flusher> {
     Arc::new(Flusher::new(Arc::new(RealClock::new())))
 }

@@ -1,5 +1,5 @@
-//! Threads for what may wait for the disk or take long, so that no reactor does. They come when there is work and go when there has been
-//! none for a while. What the work is, and that there is not too much of it, is its owner's business.
+//! Threads for blocking disk I/O and long-running work, so that reactors never block. Threads start on demand and exit
+//! after an idle timeout. The queue is unbounded, so the pool's owner must limit the work.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,12 +9,12 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-/// How long a thread waits for more.
+/// How long an idle thread waits before it exits.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Some threads and the queue of what they do, first come, first served. A clone shares them.
+/// A pool of threads with a FIFO job queue. Clones share the pool.
 #[derive(Clone)]
 pub struct ThreadPool {
     shared: Arc<Shared>,
@@ -23,9 +23,9 @@ pub struct ThreadPool {
 struct Shared {
     name: &'static str,
     state: Mutex<State>,
-    /// There is work, or nothing more will come.
+    /// Signalled when a job is queued or the pool stops.
     work: Condvar,
-    /// A thread has gone.
+    /// Signalled when a thread exits.
     gone: Condvar,
 }
 
@@ -45,13 +45,13 @@ impl ThreadPool {
         Self { shared: Arc::new(Shared { name, state: Mutex::new(state), work, gone }) }
     }
 
-    /// From now on there are up to `most` threads, at least one.
+    /// Sets the thread limit to `most`, at least one.
     pub fn set_most(&self, most: usize) {
         self.shared.state.lock().most = most.max(1);
         self.shared.work.notify_all();
     }
 
-    /// Does this as soon as a thread is free. After [`stop`](Self::stop) it is dropped.
+    /// Runs `job` as soon as a thread is free. After [`stop`](Self::stop) the job is dropped.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
         let mut state = self.shared.state.lock();
         if state.stopping {
@@ -76,11 +76,11 @@ impl ThreadPool {
         }
     }
 
-    /// As [`run`](Self::run), for a reactor that waits for the outcome; `None` when it was dropped.
+    /// Like [`run`](Self::run), but awaits the result; `None` when the job was dropped.
     pub async fn ask<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static) -> Option<R> {
         let (told, outcome) = oneshot::channel();
         self.run(move || {
-            // Who asked may have gone, and with it the need for an answer.
+            // Skip the job if the caller has stopped waiting.
             if !told.is_closed() {
                 drop(told.send(job()));
             }
@@ -88,7 +88,7 @@ impl ThreadPool {
         outcome.await.ok()
     }
 
-    /// Does what is queued, and nothing more; comes back when all threads are gone.
+    /// Finishes the queued jobs and accepts no new ones. Returns when all threads have exited.
     pub fn stop(&self) {
         let mut state = self.shared.state.lock();
         state.stopping = true;
@@ -108,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// Waits for work; `None` when the thread is to go.
+    /// Waits for a job; `None` when the thread should exit.
     fn next(&self) -> Option<Job> {
         let mut state = self.state.lock();
         loop {
@@ -155,7 +155,7 @@ mod tests {
         threads.stop();
         assert_eq!(done.load(Ordering::SeqCst), 50);
         assert!(most.load(Ordering::SeqCst) <= 2);
-        // Nothing runs after the stop: whatever would have run it is gone when this comes back.
+        // No job runs after the stop. The second stop waits for any thread that might have run it.
         let after = Arc::clone(&done);
         threads.run(move || {
             after.fetch_add(1, Ordering::SeqCst);

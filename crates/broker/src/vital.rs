@@ -1,4 +1,4 @@
-//! Threads that a node can't go on without: a panic in one ends the node. The next start recovers.
+//! Essential threads: a panic in one stops the node. The next start recovers.
 
 use std::io;
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::thread::{self, JoinHandle};
 
 use crate::storage::{Failures, Fatal};
 
-/// Ends the node when it is dropped by a panic.
+/// Stops the node if it is dropped during a panic.
 pub(crate) struct Watch {
     failures: Arc<Failures>,
     thread: &'static str,
 }
 
 impl Watch {
-    /// Watches over work of the thread with this name.
+    /// Guards work on the thread with this name.
     pub(crate) fn new(failures: &Arc<Failures>, thread: &'static str) -> Self {
         Self { failures: Arc::clone(failures), thread }
     }
@@ -28,7 +28,7 @@ impl Drop for Watch {
     }
 }
 
-/// Starts such a thread.
+/// Spawns an essential thread.
 ///
 /// # Errors
 /// When no thread can be started.

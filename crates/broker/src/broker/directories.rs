@@ -1,4 +1,4 @@
-//! The log directories before anything in them is used: read, checked, and formatted where that is wanted.
+//! Loads, checks and optionally formats the log directories before they are used.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 
 use super::{BrokerError, registration};
 
-/// Reads the directories; missing and empty ones are formatted first when `may_format`. Also what formatting said.
+/// Loads the directories. With `may_format`, missing and empty ones are formatted first. Also returns the output of
+/// formatting.
 ///
 /// # Errors
-/// [`BrokerError::Directories`] or [`BrokerError::Format`]; then nothing was changed, but where formatting failed half-way.
+/// [`BrokerError::Directories`] or [`BrokerError::Format`]. Nothing was changed, unless formatting failed partway.
 pub(super) fn prepare(
     disk: &Arc<dyn Disk>,
     clock: &dyn Clock,
@@ -53,7 +54,7 @@ fn is_empty(disk: &dyn Disk, dir: &Path) -> bool {
     disk.list(dir).map_or(true, |entries| entries.iter().all(|entry| entry.name == "lost+found"))
 }
 
-/// How the directories of a node that nobody formatted are formatted: a cluster of its own, with a quorum of one.
+/// The options for automatic formatting: a new cluster with a quorum of one.
 fn format_options(config: &BrokerConfig) -> FormatOptions {
     let Endpoint { name, host, port, .. } = registration::controller_listener(config);
     let mode = if config.quorum_voters().is_empty() {
@@ -75,7 +76,7 @@ fn format_options(config: &BrokerConfig) -> FormatOptions {
     }
 }
 
-/// What the metadata log is opened with.
+/// The options for opening the metadata log.
 pub(super) fn metadata_options(config: &BrokerConfig, directories: &Directories) -> MetadataLogOptions {
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
     let directory_id = directories.id(&metadata_dir).unwrap_or(Uuid::ZERO);
@@ -91,7 +92,7 @@ pub(super) fn metadata_options(config: &BrokerConfig, directories: &Directories)
     }
 }
 
-/// The voters of `controller.quorum.voters`; all of them are met at a listener of the name that this node's has.
+/// The voters of `controller.quorum.voters`. All endpoints use the name of this node's controller listener.
 fn static_voters(config: &BrokerConfig) -> VoterSet {
     let name = registration::controller_listener(config).name;
     let voters = config.quorum_voters().iter().map(|voter| Voter {

@@ -13,11 +13,11 @@ use milena_quorum::BrokerRegistration;
 use super::BrokerError;
 use crate::storage::Storage;
 
-/// What a quorum of one without a controller listener says of itself; nobody connects to it.
+/// The endpoint that a single voter without a controller listener advertises. Nothing connects to it.
 const CLOSED_CONTROLLER: (&str, &str, u16) = ("CONTROLLER", "localhost", 9093);
 
-/// Settings that decide what a node lets through, or where its records are: nobody is served in their absence. An empty
-/// value and `false` ask for nothing.
+/// Unsupported settings that control access or where records are stored, so the node must not start and ignore them. An
+/// empty value or `false` counts as unset.
 const NOT_TO_BE_IGNORED: [&str; 4] = [
     "authorizer.class.name",
     "alter.config.policy.class.name",
@@ -25,7 +25,7 @@ const NOT_TO_BE_IGNORED: [&str; 4] = [
     "remote.log.storage.system.enable",
 ];
 
-/// Refuses a configuration that asks for what is not served. A start does so before anything else.
+/// Rejects a configuration that needs unsupported features. This is the first step of startup.
 ///
 /// # Errors
 /// [`BrokerError::Roles`], [`BrokerError::Voters`], [`BrokerError::Protocol`], [`BrokerError::NotServed`].
@@ -73,13 +73,13 @@ pub(super) fn broker(
     }
 }
 
-/// The controller's listeners as others are told of them.
+/// The controller's advertised listeners.
 pub(super) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
     let listeners: Vec<Endpoint> = config.advertised_controller_listeners().iter().map(endpoint).collect();
     if listeners.is_empty() { vec![controller_listener(config)] } else { listeners }
 }
 
-/// The first controller listener, by which a voter is known.
+/// The first controller listener, which is the voter's endpoint.
 pub fn controller_listener(config: &BrokerConfig) -> Endpoint {
     let (name, host, port) = CLOSED_CONTROLLER;
     let closed = Endpoint { name: name.into(), host: host.into(), port, security_protocol: 0 };

@@ -1,4 +1,4 @@
-//! The start of a node, stage by stage.
+//! The stages of node startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use crate::settings::{PartitionSettings, connection_limits, net_config};
 use crate::storage::{OpenReport, Storage, Wanted};
 use crate::thread_pool::ThreadPool;
 
-/// How long a fetch session must be unused before a new one may take its place; Kafka has no setting for it either.
+/// How long a fetch session must be idle before a new one may evict it. Not configurable in Kafka either.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
 
 impl Broker {
@@ -48,7 +48,7 @@ impl Broker {
         let options = directories::metadata_options(&config, &directories);
         let usable = directories::in_order(&config, &mut directories);
         let storage = Storage::lock(Arc::clone(&disk), Arc::clone(&clock), usable, &options.metadata_dir)?;
-        // First what fails without having changed anything.
+        // Run the steps that fail without side effects first.
         let log = match open_metadata(disk, options, clock.now_ms(), &storage) {
             Ok(log) => log,
             Err(error) => {
@@ -70,7 +70,7 @@ impl Broker {
     }
 }
 
-/// Opens the metadata log, unless it was lost: the partitions that are there are not to be set aside for that.
+/// Opens the metadata log. Fails if it was lost, so that the existing partitions are not set aside as strays.
 fn open_metadata(
     disk: Arc<dyn Disk>,
     options: MetadataLogOptions,
@@ -117,7 +117,7 @@ impl Registered {
     }
 }
 
-/// Opens the partitions that the metadata has on this node.
+/// Opens the partitions that the metadata assigns to this node.
 fn open_partitions(
     config: &BrokerConfig,
     image: &Image,
@@ -145,7 +145,7 @@ fn open_partitions(
     Ok((Arc::new(replicas), opened.found))
 }
 
-/// Everything that stands before the node serves.
+/// The components that are set up before the node serves requests.
 struct Parts {
     config: BrokerConfig,
     clock: Arc<dyn Clock>,

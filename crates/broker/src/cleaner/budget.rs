@@ -1,27 +1,28 @@
-//! How fast all cleaner threads together may read and write.
+//! Throttles the combined I/O of all cleaner threads.
 
 use std::time::Duration;
 
-/// I/O ahead of its time is allowed for this long: fewer and longer waits.
+/// How far I/O may run ahead of the rate limit. This gives fewer and longer waits.
 const AHEAD: Duration = Duration::from_millis(300);
 
-/// Spreads bytes over time.
+/// A byte rate limiter.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
-    /// When everything that was charged is paid off, on the monotonic clock.
+    /// When the bytes charged so far are paid off, on the monotonic clock.
     paid_at: Duration,
-    /// At which it was charged, bytes a second.
+    /// The rate at which they were charged, in bytes per second.
     rate: f64,
 }
 
 impl Budget {
-    /// Charges bytes at `rate` (bytes a second); returns how long to wait now. What was charged at another rate is forgotten.
+    /// Charges `bytes` at `rate` (bytes per second) and returns how long to wait. A change of rate discards earlier
+    /// charges.
     pub(super) fn charge(&mut self, bytes: u64, rate: f64, now: Duration) -> Duration {
         if rate.to_bits() != self.rate.to_bits() {
             *self = Self { paid_at: now, rate };
         }
         let seconds = bytes as f64 / rate;
-        // A rate of 0 would make it endless.
+        // Capped, because a rate of 0 would give an infinite wait.
         let cost = if seconds > 0.0 { Duration::from_secs_f64(seconds.min(86_400.0)) } else { Duration::ZERO };
         self.paid_at = self.paid_at.max(now) + cost;
         let ahead = self.paid_at - now;

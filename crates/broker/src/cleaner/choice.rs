@@ -1,4 +1,5 @@
-//! Which log is cleaned next: the one with the largest dirty part, among those that a setting makes due. As Kafka's `LogCleanerManager`.
+//! Selects the next log to clean: the one with the highest dirty ratio among those that are due. Like Kafka's
+//! `LogCleanerManager`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use parking_lot::Mutex;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 
-/// A log that is to be cleaned.
+/// A log selected for cleaning.
 pub(super) struct Chosen {
     pub(super) partition: Arc<Partition>,
     pub(super) cleanable: Cleanable,
 }
 
-/// Which logs are being cleaned, and which never will be. Both by topic id and partition.
+/// The logs that are being cleaned and the uncleanable ones, by topic id and partition.
 #[derive(Default)]
 pub(super) struct Choices(Mutex<Known>);
 
@@ -31,7 +32,7 @@ fn id(partition: &Partition) -> (Uuid, i32) {
 }
 
 impl Choices {
-    /// The filthiest log, which is then nobody else's until it is [released](Self::release).
+    /// Selects the dirtiest log and reserves it until it is [released](Self::release).
     pub(super) fn choose(&self, replicas: &Replicas, now_ms: i64) -> Option<Chosen> {
         let topics = replicas.topics();
         let mut known = self.0.lock();
@@ -63,23 +64,23 @@ impl Choices {
         filthiest
     }
 
-    /// Makes a log nobody else's until it is [released](Self::release); false when it is somebody's.
+    /// Reserves a log until it is [released](Self::release). Returns false if it is already reserved.
     pub(super) fn take(&self, partition: &Partition) -> bool {
         self.0.lock().taken.insert(id(partition))
     }
 
-    /// The log is anybody's again.
+    /// Releases a reserved log.
     pub(super) fn release(&self, partition: &Partition) {
         self.0.lock().taken.remove(&id(partition));
     }
 
-    /// The log is not chosen again.
+    /// Marks the log uncleanable, so that it is not selected again.
     pub(super) fn set_aside(&self, partition: &Partition) {
         self.0.lock().uncleanable.insert(id(partition));
     }
 }
 
-/// What can be cleaned of a log, if it is time for that.
+/// The cleanable range of a log, if a cleaning is due.
 fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError> {
     let settings = partition.settings();
     let rules = &settings.compaction;
@@ -92,7 +93,7 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
     let cleaned_to = partition.cleaned_to();
     let cleanable = partition.look(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
     if cleanable.reset {
-        // Nothing to tell of where retention takes the beginning of the log away.
+        // No warning when retention has moved the log start offset past the checkpoint.
         if !settings.log.delete || cleaned_to > Some(cleanable.first_dirty) {
             let checkpoint = cleaned_to.unwrap_or(-1);
             tracing::warn!(%partition, checkpoint, log_start = cleanable.first_dirty, "what is clean lies outside of the log; all of it counts as dirty");

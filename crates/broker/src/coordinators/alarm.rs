@@ -1,17 +1,16 @@
-//! When the thread of the coordinators wakes. Setting a deadline that is not before the one it sleeps until costs one
-//! load.
+//! Wakes the coordinators' timer thread. Setting a deadline no earlier than its wake-up time costs one atomic load.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// The thread looks at everything, so every deadline must be told to it.
+/// The thread is scanning the timers, so it must be notified of every new deadline.
 const AWAKE: i64 = i64::MAX;
 
 /// Wakes one thread.
 pub(super) struct Alarm {
-    /// Until when the thread sleeps, in ticks.
+    /// The thread's wake-up time, in ticks.
     until: AtomicI64,
     state: Mutex<State>,
     changed: Condvar,
@@ -19,7 +18,7 @@ pub(super) struct Alarm {
 
 #[derive(Default)]
 struct State {
-    /// A deadline has come that the thread may not have seen.
+    /// A deadline was set that the thread may not have seen.
     rung: bool,
     stopped: bool,
 }
@@ -31,7 +30,7 @@ impl Default for Alarm {
 }
 
 impl Alarm {
-    /// There is a deadline at `at` ticks.
+    /// Registers a deadline at `at` ticks.
     pub(super) fn ring(&self, at: i64) {
         if at >= self.until.load(Ordering::Acquire) {
             return;
@@ -40,7 +39,7 @@ impl Alarm {
         self.changed.notify_one();
     }
 
-    /// The thread begins to look at everything; false when it is to end.
+    /// Called before the thread scans the timers. Returns false if it should exit.
     pub(super) fn begin(&self) -> bool {
         self.until.store(AWAKE, Ordering::Release);
         let mut state = self.state.lock();
@@ -48,7 +47,7 @@ impl Alarm {
         !state.stopped
     }
 
-    /// The thread sleeps for `delay_ms`, until `until` ticks, or until there is an earlier deadline.
+    /// Sleeps for `delay_ms`, which ends at `until` ticks, or until an earlier deadline is set.
     pub(super) fn sleep(&self, delay_ms: Option<i64>, until: Option<i64>) {
         let mut state = self.state.lock();
         if state.rung || state.stopped {
@@ -64,7 +63,7 @@ impl Alarm {
         }
     }
 
-    /// The thread ends.
+    /// Makes the thread exit.
     pub(super) fn stop(&self) {
         self.state.lock().stopped = true;
         self.changed.notify_one();

@@ -1,4 +1,4 @@
-//! All engines of one internal topic: which of them a key belongs to, loading and unloading.
+//! All engines of one internal topic: routing by key, loading and unloading.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,42 +20,42 @@ use crate::partition::Partition;
 use crate::replicas::Topics;
 use crate::services::MetadataCache;
 
-/// Does what an engine wants done.
+/// Performs an engine's effect.
 pub(super) type Perform<E> = Arc<dyn Fn(&Shard<E>, <E as Engine>::Effect) + Send + Sync>;
 
 /// How long a request waits for records to be committed.
 #[derive(Debug, Clone, Copy)]
 pub struct CommitTimeout {
-    /// From when it begins to wait for them, ms.
+    /// In ms, counted from the start of that wait.
     pub ms: i32,
-    /// What it is told then.
+    /// The error returned on timeout.
     pub error: ErrorCode,
 }
 
 /// An engine as the broker hosts it.
 pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Send + 'static {
-    /// The topic that it lives on.
+    /// The internal topic that stores the engine's state.
     const TOPIC: &'static str;
 
-    /// An engine that knows nothing.
+    /// Creates an engine with no state.
     fn empty() -> Self;
 
-    /// What it takes from the broker's configuration and the cluster's metadata, as of now.
+    /// The engine's settings, from the current broker configuration and cluster metadata.
     fn settings(live: &MetadataCache) -> Self::Settings;
 
-    /// The codec of its records.
+    /// The compression codec of the engine's records.
     fn compression(config: &BrokerConfig) -> Compression;
 
-    /// How much of a partition is read at once when it is loaded, bytes.
+    /// The size of each read while loading a partition, in bytes.
     fn load_buffer_bytes(config: &BrokerConfig) -> i32;
 
-    /// How long a request, which it is about to handle, may wait for a commit.
+    /// How long `request` may wait for a commit. Called before the request is handled.
     fn commit_timeout(&self, request: &Self::Request<'_>, config: &BrokerConfig) -> CommitTimeout;
 
-    /// What was loaded, for the log.
+    /// A summary of the loaded state, for logging.
     fn summary(&self) -> String;
 
-    /// The request that says that topics are gone, if that matters.
+    /// The request that notifies the engine of deleted topics, if it needs one.
     fn topics_deleted(names: &[String]) -> Option<Self::Request<'_>>;
 }
 
@@ -64,11 +64,11 @@ pub struct Coordinator<E: CoordinatorEngine> {
     shared: Arc<Shared>,
     perform: Perform<E>,
     shards: ArcSwap<Shards<E>>,
-    /// Threads that load.
+    /// The loader threads.
     loading: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// The engines by partition, as of now.
+/// A snapshot of the engines, by partition.
 struct Shards<E: CoordinatorEngine> {
     /// How many partitions the topic has; 0 when it does not exist.
     partitions: i32,
@@ -81,18 +81,18 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         Self { shared, perform, shards, loading: Mutex::default() }
     }
 
-    /// The partition that a key belongs to; `None` while there is no topic.
+    /// The partition that a key belongs to; `None` while the topic does not exist.
     pub fn partition_of(&self, key: &str) -> Option<i32> {
         let partitions = self.shards.load().partitions;
         (partitions > 0).then(|| partition_for(key, partitions))
     }
 
-    /// What the engines take from the broker's configuration and the metadata, as of now.
+    /// The engines' settings, from the current broker configuration and metadata.
     pub fn settings(&self) -> E::Settings {
         E::settings(&self.shared.live)
     }
 
-    /// Asks the engine that a key belongs to.
+    /// Sends a request to the engine that owns `key`.
     pub fn request(&self, key: &str, request: E::Request<'_>) -> Answer<E::Reply> {
         let shards = self.shards.load();
         match shards.by_partition.get(partition_for(key, shards.partitions) as usize) {
@@ -101,7 +101,8 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         }
     }
 
-    /// As [`request`](Self::request), with a guard of the partition for a request that begins a transaction in it.
+    /// Like [`request`](Self::request), with a verification guard for a request that begins a transaction in the
+    /// partition.
     pub fn request_verified(
         &self,
         key: &str,
@@ -114,7 +115,7 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         }
     }
 
-    /// The partition that a key belongs to, if it is here.
+    /// The partition that a key belongs to, if it is hosted here.
     pub fn partition(&self, key: &str) -> Option<Arc<Partition>> {
         self.shard(key).map(|shard| Arc::clone(&shard.partition))
     }
@@ -129,12 +130,12 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         self.shards.load().by_partition.get(usize::try_from(partition).ok()?).cloned().flatten()
     }
 
-    /// Asks every engine that is here.
+    /// Sends a request to every hosted engine.
     pub fn request_all<'r>(&self, request: impl Fn() -> E::Request<'r>) -> Vec<Answer<E::Reply>> {
         self.shards.load().by_partition.iter().flatten().map(|shard| shard.request(request())).collect()
     }
 
-    /// The engines that `topics` has partitions for: those that are there already, and new ones.
+    /// Returns the engines for the partitions in `topics`, reusing existing ones, and a list of the new ones.
     fn shards_of(&self, topics: &Topics, partitions: i32) -> (Shards<E>, VecDeque<Arc<Shard<E>>>) {
         let before = self.shards.load();
         let mut new = VecDeque::new();
@@ -152,7 +153,8 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         (Shards { partitions, by_partition }, new)
     }
 
-    /// Loads engines on threads of their own, which end with it, or on this one if there can be none. One without records is there at once.
+    /// Loads engines on temporary threads, or on this thread if none can be started. An empty partition's engine is
+    /// ready at once.
     fn load(&self, mut new: VecDeque<Arc<Shard<E>>>) {
         new.retain(|shard| {
             let has_records = load::has_records(&shard.partition);
@@ -180,10 +182,10 @@ impl<E: CoordinatorEngine> Coordinator<E> {
     }
 }
 
-/// What several threads do together.
+/// A job shared by several threads.
 type Run = Arc<dyn Fn() + Send + Sync>;
 
-/// Starts threads that `run`; if there can be none, this one does.
+/// Starts threads that call `run`. If none can be started, calls it on this thread.
 fn run_on_threads(
     threads: usize,
     run: Run,
@@ -226,7 +228,7 @@ impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
     fn stop(&self) {
         self.shards.load().by_partition.iter().flatten().for_each(|shard| shard.end());
         for thread in self.loading.lock().drain(..) {
-            // A panic in it has been printed; there is nothing more to do.
+            // A panic in the thread has already been printed.
             let _ = thread.join();
         }
         self.shards.store(Arc::new(Shards { partitions: 0, by_partition: Vec::new() }));

@@ -1,4 +1,4 @@
-//! Groups as the broker hosts them.
+//! Connects the group coordinator to the broker.
 
 use std::fmt;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl CoordinatorEngine for Groups {
 
     fn commit_timeout(&self, request: &Request<'_>, config: &BrokerConfig) -> CommitTimeout {
         let error = match request {
-            // As in Kafka: its consumers before 3.9 give an OffsetFetch up at the other error.
+            // As in Kafka: consumers before 3.9 do not retry an OffsetFetch after COORDINATOR_NOT_AVAILABLE.
             Request::Fetch { .. } => ErrorCode::NOT_COORDINATOR,
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         };
@@ -66,22 +66,21 @@ impl CoordinatorEngine for Groups {
     }
 }
 
-/// Whether groups of the consumer protocol are served: the cluster knows them, and `group.coordinator.rebalance.protocols`
-/// names them.
+/// Whether the consumer group protocol is enabled, by both `group.version` and `group.coordinator.rebalance.protocols`.
 pub(super) fn speaks_consumer(live: &MetadataCache) -> bool {
     let (config, image) = (live.config.load(), live.image.load());
     let known = image.features().iter().any(|(name, level)| name == "group.version" && level >= 1);
     known && config.list("group.coordinator.rebalance.protocols").iter().any(|name| name == "consumer")
 }
 
-/// Which way groups with members may change their protocol.
+/// The directions in which non-empty groups may migrate between protocols.
 fn migration(config: &BrokerConfig) -> Migration {
     let policy = config.str("group.consumer.migration.policy").unwrap_or_default();
     let is = |name: &str| policy.eq_ignore_ascii_case(name);
     Migration { upgrades: is("upgrade") || is("bidirectional"), downgrades: is("downgrade") || is("bidirectional") }
 }
 
-/// The cluster as groups see it, at one time.
+/// A snapshot of the cluster metadata for the group coordinator.
 struct Cluster {
     image: Arc<Published>,
     config: Arc<BrokerConfig>,

@@ -1,4 +1,4 @@
-//! Reads a partition from its start to its end into an engine.
+//! Replays a whole partition into an engine.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use super::coordinator::CoordinatorEngine;
 use super::shard::Shard;
 use crate::partition::Partition;
 
-/// Most bytes that a batch may decompress to.
+/// Limit on the decompressed size of a batch.
 pub(super) const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
-/// Pause before a load that found no free descriptor begins again.
+/// Backoff before retrying a load that ran out of file descriptors.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Why a partition can't be loaded.
@@ -51,7 +51,7 @@ pub(super) fn has_records(partition: &Partition) -> bool {
     log.log_start_offset() < log.log_end_offset()
 }
 
-/// Loads a partition; its engine answers from then on, or never.
+/// Loads a partition. Its engine then serves requests, or stops for good if the load fails.
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
     let mut result = read(shard);
@@ -91,7 +91,7 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>) -> Result<(Loader<E>, u64), Fail
         slice.file.read_exact_at(&mut buffer, slice.position)?;
         let before = offset;
         for batch in any_batches(&buffer) {
-            // The last one of a piece may be cut; it comes again.
+            // The last batch of a chunk may be incomplete. The next chunk starts with it.
             let batch = match batch {
                 Ok(batch) => batch,
                 Err(_) if offset > before => break,

@@ -1,5 +1,5 @@
-//! One engine with its partition. Requests, timers and commits take turns under one lock; who has to wait for an answer
-//! waits outside of it.
+//! One engine with its partition. Requests, timers and commits are serialized by one lock. Callers wait for responses
+//! without holding it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,19 +20,19 @@ use crate::dispatch::frame;
 use crate::partition::{CommitListener, Partition};
 use crate::request::{Call, Header, RequestError};
 
-/// An answer of a coordinator, or why there is none.
+/// A coordinator's response or error.
 pub enum Answer<R> {
-    /// It is there.
+    /// Available immediately.
     Now(Result<R, ErrorCode>),
-    /// It comes.
+    /// Delivered later.
     Later(oneshot::Receiver<Result<R, ErrorCode>>),
 }
 
 impl<R> Answer<R> {
-    /// Waits for it. When the coordinator ends before, another broker has to be asked.
+    /// Waits for the response.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// The coordinator's error, or NOT_COORDINATOR if it stops before responding.
     pub async fn get(self) -> Result<R, ErrorCode> {
         match self {
             Self::Now(answer) => answer,
@@ -40,7 +40,7 @@ impl<R> Answer<R> {
         }
     }
 
-    /// Answers a request with it: at once, or when it is there; later requests of the connection wait meanwhile.
+    /// Sends the response as soon as it is available. Later requests on the connection wait until then.
     ///
     /// # Errors
     /// Those of `write`.
@@ -70,17 +70,17 @@ impl<R> Answer<R> {
 pub(super) struct Shard<E: CoordinatorEngine> {
     pub(super) partition: Arc<Partition>,
     shared: Arc<Shared>,
-    /// Does what the engine wants done, with no lock held.
+    /// Performs the engine's effects. Called with no lock held.
     perform: Perform<E>,
     state: Mutex<State<E>>,
     me: Weak<Self>,
 }
 
-/// Tells a shard of commits for as long as it lives.
+/// Notifies a shard of commits without keeping it alive.
 struct ShardListener<E: CoordinatorEngine>(Weak<Shard<E>>);
 
 enum State<E: CoordinatorEngine> {
-    /// The partition is being read. Topics that were deleted meanwhile.
+    /// The partition is being replayed. Holds the topics deleted in the meantime.
     Loading(Vec<String>),
     Active(Box<Active<E>>),
     /// The partition is gone, or can't be read or written.
@@ -90,22 +90,22 @@ enum State<E: CoordinatorEngine> {
 struct Active<E: CoordinatorEngine> {
     runtime: Runtime<E>,
     waiting: FxHashMap<Ticket, Waiter<E::Reply>>,
-    /// When which request times out, in ticks, unless the log is committed up to this offset.
+    /// Request deadlines, in ticks. The value is the offset that must be committed to avoid the timeout.
     deadlines: BTreeMap<(i64, Ticket), i64>,
     tickets: u64,
 }
 
-/// A request that has no answer yet.
+/// A request that has no response yet.
 struct Waiter<R> {
     answer: oneshot::Sender<Result<R, ErrorCode>>,
     timeout: CommitTimeout,
-    /// The last one that it was given, in ticks.
+    /// The request's most recent deadline, in ticks.
     deadline: Option<i64>,
 }
 
 impl<E: CoordinatorEngine> Active<E> {
-    /// Sends away who has waited too long for a commit, and says when to come again. The engine is not told: the records are
-    /// in the log, and count when they are committed.
+    /// Fails requests that have waited too long for a commit and returns the next deadline. The engine is not notified:
+    /// the records are in the log and take effect when they are committed.
     fn time_out(&mut self, ticks_ms: i64, high_watermark: i64) -> Option<i64> {
         let waited = self.waiting.len();
         while let Some(first) = self.deadlines.first_entry()
@@ -115,7 +115,7 @@ impl<E: CoordinatorEngine> Active<E> {
             if end_offset > high_watermark
                 && let Some(waiter) = self.waiting.remove(&ticket)
             {
-                // The asker may have gone away with its connection.
+                // The caller's connection may have closed.
                 let _ = waiter.answer.send(Err(waiter.timeout.error));
             }
         }
@@ -127,18 +127,18 @@ impl<E: CoordinatorEngine> Active<E> {
 }
 
 impl<E: CoordinatorEngine> Shard<E> {
-    /// An engine that is to be loaded.
+    /// Creates a shard in the loading state.
     pub(super) fn new(partition: Arc<Partition>, shared: Arc<Shared>, perform: Perform<E>) -> Arc<Self> {
         let state = Mutex::new(State::Loading(Vec::new()));
         Arc::new_cyclic(|me| Self { partition, shared, perform, state, me: Weak::clone(me) })
     }
 
-    /// Stands for it without keeping it alive.
+    /// A weak reference to this shard.
     pub(super) fn weak(&self) -> Weak<Self> {
         Weak::clone(&self.me)
     }
 
-    /// The engine was loaded, by `finish`.
+    /// Activates the shard with the loaded runtime that `finish` returns.
     pub(super) fn loaded(&self, finish: impl FnOnce(&mut Input<'_, E::Settings>) -> Runtime<E>) {
         let mut state = self.state.lock();
         let State::Loading(deleted) = &mut *state else { return };
@@ -147,7 +147,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         let mut active =
             Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: BTreeMap::new(), tickets: 0 });
         self.partition.add_listener(Arc::new(ShardListener(self.weak())));
-        // Before any request, which may be about a new topic with the name of a deleted one.
+        // Runs before any request, because a request may refer to a new topic with a deleted topic's name.
         let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
             if !deleted.is_empty()
                 && let Some(request) = E::topics_deleted(&deleted)
@@ -161,17 +161,17 @@ impl<E: CoordinatorEngine> Shard<E> {
         self.perform(effects);
     }
 
-    /// The engine can't work, or is no longer to: who waits for it is sent elsewhere.
+    /// Stops the engine. Pending requests get NOT_COORDINATOR.
     pub(super) fn end(&self) {
         *self.state.lock() = State::Ended;
     }
 
-    /// How much of the partition is read at once, bytes.
+    /// The size of each read while loading the partition, in bytes.
     pub(super) fn load_buffer_bytes(&self) -> i32 {
         E::load_buffer_bytes(&self.shared.live.config.load())
     }
 
-    /// Whether the engine is to work no more.
+    /// Whether the engine has been stopped.
     pub(super) fn has_ended(&self) -> bool {
         matches!(&*self.state.lock(), State::Ended)
     }
@@ -181,7 +181,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         self.request_verified(request, None)
     }
 
-    /// Runs a request that begins a transaction in the partition, with the guard that was given for it.
+    /// Runs a request that begins a transaction in the partition, with its verification guard.
     pub(super) fn request_verified(
         &self,
         request: E::Request<'_>,
@@ -221,7 +221,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         answer
     }
 
-    /// The answer that comes for a ticket.
+    /// Registers a waiter for the response to `ticket`.
     fn wait(&self, active: &mut Active<E>, ticket: Ticket, timeout: CommitTimeout) -> Answer<E::Reply> {
         let (answer, receive) = oneshot::channel();
         active.waiting.insert(ticket, Waiter { answer, timeout, deadline: None });
@@ -229,7 +229,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         Answer::Later(receive)
     }
 
-    /// A request that waits times out unless what was written so far is committed in time.
+    /// Makes a pending request time out unless all records written so far are committed in time.
     fn set_deadline(&self, active: &mut Active<E>, ticket: Ticket) {
         let end_offset = active.runtime.end_offset();
         if end_offset > self.partition.high_watermark()
@@ -242,10 +242,10 @@ impl<E: CoordinatorEngine> Shard<E> {
         }
     }
 
-    /// Appends the marker of a transaction to the partition, and lets the engine know; returns the offset after it.
+    /// Appends a transaction marker to the partition and notifies the engine. Returns the offset after the marker.
     ///
     /// # Errors
-    /// As a broker answers WriteTxnMarkers.
+    /// The error code for the WriteTxnMarkers response.
     pub(super) fn append_marker(&self, marker: &Marker, now_ms: i64) -> Result<i64, ErrorCode> {
         let mut state = self.state.lock();
         if matches!(*state, State::Loading(_)) {
@@ -263,18 +263,18 @@ impl<E: CoordinatorEngine> Shard<E> {
         effects.into_iter().for_each(|effect| (self.perform)(self, effect));
     }
 
-    /// Topics are gone.
+    /// Notifies the engine of deleted topics.
     pub(super) fn topics_deleted(&self, names: &[String]) {
         if let State::Loading(deleted) = &mut *self.state.lock() {
             return deleted.extend_from_slice(names);
         }
         if let Some(request) = E::topics_deleted(names) {
-            // Nobody waits for it; what fails is tried by the offsets' expiry.
+            // The result is ignored: if this fails, offset expiry cleans up later.
             let _ = self.request(request);
         }
     }
 
-    /// Fires what is due, and says when to come again.
+    /// Fires the timers that are due and returns the next deadline.
     pub(super) fn fire(&self) -> Option<i64> {
         loop {
             let mut state = self.state.lock();
@@ -294,8 +294,8 @@ impl<E: CoordinatorEngine> Shard<E> {
         }
     }
 
-    /// Lets the engine handle an event, makes its writes, and hands out its answers: those that `take` gives back go to who
-    /// waits for them. Returns what the engine wants done.
+    /// Runs an event through the engine, appends its writes and delivers its replies. A reply that `take` returns goes
+    /// to its waiter. Returns the engine's effects.
     fn step(
         &self,
         active: &mut Active<E>,
@@ -318,7 +318,7 @@ impl<E: CoordinatorEngine> Shard<E> {
             if let Some(reply) = take(ticket, reply)
                 && let Some(waiter) = active.waiting.remove(&ticket)
             {
-                // The asker may have gone away with its connection.
+                // The caller's connection may have closed.
                 let _ = waiter.answer.send(Ok(reply));
                 if let Some(ticks_ms) = waiter.deadline {
                     active.deadlines.remove(&(ticks_ms, ticket));

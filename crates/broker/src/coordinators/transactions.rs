@@ -1,5 +1,6 @@
-//! Transactions as the broker hosts them, and the markers that end them: they are appended to the partitions that are
-//! here, by whoever has decided the end. Where `flush.messages` wants a flush first, the rest follows after it.
+//! Connects the transaction coordinator to the broker and writes transaction markers. The thread that ends a
+//! transaction appends the markers to the local partitions. If `flush.messages` requires a flush, the transaction
+//! completes after it.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -18,7 +19,8 @@ use crate::partition::{CommitListener, Partition};
 use crate::replicas::Replicas;
 use crate::services::{MetadataCache, Services};
 
-/// How long a request that only reads waits for a commit, ms. Kafka's do not wait, so it has no setting for this.
+/// How long a read-only request waits for a commit, in ms. Kafka has no setting for this, because its reads do not
+/// wait.
 const READ_TIMEOUT_MS: i32 = 5_000;
 
 impl CoordinatorEngine for Transactions {
@@ -66,7 +68,8 @@ pub struct MarkerWriter {
     shared: Arc<Shared>,
     replicas: Arc<Replicas>,
     groups: Arc<Coordinator<Groups>>,
-    /// Where producer ids come from. Weak: who holds it can reach the controller, whose thread ends with the last who can.
+    /// The source of producer ids. Weak, because it holds a controller handle, and the controller thread exits only
+    /// when the last handle is dropped.
     services: OnceLock<Weak<Services>>,
 }
 
@@ -75,13 +78,13 @@ impl MarkerWriter {
         Self { shared, replicas, groups, services: OnceLock::new() }
     }
 
-    /// Tells where producer ids come from.
+    /// Sets the source of producer ids.
     pub fn take_producer_ids_from(&self, services: &Arc<Services>) {
-        // There is one source, told at the start.
+        // Set only once, at startup.
         let _ = self.services.set(Arc::downgrade(services));
     }
 
-    /// What transactions want done.
+    /// The function that performs the transaction coordinator's effects.
     pub(super) fn perform(self: &Arc<Self>) -> Perform<Transactions> {
         let writer = Arc::clone(self);
         Arc::new(move |shard, effect| match effect {
@@ -93,7 +96,7 @@ impl MarkerWriter {
     /// Appends the marker that ends a transaction to a partition; returns the offset after it.
     ///
     /// # Errors
-    /// As a broker answers WriteTxnMarkers.
+    /// The error code for the WriteTxnMarkers response.
     pub fn append(&self, topic: &str, partition: i32, marker: Marker) -> Result<(Arc<Partition>, i64), ErrorCode> {
         let topics = self.replicas.topics();
         let hosted = topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -112,7 +115,7 @@ impl MarkerWriter {
         Ok((Arc::clone(to), end))
     }
 
-    /// Writes the markers of a transaction and tells its coordinator which partitions need none any more.
+    /// Writes a transaction's markers and reports the completed partitions to its coordinator.
     fn end(&self, shard: &Shard<Transactions>, ended: Ended) {
         let marker = Marker {
             producer_id: ended.producer.id,
@@ -144,21 +147,21 @@ impl MarkerWriter {
         wait.committed();
     }
 
-    /// Whether a transaction is over in a partition that takes no marker.
+    /// Whether the transaction is complete in a partition that rejected the marker with `error`.
     fn needs_no_marker(&self, topic: &str, partition: i32, error: ErrorCode) -> bool {
         match error {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                 let image = self.shared.live.image.load();
                 image.topics().get(topic).and_then(|topic| topic.partition(partition)).is_none()
             }
-            // The producer, or the coordinator, has gone on there: the transaction has ended.
+            // The partition has seen a newer producer or coordinator epoch, so the transaction has ended there.
             ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::TRANSACTION_COORDINATOR_FENCED => true,
             _ => false,
         }
     }
 
-    /// Gets a producer id for a transaction that can be aborted only with one; on a thread, because it may take a write to
-    /// the metadata log.
+    /// Allocates the new producer id that a transaction needs in order to abort. Runs on its own thread, because it may
+    /// need a write to the metadata log.
     fn give_producer_id(&self, shard: &Shard<Transactions>, id: Arc<str>) {
         let (Some(services), shard) = (self.services.get().and_then(Weak::upgrade), shard.weak()) else { return };
         let give = move || {
@@ -175,23 +178,23 @@ impl MarkerWriter {
     }
 }
 
-/// A marker that is appended.
+/// An appended marker that waits to be committed.
 struct Awaited {
     at: (String, i32),
     partition: Arc<Partition>,
     end: i64,
 }
 
-/// The markers of one transaction until all that could be appended are committed.
+/// Tracks a transaction's appended markers until all are committed.
 struct MarkerWait {
     shard: Weak<Shard<Transactions>>,
     ended: Ended,
-    /// `None` when the coordinator was told.
+    /// `None` once the coordinator has been notified.
     state: Mutex<Option<Progress>>,
 }
 
 struct Progress {
-    /// Partitions that need no marker any more.
+    /// Partitions that no longer need a marker.
     done: Vec<(String, i32)>,
     /// Markers that are not known to be committed.
     waiting: Vec<Awaited>,

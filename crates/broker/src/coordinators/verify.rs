@@ -1,34 +1,34 @@
-//! Whether a transaction may write to partitions (KIP-890): its coordinator must know that they belong to it, or is told
-//! so now. What goes wrong is told in words that the client's version knows.
+//! Verifies that a transaction may write to partitions (KIP-890): its coordinator must already have them in the
+//! transaction, or adds them now. Errors are mapped to codes that the client's version supports.
 
 use milena_coordinator::transaction::{Producer, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
 
 use super::{Answer, Coordinators};
 
-/// What a client's version knows of transactions.
+/// The transaction features that a client's version supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionSupportedOperation {
-    /// It adds partitions itself, and knows no error of its own for one that was not added.
+    /// The client adds partitions itself and does not support TRANSACTION_ABORTABLE.
     Plain,
-    /// It adds partitions itself, and knows TRANSACTION_ABORTABLE.
+    /// The client adds partitions itself and supports TRANSACTION_ABORTABLE.
     Abortable,
-    /// It leaves adding partitions to the broker.
+    /// The client relies on the broker to add partitions.
     Implicit,
 }
 
 /// The transaction that wants to write.
 #[derive(Debug, Clone, Copy)]
 pub struct Begin<'r> {
-    /// Its transactional id.
+    /// The transactional id.
     pub id: &'r str,
-    /// Its producer.
+    /// The producer id and epoch.
     pub producer: Producer,
-    /// What its client knows.
+    /// The features that the client supports.
     pub support: TransactionSupportedOperation,
 }
 
-/// Version of transactions with which the broker adds partitions.
+/// The transaction version in which the broker adds partitions.
 const IMPLICIT_VERSION: i16 = 2;
 
 impl Coordinators {
@@ -50,7 +50,7 @@ impl Coordinators {
             Answer::Now(Ok(Reply::Verified(verified))) => verified,
             Answer::Now(Ok(Reply::Done(outcome))) => vec![outcome.err().unwrap_or(ErrorCode::NONE); partitions.len()],
             Answer::Now(Err(error)) => vec![error; partitions.len()],
-            // The answer waits for a flush: the client comes again.
+            // The response is waiting for a flush, so make the client retry.
             Answer::Later(_) => vec![ErrorCode::CONCURRENT_TRANSACTIONS; partitions.len()],
             Answer::Now(Ok(_)) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; partitions.len()],
         };
@@ -59,13 +59,13 @@ impl Coordinators {
 }
 
 impl TransactionSupportedOperation {
-    /// The error in words that the client's version knows.
+    /// Maps an error to a code that the client's version supports.
     fn error(self, error: ErrorCode) -> ErrorCode {
         match error {
             ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
             ErrorCode::TRANSACTION_ABORTABLE if self == Self::Plain => ErrorCode::INVALID_TXN_STATE,
             ErrorCode::CONCURRENT_TRANSACTIONS if self == Self::Implicit => error,
-            // Makes every client try again, and none ask for metadata.
+            // Every client retries this error without refreshing its metadata.
             ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE

@@ -20,8 +20,8 @@ use crate::test_image::{broker, image, topic};
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:1,CONTROLLER://:2\n\
                     controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=h:2\n";
 
-/// Has a body decided on a cluster of broker 1 with the topic `t` of one partition: how many records that makes, and the
-/// response without its header.
+/// Runs a request body against a cluster of broker 1 with the one-partition topic `t`. Returns the number of records
+/// and the response without its header.
 fn decided(api: &Api, version: i16, body: &[u8]) -> Result<(usize, Vec<u8>), RequestError> {
     let Handler::Controller(decide, _) = api.handler else {
         panic!("{} is not decided by the controller", api.key.name())
@@ -29,7 +29,7 @@ fn decided(api: &Api, version: i16, body: &[u8]) -> Result<(usize, Vec<u8>), Req
     run(api, decide, version, body)
 }
 
-/// The response, without its header, that refuses a body.
+/// The error response to a request body, without its header.
 fn refused(api: &Api, version: i16, body: &[u8]) -> Result<Vec<u8>, RequestError> {
     let Handler::Controller(_, refuse) = api.handler else {
         panic!("{} is not decided by the controller", api.key.name())
@@ -61,7 +61,7 @@ fn run(
     Ok((records.len(), out.bytes[body_at..].to_vec()))
 }
 
-/// Asks in every version; each must make `records` records and be answered with `code`, which `code_of` finds.
+/// Sends the request in every version. Each must produce `records` records and return `code`, which `code_of` extracts.
 macro_rules! every_version {
     ($api:ident, $request:expr, $response:ident, $records:expr, $code:expr, $code_of:expr) => {
         for version in handlers::$api::API.versions.clone() {
@@ -173,7 +173,7 @@ fn bytes_that_are_no_request_are_refused() {
     }
 }
 
-/// Refuses a request for `t` in every version; the code must be the one given.
+/// Rejects a request for `t` in every version. The response must carry the given error code.
 macro_rules! every_refusal {
     ($api:ident, $request:expr, $response:ident, $code_of:expr) => {
         for version in handlers::$api::API.versions.clone() {

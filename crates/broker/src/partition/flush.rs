@@ -1,5 +1,6 @@
-//! When a partition is flushed, and what waits for it. `flush.messages` holds answers and consumers back until everything up to
-//! the append that reached it is durable, as Kafka does by flushing before it goes on; nobody waits for the other flushes.
+//! When a partition is flushed, and what waits for the flush. An append that reaches `flush.messages` delays responses
+//! and the high watermark until everything up to it is fsynced, matching Kafka's synchronous flush. Nothing waits for
+//! other flushes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
@@ -9,40 +10,41 @@ use milena_protocol::ErrorCode;
 
 use super::Partition;
 
-/// Nothing to do.
+/// No flush is pending.
 const IDLE: u8 = 0;
-/// In the queue.
+/// A flush is queued.
 const QUEUED: u8 = 1;
-/// A thread is at it.
+/// A flush is running.
 const RUNNING: u8 = 2;
-/// A thread is at it, and what was appended since wants another one.
+/// A flush is running, and later appends need another one.
 const AGAIN: u8 = 3;
 
-/// How the flushes of a partition stand.
+/// A partition's flush state.
 #[derive(Default)]
 pub(super) struct Flushes {
     turn: AtomicU8,
-    /// In the queue of rolls.
+    /// Whether a flush after a segment roll is queued.
     roll_queued: AtomicBool,
-    /// The next flush takes the segment along that is written to.
+    /// The next flush includes the active segment.
     whole: AtomicBool,
-    /// Records below it are acknowledged and shown once they are durable. Changes under the log's lock only.
+    /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
+    /// lock.
     held_to: AtomicI64,
-    /// A flush has failed: what waits for one waits in vain.
+    /// A flush has failed, so records that wait for one will never be committed.
     failed: AtomicBool,
-    /// Among those that the flusher looks at for `flush.ms`.
+    /// Whether the flusher watches the partition for `flush.ms`.
     watched: AtomicBool,
     /// When the last flush ended, or the log was opened, ms since 1970.
     last_ms: AtomicI64,
 }
 
 impl Flushes {
-    /// Of a log that was opened now.
+    /// The state of a newly opened log.
     pub(super) fn since(now_ms: i64) -> Self {
         Self { last_ms: AtomicI64::new(now_ms), ..Self::default() }
     }
 
-    /// Whether the caller has to queue the partition.
+    /// Requests a flush. Returns whether the caller must queue the partition.
     fn ask(&self) -> bool {
         let next = |turn| match turn {
             IDLE => Some(QUEUED),
@@ -52,16 +54,16 @@ impl Flushes {
         self.turn.fetch_update(Ordering::AcqRel, Ordering::Acquire, next) == Ok(IDLE)
     }
 
-    /// Whether the caller has to queue the partition again.
+    /// Ends a flush. Returns whether the caller must queue the partition again.
     fn end(&self) -> bool {
         let next = |turn| Some(if turn == AGAIN { QUEUED } else { IDLE });
         self.turn.fetch_update(Ordering::AcqRel, Ordering::Acquire, next) == Ok(AGAIN)
     }
 }
 
-/// What an append leaves to do, without the log's lock.
+/// The work left after an append, done without the log's lock.
 pub(super) struct AfterAppend {
-    /// Consumers see more.
+    /// The high watermark advanced.
     pub(super) moved: bool,
     flush: bool,
     rolled: bool,
@@ -69,7 +71,7 @@ pub(super) struct AfterAppend {
 }
 
 impl Partition {
-    /// Moves the high watermark after an append, unless a flush must come before. Under the log's lock.
+    /// Advances the high watermark after an append, unless a flush must come first. The log must be locked.
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let mut held_to = self.flushes.held_to.load(Ordering::Relaxed);
@@ -86,7 +88,7 @@ impl Partition {
         AfterAppend { moved, flush: due, rolled: log.wants_flush(), watch }
     }
 
-    /// Asks for the flushes that an append has made due.
+    /// Requests the flushes that an append has made due.
     pub(super) fn ask_after_append(self: &Arc<Self>, after: &AfterAppend) {
         if after.flush {
             self.flush_soon();
@@ -98,39 +100,41 @@ impl Partition {
         }
     }
 
-    /// Has the log flushed.
+    /// Requests a flush of the whole log.
     fn flush_soon(self: &Arc<Self>) {
         self.flushes.whole.store(true, Ordering::Release);
         self.queue_flush();
     }
 
-    /// Queues the flush that was asked for, unless it is queued.
+    /// Queues the requested flush, unless it is already queued.
     pub(crate) fn queue_flush(self: &Arc<Self>) {
         if self.flushes.ask() {
             self.flusher.queue(Arc::clone(self));
         }
     }
 
-    /// Has the segments flushed that are no longer written to, and the names of all. Whoever rolls the log by hand calls this.
+    /// Requests a flush of the inactive segments and of the log's directory entries. Call this after rolling the log
+    /// explicitly.
     pub fn flush_finished_soon(self: &Arc<Self>) {
         if !self.flushes.roll_queued.swap(true, Ordering::AcqRel) {
             self.flusher.queue_roll(Arc::clone(self));
         }
     }
 
-    /// Leaves the queue of rolls. True when the caller has to flush, false when another flush will do it.
+    /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
     pub(crate) fn take_roll_turn(&self) -> bool {
         self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.ask()
     }
 
-    /// Has `flush.ms` looked after.
+    /// Registers the partition with the `flush.ms` timer.
     pub(super) fn watch(self: &Arc<Self>) {
         if !self.flushes.watched.swap(true, Ordering::AcqRel) {
             self.flusher.watch(Arc::clone(self));
         }
     }
 
-    /// Asks for a flush if `flush.ms` have passed since the last one. True when the partition needs no more looking after.
+    /// Requests a flush if `flush.ms` has elapsed since the last one. Returns true if the partition no longer needs
+    /// watching.
     pub(crate) fn flush_if_late(self: &Arc<Self>, now_ms: i64) -> bool {
         let flush_ms = self.settings().log.flush_ms;
         let late = now_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
@@ -144,7 +148,7 @@ impl Partition {
         done
     }
 
-    /// The flusher's turn: what was asked for so far becomes durable.
+    /// Runs on a flusher thread and performs the flushes requested so far.
     pub(crate) fn flush_now(self: &Arc<Self>) {
         self.flushes.turn.store(RUNNING, Ordering::Release);
         let whole = self.flushes.whole.swap(false, Ordering::AcqRel);
@@ -169,7 +173,7 @@ impl Partition {
         }
     }
 
-    /// Makes everything appended so far durable, or only the segments that are no longer written to; false when the log was truncated meanwhile.
+    /// Fsyncs the whole log, or only its inactive segments. Returns false if the log was truncated in the meantime.
     ///
     /// # Errors
     /// When the disk fails.
@@ -193,7 +197,7 @@ impl Partition {
         Ok(true)
     }
 
-    /// What a failed sync has lost no later one brings back: nothing that waits is acknowledged, and nothing more is appended.
+    /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
     fn flush_failed(&self, error: &LogError) {
         let log = self.log.lock();
         let waited_for = self.flushes.held_to.load(Ordering::Relaxed) > log.flushed_to();
@@ -208,10 +212,10 @@ impl Partition {
         self.note_error(error);
     }
 
-    /// Whether records below `end`, which were appended here, may be acknowledged: `None` while a flush must come first.
+    /// Whether the records appended below `end` may be acknowledged; `None` while a flush must come first.
     ///
     /// # Errors
-    /// They never will be.
+    /// When they never will be: a flush has failed or the partition was removed.
     pub fn commit_status(&self, end: i64) -> Option<Result<(), ErrorCode>> {
         if self.high_watermark() >= end {
             Some(Ok(()))

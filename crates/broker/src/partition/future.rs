@@ -1,5 +1,5 @@
-//! The future replica of a partition: a copy of its log in another log directory, which grows until it has everything and then takes the log's
-//! place. Who has it grow is the `mover`; where it is made and dropped is `storage`'s business.
+//! A partition's future replica: a copy of its log in another log directory, which replaces the log once it has caught
+//! up. `mover` drives the copying, and `storage` creates and drops the replica.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use parking_lot::{Mutex, MutexGuard};
 use super::Partition;
 use crate::storage::Directory;
 
-/// Bytes that are copied at once, unless a batch is longer.
+/// Bytes copied per chunk, unless a batch is larger.
 const PIECE: usize = 1 << 20;
-/// How many pieces may be missing when the future replica is to take the log's place.
+/// How many chunks the future replica may lag behind when it is promoted.
 const LAST_PIECES: usize = 64;
 
-/// A copy of a partition's log that is going to take its place.
+/// A copy of a partition's log that will replace it.
 pub struct FutureReplica {
-    /// The log directory that it is in.
+    /// The destination log directory.
     pub directory: Arc<Directory>,
     log: Mutex<Log>,
     dropped: AtomicBool,
@@ -27,31 +27,31 @@ pub struct FutureReplica {
 }
 
 impl FutureReplica {
-    /// Over an open log, which has all or some of the partition's.
+    /// Wraps an open log that holds all or part of the partition's records.
     pub fn new(directory: Arc<Directory>, log: Log) -> Arc<Self> {
         let (dropped, failing) = (AtomicBool::new(false), AtomicBool::new(false));
         Arc::new(Self { directory, log: Mutex::new(log), dropped, failing })
     }
 
-    /// Its log, locked; after the partition's own where both are.
+    /// Locks the replica's log. When both logs are needed, lock the partition's first.
     pub fn log(&self) -> MutexGuard<'_, Log> {
         self.log.lock()
     }
 
-    /// Whether nothing is to be copied any more.
+    /// Whether the move was cancelled or the destination is offline.
     pub fn is_dropped(&self) -> bool {
         self.dropped.load(Ordering::Acquire) || self.directory.is_offline()
     }
 
-    /// Takes note of whether copying fails. True when that is news.
+    /// Records whether copying fails. Returns true if the state changed.
     pub fn set_failing(&self, failing: bool) -> bool {
         self.failing.swap(failing, Ordering::Relaxed) != failing
     }
 
-    /// Makes what was copied so far durable.
+    /// Fsyncs the records copied so far.
     ///
     /// # Errors
-    /// Those of its log; its directory has heard of them.
+    /// Those of its log, already reported to its directory.
     pub fn flush(&self) -> Result<(), LogError> {
         let begun = self.log().begin_flush();
         let flushed = begun.and_then(|flush| {
@@ -63,15 +63,16 @@ impl FutureReplica {
         flushed.inspect_err(|error| self.directory.note_error(error))
     }
 
-    /// Brings its log to a beginning of `source`, after a start.
+    /// Truncates its log to a prefix of `source`, after a restart.
     ///
     /// # Errors
-    /// Those of its log; its directory has heard of them.
+    /// Those of its log, already reported to its directory.
     pub fn truncate_to_common_epoch(&self, source: &Log) -> Result<(), LogError> {
         self.log().truncate_to_common_epoch(source).inspect_err(|error| self.directory.note_error(error))
     }
 
-    /// Where what it lacks begins in `source`; `None` when that is nothing. Where the beginning of its log has gone from `source`, it begins anew.
+    /// The next chunk to copy from `source`; `None` when caught up. If its log ends before the start of `source`, it is
+    /// emptied and restarts there.
     fn find(&self, source: &Log) -> Result<Option<Slice>, LogError> {
         let (mut log, start) = (self.log(), source.log_start_offset());
         if log.log_end_offset() < start {
@@ -87,31 +88,32 @@ impl FutureReplica {
 }
 
 impl Partition {
-    /// Its future replica, if it is being moved to another log directory.
+    /// The future replica, if the partition is being moved to another log directory.
     pub fn future(&self) -> Option<Arc<FutureReplica>> {
         self.future.lock().clone()
     }
 
-    /// Whether it has one. It is not compacted then: a tombstone could go before it is copied.
+    /// Whether there is a future replica. Compaction pauses then, because it could remove a tombstone before it is
+    /// copied.
     pub fn is_moving(&self) -> bool {
         self.future.lock().is_some()
     }
 
-    /// From now on this is its future replica.
+    /// Sets the future replica.
     pub fn set_future(&self, future: Arc<FutureReplica>) {
         *self.future.lock() = Some(future);
     }
 
-    /// From now on it has none.
+    /// Removes the future replica and marks it dropped.
     pub fn take_future(&self) -> Option<Arc<FutureReplica>> {
         let future = self.future.lock().take();
         future.inspect(|future| future.dropped.store(true, Ordering::Release))
     }
 
-    /// Copies a piece of what the future replica lacks. Returns how many bytes; 0 when it lacks nothing.
+    /// Copies the next chunk to the future replica. Returns the bytes copied; 0 when it has caught up.
     ///
     /// # Errors
-    /// Those of both logs; the directory that has failed has heard of it.
+    /// Those of both logs, already reported to the failed directory.
     pub fn copy_piece(&self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
         let found = {
             let log = self.log();
@@ -133,11 +135,12 @@ impl Partition {
         future.append(&bytes, now_ms)
     }
 
-    /// Puts the future replica in the log's place. Returns where the old log was and waits for its deletion; `None` when so much is missing that the
-    /// mover is to go on first. Appends wait for the last piece and for two renames.
+    /// Replaces the log with the future replica. Returns the location of the old log, which awaits deletion, or `None`
+    /// if the replica lags too far and the mover must continue first. Appends block during the last chunk and two
+    /// renames.
     ///
     /// # Errors
-    /// Those of both logs, which their directories have heard of. The log keeps its place then.
+    /// Those of both logs, already reported to their directories. The log is not replaced then.
     pub fn promote(&self, future: &FutureReplica, now_ms: i64) -> Result<Option<(Arc<Directory>, PathBuf)>, LogError> {
         let mut missing = 0..LAST_PIECES;
         while self.copy_piece(future, now_ms)? > 0 {

@@ -1,5 +1,5 @@
-//! Where the records are that somebody asks for. What takes a look at the disk is done in a view of the log, without its
-//! lock; a view has not all segments, so where it finds nothing the log is asked.
+//! Locates the records for a read. Lookups that may touch the disk run on a view of the log, without its lock. A view
+//! does not have all segments, so a miss falls back to the log.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 
 use super::Partition;
 
-/// What a consumer wants to see.
+/// A consumer's isolation level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     /// Every record.
@@ -17,26 +17,26 @@ pub enum Isolation {
     Committed,
 }
 
-/// Where the records are that were asked for.
+/// The location of the requested records.
 pub struct FetchedSlice {
-    /// In which file, and where in it.
+    /// The file and the byte range in it.
     pub slice: Slice,
     /// The aborted transactions among them, for [`Isolation::Committed`].
     pub aborted: Vec<AbortedTxn>,
 }
 
-/// Which records somebody asks for.
+/// The parameters of a read.
 struct Wanted {
     offset: i64,
     max_bytes: usize,
-    /// Nothing at or behind it.
+    /// The exclusive upper bound on offsets.
     end: i64,
     at_least_one: bool,
     isolation: Isolation,
 }
 
 impl Wanted {
-    /// Looks for them in a log or in a view of one.
+    /// Locates the records in a log or a log view.
     fn find_in<L>(
         &self,
         log: &L,
@@ -53,8 +53,8 @@ impl Wanted {
 }
 
 impl Partition {
-    /// Where records from `offset` on are, as far as a reader with `isolation` may see them; `None` when there are none.
-    /// Unless they are [recent](Self::is_recent) this takes as long as the disk does, without the log's lock.
+    /// Locates the records from `offset` on that are visible under `isolation`; `None` when there are none. Unless they
+    /// are [recent](Self::is_recent), this may block on disk I/O, without the log's lock.
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of log start and high watermark.
@@ -70,7 +70,8 @@ impl Partition {
         let wanted = Wanted { offset, max_bytes, end, at_least_one, isolation };
         let mut found = self.find(&wanted).inspect_err(|error| self.note_error(error))?;
         if let Some(FetchedSlice { slice, .. }) = &mut found {
-            // Where compaction has been, perhaps under a policy that the topic has no more, it has taken them.
+            // Missing offsets in the cleaned range were removed by compaction, even if the topic is no longer
+            // compacted.
             slice.missing.take_if(|missing| self.cleaned_to().is_some_and(|cleaned_to| missing.from < cleaned_to));
             if let Some(missing) = &slice.missing {
                 tracing::warn!(partition = %self, "{missing}");
@@ -95,8 +96,8 @@ impl Partition {
         wanted.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions)
     }
 
-    /// Where records from `offset` on are that are in the log, up to `end` (exclusive), committed or not; `None` when there
-    /// are none. Takes as long as the disk does, without the log's lock.
+    /// Locates the records from `offset` up to `end` (exclusive), committed or not; `None` when there are none. May
+    /// block on disk I/O, without the log's lock.
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
@@ -116,14 +117,14 @@ impl Partition {
         }
     }
 
-    /// Whether `offset` is between the log start and the log end, that one included.
+    /// Whether `offset` is between the log start offset and the log end offset, inclusive.
     pub fn reaches(&self, offset: i64) -> bool {
         let (start, shown) = (self.log_start_offset(), self.high_watermark());
-        // The log is asked only for what no consumer sees yet.
+        // Lock the log only for offsets above the high watermark.
         (start..=shown).contains(&offset) || (offset > shown && offset <= self.log().log_end_offset())
     }
 
-    /// Whether nothing but memory is looked into for what is read from `offset` on.
+    /// Whether a read from `offset` is served from memory alone.
     pub fn is_recent(&self, offset: i64) -> bool {
         let old = self.log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.high_watermark());
         !old.contains(&offset)
@@ -136,7 +137,7 @@ impl Partition {
         self.recent_from.store(log.recent_from(), Ordering::Relaxed);
     }
 
-    /// Looks into the log without its lock where that is possible, for as long as the disk takes: see [`milena_log::look`].
+    /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::look`].
     pub fn look<T>(&self, view: impl Fn(&Log) -> LogView, look: impl FnMut(&LogView) -> T) -> (T, MutexGuard<'_, Log>) {
         milena_log::look(&self.log, view, look)
     }

@@ -51,7 +51,7 @@ impl Cluster {
         self.publisher.follow(vec![Loaded { image, delta }]);
     }
 
-    /// Makes the topic `t` with an id that ends with `last`.
+    /// Creates the topic `t` with an id that ends with `last`.
     fn create(&self, last: u8, partitions: &[&[i32]]) {
         self.follow(&topic("t", last, partitions));
     }
@@ -226,7 +226,8 @@ fn a_partition_says_why_it_rejects_writes() {
     assert!(partition.write_error().unwrap().contains("until the broker restarts"));
 }
 
-/// Stops over a directory in which `fail` is wrong while a new partition is synced; whether it is marked clean then.
+/// Shuts down after the step `fail` failed while a new partition was fsynced. Returns whether the directory is marked
+/// clean.
 fn marked_clean_after(fail: Option<StepKind>) -> bool {
     let cluster = Cluster::new();
     cluster.create(1, &[&[1]]);

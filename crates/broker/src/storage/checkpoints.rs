@@ -11,7 +11,7 @@ use super::{Directory, Storage};
 use crate::partition::TopicIdentity;
 use crate::replicas::Replicas;
 
-/// The topics that each file, in the order of [`Checkpoint::ALL`], has lines of, by name.
+/// The topics that have lines in each checkpoint file, by name. Files are in the order of [`Checkpoint::ALL`].
 #[derive(Default)]
 pub(super) struct Checkpointed([HashMap<String, TopicLines>; Checkpoint::ALL.len()]);
 
@@ -20,7 +20,7 @@ pub(super) struct Checkpointed([HashMap<String, TopicLines>; Checkpoint::ALL.len
 struct TopicLines {
     /// Zero when they belong to no known topic.
     id: Uuid,
-    /// An offset is above 0. Offset 0 says the same as no line, so a later topic of the name can inherit it.
+    /// Some offset is above 0. Offset 0 is equivalent to no line, so a later topic of the same name may inherit it.
     has_offset: bool,
 }
 
@@ -35,11 +35,11 @@ fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, off
     }
 }
 
-/// What a directory's checkpoints said at the start, in the same order; `None` for one that can't be read.
+/// A directory's checkpoints as read at startup, in the order of [`Checkpoint::ALL`]; `None` for an unreadable one.
 pub(super) struct Lines([Option<Offsets>; Checkpoint::ALL.len()]);
 
 impl Lines {
-    /// Those of a directory; without content when it does not work.
+    /// Reads a directory's checkpoints. Those of an offline directory are empty.
     pub(super) fn read(directory: &Directory) -> Self {
         if directory.is_offline() {
             return Self(Checkpoint::ALL.map(|_| Some(Offsets::default())));
@@ -61,7 +61,7 @@ impl Lines {
 }
 
 impl Storage {
-    /// Removes the offsets of the partitions that a start is about to create: they are those of an earlier log.
+    /// Removes the offsets of the partitions that startup is about to create, because they belong to an earlier log.
     pub(super) fn forget_missing(&self, lines: &mut [Lines], jobs: &[Job]) -> Result<(), LogError> {
         let missing: Vec<_> = jobs.iter().filter(|job| job.place.is_none()).map(|job| &job.wanted).collect();
         for (directory, lines) in self.directories.iter().zip(lines) {
@@ -76,8 +76,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Takes note of which topics the checkpoints of each directory have lines of, after the partitions that are wanted
-    /// have been found. A file that can't be read counts as having a line of an unknown topic, so that it is rewritten.
+    /// Records which topics have lines in the checkpoints, once the assigned partitions have been located. An
+    /// unreadable file counts as having a line of an unknown topic, so that it is rewritten.
     pub(super) fn learn_checkpointed(&self, lines: &[Lines], jobs: &[Job]) {
         let mut here: HashMap<(usize, &str, i32), Uuid> = HashMap::new();
         for Job { wanted, place, .. } in jobs {
@@ -99,12 +99,12 @@ impl Storage {
         }
     }
 
-    /// Writes one kind of checkpoint in every directory, from the partitions as they are when it begins.
+    /// Writes one kind of checkpoint in every directory, from the partitions' current state.
     ///
     /// # Errors
-    /// The first failure; the other directories are written all the same.
+    /// The first failure. The other directories are still written.
     pub fn checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
-        // Held to the end: a writer that looked at the partitions earlier must not write later.
+        // Held throughout, so that a writer with older offsets can't overwrite newer ones.
         let mut checkpointed = self.checkpointed.lock();
         let mut topics = HashMap::new();
         let mut offsets: Vec<Offsets> = self.directories.iter().map(|_| Offsets::default()).collect();

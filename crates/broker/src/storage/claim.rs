@@ -1,5 +1,5 @@
-//! The first steps of a start: the directories are locked, looked through, and their clean-shutdown markers taken. Nothing in them is changed before
-//! all of that has succeeded which may refuse the start.
+//! The first steps of startup: lock the directories, scan them, and remove their clean-shutdown markers. Nothing in
+//! them changes until every check that can abort startup has passed.
 
 use std::collections::HashMap;
 
@@ -11,11 +11,11 @@ use crate::mover::Mover;
 const METADATA_PARTITION: &str = "__cluster_metadata-0";
 
 impl Storage {
-    /// Locks the directories, which have these ids, or can't be used; the metadata log is in `metadata_dir`, one of them or not. Nothing else in
-    /// them changes.
+    /// Locks the directories without changing anything else in them. Each comes with its id, or the error that makes it
+    /// unusable. `metadata_dir` holds the metadata log and may be one of them.
     ///
     /// # Errors
-    /// [`LogError::Locked`] when another process has one of them; then none is locked.
+    /// [`LogError::Locked`] when another process has locked one of them. None stays locked then.
     pub fn lock(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
@@ -64,12 +64,12 @@ impl Storage {
             };
             self.directories.push(Arc::new(Directory::new(files, id, index, &self.failures)));
         }
-        // All must be known first: whether any is left is asked with each.
+        // Register all directories first, because each failure checks whether any is left online.
         failed.into_iter().for_each(|(index, error)| self.directories[index].fail(&error));
         Ok(())
     }
 
-    /// Gives the directories back, for a start that fails before it has changed anything.
+    /// Unlocks the directories, when startup fails before it has changed anything.
     pub fn unlock(self) {
         for files in self.online().map(|directory| &directory.files).chain(&self.metadata) {
             if let Err(error) = files.unlock() {
@@ -78,11 +78,12 @@ impl Storage {
         }
     }
 
-    /// Looks which partitions the directories hold. One that can't be read goes offline. Tells one of the partitions, if there is any.
+    /// Scans the directories for partitions. An unreadable directory goes offline. Returns the path of one partition,
+    /// if there is any.
     ///
     /// # Errors
-    /// What no start may go on with: [`LogError::Duplicate`] for a partition that is in two directories, [`LogError::BadFile`] for a directory that
-    /// is none of a partition, and for a metadata log where none belongs.
+    /// Those that must abort startup: [`LogError::Duplicate`] for a partition that is in two directories, and
+    /// [`LogError::BadFile`] for a subdirectory that is not a partition or a metadata log in the wrong directory.
     pub fn scan_log_dirs(&self) -> Result<Option<PathBuf>, LogError> {
         let mut seen: HashMap<(String, i32), PathBuf> = HashMap::new();
         for directory in self.online() {
@@ -112,7 +113,7 @@ impl Storage {
         Ok(seen.into_values().min())
     }
 
-    /// Takes the clean-shutdown markers: a crash from here on is seen as one.
+    /// Reads and removes the clean-shutdown markers, so that a crash from here on is detected.
     pub fn take_clean_markers(&self) {
         for directory in self.online() {
             let taken = directory.files.take_clean_marker().and_then(|marker| {
@@ -126,7 +127,7 @@ impl Storage {
         }
     }
 
-    /// The epoch with which the broker stopped in order; -1 when it did not, or directories say different things or nothing.
+    /// The broker epoch of the last clean shutdown; -1 if a directory has no marker or the markers disagree.
     pub fn previous_broker_epoch(&self) -> i64 {
         let mut epochs = self.directories.iter().map(|it| it.clean().map_or(-1, |marker| marker.broker_epoch));
         let first = epochs.next().unwrap_or(-1);

@@ -1,4 +1,4 @@
-//! One log directory, and whether it can still be used. Here, and nowhere else, a directory is found to have failed.
+//! One log directory and its health. This is the only place that marks a directory as failed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,27 +13,28 @@ use tokio::sync::watch;
 /// One log directory.
 pub struct Directory {
     pub(super) files: LogDirectory,
-    /// What the clean-shutdown marker said; `None` when the last run did not stop in order.
+    /// The clean-shutdown marker; `None` after an unclean shutdown.
     pub(super) clean: Mutex<Option<CleanMarker>>,
-    /// Its id in the metadata; zero when its file could not be read.
+    /// The directory id in the metadata; zero when its file could not be read.
     pub id: Uuid,
-    /// Its place in the configuration.
+    /// The directory's position in the configuration.
     pub(super) index: usize,
     holds_metadata: bool,
     /// The partitions that [`Storage::scan_log_dirs`](super::Storage::scan_log_dirs) has found in it, until they are opened.
     pub(super) found: Mutex<Vec<PartitionDir>>,
-    /// It is in `cordoned.log.dirs`.
+    /// Whether the directory is in `cordoned.log.dirs`.
     pub(super) cordoned: AtomicBool,
     /// How many partitions are in it.
     pub(super) partitions: AtomicUsize,
-    /// The names or topic ids of its partitions could not be synced in this run: its stop is not a clean one.
+    /// An fsync of its partitions' directory entries or topic ids failed in this run, so it gets no clean-shutdown
+    /// marker.
     pub(super) unsynced: AtomicBool,
     offline: AtomicBool,
     failures: Arc<Failures>,
 }
 
 impl Directory {
-    /// A directory that works, as far as is known.
+    /// Creates a directory that is assumed to be online.
     pub(crate) fn new(files: LogDirectory, id: Uuid, index: usize, failures: &Arc<Failures>) -> Self {
         let holds_metadata = failures.metadata_dir == files.path();
         failures.online.fetch_add(1, Ordering::Relaxed);
@@ -52,53 +53,53 @@ impl Directory {
         }
     }
 
-    /// Where it is.
+    /// The path as configured.
     pub fn path(&self) -> &Path {
         self.files.path()
     }
 
-    /// The same for clients, who know no working directory.
+    /// The absolute path, for clients, which do not know the broker's working directory.
     pub fn absolute_path(&self) -> PathBuf {
         std::path::absolute(self.path()).unwrap_or_else(|_| self.path().to_owned())
     }
 
-    /// What the clean-shutdown marker said; `None` when the last run did not stop in order.
+    /// The clean-shutdown marker; `None` after an unclean shutdown.
     pub(super) fn clean(&self) -> Option<CleanMarker> {
         *self.clean.lock()
     }
 
-    /// Whether it gets no new partitions.
+    /// Whether the directory is cordoned, so that it gets no new partitions.
     pub fn is_cordoned(&self) -> bool {
         self.cordoned.load(Ordering::Relaxed)
     }
 
-    /// Its place in the configuration.
+    /// The directory's position in the configuration.
     pub fn index(&self) -> usize {
         self.index
     }
 
-    /// Whether it has failed: nothing in it is read or written any more until the next start.
+    /// Whether the directory has failed. It is then neither read nor written until the next start.
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Relaxed)
     }
 
-    /// To be told of every error of an operation on a file of this directory. One that says that the disk fails takes the directory offline: requests
-    /// for its partitions get KAFKA_STORAGE_ERROR from now on, and the controller's thread soon takes the partitions away. Without the metadata's
-    /// directory, or without any, the broker ends.
+    /// Call for every error on a file in this directory. A disk failure takes the directory offline: requests for its
+    /// partitions get KAFKA_STORAGE_ERROR from now on, and the controller thread soon retires the partitions. The
+    /// broker stops if this is the metadata directory or the last one online.
     ///
-    /// A full disk is no failure, and no lack of open files either: both pass.
+    /// A full disk and a lack of file descriptors are transient, so neither counts as a failure.
     pub fn note_error(&self, error: &LogError) {
         if error.is_disk_failure() {
             self.fail(error);
         }
     }
 
-    /// Where failures are told that the node can't go on with.
+    /// The shared failure state, for reporting fatal errors.
     pub(crate) fn failures(&self) -> &Arc<Failures> {
         &self.failures
     }
 
-    /// Takes it offline.
+    /// Takes the directory offline.
     pub(super) fn fail(&self, error: &dyn std::fmt::Display) {
         if self.offline.swap(true, Ordering::Relaxed) {
             return;
@@ -117,43 +118,44 @@ impl Directory {
     }
 }
 
-/// Why a broker can't go on.
+/// An error that stops the broker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// The directory with the metadata log has failed.
     #[error("the metadata log's directory {} has failed, the broker can't go on", dir.display())]
     Metadata {
-        /// The directory.
+        /// The directory's path.
         dir: PathBuf,
     },
     /// No log directory is left.
     #[error("all log directories have failed, {} the last, the broker can't go on", last.display())]
     All {
-        /// The one that failed last.
+        /// The directory that failed last.
         last: PathBuf,
     },
-    /// The metadata still says that partitions of a failed directory are served here.
+    /// A directory failure could not be recorded in the metadata in time, so its partitions still appear to be served
+    /// here.
     #[error("the metadata could not be told for {} ms that log directories have failed, the broker can't go on", timeout.as_millis())]
     LogDirFailureTimeout {
         /// `log.dir.failure.timeout.ms`.
         timeout: Duration,
     },
-    /// One of its threads has panicked.
+    /// An essential thread has panicked.
     #[error("the thread {thread} has panicked, the broker can't go on; the next start recovers")]
     Panic {
-        /// Its name.
+        /// The thread's name.
         thread: &'static str,
     },
 }
 
-/// What all directories share about their failures, and what else the node can't go on with.
+/// The failure state shared by all directories, and the node's fatal error.
 #[derive(Debug)]
 pub(crate) struct Failures {
     metadata_dir: PathBuf,
     online: AtomicUsize,
     /// A directory has failed since [`take`](Self::take).
     noted: AtomicBool,
-    /// Since when a failure can't be told.
+    /// Since when reporting a failure to the metadata has been failing.
     unreported_since: Mutex<Option<Instant>>,
     fatal: watch::Sender<Option<Fatal>>,
 }
@@ -170,17 +172,17 @@ impl Failures {
         })
     }
 
-    /// Whether a directory has failed that nobody has looked after yet.
+    /// Whether there is an unhandled directory failure.
     pub(super) fn has_new(&self) -> bool {
         self.noted.load(Ordering::Acquire)
     }
 
-    /// The same, and from now on they count as looked after.
+    /// Like `has_new`, and marks the failures as handled.
     pub(super) fn take(&self) -> bool {
         self.noted.swap(false, Ordering::AcqRel)
     }
 
-    /// What has failed could not be told. The broker ends when that goes on for longer than `timeout`.
+    /// Records that the failures could not be reported. The broker stops if that lasts longer than `timeout`.
     pub(super) fn unreported(&self, timeout: Duration) {
         self.noted.store(true, Ordering::Release);
         if self.unreported_since.lock().get_or_insert_with(Instant::now).elapsed() >= timeout {
@@ -188,7 +190,7 @@ impl Failures {
         }
     }
 
-    /// What has failed was told.
+    /// Records that the failures were reported.
     pub(super) fn reported(&self) {
         *self.unreported_since.lock() = None;
     }
@@ -198,7 +200,7 @@ impl Failures {
         &self.metadata_dir
     }
 
-    /// The broker can't go on. The first reason counts.
+    /// Signals a fatal error. Only the first one is kept.
     pub(crate) fn end(&self, fatal: Fatal) {
         self.fatal.send_if_modified(|reported| {
             let first = reported.is_none();
@@ -207,7 +209,7 @@ impl Failures {
         });
     }
 
-    /// Tells when and why the broker can't go on.
+    /// Subscribes to the broker's fatal error.
     pub(crate) fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.fatal.subscribe()
     }

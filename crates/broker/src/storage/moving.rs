@@ -1,31 +1,33 @@
-//! Moves of replicas between log directories (AlterReplicaLogDirs): where future replicas are made, found again after a start, dropped, and put in
-//! the logs' places.
+//! Replica moves between log directories (AlterReplicaLogDirs): creating, resuming, dropping and promoting future
+//! replicas.
 //!
-//! The metadata hears of the new directory before a future replica takes over. So, after a crash: a partition's directory without a suffix is the
-//! truth, and a move goes on beside it; if there is none, the future replica in the directory that the metadata names is complete.
+//! The new directory is recorded in the metadata before a future replica is promoted. After a crash, a partition
+//! directory without a suffix is therefore authoritative, and the move resumes from it. If there is none, the future
+//! replica in the directory that the metadata names is complete.
 
 use super::open::Place;
 use super::*;
 use crate::partition::FutureReplica;
 
-/// A replica and where it is to go.
+/// A replica and its destination directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// Name of the topic.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition index.
     pub index: i32,
     /// Absolute path of the log directory.
     pub directory: Arc<str>,
 }
 
 impl Storage {
-    /// Who copies.
+    /// The mover, which copies logs to their future replicas.
     pub fn mover(&self) -> &Arc<Mover> {
         &self.mover
     }
 
-    /// Begins moves, or ends them where a replica is to stay. What Kafka answers for each, in their order.
+    /// Starts moves, or cancels them where the destination is the current directory. Returns Kafka's error code for
+    /// each, in order.
     pub fn alter_directories(&self, replicas: &Replicas, moves: &[Move]) -> Vec<ErrorCode> {
         let mut prepared = false;
         let mut alter = |wanted| self.alter_directory(replicas, wanted, &mut prepared).err().unwrap_or(ErrorCode::NONE);
@@ -58,11 +60,12 @@ impl Storage {
             return Ok(());
         }
         if self.online().count() < self.directories.len() {
-            // A future replica of it may be in the one that has failed.
+            // The failed directory may already hold a future replica of the partition.
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         if !*prepared {
-            // Lines of an earlier log of a partition in its new directory would be taken for the future replica's.
+            // The future replica would otherwise inherit checkpoint lines of an earlier log of this partition in the
+            // destination.
             let written = Checkpoint::ALL.into_iter().try_for_each(|which| self.checkpoint(replicas, which));
             written.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
             *prepared = true;
@@ -88,10 +91,10 @@ impl Storage {
         Ok(())
     }
 
-    /// Ends a move. What was copied is deleted.
+    /// Cancels a move and deletes the future replica.
     ///
     /// # Errors
-    /// When the next start might go on with it.
+    /// When the replica can't be durably renamed for deletion. The next start might then resume the move.
     pub fn drop_future(&self, partition: &Partition) -> Result<(), LogError> {
         let Some(future) = partition.take_future().filter(|future| !future.directory.is_offline()) else {
             return Ok(());
@@ -111,10 +114,11 @@ impl Storage {
         Ok(())
     }
 
-    /// What the start finds of a partition, and the future replicas of its name: the log to open and the future replica to go on with.
+    /// Given the log and the future replicas that startup found under a partition's name, returns the log to open and
+    /// the future replica to resume.
     ///
-    /// Without a log, the future replica in the directory that the metadata names is complete and takes over, if all directories are there. What is
-    /// of no use is deleted, or set aside if it may be the only copy.
+    /// Without a log, the future replica in the directory that the metadata names is complete. It is promoted if all
+    /// directories are online. Unused replicas are deleted, or set aside if they may be the only copy.
     pub(super) fn settle_move(
         &self,
         wanted: &Wanted,
@@ -157,7 +161,7 @@ impl Storage {
         Ok((self.pass_failure(complete.directory, renamed)?.map(|()| complete), None))
     }
 
-    /// Goes on with a move that a stop or a crash has interrupted. What was copied and can't be used is deleted.
+    /// Resumes a move that a shutdown or crash interrupted. An unusable future replica is deleted.
     pub(super) fn resume_move(&self, partition: &Partition, place: &Place) {
         let directory = &self.directories[place.directory];
         let settings = partition.settings();
@@ -180,16 +184,16 @@ impl Storage {
         }
     }
 
-    /// Has the moves go on that were found at the start.
+    /// Queues the moves that were found at startup.
     pub fn resume_moves(&self, replicas: &Replicas) {
         for partition in replicas.topics().partitions().filter(|partition| partition.future().is_some()) {
             self.mover.queue(Arc::clone(partition));
         }
     }
 
-    /// Puts future replicas that have everything in the places of their logs. The metadata knows of their directories already.
+    /// Promotes caught-up future replicas. Their directories are already recorded in the metadata.
     pub fn finish_moves(&self, replicas: &Replicas, caught_up: Vec<Arc<Partition>>) {
-        // Or records that were deleted might be back after a crash.
+        // Otherwise deleted records could reappear after a crash.
         if self.checkpoint(replicas, Checkpoint::LogStart).is_err() {
             self.mover.stall(caught_up);
             return;
@@ -217,7 +221,7 @@ impl Storage {
         }
     }
 
-    /// To be told of an error that may concern more than one directory.
+    /// Reports an error that may come from either directory of a move to the one that holds its path.
     fn note_error(&self, error: &LogError) {
         if let LogError::Io { path, .. } = error
             && let Some(directory) = self.directory_of(path)
@@ -226,7 +230,8 @@ impl Storage {
         }
     }
 
-    /// Ends the moves that a failed directory takes part in. What was copied from it stays where it is, and is left in order.
+    /// Ends the moves that involve a failed directory. A future replica whose source has failed is kept and closed
+    /// cleanly.
     pub fn end_failed_moves(&self, replicas: &Replicas, taken: &[Arc<Partition>]) {
         for partition in replicas.topics().partitions() {
             if partition.future().is_some_and(|future| future.directory.is_offline()) {

@@ -1,4 +1,5 @@
-//! Opening the partitions that a broker finds at its start: in parallel, from the recovery points after an unclean stop.
+//! Opens the partitions at startup, in parallel. After an unclean shutdown, logs are recovered from their recovery
+//! points.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -17,28 +18,28 @@ use super::{Deleted, Directory, New, Storage};
 use crate::partition::{Partition, TopicIdentity};
 use crate::settings::PartitionSettings;
 
-/// What opening found, for the start's report.
+/// Statistics of opening the partitions, for the startup report.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct OpenReport {
     /// Partitions opened.
     pub partitions: usize,
-    /// Of these, how many had batches checked because the last stop was not clean.
+    /// How many of them had batches checked because the last shutdown was unclean.
     pub recovered: usize,
-    /// Bytes cut off behind the last good batch, over all partitions.
+    /// Bytes truncated after the last valid batch, over all partitions.
     pub bytes_cut: u64,
 }
 
-/// A partition that the metadata wants here.
+/// A partition that the metadata assigns to this broker.
 pub struct Wanted {
-    /// Its topic.
+    /// The partition's topic.
     pub topic: Arc<TopicIdentity>,
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// Epoch of its leadership.
+    /// The current leader epoch.
     pub leader_epoch: i32,
-    /// Its settings.
+    /// The topic's settings.
     pub settings: Arc<PartitionSettings>,
-    /// Id of the directory that the metadata has it in, which may be none.
+    /// The id of the directory that the metadata assigns it to, which may be unassigned.
     pub directory: Uuid,
 }
 
@@ -50,14 +51,14 @@ pub(super) struct Place {
     cleaned_to: Option<i64>,
 }
 
-/// The directories of partitions, by topic and number.
+/// The directories of partitions, by topic and index.
 #[derive(Default)]
 struct Places {
     current: HashMap<(String, i32), Place>,
     future: HashMap<(String, i32), Vec<Place>>,
 }
 
-/// A partition to open or to make.
+/// A partition to open or create.
 pub(super) struct Job {
     pub(super) wanted: Wanted,
     pub(super) place: Option<Place>,
@@ -65,23 +66,24 @@ pub(super) struct Job {
     future: Option<Place>,
 }
 
-/// What opening leaves.
+/// The result of opening the partitions.
 #[derive(Default)]
 pub struct Opened {
-    /// The open ones.
+    /// The open partitions.
     pub partitions: Vec<Arc<Partition>>,
-    /// Those whose directory has failed.
+    /// The partitions whose directory has failed.
     pub offline: Vec<(Arc<TopicIdentity>, i32)>,
-    /// For the report.
+    /// Statistics for the startup report.
     pub found: OpenReport,
 }
 
 impl Storage {
-    /// Opens the partitions that the metadata wants, which [`scan_log_dirs`](Self::scan_log_dirs) has found, on `threads` threads. Those that have no directory are
-    /// made, unless they may be in one that has failed. What is there and not wanted is set aside as stray.
+    /// Opens the assigned partitions that [`scan_log_dirs`](Self::scan_log_dirs) has found, on `threads` threads.
+    /// Missing ones are created, unless they may be in a failed directory. Partitions on disk that are not assigned are
+    /// set aside as strays.
     ///
     /// # Errors
-    /// The first partition that can't be opened, and not because its directory fails.
+    /// The first partition that can't be opened for a reason other than a directory failure.
     pub fn open_all(&self, wanted: Vec<Wanted>, threads: usize) -> Result<Opened, LogError> {
         let mut places = Places::default();
         let mut lines = Vec::with_capacity(self.directories.len());
@@ -117,7 +119,7 @@ impl Storage {
         Ok(opened)
     }
 
-    /// As Kafka tells it.
+    /// Logs which directories need recovery, in Kafka's wording.
     fn log_recovery_plan(&self, jobs: &[Job]) {
         for directory in self.online() {
             let here = |job: &&Job| job.place.as_ref().is_some_and(|place| place.directory == directory.index());
@@ -134,7 +136,8 @@ impl Storage {
         }
     }
 
-    /// A place that is the wanted topic's and not that of an older one of the same name, which is set aside.
+    /// Returns `place` if it belongs to the wanted topic. The directory of an older topic of the same name is set
+    /// aside.
     fn own_place(&self, wanted: &Wanted, place: Place) -> Result<Option<Place>, LogError> {
         let own = belongs_to(&*self.disk, &place, &wanted.topic);
         if self.pass_failure(place.directory, own)? == Some(false) {
@@ -145,7 +148,7 @@ impl Storage {
         Ok(Some(place))
     }
 
-    /// `None` for what has failed with its directory.
+    /// Reports an error to the directory, and turns it into `None` if the directory is then offline.
     pub(super) fn pass_failure<T>(&self, directory: usize, result: Result<T, LogError>) -> Result<Option<T>, LogError> {
         let directory = &self.directories[directory];
         match result {
@@ -157,12 +160,12 @@ impl Storage {
         }
     }
 
-    /// Has a partition's directory removed soon.
+    /// Schedules a partition's directory for deletion without delay.
     pub(super) fn delete_soon(&self, path: PathBuf) {
         self.queue_deletions([Deleted::Directory(path)], 0);
     }
 
-    /// Where a directory's partitions are. Those that wait for their deletion are queued for it.
+    /// Collects the locations of a directory's partitions. Those marked for deletion are queued for it.
     fn find_places(&self, at: usize, directory: &Directory, checkpoints: &Lines, places: &mut Places) {
         let clean = directory.clean().is_some();
         for found in std::mem::take(&mut *directory.found.lock()) {
@@ -185,7 +188,7 @@ impl Storage {
         }
     }
 
-    /// Renames a directory that the metadata does not know, so that nothing is lost and nothing is served.
+    /// Renames a directory that the metadata does not know as a stray, so that its data is kept but not served.
     pub(super) fn set_aside(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
         let name = PartitionDirName::format(topic, index, DirKind::Stray, fastrand::u128(..));
         let to = path.with_file_name(name);
@@ -230,7 +233,7 @@ impl Storage {
         Ok(all)
     }
 
-    /// Opens or makes one partition.
+    /// Opens or creates one partition.
     fn open_one(&self, job: &Job) -> Result<OpenOutcome, LogError> {
         let Job { wanted, place, future } = job;
         let Wanted { topic, index, leader_epoch, settings, directory } = wanted;
@@ -282,13 +285,13 @@ impl Storage {
     }
 }
 
-/// What became of one wanted partition.
+/// The outcome of opening one assigned partition.
 enum OpenOutcome {
     Open(Arc<Partition>, Recovery),
     Offline(Arc<TopicIdentity>, i32),
 }
 
-/// Says what is damaged, and what was done about it.
+/// Logs the damage that recovery found and how it was handled.
 fn log_recovery(log: &Path, recovery: &Recovery) {
     let Some(reason) = &recovery.reason else { return };
     let (file, position) = recovery.place.as_ref().map_or((log, 0), |(file, position)| (file.as_path(), *position));
@@ -304,8 +307,8 @@ fn log_recovery(log: &Path, recovery: &Recovery) {
     }
 }
 
-/// Whether a directory is that of this topic, and not of an older one of the same name. A directory without an id, as
-/// old brokers and power losses leave them, is taken for the topic's and gets it.
+/// Whether a directory belongs to this topic rather than to an older one of the same name. A directory without a topic
+/// id, left by an old broker or a power loss, is adopted and given the id.
 fn belongs_to(disk: &dyn Disk, place: &Place, topic: &TopicIdentity) -> Result<bool, LogError> {
     let wanted = topic.id.to_string();
     if let Some(id) = read_topic_id(disk, &place.path)? {

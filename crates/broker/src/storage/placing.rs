@@ -1,29 +1,30 @@
-//! Which directory a new partition goes to, and what the metadata must be told of that.
+//! Chooses the directory for a new partition and tracks the assignments to report to the metadata.
 
 use super::*;
 
 /// Stands for all log directories in `cordoned.log.dirs`.
 pub const EVERY_DIRECTORY: &str = "*";
 
-/// A partition to be made.
+/// A partition to create.
 pub struct New<'a> {
-    /// Its topic.
+    /// The partition's topic.
     pub topic: &'a Arc<TopicIdentity>,
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// Epoch of its leadership.
+    /// The current leader epoch.
     pub leader_epoch: i32,
-    /// Its settings.
+    /// The topic's settings.
     pub settings: &'a Arc<PartitionSettings>,
-    /// Id of the directory that the metadata has it in, which may be none.
+    /// The id of the directory that the metadata assigns it to, which may be unassigned.
     pub directory: Uuid,
 }
 
 impl Storage {
-    /// Makes a new partition in the directory that the metadata names, or else in that which has the fewest; where that one fails, in the next.
+    /// Creates a partition in the directory that the metadata names, or else in the one with the fewest partitions. If
+    /// that directory goes offline, the next one is tried.
     ///
     /// # Errors
-    /// When its files can't be made.
+    /// When the partition's files can't be created.
     pub fn create(&self, new: &New<'_>) -> Result<Partition, LogError> {
         let mut failed = None;
         for directory in self.candidates(new.directory) {
@@ -48,7 +49,8 @@ impl Storage {
         Err(failed.unwrap_or_else(|| LogError::Offline { dir: self.directories[0].path().to_owned() }))
     }
 
-    /// The directories to try, in order. Cordoned ones come last: the controller gives a broker no replica that has no other.
+    /// The directories to try, in order. Cordoned ones come last: the controller assigns no replica to a broker that
+    /// has only cordoned ones.
     fn candidates(&self, named: Uuid) -> Vec<&Arc<Directory>> {
         let mut directories: Vec<&Arc<Directory>> = self.online().collect();
         directories.sort_by_key(|directory| {
@@ -63,7 +65,7 @@ impl Storage {
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
         let path = directory.path().join(name);
         if self.disk.metadata(&path).is_ok_and(|found| found.is_some()) {
-            // An older topic's, that could not be moved away: its records are not this one's.
+            // Left by an older topic whose directory could not be renamed. Its records are not this topic's.
             self.set_aside(&topic.name, index, &path)?;
         }
         let log = self.create_log(topic, &path, settings, 0).inspect_err(|_| {
@@ -77,7 +79,7 @@ impl Storage {
         Ok(log)
     }
 
-    /// Makes an empty log that begins at `log_start_offset`.
+    /// Creates an empty log that starts at `log_start_offset`.
     pub(super) fn create_log(
         &self,
         topic: &TopicIdentity,
@@ -92,38 +94,38 @@ impl Storage {
         Ok(log)
     }
 
-    /// Takes note of a partition that the metadata has here and that could not be made.
+    /// Records an assigned partition that could not be created.
     pub fn note_missing(&self, topic: Uuid, index: i32) {
         self.missing.lock().insert((topic, index));
     }
 
-    /// The partitions that could not be made, which are then no longer noted.
+    /// Removes and returns the partitions that could not be created.
     pub fn take_missing(&self) -> BTreeSet<(Uuid, i32)> {
         std::mem::take(&mut *self.missing.lock())
     }
 
-    /// Whether there are partitions that could not be made.
+    /// Whether there are partitions that could not be created.
     pub fn has_missing(&self) -> bool {
         !self.missing.lock().is_empty()
     }
 
-    /// Takes note that a replica is in a directory; whether it was found there, or made.
+    /// Records a replica's directory. `found` is true for an existing replica and false for a newly created one.
     pub(super) fn placed(&self, topic_id: Uuid, partition_id: i32, directory: &Directory, found: bool) {
         let assignment = Assignment { topic_id, partition_id, directory: directory.id, may_lead: found };
         self.placed.lock().push(assignment);
     }
 
-    /// Takes note of replicas whose directories the metadata may not know yet.
+    /// Queues directory assignments for reporting to the metadata.
     pub fn note_placed(&self, placed: Vec<Assignment>) {
         self.placed.lock().extend(placed);
     }
 
-    /// The replicas whose directories the metadata may not know yet, which are then no longer noted.
+    /// Removes and returns the directory assignments that may not be in the metadata yet.
     pub fn take_placed(&self) -> Vec<Assignment> {
         std::mem::take(&mut *self.placed.lock())
     }
 
-    /// Follows `cordoned.log.dirs`: these directories get no new partitions.
+    /// Applies `cordoned.log.dirs`: these directories get no new partitions.
     pub fn cordon(&self, names: &[String]) {
         for directory in &self.directories {
             let cordoned = names.iter().any(|name| name == EVERY_DIRECTORY || Path::new(name) == directory.path());
@@ -133,13 +135,13 @@ impl Storage {
         }
     }
 
-    /// The ids of the cordoned directories, which the metadata is going to be told.
+    /// Returns the ids of the cordoned directories and marks them as reported to the metadata.
     pub fn take_cordoned(&self) -> Vec<Uuid> {
         self.cordons_changed.store(false, Ordering::Release);
         self.online().filter(|directory| directory.is_cordoned()).map(|directory| directory.id).collect()
     }
 
-    /// The metadata could not be told of the cordoned directories.
+    /// Marks the cordoned directories as still to be reported to the metadata.
     pub fn cordons_unreported(&self) {
         self.cordons_changed.store(true, Ordering::Release);
     }

@@ -24,7 +24,7 @@ struct Node {
     replicas: Replicas,
 }
 
-/// The directories, of which some can't be used.
+/// Locks the directories. Those in `broken` are unusable.
 fn lock(disk: &SimDisk, broken: &[&str]) -> Result<Storage, LogError> {
     let id = |dir: &str, at| match broken.contains(&dir) {
         true => Err(LogError::BadFile { path: dir.into(), reason: "broken".into() }),
@@ -34,8 +34,8 @@ fn lock(disk: &SimDisk, broken: &[&str]) -> Result<Storage, LogError> {
     Storage::lock(Arc::new(disk.clone()), Arc::new(SimClock::new(0)), directories, Path::new(DIRS[0]))
 }
 
-/// Opens partitions of `t`, each of which the metadata has in a directory; those that are open, with their directories and end offsets, and those
-/// that are offline.
+/// Opens partitions of `t`, each assigned to a directory. Returns the open ones, with their directories and end
+/// offsets, and the offline ones.
 fn open(storage: &Storage, partitions: &[(i32, Uuid)]) -> (Vec<(i32, usize, i64)>, Vec<i32>) {
     storage.scan_log_dirs().unwrap();
     storage.take_clean_markers();
@@ -54,7 +54,7 @@ fn open(storage: &Storage, partitions: &[(i32, Uuid)]) -> (Vec<(i32, usize, i64)
 }
 
 impl Node {
-    /// Stops, and gives the disk.
+    /// Shuts down and returns the disk.
     fn stop(self) -> SimDisk {
         self.storage.close(&self.replicas, 5).unwrap();
         self.disk
@@ -130,7 +130,7 @@ fn a_failed_write_takes_its_directory_offline_and_the_others_go_on() {
 fn a_failed_read_takes_its_directory_offline() {
     let node = Node::new();
     let partition = node.partition(1);
-    // More than what is remembered of where batches begin.
+    // More batches than the log caches positions for.
     (0..100).for_each(|_| node.append(1).unwrap());
     node.fail(FaultKind::Io, StepKind::Read, "/b/");
     assert!(partition.read(0, 1 << 20, true, Isolation::Uncommitted).is_err());

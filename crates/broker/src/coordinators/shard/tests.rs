@@ -46,7 +46,7 @@ impl<E: CoordinatorEngine> World<E> {
         Self { disk, clock, shard }
     }
 
-    /// Another engine takes the partition, and has yet to read it.
+    /// Replaces the shard with a new one that has not loaded the partition yet.
     fn unload(&mut self) {
         let old = &self.shard;
         self.shard = Shard::new(Arc::clone(&old.partition), Arc::clone(&old.shared), Arc::clone(&old.perform));
@@ -58,7 +58,7 @@ impl<E: CoordinatorEngine> World<E> {
         self.disk.hold(StepKind::Sync);
     }
 
-    /// Lets time pass; the next deadline.
+    /// Advances the clock, fires due timers and returns the next deadline.
     fn advance(&self, ms: u64) -> Option<i64> {
         self.clock.advance(Duration::from_millis(ms));
         self.shard.fire()
@@ -84,7 +84,7 @@ impl World<Groups> {
         self.shard.request(Request::Join(join))
     }
 
-    /// A leader assigns `a` to everybody.
+    /// Sends the leader's SyncGroup, which assigns `a` to every member.
     fn sync(&self, joined: &JoinGroupResponse<'_>) -> Answer<Reply> {
         let assignments = joined.members.iter().map(|member| SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),

@@ -39,14 +39,14 @@ impl World {
         Arc::new(Partition::lead(topic, index, directory, log, 0, settings, &self.flusher).unwrap())
     }
 
-    /// Waits until so many syncs are held.
+    /// Waits until `syncs` fsyncs are blocked.
     fn until_held(&self, syncs: usize) {
         while self.disk.held(StepKind::Sync) < syncs {
             std::thread::yield_now();
         }
     }
 
-    /// How often files were synced whose names end like this.
+    /// The number of fsyncs of files whose names end with `suffix`.
     fn syncs(&self, suffix: &str) -> usize {
         self.disk.trace().iter().filter(|step| step.contains("Sync ") && step.ends_with(suffix)).count()
     }
@@ -62,12 +62,12 @@ fn batch(timestamp: i64, len: usize) -> Vec<u8> {
     builder.build().unwrap()
 }
 
-/// Appends one record; the log end offset after it.
+/// Appends one record and returns the new log end offset.
 fn append(partition: &Arc<Partition>) -> i64 {
     partition.append_as_leader(&mut [&mut batch(1, 10)], &[], 0).unwrap().last_offset + 1
 }
 
-/// Waits for the outcome of what was appended below `end`.
+/// Waits for the commit status of the records below `end`.
 fn outcome(partition: &Partition, end: i64) -> Result<(), ErrorCode> {
     loop {
         match partition.commit_status(end) {
@@ -263,7 +263,7 @@ fn a_stop_does_the_flushes_that_are_queued() {
     assert!(partitions.iter().zip(ends).all(|(partition, end)| partition.commit_status(end) == Some(Ok(()))));
 }
 
-/// Appends to two partitions from four threads until power fails, and looks for what was acknowledged.
+/// Appends to two partitions from four threads until a power loss, then checks that the acknowledged records survived.
 fn lose_power(seed: u64) {
     const PARTITIONS: usize = 2;
     let mut rng = SimRng::new(seed);

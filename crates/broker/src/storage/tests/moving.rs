@@ -1,11 +1,11 @@
-//! Moves between log directories: what is refused, how they end, and that one good copy is left whatever step a crash comes at.
+//! Moves between log directories: which are rejected, how they end, and that a crash at any step leaves one good copy.
 
 use milena_records::{Batch, Decompressor};
 
 use super::*;
 
 impl Node {
-    /// What AlterReplicaLogDirs answers for partition 0.
+    /// The AlterReplicaLogDirs error code for moving partition 0.
     fn alter(&self, directory: &str) -> ErrorCode {
         let wanted = Move { topic: "t".into(), index: 0, directory: directory.into() };
         self.storage.alter_directories(&self.replicas, &[wanted])[0]
@@ -56,7 +56,8 @@ impl Node {
         names.filter(|name| name.contains("/t-0") && !name.ends_with("-delete")).collect()
     }
 
-    /// Every record of partition 0 has its offset as its value; the first ones were made without.
+    /// Checks that every record of partition 0 has its offset as its value, except the initial records, which were
+    /// written without it.
     fn check_records(&self) {
         let partition = self.partition(0);
         let mut offset = partition.log_start_offset();
@@ -76,7 +77,7 @@ impl Node {
     }
 }
 
-/// A node that copies when it is told to.
+/// A node that copies only on explicit calls.
 fn node(seed: u64) -> Node {
     let node = Node::with_seed(seed);
     node.storage.mover().by_hand();
@@ -207,7 +208,7 @@ fn the_end_of_a_move_that_fails_leaves_the_log_where_it_is() {
     }
 }
 
-/// What must be there after a crash, and where the metadata has the partition.
+/// The offsets that must survive a crash, and the partition's directory in the metadata.
 struct Known {
     acknowledged: i64,
     durable: i64,
@@ -249,7 +250,7 @@ fn script(node: &Node, known: &mut Known) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Crashes at step `at` and starts again; the number of steps without a crash.
+/// Crashes at step `at` and restarts. Returns the number of steps of a run without a crash.
 fn crash(at: Option<u64>, power_loss: bool) -> u64 {
     let node = node(at.unwrap_or(0));
     node.append_offsets(3);

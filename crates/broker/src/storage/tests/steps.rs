@@ -1,10 +1,10 @@
-//! A disk that fails, or is full, at each step of what the broker does to files while it runs: the directory of that step goes offline, or
-//! stays; the others serve on; nothing acknowledged is lost.
+//! Injects a disk failure or a full disk at each step of the broker's runtime file operations. The affected directory
+//! goes offline or stays online, the others keep serving, and no acknowledged record is lost.
 
 use super::*;
 use crate::retention::delete_old_segments_or_log;
 
-/// What is done, most of it to the partition in `/b`.
+/// The operation under test, mostly on the partition in `/b`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Deed {
     Roll,
@@ -28,10 +28,10 @@ const DEEDS: [Deed; 8] = [
     Deed::PartitionDeletion,
 ];
 
-/// Timestamps as far apart as this are not in one segment.
+/// Timestamps this far apart fall into different segments.
 const SEGMENT_MS: i64 = 100;
 
-/// Appends a record to the partition in `/b`; whether it is acknowledged.
+/// Appends a record to the partition in `/b` and returns whether it is acknowledged.
 fn append(node: &Node, timestamp: i64) -> bool {
     let mut builder = BatchBuilder::new();
     builder.push(timestamp, None, Some(b"value"), &[]);
@@ -42,7 +42,7 @@ fn append(node: &Node, timestamp: i64) -> bool {
 /// Three directories, and a partition with five segments in the second.
 fn prepared(deed: Deed, seed: u64) -> Node {
     let node = Node::with_seed(seed);
-    // Nothing happens on a thread of its own.
+    // Disable background flushes.
     node.storage.flusher().stop();
     node.partition(1).set_settings(settings(&[("segment.ms", "100"), ("file.delete.delay.ms", "0")]));
     assert!((1..5).all(|at| append(&node, 2 * at * SEGMENT_MS)));
@@ -83,7 +83,7 @@ fn perform(deed: Deed, node: &Node) {
     }
 }
 
-/// Lets step number `at` of a deed fail; false when it has not so many.
+/// Fails step number `at` of an operation. Returns false if it has fewer steps.
 fn fail(deed: Deed, at: u64, kind: FaultKind) -> bool {
     let node = prepared(deed, at);
     let failing = node.disk.steps() + at;
