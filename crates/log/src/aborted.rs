@@ -1,4 +1,5 @@
-//! The transaction index, `.txnindex`: the aborted transactions whose markers are in a segment. A segment without one has no file.
+//! The transaction index, `.txnindex`: the aborted transactions whose markers are in a segment. The file exists only if
+//! there are any.
 
 use std::fmt;
 
@@ -7,16 +8,16 @@ use crate::index::{Index, IndexEntry};
 use crate::names::{PartitionFiles, TXN_INDEX};
 use crate::scan::field;
 
-/// An aborted transaction, as readers of committed records must know it.
+/// An aborted transaction, as reported to `read_committed` consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTxn {
-    /// Whose records are not to be read.
+    /// The producer whose records must be skipped.
     pub producer_id: i64,
     /// Offset of its first record.
     pub first_offset: i64,
     /// Offset of its marker.
     pub last_offset: i64,
-    /// The last stable offset behind its marker.
+    /// The last stable offset after its marker.
     pub last_stable_offset: i64,
 }
 
@@ -41,7 +42,7 @@ impl IndexEntry for AbortedTxn {
         }
     }
 
-    /// An entry of another version becomes one that is not [sound](AbortedTxn::is_sound).
+    /// An entry of an unknown version decodes to one that fails [`is_sound`](AbortedTxn::is_sound).
     fn decode(_base_offset: i64, bytes: &[u8]) -> Self {
         let known = i16::from_be_bytes(field(bytes, 0)) == VERSION;
         let number = |at| i64::from_be_bytes(field(bytes, at));
@@ -59,7 +60,7 @@ impl IndexEntry for AbortedTxn {
 }
 
 impl AbortedTxn {
-    /// May stand behind an entry with the last offset `previous` in the index of a segment that ends at `end`.
+    /// Whether this entry is valid after one with last offset `previous`, in a segment that ends at `end`.
     pub(crate) fn is_sound(&self, previous: i64, end: i64) -> bool {
         let began = self.producer_id >= 0 && (0..self.last_offset).contains(&self.first_offset);
         let stable = (0..=self.last_offset.saturating_add(1)).contains(&self.last_stable_offset);
@@ -68,7 +69,8 @@ impl AbortedTxn {
 }
 
 impl Index<AbortedTxn> {
-    /// The index as its file has it; `None` when an entry can't be true. `end` is the base offset of the next segment or the log end.
+    /// Loads and validates the index; `None` if an entry is invalid. `end` is the next segment's base offset or the log
+    /// end offset.
     pub(crate) fn load_sound(home: &PartitionFiles, base_offset: i64, end: i64) -> Result<Option<Self>> {
         let index = Self::load(home, base_offset)?;
         let len = index.file(home)?.len().context_at("measuring", || home.segment_file(base_offset, TXN_INDEX))?;
@@ -82,7 +84,8 @@ impl Index<AbortedTxn> {
         Ok(sound.then_some(index))
     }
 
-    /// Adds those that concern a reader of the offsets from `from` up to `upper` (exclusive). Returns whether later segments may have more.
+    /// Adds the transactions that overlap offsets `from` to `upper` (exclusive). Returns whether later segments may
+    /// have more.
     pub(crate) fn collect(
         &self,
         home: &PartitionFiles,
@@ -98,7 +101,8 @@ impl Index<AbortedTxn> {
                 if entry.first_offset < upper {
                     found.push(entry);
                 }
-                // Who aborts later than this began at or after its last stable offset.
+                // Later aborted transactions start at or after this last stable offset, so the scan can stop once it
+                // reaches `upper`.
                 more = entry.last_stable_offset < upper;
                 more
             },

@@ -1,9 +1,9 @@
-//! Log compaction: of the records with one key only the last stays. What lives here: the map from keys to their last offsets, which segments
-//! are written into one, what becomes of each batch, and the new segment's files. What does not: the swap in the log (`log/clean`), which
-//! log is cleaned when, and threads, which are the broker's.
+//! Log compaction: keeps only the latest record for each key. Covers the offset map, segment grouping, batch filtering
+//! and the cleaned segment's files. The swap is in `log/clean`. Scheduling and threads belong to the broker.
 //!
-//! A cleaning reads the dirty section once for the map, then all segments up to where the map reaches, group by group, and swaps one new
-//! segment in for each group. Memory is the map, two buffers, and one batch where that is longer than a buffer.
+//! A cleaning reads the dirty section once to build the map. It then rewrites all segments up to the map's last offset,
+//! swapping in one new segment per group. It needs memory for the map, two buffers and any single batch larger than a
+//! buffer.
 
 mod chunks;
 mod filter;
@@ -34,23 +34,24 @@ use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError};
 use crate::log::{Log, LogView, Version, look};
 
-/// Least length of a buffer: a batch header must fit in.
+/// Minimum buffer size: it must hold a batch header.
 const LEAST_BUFFER: usize = 4 << 10;
 
-/// How one cleaner works.
+/// The settings of one cleaner.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanerConfig {
-    /// Most bytes of the map's table (`log.cleaner.dedupe.buffer.size`, for one thread); its bits for the dirty offsets fill up to a sixteenth more.
+    /// Maximum bytes of the map's table (one thread's share of `log.cleaner.dedupe.buffer.size`). Its bitmap of dirty
+    /// offsets takes up to a sixteenth more.
     pub map_bytes: u64,
     /// How full the map may be (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
     /// Length of each of the two buffers, bytes (half of `log.cleaner.io.buffer.size`, for one thread).
     pub buffer_bytes: usize,
-    /// Most decompressed bytes of one batch.
+    /// Maximum decompressed size of a batch, bytes.
     pub decompressed_bytes: usize,
 }
 
-/// What is to be cleaned.
+/// The range and parameters of one cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Task {
     /// First offset that was not cleaned yet.
@@ -59,62 +60,62 @@ pub struct Task {
     pub end: i64,
     /// Wall clock, ms since 1970.
     pub now_ms: i64,
-    /// `delete.retention.ms`: how long tombstones and markers stay after they were first met here, ms.
+    /// `delete.retention.ms`: how long tombstones and markers are kept after the cleaner first sees them, ms.
     pub delete_retention_ms: i64,
-    /// Longest record of a compressed batch, bytes (`max.decompressed.message.bytes`).
+    /// Maximum record size in a compressed batch, bytes (`max.decompressed.message.bytes`).
     pub max_record_bytes: i32,
 }
 
-/// What a cleaning needs of its surroundings.
+/// The broker's side of a cleaning.
 pub trait Host {
-    /// `bytes` were read or written. Waits as long as the budget for that demands; false: the cleaning is to be given up.
+    /// Reports `bytes` read or written and blocks as long as throttling requires. Returns false to abort the cleaning.
     fn should_continue(&mut self, bytes: u64) -> bool;
 
     /// The high watermark of the log: the batch that ends there keeps its header.
     fn high_watermark(&self) -> i64;
 
-    /// Files that no segment owns any more, to be removed after `file.delete.delay.ms`.
+    /// Schedules replaced files for deletion after `file.delete.delay.ms`.
     fn remove_later(&mut self, files: Vec<PathBuf>);
 }
 
-/// What a cleaning did.
+/// Statistics of a cleaning.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Stats {
     /// Bytes read for the map.
     pub map_bytes_read: u64,
     /// Records and markers read for the map.
     pub map_messages_read: u64,
-    /// How long that took.
+    /// Time spent building the map.
     pub map_time: Duration,
-    /// How full the map was, of what it may take.
+    /// Fraction of the map's capacity used.
     pub map_utilization: f64,
     /// Bytes of the segments that were cleaned.
     pub bytes_read: u64,
-    /// Bytes of the segments that stand in their place.
+    /// Bytes of the segments that replace them.
     pub bytes_written: u64,
-    /// Records and markers read while cleaning; aborted batches and expired markers that went unread are not among them.
+    /// Records and markers read while cleaning, excluding aborted batches and expired markers that were dropped unread.
     pub messages_read: u64,
-    /// Records and markers that stayed.
+    /// Records and markers retained.
     pub messages_written: u64,
-    /// Records without a key, which went.
+    /// Records dropped because they have no key.
     pub invalid_messages: u64,
-    /// How long all of it took.
+    /// Total duration.
     pub time: Duration,
 }
 
 /// A finished cleaning.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cleaned {
-    /// First offset that is not clean now: for `cleaner-offset-checkpoint`.
+    /// The new first dirty offset, for `cleaner-offset-checkpoint`.
     pub end: i64,
-    /// What was done.
+    /// Statistics of this cleaning.
     pub stats: Stats,
 }
 
-/// Why a cleaning ended early. The segments that were swapped in by then stay.
+/// Why a cleaning ended early. Segments already swapped in remain.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// The host or a change of the log demanded it; it can be tried again.
+    /// Aborted by the host or by a change to the log. The cleaning can be retried.
     #[error("the cleaning was given up")]
     GivenUp,
     /// Not even one batch's keys fit into the map.
@@ -123,12 +124,12 @@ pub enum CleanError {
         /// Where the dirty section begins.
         offset: i64,
     },
-    /// The files are damaged, or the disk fails.
+    /// File corruption or a disk failure.
     #[error(transparent)]
     Log(#[from] LogError),
 }
 
-/// What is wrong with a batch.
+/// An error in reading or rewriting a batch.
 #[derive(Debug, thiserror::Error)]
 enum BatchFault {
     #[error(transparent)]
@@ -139,7 +140,7 @@ enum BatchFault {
     Build(#[from] BuildError),
 }
 
-/// Cleans logs, one after the other, with buffers that are used again. One a thread.
+/// Cleans one log at a time, reusing its buffers. Use one per thread.
 #[derive(Debug)]
 pub struct Cleaner {
     config: CleanerConfig,
@@ -149,14 +150,14 @@ pub struct Cleaner {
     bench: Workbench,
 }
 
-/// Bytes to be written: of the chunk that was read, or of what was written anew.
+/// A byte range to write, from the input chunk or the rewrite buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Read(Range<usize>),
     Rewritten(Range<usize>),
 }
 
-/// What one cleaning carries from segment to segment.
+/// The state of one cleaning, carried across segments.
 struct Round<'c> {
     log: &'c Mutex<Log>,
     task: Task,
@@ -184,7 +185,7 @@ impl Round<'_> {
         Ok(disk.modified_ms(&source.path).context("reading the modification time of", &source.path)?)
     }
 
-    /// A segment from where its dirty part begins.
+    /// Opens a segment at the start of its dirty part.
     fn dirty_source(&self, base_offset: i64) -> Result<Source, CleanError> {
         let mut source = self.source(base_offset)?;
         let Task { first_dirty, end, .. } = self.task;
@@ -196,7 +197,7 @@ impl Round<'_> {
 }
 
 impl Cleaner {
-    /// A cleaner that has done nothing.
+    /// Creates a cleaner.
     pub fn new(config: CleanerConfig) -> Self {
         Self {
             config,
@@ -207,10 +208,11 @@ impl Cleaner {
         }
     }
 
-    /// Cleans a log. Its lock is taken for moments only: to open a file, to make one, and to swap.
+    /// Cleans a log. Holds its lock only briefly, to open, create and swap files.
     ///
     /// # Errors
-    /// [`CleanError`]. When the log was truncated, closed or lost segments meanwhile it is [`CleanError::GivenUp`], whatever else was met.
+    /// [`CleanError`]. If the log was truncated, closed or lost segments meanwhile, [`CleanError::GivenUp`] replaces
+    /// any other error.
     pub fn clean(&mut self, log: &Mutex<Log>, task: Task, host: &mut dyn Host) -> Result<Cleaned, CleanError> {
         let version = log.lock().version();
         let cleaned = self.clean_version(log, task, host, &version);
@@ -256,7 +258,7 @@ impl Cleaner {
         }
         let reached = segments.partition_point(|segment| segment.base_offset < end);
         let from = segments.first().map_or(end, |segment| segment.base_offset);
-        // The map may end inside of a segment, which is written to its end all the same.
+        // The map may end inside a segment, but that segment is still rewritten in full.
         let to = segments.get(reached).map_or(task.end, |segment| segment.base_offset);
         round.transactions = Transactions::new(aborted_between(log, from, to)?);
         for group in group(&segments[..reached], config.segment_bytes, config.segment_index_bytes, task.end) {
@@ -266,7 +268,7 @@ impl Cleaner {
         Ok(Cleaned { end, stats: round.stats })
     }
 
-    /// Fills the map from the dirty segments, as far as it reaches.
+    /// Builds the map from the dirty segments, stopping when it is full.
     fn build_map(&mut self, round: &mut Round<'_>, dirty: &[SegmentSizes]) -> Result<(), CleanError> {
         for (at, segment) in dirty.iter().enumerate() {
             let mut source = round.dirty_source(segment.base_offset)?;
@@ -390,7 +392,7 @@ impl Cleaner {
         Ok(target.finish(modified_ms)?)
     }
 
-    /// Writes what stays of a chunk; returns how many bytes that is.
+    /// Writes the retained parts of a chunk and returns their size.
     fn write_pieces(&self, target: &mut Target) -> Result<usize, CleanError> {
         if self.pieces.is_empty() {
             return Ok(0);
@@ -405,12 +407,12 @@ impl Cleaner {
     }
 }
 
-/// The aborted transactions with records in a range of offsets, and perhaps others. The marker of each stands at or above `start`.
+/// The aborted transactions that overlap an offset range, and possibly others. Their markers are at or above `start`.
 fn aborted_between(log: &Mutex<Log>, start: i64, end: i64) -> crate::Result<Vec<AbortedTxn>> {
     look(log, |log| log.view_of_aborted_from(start), |view| view.aborted_between(start, end)).0
 }
 
-/// Adds a piece; one that follows the last makes it longer.
+/// Adds a piece, merging it with the previous one if they are adjacent.
 fn push(pieces: &mut Vec<Piece>, piece: Piece) {
     match (pieces.last_mut(), &piece) {
         (Some(Piece::Read(last)), Piece::Read(next)) | (Some(Piece::Rewritten(last)), Piece::Rewritten(next))
@@ -422,7 +424,7 @@ fn push(pieces: &mut Vec<Piece>, piece: Piece) {
     }
 }
 
-/// Puts a batch's keys into the map; false when it is full, and covers the offsets before this batch only.
+/// Adds a batch's keys to the map. Returns false if the map is full; it then covers only the offsets before this batch.
 fn map_batch(round: &mut Round<'_>, bench: &mut Workbench, batch: &Batch<'_>) -> Result<bool, BatchFault> {
     if batch.is_control() {
         round.transactions.marker(batch, control_kind(batch)?);

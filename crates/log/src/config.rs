@@ -1,13 +1,13 @@
-//! The settings of a topic that a log obeys. Where their values come from is the broker's business.
+//! The topic configs that apply to a log. The broker resolves their values.
 
 /// A log's settings, by Kafka's names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
     /// `segment.bytes`: a segment's `.log` grows to at most this.
     pub segment_bytes: u64,
-    /// `segment.ms`: a segment is rolled when a batch is this much younger than its first one, ms.
+    /// `segment.ms`: a segment rolls when a batch is this much newer than its first batch, ms.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: up to this much less than `segment_ms`, differently for each segment, ms.
+    /// `segment.jitter.ms`: maximum per-segment jitter subtracted from `segment_ms`, ms.
     pub segment_jitter_ms: i64,
     /// `preallocate`: a new segment's `.log` has its full length from the start.
     pub preallocate: bool,
@@ -17,19 +17,22 @@ pub struct LogConfig {
     pub index_interval_bytes: u64,
     /// `cleanup.policy` contains `compact`: offsets may be missing between batches.
     pub compact: bool,
-    /// `flush.messages`: so many records that are not durable make a flush due. The log only keeps the number; who appends looks at it.
+    /// `flush.messages`: a flush is due after this many unflushed records. The log only stores the value; the caller
+    /// enforces it.
     pub flush_messages: i64,
-    /// `flush.ms`: a flush is due so long after the last one, ms.
+    /// `flush.ms`: maximum time between flushes, ms.
     pub flush_ms: i64,
-    /// `cleanup.policy` contains `delete`: the two limits below hold.
+    /// `cleanup.policy` contains `delete`: the two retention limits below apply.
     pub delete: bool,
-    /// `retention.ms`: segments whose largest timestamp is older go, ms; negative without limit.
+    /// `retention.ms`: segments whose largest timestamp is older are deleted, ms. Negative means unlimited.
     pub retention_ms: i64,
-    /// `retention.bytes`: the oldest segments go while the others have this much, bytes; negative without limit.
+    /// `retention.bytes`: the oldest segments are deleted while at least this many bytes remain. Negative means
+    /// unlimited.
     pub retention_bytes: i64,
-    /// `producer.id.expiration.ms`: a producer that has written nothing for this long may be forgotten, ms.
+    /// `producer.id.expiration.ms`: a producer that is idle this long may be expired, ms.
     pub producer_id_expiration_ms: i64,
-    /// `transaction.partition.verification.enable`: a transaction begins here only with its coordinator's consent.
+    /// `transaction.partition.verification.enable`: the coordinator must verify a transaction before its first batch is
+    /// written.
     pub transaction_verification: bool,
 }
 
@@ -41,7 +44,7 @@ impl LogConfig {
 }
 
 impl Default for LogConfig {
-    /// Kafka's defaults of a topic.
+    /// Kafka's topic defaults.
     fn default() -> Self {
         Self {
             segment_bytes: 1 << 30,

@@ -1,4 +1,4 @@
-//! A log directory: its lock, the files beside the partitions' directories, and which partitions it has.
+//! A log directory: its lock, its metadata files and its partitions.
 
 use std::collections::BTreeMap;
 use std::ops::DerefMut;
@@ -23,7 +23,7 @@ pub(crate) const METADATA_PARTITION: &str = "__cluster_metadata-0";
 /// The offset checkpoints of a log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Checkpoint {
-    /// `recovery-point-offset-checkpoint`: where an unclean start begins to scan; every log is in it.
+    /// `recovery-point-offset-checkpoint`: where recovery starts after an unclean shutdown. Lists every log.
     RecoveryPoint,
     /// `log-start-offset-checkpoint`: only logs that start above their first segment's base offset.
     LogStart,
@@ -98,27 +98,32 @@ impl Offsets {
     }
 }
 
-/// What a clean-shutdown marker said.
+/// The content of a clean-shutdown marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanMarker {
-    /// Epoch of the broker that stopped; -1 when the file does not tell.
+    /// Epoch of the broker that shut down; -1 if the file has none.
     pub broker_epoch: i64,
 }
 
 /// A partition's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDir {
-    /// Its name, taken apart.
+    /// The parsed directory name.
     pub name: PartitionDirName,
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
 }
 
 /// A log directory that this process has locked.
 ///
-/// Order of I/O over a run: *lock*; *unmark* ([`take_clean_marker`](Self::take_clean_marker), durable before any log is opened, so that a crash
-/// from here on is seen as one); the logs are opened; checkpoints are replaced now and then; at the stop every log is closed, then the
-/// checkpoints are written, then *mark* ([`write_clean_marker`](Self::write_clean_marker)) and only if all before succeeded; *unlock*.
+/// I/O order over a broker's run:
+/// 1. *lock*.
+/// 2. *unmark* ([`take_clean_marker`](Self::take_clean_marker)), durably and before any log is opened, so that a later
+///    crash is detected.
+/// 3. The logs are opened, and checkpoints are replaced periodically.
+/// 4. At shutdown every log is closed, then the checkpoints are written.
+/// 5. *mark* ([`write_clean_marker`](Self::write_clean_marker)), only if all earlier steps succeeded.
+/// 6. *unlock*.
 #[derive(Debug)]
 pub struct LogDirectory {
     disk: Arc<dyn Disk>,
@@ -127,10 +132,10 @@ pub struct LogDirectory {
 }
 
 impl LogDirectory {
-    /// Makes the directory if it is missing and locks it, against Kafka too.
+    /// Creates the directory if it is missing and locks it. The lock also excludes Kafka.
     ///
     /// # Errors
-    /// [`LogError::Locked`] when another process has it.
+    /// [`LogError::Locked`] if another process holds the lock.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<LogDirectory> {
         disk.create_dir_all(path).context("creating", path)?;
         let lock_file = path.join(LOCK);
@@ -140,12 +145,12 @@ impl LogDirectory {
         }
     }
 
-    /// Without a lock: for tools that only read, or that run where no broker can.
+    /// Opens without a lock, for tools that only read or that run where no broker can.
     pub fn unlocked(disk: Arc<dyn Disk>, path: &Path) -> LogDirectory {
         LogDirectory { disk, path: path.to_owned(), lock: Mutex::new(None) }
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -172,7 +177,7 @@ impl LogDirectory {
         replace_file(&*self.disk, &self.path.join(META_PROPERTIES), meta.format(now_ms).as_bytes())
     }
 
-    /// Reads the clean-shutdown marker and removes it, durably. `None`: the last run did not stop in order.
+    /// Reads the clean-shutdown marker and durably removes it. `None` means that the last shutdown was unclean.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -193,10 +198,10 @@ impl LogDirectory {
         replace_file(&*self.disk, &self.path.join(CLEAN_MARKER), content.as_bytes())
     }
 
-    /// A checkpoint; without the file it is empty.
+    /// Reads a checkpoint. A missing file is an empty checkpoint.
     ///
     /// # Errors
-    /// [`LogError::BadFile`], [`LogError::Io`]. Kafka goes on with an empty one at a start.
+    /// [`LogError::BadFile`], [`LogError::Io`]. At startup, Kafka continues with an empty checkpoint.
     pub fn read_checkpoint(&self, checkpoint: Checkpoint) -> Result<Offsets> {
         let path = self.path.join(checkpoint.file_name());
         read_text(&*self.disk, &path)?.map_or(Ok(Offsets::default()), |text| Offsets::parse(&path, &text))
@@ -210,7 +215,7 @@ impl LogDirectory {
         replace_file(&*self.disk, &self.path.join(checkpoint.file_name()), offsets.format().as_bytes())
     }
 
-    /// Makes the checkpoints that are missing, empty, as Kafka does at a start.
+    /// Creates missing checkpoints as empty files, as Kafka does at startup.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -222,10 +227,10 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// The directories of partitions, sorted by name, without that of the metadata quorum, which is not the broker's.
+    /// The partition directories, sorted by name. Excludes the metadata log, which the broker does not own.
     ///
     /// # Errors
-    /// [`LogError::BadFile`] for a directory whose name is no partition's: Kafka would refuse to start here.
+    /// [`LogError::BadFile`] for a directory without a valid partition name. Kafka would also refuse to start.
     pub fn partitions(&self) -> Result<Vec<PartitionDir>> {
         let mut found = Vec::new();
         for entry in self.disk.list(&self.path).context("listing", &self.path)? {
@@ -244,11 +249,12 @@ impl LogDirectory {
         Ok(found)
     }
 
-    /// Closes all these logs, which are in this directory, as [`Log::close`] does, with two syncs of the file system instead of several
-    /// for each log. A log that those syncs would not cover syncs its own files. One that fails does not keep the others from being closed.
+    /// Closes these logs of this directory as [`Log::close`] does, with two file system syncs instead of several fsyncs
+    /// per log. A log that those syncs would not cover fsyncs its own files. If one log fails, the others are still
+    /// closed.
     ///
     /// # Errors
-    /// The first failure; the clean marker must not be written then.
+    /// The first failure. The caller must then not write the clean-shutdown marker.
     pub fn close_logs<L: DerefMut<Target = Log>>(&self, logs: impl IntoIterator<Item = L>) -> Result<()> {
         let mut result = Ok(());
         let mut closing = Vec::new();
@@ -285,16 +291,16 @@ impl LogDirectory {
     /// Removes the directory of a deleted partition, see [`remove_partition_dir`].
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     pub fn remove_partition(&self, dir: &Path) -> std::io::Result<()> {
         remove_partition_dir(&*self.disk, dir)
     }
 
-    /// Makes all files and names of its file system durable. Through the lock's open file, which hears of every write back that has failed
-    /// since the start: syncing a log whose pages were lost before succeeds.
+    /// Syncs the directory's whole file system. Uses the lock file's descriptor, which reports every writeback error
+    /// since startup. An fsync of a log whose pages were lost earlier would succeed.
     ///
     /// # Errors
-    /// [`LogError::Io`]; each failure is told once.
+    /// [`LogError::Io`]. Each failure is reported once.
     pub fn sync_file_system(&self) -> Result<()> {
         let synced = match &*self.lock.lock() {
             Some(lock) => lock.sync_file_system(),
@@ -303,7 +309,7 @@ impl LogDirectory {
         synced.context("syncing", &self.path)
     }
 
-    /// Gives the lock back and removes its file, as at an orderly stop. Dropping gives it back and leaves the file.
+    /// Releases the lock and removes its file, as in a clean shutdown. Dropping releases the lock but leaves the file.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -313,7 +319,7 @@ impl LogDirectory {
     }
 }
 
-/// The number behind `"brokerEpoch":` in the marker's JSON.
+/// The number after `"brokerEpoch":` in the marker's JSON.
 fn broker_epoch(bytes: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(bytes).ok()?;
     let rest = text.split_once("\"brokerEpoch\"")?.1.trim_start().strip_prefix(':')?.trim_start();

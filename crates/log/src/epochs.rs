@@ -1,4 +1,4 @@
-//! Which leader epoch wrote which offsets: `leader-epoch-checkpoint` and its cache.
+//! The leader epoch cache and its file, `leader-epoch-checkpoint`.
 //!
 //! Changes stay in memory until the next flush, roll or close. That loses nothing: entries at and above the recovery point are rebuilt from
 //! the batches, and the recovery point only passes an entry after the file has it.
@@ -8,10 +8,11 @@ use std::path::Path;
 use crate::error::Result;
 use crate::text::{format_checkpoint, parse_checkpoint};
 
-/// Answer to "where did this leader epoch end".
+/// The result of an end-offset lookup for a leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// Largest known epoch that is not above the asked one; the asked one if it is older than all; -1 when undefined.
+    /// The largest known epoch not above the requested one, or the requested one if it is older than all; -1 if
+    /// undefined.
     pub epoch: i32,
     /// First offset after that epoch; -1 when undefined.
     pub end_offset: i64,
@@ -40,7 +41,7 @@ pub(crate) struct EpochCache {
 }
 
 impl EpochCache {
-    /// The cache of a file's text.
+    /// Parses the checkpoint file.
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Self> {
         let entries = parse_checkpoint(path, text, |fields| {
             let &[epoch, start_offset] = fields else { return None };
@@ -68,7 +69,7 @@ impl EpochCache {
         self.version
     }
 
-    /// The file says the same: nothing counts as changed.
+    /// Marks the cache as identical to its file.
     pub(crate) fn is_as_in_file(&mut self) {
         self.version = 0;
     }
@@ -77,7 +78,7 @@ impl EpochCache {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// `epoch` begins at `start_offset`; entries that contradict it go.
+    /// Records that `epoch` starts at `start_offset`, removing conflicting entries.
     pub(crate) fn assign(&mut self, epoch: i32, start_offset: i64) {
         if epoch < 0 || start_offset < 0 {
             return;
@@ -93,7 +94,7 @@ impl EpochCache {
         self.version += 1;
     }
 
-    /// Forgets the epochs that begin at or above `end_offset`.
+    /// Removes the epochs that start at or above `end_offset`.
     pub(crate) fn truncate_from_end(&mut self, end_offset: i64) {
         let keep = self.entries.partition_point(|entry| entry.start_offset < end_offset);
         if keep < self.entries.len() {
@@ -102,7 +103,7 @@ impl EpochCache {
         }
     }
 
-    /// Forgets the epochs that end at or below `start_offset`; the one that holds it begins there now.
+    /// Removes the epochs that end at or below `start_offset`. The epoch that contains it now starts there.
     pub(crate) fn truncate_from_start(&mut self, start_offset: i64) {
         let below = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(holder) = below.checked_sub(1) else { return };
@@ -122,7 +123,7 @@ impl EpochCache {
         after.checked_sub(1).map(|at| self.entries[at].epoch)
     }
 
-    /// Where `epoch` ended, as a leader answers it.
+    /// The end offset of `epoch`, as a leader reports it.
     pub(crate) fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> EpochEnd {
         if epoch == EpochEnd::UNDEFINED.epoch {
             return EpochEnd::UNDEFINED;

@@ -1,4 +1,4 @@
-//! What can go wrong with a log, typed. Which wire error code each one becomes is the broker's decision.
+//! Log errors. The broker maps them to protocol error codes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use milena_records::BatchError;
 /// An error of a log or of a log directory's files.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// No record of this offset can be read here.
+    /// The offset is outside the log's range.
     #[error("offset {offset} is outside of the log, which holds {start} to {end} (exclusive)")]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: i64,
         /// Log start offset.
         start: i64,
@@ -26,10 +26,10 @@ pub enum LogError {
         /// `segment.bytes`.
         segment_bytes: u64,
     },
-    /// Bytes given for appending that are no whole batches; nothing was written.
+    /// The bytes to append are not whole batches; nothing was written.
     #[error("what is to be appended is no record batch: {0}")]
     Malformed(#[from] BatchError),
-    /// A batch that came with its offset does not follow the log; nothing was written.
+    /// A batch with preassigned offsets cannot follow the log end offset; nothing was written.
     #[error(
         "a batch with the offsets {base_offset} to {last_offset} cannot follow the log end offset {log_end_offset}"
     )]
@@ -41,27 +41,27 @@ pub enum LogError {
         /// Log end offset before it.
         log_end_offset: i64,
     },
-    /// The files contradict themselves.
+    /// A log file is corrupt.
     #[error("{} is corrupt at byte {position}: {reason}", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where in it, bytes.
+        /// Byte position in the file.
         position: u64,
         /// What is wrong.
         reason: String,
     },
-    /// A record that can't be read, in a batch that was taken like that or was damaged since.
+    /// A record can't be read. Its batch was either accepted that way or corrupted later.
     #[error("a record of the batch at byte {position} of {} can't be read: {reason}", path.display())]
     BadRecord {
         /// The file.
         path: PathBuf,
         /// Where the batch begins in it, bytes.
         position: u64,
-        /// Why.
+        /// The decoding error.
         reason: milena_records::RecordError,
     },
-    /// A text file (checkpoint, `meta.properties`, `partition.metadata`) that cannot be understood.
+    /// A text file (checkpoint, `meta.properties`, `partition.metadata`) cannot be parsed.
     #[error("{}: {reason}", path.display())]
     BadFile {
         /// The file.
@@ -69,7 +69,7 @@ pub enum LogError {
         /// What is wrong, with the line.
         reason: String,
     },
-    /// An earlier failure has left the end of the log unknown; it refuses every change until it is opened again.
+    /// An earlier failure left the log end unknown. The log rejects all modifications until it is reopened.
     #[error("the log in {} takes no writes after an earlier failure", dir.display())]
     Poisoned {
         /// Directory of the partition.
@@ -102,11 +102,11 @@ pub enum LogError {
     /// The disk failed.
     #[error("{operation} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On which file.
+        /// The file it was applied to.
         path: PathBuf,
-        /// The disk's answer.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -122,25 +122,25 @@ impl LogError {
         matches!(self, LogError::Io { source, .. } if milena_io::is_out_of_files(source))
     }
 
-    /// A file or directory is not there.
+    /// A file or directory does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// The disk does not do what it must: its log directory is to go offline.
+    /// The disk has failed, so its log directory must go offline.
     pub fn is_disk_failure(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if milena_io::is_disk_failure(source))
     }
 }
 
-/// The result of everything here.
+/// The result type of this crate.
 pub type Result<T> = std::result::Result<T, LogError>;
 
-/// Adds what was tried on which file.
+/// Adds the operation and path to an I/O error.
 pub(crate) trait IoContext<T> {
     fn context(self, operation: &'static str, path: &Path) -> Result<T>;
 
-    /// For paths that are not at hand: they are only made for an error.
+    /// Builds the path lazily, only on error.
     fn context_at(self, operation: &'static str, path: impl FnOnce() -> PathBuf) -> Result<T>;
 }
 

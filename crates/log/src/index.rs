@@ -1,7 +1,7 @@
 //! A segment's offset index, time index and transaction index: entries of fixed size, appended in order.
 //!
-//! New entries are kept in memory and reach the file in pieces of [`WRITE_OUT`]; what is in the file is read with `pread`, never mapped.
-//! An index is only a hint: whoever follows an entry checks the batch header that it points to.
+//! New entries are buffered in memory and written [`WRITE_OUT`] at a time. The file is read with `pread`, never mapped.
+//! An index is only a hint: callers check the batch header that an entry points to.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -17,12 +17,12 @@ pub(crate) const WRITE_OUT: usize = 512;
 
 /// Bytes of the file that a search reads at once.
 const WINDOW: usize = 1536;
-/// Reads that a search for an offset spends on guessing.
+/// Reads that an offset search spends on interpolation before it bisects.
 const GUESSES: usize = 4;
 /// Bytes of the longest entry.
 const LONGEST: usize = 34;
 
-/// An index entry: its two numbers, and how the file holds them.
+/// An index entry and its on-disk encoding.
 pub(crate) trait IndexEntry: Copy + fmt::Debug + fmt::Display + PartialEq {
     /// Bytes in the file.
     const SIZE: usize;
@@ -112,7 +112,7 @@ pub(crate) struct Index<E> {
     file: OnceLock<Arc<dyn File>>,
     /// Entries in the file.
     written: u64,
-    /// Entries behind those, not yet in the file.
+    /// Later entries, not yet written.
     pending: Vec<E>,
     last: Option<E>,
 }
@@ -128,16 +128,16 @@ impl<E: IndexEntry> Index<E> {
         Self { base_offset, file: OnceLock::new(), written: 0, pending: Vec::new(), last: None }
     }
 
-    /// An index without entries; whatever the file holds is cut off.
+    /// An empty index. Truncates any existing file.
     pub(crate) fn reset(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let mut index = Self::new(base_offset);
         index.trim(home)?;
-        // Not left open: most segments never need more of the file before they are finished.
+        // Close it: most segments do not need the file again before they roll.
         index.release();
         Ok(index)
     }
 
-    /// An index as its file has it. Zeros that Kafka reserved behind the last entry do not count.
+    /// Loads an index from its file, ignoring the zero padding that Kafka preallocates.
     pub(crate) fn load(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let mut index = Self::new(base_offset);
         let path = home.segment_file(base_offset, E::SUFFIX);
@@ -171,17 +171,17 @@ impl<E: IndexEntry> Index<E> {
         self.last = Some(entry);
     }
 
-    /// Entries that only memory has.
+    /// Number of entries not yet written.
     pub(crate) fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// The last of those.
+    /// The last entry not yet written.
     pub(crate) fn last_pending(&self) -> Option<E> {
         self.pending.last().copied()
     }
 
-    /// The file, opened or made at the first use.
+    /// The file, opened or created on first use.
     pub(crate) fn file(&self, home: &PartitionFiles) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
@@ -191,7 +191,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(self.file.get_or_init(|| file))
     }
 
-    /// Writes the pending entries behind those in the file, in one write.
+    /// Appends the pending entries to the file in one write.
     pub(crate) fn write_out(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -207,7 +207,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(())
     }
 
-    /// Cuts the file to its entries.
+    /// Truncates the file to its entries.
     pub(crate) fn trim(&self, home: &PartitionFiles) -> Result<()> {
         let path = home.segment_file(self.base_offset, E::SUFFIX);
         let file = self.file(home)?;
@@ -218,7 +218,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(())
     }
 
-    /// Lets go of the file until it is needed again.
+    /// Closes the file until it is needed again.
     pub(crate) fn release(&mut self) {
         self.file = OnceLock::new();
     }
@@ -238,7 +238,7 @@ impl<E: IndexEntry> Index<E> {
         let file = match self.file.get() {
             Some(file) => file,
             None => {
-                // Not made: where it is gone, a deletion has overtaken a search.
+                // Do not create the file: if it is missing, a deletion has raced with this search.
                 let file = home.disk.open(&path(), OpenMode::Write).context_at("opening", path)?;
                 self.file.get_or_init(|| file)
             }
@@ -246,13 +246,13 @@ impl<E: IndexEntry> Index<E> {
         file.read_exact_at(bytes, first * E::SIZE as u64).context_at("reading", path)
     }
 
-    /// How many entries at the beginning satisfy `before`, which none behind them does.
+    /// The number of leading entries that satisfy `before`. No later entry may satisfy it.
     fn partition_point(&self, home: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<u64> {
         Ok(self.search(home, None, before)?.0)
     }
 
-    /// The number of entries at the beginning that satisfy `before`, and the last of them. If that one is known to be `near` an offset, the
-    /// first reads go where it would be if offsets were spread evenly; all others halve what is left.
+    /// The number of leading entries that satisfy `before`, and the last of them. Given an offset `near` that entry,
+    /// the first reads interpolate. All other reads bisect.
     fn search(
         &self,
         home: &PartitionFiles,
@@ -264,7 +264,7 @@ impl<E: IndexEntry> Index<E> {
             return Ok((self.written + count as u64, self.pending[..count].last().copied()));
         }
         let (mut low, mut high) = (0, self.written);
-        // The entries around what is left; `above` serves the guesses only.
+        // The entries that bound the remaining range. `above` is used only for interpolation.
         let (mut below, mut above) = (None, self.pending.first().copied().or(self.last));
         let mut guesses = near.into_iter().cycle().take(GUESSES);
         let mut bytes = [0; WINDOW];
@@ -289,8 +289,8 @@ impl<E: IndexEntry> Index<E> {
         Ok((low, below))
     }
 
-    /// Hands over the entries from the first on that does not satisfy `before`, until `each` returns false. None behind that one satisfies
-    /// `before`.
+    /// Skips the leading entries that satisfy `before`, then calls `each` until it returns false. No later entry may
+    /// satisfy `before`.
     pub(crate) fn for_each_after(
         &self,
         home: &PartitionFiles,
@@ -312,13 +312,13 @@ impl<E: IndexEntry> Index<E> {
         Ok(())
     }
 
-    /// The first entry that satisfies `after`, which none before it does.
+    /// The first entry that satisfies `after`, by binary search.
     pub(crate) fn first_where(&self, home: &PartitionFiles, after: impl Fn(&E) -> bool) -> Result<Option<E>> {
         let number = self.partition_point(home, |entry| !after(entry))?;
         (number < self.len()).then(|| self.entry(home, number)).transpose()
     }
 
-    /// The last entry that satisfies `before`, which none behind it does.
+    /// The last entry that satisfies `before`, by binary search.
     pub(crate) fn last_where(&self, home: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<Option<E>> {
         Ok(self.search(home, None, before)?.1)
     }
@@ -341,7 +341,7 @@ impl<E: IndexEntry> Index<E> {
     }
 }
 
-/// How far `offset` is on the way from `from` to `to`, from 0 to 1. A damaged index may give any numbers.
+/// The position of `offset` between `from` and `to`, from 0 to 1. A corrupt index can supply arbitrary values.
 fn share(offset: i64, from: i64, to: i64) -> f64 {
     (offset.saturating_sub(from) as f64 / to.saturating_sub(from).max(1) as f64).clamp(0.0, 1.0)
 }
@@ -356,7 +356,7 @@ mod tests {
 
     const BASE: i64 = 1 << 40;
 
-    /// An index of these offsets behind [`BASE`], of which the last `pending` ones are in memory.
+    /// An index of these offsets relative to [`BASE`], with the last `pending` entries in memory.
     fn index_of(disk: &SimDisk, offsets: &[i64], pending: usize) -> (PartitionFiles, Index<OffsetEntry>) {
         let home = PartitionFiles { disk: Arc::new(disk.clone()), dir: "/".into() };
         let mut index = Index::new(BASE);

@@ -1,5 +1,5 @@
-//! What a start cuts off a log although it may be sound: it is kept beside the log in files that end with `.cut`, which neither Kafka nor
-//! Milena takes for a part of it.
+//! Saves possibly valid data that recovery truncates. It goes into `.cut` files in the partition's directory, which
+//! both Kafka and Milena ignore.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::segment::Segment;
 /// Bytes copied at once.
 const CHUNK: u64 = 1 << 20;
 
-/// A name that nothing has, for what was cut from `offset` on.
+/// An unused file name for data truncated from `offset` on.
 fn free_name(home: &PartitionFiles, offset: i64) -> Result<PathBuf> {
     let mut number = 1;
     loop {
@@ -25,7 +25,7 @@ fn free_name(home: &PartitionFiles, offset: i64) -> Result<PathBuf> {
     }
 }
 
-/// Takes a segment out of the log and keeps its batches; `None` when it has none. The caller syncs the directory.
+/// Removes a segment and saves its `.log` as a `.cut` file; `None` if it is empty. The caller fsyncs the directory.
 pub(crate) fn keep_segment(home: &PartitionFiles, segment: &Segment) -> Result<Option<PathBuf>> {
     let kept = if segment.size > 0 {
         let to = free_name(home, segment.base_offset)?;
@@ -38,8 +38,8 @@ pub(crate) fn keep_segment(home: &PartitionFiles, segment: &Segment) -> Result<O
     Ok(kept)
 }
 
-/// Copies what stands between the segment's end and `len`, durably, if a sound batch is in it or `anyway`. `end` is the log end offset at
-/// the segment's end.
+/// Durably copies the bytes from the segment's end to `len`, if they contain a valid batch or `anyway` is set. `end` is
+/// the log end offset at the segment's end.
 pub(crate) fn keep_tail(
     home: &PartitionFiles,
     segment: &Segment,

@@ -1,25 +1,26 @@
 //! One partition's log, and a log directory's files.
 //!
-//! What lives here: segments and their indexes, reading and appending, recovery, the leader-epoch cache, checkpoints and the other
-//! small files of a data directory, all byte for byte Kafka's. What does not: leadership, the high watermark, validation of batches.
+//! Covers segments and their indexes, reads and appends, recovery, the leader epoch cache, checkpoints and the other
+//! small files of a log directory, all byte-compatible with Kafka. Leadership, the high watermark and batch validation
+//! are handled elsewhere.
 
 /// The transaction index, `.txnindex`.
 mod aborted;
 /// Log compaction.
 mod cleaner;
-/// The settings of a topic that a log obeys.
+/// The topic configs that apply to a log.
 mod config;
-/// A log directory: its lock, its own files, its partitions.
+/// A log directory: its lock, metadata files and partitions.
 mod directory;
-/// Which leader epoch wrote which offsets.
+/// The leader epoch cache.
 mod epochs;
-/// What can go wrong with a log.
+/// Log errors.
 mod error;
 /// Offset index, time index and transaction index of a segment.
 mod index;
-/// What a start cuts off a log, kept beside it.
+/// Saves the data that recovery truncates.
 mod kept;
-/// A partition's log: an ordered row of segments.
+/// A partition's log: an ordered sequence of segments.
 mod log;
 /// Names of the files and directories of a partition.
 mod names;
@@ -29,19 +30,19 @@ mod partition_metadata;
 mod producers;
 /// `meta.properties`, with the ids of cluster, node and directory.
 mod properties;
-/// Making the index files of a stopped broker's partition anew.
+/// Offline rebuild of a partition's index files.
 mod rebuild;
-/// Checking a segment batch by batch, and building its indexes anew.
+/// Segment recovery: validates each batch and rebuilds the indexes.
 mod recover;
-/// Walking over batch headers without their records.
+/// Scans batch headers without reading the records.
 mod scan;
 /// One segment: a `.log` file with its indexes.
 mod segment;
 /// Producer snapshots, `<offset>.snapshot`.
 mod snapshot;
-/// The writer of small files, and the text checkpoints.
+/// Small-file replacement and text checkpoints.
 mod text;
-/// Checking the files of a log directory without changing any.
+/// Read-only verification of a log directory.
 mod verify;
 
 pub use aborted::AbortedTxn;

@@ -1,5 +1,5 @@
-//! A partition's log: an ordered row of segments, of which the last is written to. This file has the state and its simple questions;
-//! each operation has its own file below.
+//! A partition's log: an ordered sequence of segments, the last of which is active. This file holds the state and its
+//! accessors. Each operation has its own submodule.
 
 mod append;
 mod clean;
@@ -45,29 +45,37 @@ pub use view::{LogView, look};
 
 /// One partition's log, exactly as Kafka keeps it on disk. Not synchronised: appends need `&mut`, reads `&`.
 ///
-/// Order of I/O, with the names of the stages that the crash tests stop in:
-/// - append: *reserve* (space behind the end, rarely), *write* (all batches in one vectored write), then in memory the index entries, those of
-///   the transaction index included, and, last, the log end offset. A failed write is *cut* again; if that fails too, the log takes no more writes,
-///   unless only a descriptor was lacking: then the next change retries it.
-/// - roll: *finish* (final time entry, the index files complete, zeros of a preallocated file cut off), *snapshot* (of the producers, at the new segment's
-///   base offset), *create* (the new segment's files). Nothing is synced; durable with the next flush, but for the snapshot, which a checksum
-///   guards and any older one can stand in for. The recovery point stays inside of the segment until then.
-/// - flush: *spare* (space reserved behind the end of segments no longer written to is given back), *data* (`.log` files from the recovery point on, and those of segments whose indexes are not durable), *indexes* (of segments no
-///   longer written to), *epochs* (`leader-epoch-checkpoint`, replaced), *names* (the directory, and the one above a new log), then in memory
-///   the recovery point. One that a roll asks for leaves the last segment alone.
-/// - truncation: *drop* (later segments, the last one first), *names*, *cut* (the `.log` file that stays, its index files before it),
-///   *producers* (snapshots beyond the new end go, durably; the state at the new end is read).
-///   The caller writes the recovery-point checkpoint before it appends again.
-/// - removal of the oldest segments: *keep* (a flush, and the producer snapshot of the one that stays), *rename* (the files get the suffix `.deleted`, the oldest segment first and of each its `.log` first);
-///   durable with the next flush. What a power loss brings back lies below the log start offset, whose checkpoint line stays until then.
-/// - compaction, for each new segment: *clean* (its files with the suffix `.cleaned`, synced), *swap* (they get the suffix `.swap`: from here
-///   on a start completes the rest), *replace* (the old files get the suffix `.deleted`, the new ones their names), *names*.
-/// - close: *finish*, *spare*, *snapshot* (the producer snapshot at the log end), then a flush that includes the last segment's indexes.
-/// - a transaction index is made when the first entry leaves memory. A start makes those of the segments that it checks anew, and replaces
-///   one that can't be true: *contents* (beside it), *rename*, *names*.
-/// - deletion: *rename* (of the directory), later *remove*.
-/// - a copy taking a log's place: *keep* (a flush of the copy if it lacks one that the log had, the producer snapshot), *leave* (the log's
-///   directory is renamed as for a deletion), *names* (the one above it), *enter* (the copy's directory loses its suffix).
+/// I/O order of each operation, with the stage names that the crash tests use:
+/// - append: *reserve* (occasionally preallocate space), *write* (all batches in one vectored write). Then the index
+///   entries, including the transaction index, are updated in memory, and the log end offset last. A failed write is
+///   truncated (*cut*). If that fails too, the log is poisoned, unless the cause was a lack of file descriptors: then
+///   the next modification retries.
+/// - roll: *finish* (add the final time index entry, complete the index files, trim a preallocated file), *snapshot*
+///   (producer snapshot at the new base offset), *create* (the new segment's files). Nothing is fsynced. The next flush
+///   makes all of it durable except the snapshot, which has a checksum and can fall back to any older one. Until then
+///   the recovery point stays inside the rolled segment.
+/// - flush: *spare* (free space reserved past the end of inactive segments), *data* (`.log` files from the recovery
+///   point on, and of segments with unsynced indexes), *indexes* (of inactive segments), *epochs* (replace
+///   `leader-epoch-checkpoint`), *names* (fsync the directory, and the parent of a new log). Then the recovery point
+///   advances in memory. A flush triggered by a roll skips the active segment.
+/// - truncation: *drop* (later segments, newest first), *names*, *cut* (the remaining segment's index files, then its
+///   `.log`), *producers* (durably delete snapshots past the new end and reload the producer state). The caller writes
+///   the recovery-point checkpoint before it appends again.
+/// - removal of the oldest segments: *keep* (flush, and fsync the producer snapshot of the first remaining segment),
+///   *rename* (add the suffix `.deleted`, oldest segment first, `.log` before indexes). Durable after the next flush.
+///   Segments that reappear after a power loss are below the log start offset, which stays checkpointed until that
+///   flush.
+/// - compaction, for each new segment: *clean* (write and fsync the `.cleaned` files), *swap* (rename them to `.swap`;
+///   from here on startup completes the swap), *replace* (rename the old files to `.deleted` and the new ones to their
+///   final names), *names*.
+/// - close: *finish*, *spare*, *snapshot* (producer snapshot at the log end), then a flush that includes the active
+///   segment's indexes.
+/// - a transaction index file is created when its first entry is written out. Startup rebuilds it for recovered
+///   segments, and replaces an invalid one: *contents* (to a temporary file), *rename*, *names*.
+/// - deletion: *rename* (the directory), later *remove*.
+/// - promotion of a future log: *keep* (flush it if it is less durable than the current log, write the producer
+///   snapshot), *leave* (rename the current log's directory for deletion), *names* (its parent), *enter* (drop the
+///   future directory's suffix).
 #[derive(Debug)]
 pub struct Log {
     home: PartitionFiles,
@@ -85,23 +93,24 @@ pub struct Log {
     producers: Producers,
     /// Offset of a producer snapshot that is durable.
     synced_snapshot: Option<i64>,
-    /// Offset of a producer snapshot that a start has found sound, durable or not.
+    /// Offset of a producer snapshot that startup found valid. It may not be durable.
     written_snapshot: Option<i64>,
     shared: Arc<Shared>,
-    /// Counts what makes a flush under way worthless: truncations.
+    /// Incremented by operations that invalidate in-flight flushes, such as truncation.
     generation: u64,
-    /// Changes of names and epochs, and how many of them are durable.
+    /// Change counters for directory entries and epochs: current, then durable.
     marks: Marks,
     synced: Marks,
-    /// Version of the epochs that differs from the durable one by a last epoch without records only, if it had none since.
+    /// Epoch cache version that differs from the durable one only by a trailing epoch without records. Stale after any
+    /// other change.
     only_led: u64,
-    /// Count of [`Marks::names`] at the last removal of segments.
+    /// Value of [`Marks::names`] at the last segment removal.
     removed: u64,
-    /// Flushes begun.
+    /// Number of flushes started.
     flushes: u64,
-    /// A segment was finished since the last flush began.
+    /// A segment was rolled since the last flush began.
     rolled: bool,
-    /// When the last segment was made or opened, ms since 1970.
+    /// When the active segment was created or opened, ms since 1970.
     active_since_ms: i64,
     /// The files are as after [`Log::close`].
     closed_cleanly: bool,
@@ -119,10 +128,11 @@ impl Log {
         self.log_end_offset
     }
 
-    /// For the recovery-point checkpoint: where an unclean start must begin to scan.
+    /// The offset where recovery starts after an unclean shutdown, for the recovery-point checkpoint.
     ///
-    /// Everything below is durable, and so are the indexes of the segments that end there or before. It lies inside of the last segment as long as
-    /// that is written to: a roll may come before the next checkpoint, and the start after a crash must make its indexes then.
+    /// All data below it is durable, as are the indexes of segments that end at or before it. It stays inside the
+    /// active segment while that is being written: the segment may roll before the next checkpoint, and recovery must
+    /// then rebuild its indexes.
     pub fn recovery_point(&self) -> i64 {
         let unsynced = self.finished_segments().iter().find(|segment| !segment.indexes_synced);
         let active = self.active();
@@ -134,10 +144,10 @@ impl Log {
         self.flushed_to.min(most)
     }
 
-    /// Checks that nobody else writes to the last segment: its file is as long as this log made it.
+    /// Checks that no other process writes to the active segment, by comparing its file length with the expected size.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] when it is not, [`LogError::Io`].
+    /// [`LogError::Corrupt`] if the lengths differ, or [`LogError::Io`].
     pub fn check_sole_writer(&self) -> Result<()> {
         let active = self.active();
         let path = active.path(&self.home);
@@ -150,7 +160,7 @@ impl Log {
         Ok(())
     }
 
-    /// Sum of the segments' `.log` files, bytes.
+    /// Total size of the `.log` files, bytes.
     pub fn size(&self) -> u64 {
         self.segments.iter().map(|segment| segment.size).sum()
     }
@@ -170,18 +180,18 @@ impl Log {
         &self.home.disk
     }
 
-    /// The settings in force.
+    /// The current config.
     pub fn config(&self) -> &Arc<LogConfig> {
         &self.config
     }
 
-    /// Puts new settings in force, from the next append on.
+    /// Replaces the config, effective from the next append.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
         self.config = config;
     }
 
-    /// Raises the log start offset (DeleteRecords, retention); a lower one changes nothing. Kept by the log-start checkpoint, which is the
-    /// caller's.
+    /// Raises the log start offset (DeleteRecords, retention). A lower offset is ignored. The caller persists it in the
+    /// log-start checkpoint.
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] beyond the log end offset.
@@ -197,18 +207,19 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the log start offset belongs into the log-start checkpoint: it is above the first segment's base offset, or the removal of
-    /// segments below it is not durable yet.
+    /// Whether the log start offset must be checkpointed: it is above the first segment's base offset, or the removal
+    /// of earlier segments is not durable yet.
     pub fn log_start_needs_checkpoint(&self) -> bool {
         self.log_start_offset > self.segments[0].base_offset || self.removed > self.synced.names
     }
 
-    /// What is known of the idempotent producers, in the order of their ids.
+    /// The state of each idempotent producer, ordered by producer id.
     pub fn producers(&self) -> impl Iterator<Item = ProducerState> {
         self.producers.states()
     }
 
-    /// Forgets the producers that have written nothing for `producer.id.expiration.ms`. `now_ms` is the wall clock, ms since 1970.
+    /// Expires producers that have been idle for `producer.id.expiration.ms`. `now_ms` is the wall clock, ms since
+    /// 1970.
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
     }
@@ -223,7 +234,7 @@ impl Log {
         self.epochs.latest()
     }
 
-    /// A leader of `epoch` begins at `start_offset`. Entries that contradict it go; a repetition changes nothing.
+    /// Records that leader `epoch` starts at `start_offset`, removing conflicting entries. Idempotent.
     ///
     /// # Errors
     /// [`LogError::Poisoned`].
@@ -236,12 +247,12 @@ impl Log {
         if was_kept && is_without_records {
             self.only_led = self.epochs.version();
         }
-        // An epoch without records gives way to the next leader's: a log that is only led needs no close.
+        // The next leader's epoch replaces one without records, so assigning it does not make the log dirty.
         self.closed_cleanly &= self.epochs.version() == before || is_without_records;
         Ok(())
     }
 
-    /// Whether all that the file of the epochs lacks is a last epoch without records.
+    /// Whether the epoch checkpoint lacks only a trailing epoch without records.
     fn has_only_led(&self) -> bool {
         let last = self.epochs.entries().last();
         self.only_led == self.epochs.version() && last.is_some_and(|last| last.start_offset == self.log_end_offset)
@@ -252,22 +263,22 @@ impl Log {
         self.epochs.epoch_of(offset)
     }
 
-    /// Where a leader epoch ended, as OffsetForLeaderEpoch and diverging fetches answer it.
+    /// The end offset of a leader epoch, for OffsetForLeaderEpoch and fetch divergence checks.
     pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
         self.epochs.end_offset_for(epoch, self.log_end_offset)
     }
 
-    /// Refuses every change from now on: the disk has failed elsewhere in a way that concerns this log.
+    /// Rejects all further modifications. Used when a disk failure elsewhere affects this log.
     pub fn poison(&self) {
         self.shared.poisoned.store(true, Ordering::Release);
     }
 
-    /// Whether the log refuses changes.
+    /// Whether the log rejects modifications.
     pub fn is_poisoned(&self) -> bool {
         self.shared.poisoned.load(Ordering::Acquire)
     }
 
-    /// Every change begins with this. It also completes the rollback of a failed append.
+    /// Called before every modification. Also completes the rollback of a failed append.
     fn writable(&mut self) -> Result<()> {
         self.check_open()?;
         if !self.rollback.is_empty() { self.retry_rollback() } else { Ok(()) }
@@ -284,28 +295,28 @@ impl Log {
         LogError::OffsetOutOfRange { offset, start: self.log_start_offset, end: self.log_end_offset }
     }
 
-    /// The segment that is written to.
+    /// The active segment.
     fn active(&self) -> &Segment {
         self.segments.last().expect("a log has a segment")
     }
 
-    /// The segments that are no longer written to.
+    /// All segments except the active one.
     fn finished_segments(&self) -> &[Segment] {
         &self.segments[..self.segments.len() - 1]
     }
 
-    /// Place of the segment that would hold `offset`.
+    /// Index of the segment that would hold `offset`.
     fn segment_at(&self, offset: i64) -> usize {
         segment_at(&self.segments, offset)
     }
 
-    /// Offset after the last one that segment number `at` can hold.
+    /// Exclusive end offset of the segment at index `at`.
     fn segment_end(&self, at: usize) -> i64 {
         self.segments.get(at + 1).map_or(self.log_end_offset, |next| next.base_offset)
     }
 }
 
-/// Place of the segment that would hold `offset`.
+/// Index of the segment that would hold `offset`.
 fn segment_at(segments: &[Segment], offset: i64) -> usize {
     segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
 }

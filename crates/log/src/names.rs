@@ -1,4 +1,4 @@
-//! Names of the files and directories of a partition, as Kafka forms and reads them.
+//! Kafka's names for the files and directories of a partition.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) const CLEANED: &str = ".cleaned";
 pub(crate) const SWAP: &str = ".swap";
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 
-/// Most bytes of a file name.
+/// Maximum length of a file name, bytes.
 const NAME_MAX: usize = 255;
 
 /// The disk and the directory of one partition.
@@ -33,7 +33,7 @@ impl PartitionFiles {
         self.dir.join(segment_name(base_offset, suffix))
     }
 
-    /// Gives a segment's file, if it is there, the suffix `.deleted` and adds its new path to `deleted`.
+    /// Adds the suffix `.deleted` to a segment file, if it exists, and adds its new path to `deleted`.
     pub(crate) fn rename_deleted(&self, base_offset: i64, suffix: &str, deleted: &mut Vec<PathBuf>) -> Result<()> {
         let from = self.segment_file(base_offset, suffix);
         let to = self.dir.join(segment_name(base_offset, suffix) + DELETED);
@@ -62,18 +62,18 @@ pub(crate) fn segment_offset(name: &str, suffix: &str) -> Option<i64> {
     digits.parse().ok()
 }
 
-/// The offset of a segment's file of any kind, with or without `suffix` behind its own.
+/// The offset of a segment file of any kind whose name has the extra `suffix`, which may be empty.
 pub(crate) fn offset_before(name: &str, suffix: &str) -> Option<i64> {
     let name = name.strip_suffix(suffix)?;
     [LOG, INDEX, TIME_INDEX, TXN_INDEX, SNAPSHOT].iter().find_map(|kind| segment_offset(name, kind))
 }
 
-/// What a partition's directory is there for.
+/// The role of a partition's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DirKind {
     /// `topic-N`: served.
     Current,
-    /// `topic-N.<32 hex>-delete`: waits for its deletion.
+    /// `topic-N.<32 hex>-delete`: pending deletion.
     Delete,
     /// `topic-N.<32 hex>-future`: target of a move between log directories.
     Future,
@@ -94,19 +94,19 @@ impl DirKind {
     }
 }
 
-/// The name of a partition's directory, taken apart.
+/// The parsed name of a partition's directory.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionDirName {
-    /// The topic; cut to what fits for the kinds with a suffix.
+    /// The topic. Kinds with a suffix truncate it to fit.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// What the directory is there for.
+    /// The directory's role.
     pub kind: DirKind,
 }
 
 impl PartitionDirName {
-    /// Takes a name apart; `None` for what Kafka does not accept in a log directory.
+    /// Parses a name; `None` if Kafka would not accept it in a log directory.
     pub fn parse(name: &str) -> Option<PartitionDirName> {
         let kind = DirKind::SUFFIXED.into_iter().find(|kind| name.ends_with(kind.suffix())).unwrap_or(DirKind::Current);
         let base = match kind {
@@ -121,12 +121,13 @@ impl PartitionDirName {
         (!topic.is_empty()).then(|| PartitionDirName { topic: topic.to_owned(), partition, kind })
     }
 
-    /// Whether [`format`](Self::format) does not have to cut the topic.
+    /// Whether [`format`](Self::format) can keep the full topic name.
     pub fn fits(topic: &str, partition: i32, kind: DirKind) -> bool {
         Self::format("", partition, kind, 0).len() + topic.len() <= NAME_MAX
     }
 
-    /// The name of a directory of this kind; `unique` tells apart those of one partition. The topic is cut so that the name fits.
+    /// The name of a directory of this kind. `unique` distinguishes directories of one partition. The topic is
+    /// truncated to fit.
     pub fn format(topic: &str, partition: i32, kind: DirKind, unique: u128) -> String {
         if kind == DirKind::Current {
             return format!("{topic}-{partition}");

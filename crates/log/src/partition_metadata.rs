@@ -9,13 +9,13 @@ use crate::text::{bad, read_text, replace_file};
 
 /// The file's name.
 const FILE: &str = "partition.metadata";
-/// What stands before the id.
+/// The text before the id.
 const HEAD: &str = "version: 0\ntopic_id: ";
-/// The id that no topic has, as text.
+/// The zero id, which no topic has.
 const ZERO: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
-/// The topic id of the partition in `dir`, 22 characters of base64url; `None` without the file, or when a crash left only
-/// a beginning of it before it was synced.
+/// The topic id of the partition in `dir`, 22 characters of base64url. `None` if the file is missing, or was torn by a
+/// crash before its fsync.
 ///
 /// # Errors
 /// [`LogError::BadFile`](crate::LogError::BadFile): an unknown version or no id.
@@ -24,24 +24,24 @@ pub fn read_topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<String>> {
     let Some(text) = read_text(disk, &path)?.filter(|text| !is_torn(text)) else { return Ok(None) };
     let mut lines = text.lines().map(|line| line.split_once(':').map(|(key, value)| (key.trim(), value.trim())));
     match (lines.next().flatten(), lines.next().flatten(), lines.next()) {
-        // As Kafka reads it: what stands before the colons says nothing.
+        // Like Kafka, ignore the keys before the colons.
         (Some((_, "0")), Some((_, id)), None) if is_id(id) => Ok(Some(id.to_owned())),
         (Some((_, "0")), ..) => Err(bad(&path, "line 2: no topic id")),
         _ => Err(bad(&path, "line 1: unknown version")),
     }
 }
 
-/// Writes the file, durably: it must be there before the first append.
+/// Durably writes the file, which must exist before the first append.
 ///
 /// # Errors
-/// [`LogError::BadFile`](crate::LogError::BadFile) for what is no id, or the zero id; [`LogError::Io`](crate::LogError::Io).
+/// [`LogError::BadFile`](crate::LogError::BadFile) for an invalid or zero id; [`LogError::Io`](crate::LogError::Io).
 pub fn write_topic_id(disk: &dyn Disk, dir: &Path, topic_id: &str) -> Result<()> {
     let path = dir.join(FILE);
     replace_file(disk, &path, content(&path, topic_id)?.as_bytes())
 }
 
-/// Writes the file of a new partition without waiting for the disk: many partitions may be made at once. It lasts after
-/// [`sync_topic_id`].
+/// Writes the file of a new partition without an fsync, because many partitions may be created at once. It is durable
+/// after [`sync_topic_id`].
 ///
 /// # Errors
 /// As [`write_topic_id`].
@@ -52,7 +52,7 @@ pub fn write_topic_id_unsynced(disk: &dyn Disk, dir: &Path, topic_id: &str) -> R
     file.write_at(content.as_bytes(), 0).context("writing", &path)
 }
 
-/// Makes the file last, where there is one.
+/// Fsyncs the file if it exists.
 pub(crate) fn sync_if_there(disk: &dyn Disk, dir: &Path) -> Result<()> {
     let path = dir.join(FILE);
     match disk.open(&path, OpenMode::Write).and_then(|file| file.sync_all()) {
@@ -61,7 +61,7 @@ pub(crate) fn sync_if_there(disk: &dyn Disk, dir: &Path) -> Result<()> {
     }
 }
 
-/// Makes the file, and the names of a new partition's files, last.
+/// Fsyncs the file and the new partition's directory.
 ///
 /// # Errors
 /// [`LogError::Io`](crate::LogError::Io).
@@ -78,7 +78,7 @@ fn content(path: &Path, topic_id: &str) -> Result<String> {
     Ok(format!("{HEAD}{topic_id}"))
 }
 
-/// Whether there is less than the whole content, zeros behind it or not.
+/// Whether the text is an incomplete file, optionally followed by zeros.
 fn is_torn(text: &str) -> bool {
     let text = text.trim_end_matches('\0');
     text.len() < HEAD.len() + ZERO.len() && (HEAD.starts_with(text) || text.starts_with(HEAD))

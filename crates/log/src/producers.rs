@@ -1,5 +1,5 @@
-//! The idempotent producers of a partition: what was last written by each, whether a batch may follow, which one is a repetition, and
-//! which transactions are open. How the state is kept in files and read again is `restore`'s and `snapshot`'s business; who calls is the log.
+//! Producer state of a partition, used by the log: each idempotent producer's last writes, sequence and duplicate
+//! checks, and open transactions. `restore` and `snapshot` handle persistence.
 
 mod producer;
 mod restore;
@@ -20,30 +20,30 @@ pub use verification::{VerificationGuard, VerificationStart};
 use crate::aborted::AbortedTxn;
 use crate::scan::Header;
 
-/// Entries of [`Producers::ahead`] whose memory is kept for the next append.
+/// Maximum capacity of [`Producers::ahead`] kept between appends.
 const AHEAD_KEPT: usize = 32;
 
-/// Why a batch of an idempotent producer was left out of an append.
+/// Why an append skipped a batch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProducerAppendError {
-    /// It has the sequences of one of its producer's last five batches: it was written before.
+    /// Its sequence numbers match one of its producer's last five batches.
     Duplicate {
         /// Offset of the first record of the batch that was written.
         first_offset: i64,
         /// Largest timestamp of that batch, ms.
         timestamp: i64,
     },
-    /// Its first sequence is not the one that must follow.
+    /// Its base sequence is not the expected one.
     OutOfOrderSequence,
     /// Its producer has written with a higher epoch.
     InvalidProducerEpoch,
-    /// It belongs to a transaction that is not known to be open, or to none while its producer's transaction is open.
+    /// Its transaction is not known to be open, or it is non-transactional while its producer has an open transaction.
     InvalidTransactionState,
-    /// A marker of a coordinator whose successor has written one already.
+    /// A newer coordinator epoch has already written a marker.
     CoordinatorFenced,
 }
 
-/// What a log knows of one producer, as a snapshot keeps it and DescribeProducers answers it.
+/// The state of one producer, as stored in snapshots and returned by DescribeProducers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerState {
     /// The producer.
@@ -54,7 +54,7 @@ pub struct ProducerState {
     pub last_sequence: i32,
     /// Offset of its last record; -1 without one in this epoch.
     pub last_offset: i64,
-    /// How far before that its last batch began.
+    /// Last offset delta of its last batch.
     pub offset_delta: i32,
     /// Largest timestamp of its last batch, ms.
     pub timestamp: i64,
@@ -64,7 +64,7 @@ pub struct ProducerState {
     pub current_txn_first_offset: i64,
 }
 
-/// What of a batch's header concerns its producer.
+/// The producer-related fields of a batch header.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProducerBatch {
     pub(crate) producer_id: i64,
@@ -76,7 +76,7 @@ pub(crate) struct ProducerBatch {
     pub(crate) content: Content,
 }
 
-/// What a batch has to do with transactions.
+/// A batch's role in transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content {
     Plain,
@@ -112,7 +112,7 @@ impl ProducerBatch {
         })
     }
 
-    /// `end` is what the batch says if it is a control batch.
+    /// `end` is the decoded marker of a control batch.
     pub(crate) fn of_header(header: &Header, end: Option<EndTransaction>) -> Option<Self> {
         if header.producer_id < 0 {
             return None;
@@ -128,7 +128,7 @@ impl ProducerBatch {
         })
     }
 
-    /// Written by a coordinator rather than a client: without sequences.
+    /// False for batches written by a coordinator rather than a client.
     fn has_sequences(&self) -> bool {
         self.base_sequence >= 0
     }
@@ -143,23 +143,23 @@ impl ProducerBatch {
     }
 }
 
-/// The producers of one partition. Costs no memory of its own while there are none.
+/// The producers of one partition. Does not allocate while empty.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
     all: BTreeMap<i64, Box<Producer>>,
-    /// Producers as they will be when the batches of the append under way are written.
+    /// Producer state as it will be once the current append's batches are written.
     ahead: Vec<(i64, Producer)>,
     transactions: Transactions,
     verifications: Verifications,
 }
 
 impl Producers {
-    /// Brings the first producer, often the only one, into the processor's caches.
+    /// Prefetches the first producer, often the only one, into the CPU caches.
     pub(crate) fn prefetch(&self) {
         black_box(self.all.first_key_value().map(|(id, producer)| (*id, **producer)));
     }
 
-    /// An append begins to judge its batches.
+    /// Resets the pending state before an append validates its batches.
     pub(crate) fn begin_append(&mut self) {
         if self.ahead.capacity() > AHEAD_KEPT {
             self.ahead = Vec::new();
@@ -167,8 +167,8 @@ impl Producers {
         self.ahead.clear();
     }
 
-    /// Whether a batch may be written behind what was written and [admitted](Self::admit). With `verify` one that begins a transaction needs
-    /// the `guard` of a verification that has not been overtaken.
+    /// Validates a batch against the written and [admitted](Self::admit) batches. With `verify`, a batch that starts a
+    /// transaction needs the `guard` of the current verification.
     pub(crate) fn judge(
         &self,
         batch: &ProducerBatch,
@@ -200,12 +200,12 @@ impl Producers {
         known.map_or(Ok(()), |producer| producer.judge_marker(epoch, end.coordinator_epoch, transaction_version))
     }
 
-    /// Whether a producer has a transaction open in this epoch: the coordinator knows of it.
+    /// Whether a producer has an open transaction in this epoch, which implies that the coordinator knows of it.
     pub(crate) fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool {
         self.all.get(&producer_id).is_some_and(|producer| producer.has_open_transaction(epoch))
     }
 
-    /// Begins a verification, or joins the one under way; `None` when the transaction is open already.
+    /// Starts a verification or joins the pending one; `None` if the transaction is already open.
     pub(crate) fn verify(
         &mut self,
         start: &VerificationStart,
@@ -217,7 +217,7 @@ impl Producers {
         Ok((!is_open).then(|| self.verifications.begin(start)))
     }
 
-    /// The batch will be written before those that are judged next.
+    /// Counts the batch as written when later batches of this append are validated.
     pub(crate) fn admit(&mut self, batch: &ProducerBatch) {
         if let Some((_, producer)) = self.ahead.iter_mut().find(|(id, _)| *id == batch.producer_id) {
             return producer.apply(batch);
@@ -227,7 +227,7 @@ impl Producers {
         self.ahead.push((batch.producer_id, producer));
     }
 
-    /// The batch stands in the log. Returns what the transaction index must say when it ends a transaction that was aborted.
+    /// Applies a batch that is in the log. Returns the transaction index entry if it aborts a transaction.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) -> Option<AbortedTxn> {
         let producer = self.all.entry(batch.producer_id).or_insert_with(|| Box::new(Producer::new()));
         let before = producer.open_transaction();
@@ -253,13 +253,13 @@ impl Producers {
         None
     }
 
-    /// Forgets who has written nothing for `expiration_ms` and has no open transaction.
+    /// Removes producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.all.retain(|_, producer| !producer.is_expired(now_ms, expiration_ms));
         self.verifications.expire(now_ms, expiration_ms);
     }
 
-    /// Forgets the ended transactions whose markers are below the high watermark.
+    /// Drops the completed transactions whose markers are below the high watermark.
     pub(crate) fn replicated_to(&mut self, high_watermark: i64) {
         self.transactions.replicated_to(high_watermark);
     }
@@ -273,7 +273,7 @@ impl Producers {
         self.all.is_empty()
     }
 
-    /// In the order of their ids.
+    /// Ordered by producer id.
     pub(crate) fn states(&self) -> impl Iterator<Item = ProducerState> {
         self.all.iter().map(|(id, producer)| producer.state(*id))
     }

@@ -1,4 +1,4 @@
-//! `meta.properties`, which says to which cluster, node and directory id a log directory belongs. Java's properties format.
+//! `meta.properties`: the cluster, node and directory ids of a log directory, in Java's properties format.
 
 use std::path::Path;
 
@@ -12,19 +12,20 @@ use crate::text::bad;
 pub struct MetaProperties {
     /// 1; 0 for files of clusters before KRaft.
     pub version: i32,
-    /// Always there in version 1.
+    /// Required in version 1.
     pub cluster_id: Option<String>,
-    /// Always there in version 1.
+    /// Required in version 1.
     pub node_id: Option<i32>,
     /// Base64url text of the directory's id; older files have none.
     pub directory_id: Option<String>,
 }
 
 impl MetaProperties {
-    /// Reads the file's bytes; `path` is for messages.
+    /// Parses the file's bytes. `path` is used in errors.
     ///
     /// # Errors
-    /// [`LogError::BadFile`](crate::LogError::BadFile): an unknown version, a number that is none, in version 1 a missing cluster or node id.
+    /// [`LogError::BadFile`](crate::LogError::BadFile): an unknown version, an invalid number, or a missing cluster or
+    /// node id in version 1.
     pub fn parse(path: &Path, bytes: &[u8]) -> Result<MetaProperties> {
         let text = properties::decode(bytes).map_err(|error| bad(path, error.to_string()))?;
         let pairs = properties::parse(&text).map_err(|error| bad(path, error.to_string()))?;

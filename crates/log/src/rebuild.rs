@@ -1,5 +1,5 @@
-//! Making the index files of a stopped broker's partition anew from its batches. A file is replaced in one step that survives a power loss,
-//! and only where its content changes; the `.log` files are read.
+//! Rebuilds the index files of a stopped broker's partition from its batches. Each file is replaced atomically and
+//! durably, and only if its content changes. The `.log` files are only read.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,39 +16,41 @@ use crate::scan::Header;
 use crate::snapshot;
 use crate::text::{read_file, replace_file};
 
-/// One index file that was made anew.
+/// A rebuilt index file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RebuiltIndex {
     /// The file.
     pub path: PathBuf,
     /// Entries it has now.
     pub entries: usize,
-    /// Its content is another one than before; otherwise the file was left alone.
+    /// The content changed. Otherwise the file was left untouched.
     pub changed: bool,
 }
 
-/// Where a segment can't be read on. Its indexes stay, for they may lead to sound batches behind; missing ones are made up to there.
+/// The point where a segment becomes unreadable. Existing indexes are kept, because they may point to valid batches
+/// after it. Missing indexes are built up to this point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable {
     /// The `.log` file.
     pub path: PathBuf,
-    /// At which byte.
+    /// Byte position in the file.
     pub position: u64,
-    /// Why.
+    /// Why it can't be read.
     pub reason: String,
 }
 
-/// Who is told what was done.
+/// Receives the progress and results of a rebuild.
 pub trait RebuildReport {
-    /// An index file was made anew.
+    /// An index file was rebuilt.
     fn rebuilt(&mut self, index: RebuiltIndex);
     /// A segment can't be read to its end.
     fn unreadable(&mut self, place: Unreadable);
-    /// So many bytes more of `.log` files have been read.
+    /// Another `bytes` of `.log` files have been read.
     fn progress(&mut self, bytes: u64);
 }
 
-/// Makes the indexes of all segments of a partition anew, with an entry each `interval` bytes. The log directory must be locked.
+/// Rebuilds the indexes of all segments of a partition, with an entry every `interval` bytes. The log directory must be
+/// locked.
 ///
 /// # Errors
 /// [`LogError::Io`](crate::LogError::Io); every file then has its old content or its new one.
@@ -57,7 +59,7 @@ pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: 
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
-    // Which transactions are open at the beginning of a segment; not known behind a place that can't be read.
+    // Tracks the open transactions at the start of each segment. Unknown after unreadable data.
     let mut producers = Some(bases.first().map_or(Ok(Producers::default()), |first| producers_at(&home, *first))?);
     for base in bases {
         let path = home.segment_file(base, LOG);
@@ -77,14 +79,14 @@ pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: 
     Ok(())
 }
 
-/// The producers at the beginning of the log. Without a sound snapshot there are none.
+/// The producer state at the start of the log. Empty without a valid snapshot.
 fn producers_at(home: &PartitionFiles, base: i64) -> Result<Producers> {
     let bytes = read_file(&*home.disk, &home.segment_file(base, SNAPSHOT))?;
     Ok(bytes.as_deref().and_then(snapshot::parse).map_or_else(Producers::default, Producers::from_states))
 }
 
-/// Replaces the transaction index if it does not have these transactions already. Where compaction has been, the sound one may know of
-/// earlier first offsets than the log still does.
+/// Replaces the transaction index unless it already has these transactions. After compaction, a valid index may have
+/// earlier first offsets than the log does.
 fn replace_aborted(
     home: &PartitionFiles,
     base: i64,
@@ -108,7 +110,7 @@ fn replace_aborted(
     replace::<AbortedTxn>(home, base, &bytes, report)
 }
 
-/// Replaces the file of a kind if it has not these entries already.
+/// Replaces an index file unless it already has these entries.
 fn replace<E: IndexEntry>(
     home: &PartitionFiles,
     base: i64,
@@ -124,7 +126,7 @@ fn replace<E: IndexEntry>(
     Ok(())
 }
 
-/// What the index files of a segment must hold.
+/// The expected contents of a segment's index files.
 #[derive(Default)]
 struct Contents {
     offsets: Vec<u8>,
@@ -187,7 +189,7 @@ impl Contents {
     }
 }
 
-/// A batch whose offsets an index of the segment can name.
+/// Checks that the segment's indexes can represent the batch's offsets.
 fn fits(batch: Header, base: i64) -> std::result::Result<Header, String> {
     if batch.base_offset >= base && batch.last_offset - base <= i64::from(i32::MAX) {
         return Ok(batch);

@@ -1,5 +1,5 @@
-//! Reading a segment batch by batch, checking everything, and building its indexes anew. Memory stays at one buffer whatever the lengths
-//! in the file claim.
+//! Segment recovery: validates every batch and rebuilds the indexes. Uses one bounded buffer, whatever the length
+//! fields claim.
 
 use std::io;
 
@@ -18,33 +18,36 @@ use crate::segment::{Indexes, Segment};
 
 /// Bytes read at once.
 const BUFFER: usize = 256 << 10;
-/// Times that the bytes behind damage are summed at most to find a sound batch in them.
+/// When searching for a valid batch after corruption, checksum at most this multiple of the remaining bytes.
 const MAX_SUMMED: u64 = 16;
 
-/// What reading a segment found.
+/// The result of recovering a segment.
 #[derive(Debug)]
 pub(crate) struct Rebuilt {
-    /// Offset after the last good batch; the base offset of an empty segment.
+    /// Offset after the last valid batch; the base offset of an empty segment.
     pub(crate) next_offset: i64,
-    /// Bytes of good batches.
+    /// Bytes of valid batches.
     pub(crate) valid: u64,
     /// Bytes read.
     pub(crate) read: u64,
     /// Why reading stopped before the end of the file.
     pub(crate) reason: Option<String>,
-    /// Offsets are missing between or inside of the batches: compaction has been here. A wrapper of several messages counts too, since its
-    /// header does not tell.
+    /// Offsets are missing between or inside batches, so the segment was compacted. A legacy wrapper of several
+    /// messages also counts, because its header has no base offset.
     pub(crate) has_gaps: bool,
-    /// The last good batch is of format 0 or 1. The file is then not truncated without need: its modification time may be its records' age.
+    /// The last valid batch is of format 0 or 1. Avoid needless truncation then: the file's modification time may serve
+    /// as its records' age.
     pub(crate) ends_with_legacy: bool,
 }
 
-/// Reads the segment, gives it new indexes in memory and adds to `epochs` what is newer than all in there.
+/// Reads the segment, rebuilds its indexes in memory and adds any newer epochs to `epochs`.
 ///
-/// The index files keep what they hold until the new entries are written over it: mostly it is the same, and a file system that frees what is
-/// cut off does it slowly. Where the segment turns out to be damaged they are emptied: what they hold leads into what is cut.
-/// The segment's size becomes that of its good batches; the `.log` file is left as it is.
-/// With `producers` as they are at the segment's beginning, the transaction index is made anew too, and they become what they are at its end.
+/// The index files are overwritten rather than truncated: the entries are mostly the same, and freeing blocks is slow.
+/// If the segment is corrupt they are trimmed, because old entries point into truncated data. The segment's size
+/// becomes that of its valid batches, but the `.log` file is not modified.
+///
+/// Given `producers` as of the segment's start, also rebuilds the transaction index and advances them to the segment's
+/// end.
 pub(crate) fn rebuild(
     segment: &mut Segment,
     home: &PartitionFiles,
@@ -120,7 +123,8 @@ fn check_offsets(batch: Header, base: i64, least: i64) -> std::result::Result<He
     Ok(batch)
 }
 
-/// Whether compaction has been in one of these segments, and so in all before it: offsets are missing between or inside of sound batches.
+/// Whether one of these segments, and therefore every earlier one, was compacted: offsets are missing between or inside
+/// valid batches.
 pub(crate) fn has_gaps(segments: &[Segment], home: &PartitionFiles) -> Result<bool> {
     for segment in segments {
         let file = segment.file(home)?;
@@ -138,7 +142,7 @@ pub(crate) fn has_gaps(segments: &[Segment], home: &PartitionFiles) -> Result<bo
     Ok(false)
 }
 
-/// Bytes of a file that are in memory.
+/// A buffered window of a file.
 pub(crate) struct Window<'f> {
     file: &'f dyn File,
     buf: Vec<u8>,
@@ -147,7 +151,7 @@ pub(crate) struct Window<'f> {
 }
 
 impl<'f> Window<'f> {
-    /// Of a file of `size` bytes, nothing of which is in memory.
+    /// An empty window for a file of `size` bytes.
     pub(crate) fn new(file: &'f dyn File, size: u64) -> Self {
         Self { file, buf: vec![0; BUFFER.min(size as usize)], start: 0, len: 0 }
     }
@@ -164,7 +168,7 @@ impl<'f> Window<'f> {
     }
 }
 
-/// What a batch says if it is a transaction marker.
+/// Decodes the batch if it is a transaction marker.
 pub(crate) fn end_transaction(window: &mut Window<'_>, header: &Header) -> io::Result<Option<EndTransaction>> {
     if !header.may_be_marker() {
         return Ok(None);
@@ -174,8 +178,8 @@ pub(crate) fn end_transaction(window: &mut Window<'_>, header: &Header) -> io::R
     Ok(bytes.get(..size).and_then(|bytes| Batch::parse(bytes).ok()).and_then(|batch| EndTransaction::of(&batch)))
 }
 
-/// Whether a sound batch with offsets from `least` on stands somewhere between the damage at `from` and `end`. So it is assumed where too much
-/// looks like headers of batches: it must not keep a start busy.
+/// Whether a valid batch with offsets from `least` on lies between the corruption at `from` and `end`. Assumes so if
+/// there are too many false candidates, to bound the startup time.
 pub(crate) fn sound_behind(file: &dyn File, from: u64, end: u64, least: i64) -> io::Result<bool> {
     let buf = vec![0; BUFFER.min((end - from) as usize)];
     let mut window = Window { file, buf, start: 0, len: 0 };
@@ -219,12 +223,13 @@ fn find_header(bytes: &[u8], least: i64) -> Option<usize> {
     None
 }
 
-/// Where the first batch at or behind `at` may begin: its length is not zero. A preallocated file is a hole for the most part.
+/// The first position at or after `at` where a batch with a nonzero length can start. A preallocated file is mostly a
+/// hole.
 fn skip_hole(file: &dyn File, at: u64) -> io::Result<Option<u64>> {
     Ok(file.skip_hole(at)?.map(|data| at.max(data.saturating_sub(LOG_OVERHEAD as u64))))
 }
 
-/// The base offset that stands at `position`, if the header of a batch may begin there.
+/// The base offset at `position`, if a plausible batch header starts there.
 pub(crate) fn peek_base_offset(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Option<i64>> {
     if position >= end {
         return Ok(None);
@@ -289,7 +294,7 @@ mod tests {
         let mut builder = BatchBuilder::new().base_offset(7);
         builder.push(0, None, Some(b"value"), &[]);
         let batch = builder.build().unwrap();
-        // The first bytes of its offset are zeros in front of a page.
+        // The leading zeros of its offset fall before a page boundary.
         for at in [(1 << 40) - 6, end - batch.len() as u64] {
             file.truncate(0).unwrap();
             file.truncate(end).unwrap();

@@ -1,4 +1,4 @@
-//! Walking over the batch headers of a segment's file in few reads, without their records.
+//! Scans the batch headers of a segment file with few reads, skipping the records.
 
 use std::io;
 
@@ -16,11 +16,11 @@ use crate::text::counted;
 
 /// Attribute bits that Kafka set in formats 0 and 1: gzip, snappy or LZ4, and the timestamp type.
 const LEGACY_ATTRIBUTES: i16 = 0x0b;
-/// Bytes read at once; a walk usually ends within the bytes of one index interval.
+/// Bytes per read. A scan usually ends within one index interval.
 const CHUNK: usize = 4096;
-/// Bytes from which on a batch is long: more than short ones leave between two index entries, by default.
+/// Size from which a batch counts as long: more than short batches leave between two index entries by default.
 const LONG: u64 = 2 * CHUNK as u64;
-/// Bytes read at once among long batches: a header, and a transaction marker that may stand before it.
+/// Bytes per read among long batches: a header and a transaction marker that may precede it.
 const GLANCE: usize = 192;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
 pub(crate) const MAX_MARKER: usize = 512;
@@ -34,7 +34,8 @@ pub(crate) struct Header {
     /// Size of the whole batch, bytes.
     pub(crate) size: u64,
     pub(crate) magic: i8,
-    /// The last offset in a [wrapper](Self::is_wrapper), whose first one takes [decompressing](HeaderScan::first_offset).
+    /// For a [wrapper](Self::is_wrapper) this is the last offset. Its first offset requires
+    /// [decompression](HeaderScan::first_offset).
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
     pub(crate) leader_epoch: i32,
@@ -48,7 +49,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// Position behind the batch.
+    /// Position after the batch.
     pub(crate) fn end(&self) -> u64 {
         self.position + self.size
     }
@@ -63,7 +64,7 @@ impl Header {
         self.is_legacy() && self.attributes & CODEC_MASK != 0
     }
 
-    /// Offsets are missing inside of the batch: compaction has been here.
+    /// Offsets are missing inside the batch, so it was compacted.
     pub(crate) fn has_gap(&self) -> bool {
         i64::from(self.count) <= self.last_offset - self.base_offset
     }
@@ -73,12 +74,12 @@ impl Header {
         !self.is_legacy() && self.attributes & TRANSACTIONAL_BIT != 0
     }
 
-    /// Holds a marker, no records of a producer.
+    /// Holds a control record rather than producer data.
     pub(crate) fn is_control(&self) -> bool {
         !self.is_legacy() && self.attributes & CONTROL_BIT != 0
     }
 
-    /// Only such a batch is worth looking into.
+    /// Whether the batch could be a transaction marker.
     pub(crate) fn may_be_marker(&self) -> bool {
         self.is_control() && self.producer_id >= 0 && self.size <= MAX_MARKER as u64
     }
@@ -153,23 +154,23 @@ impl Header {
     }
 }
 
-/// The `N` bytes at `at`, which the caller knows to be there.
+/// The `N` bytes at `at`. The caller has checked the bounds.
 pub(crate) fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&bytes[at..at + N]);
     field
 }
 
-/// Why a walk stopped before the end.
+/// Why a scan stopped early.
 #[derive(Debug)]
 pub(crate) enum ScanError {
     /// The disk failed.
     Io(io::Error),
-    /// There is no sound header at this position.
+    /// There is no valid header at this position.
     Corrupt { position: u64, reason: String },
 }
 
-/// A walk from one batch start to the next.
+/// Iterates over batch headers.
 pub(crate) struct HeaderScan<'f> {
     file: &'f dyn File,
     position: u64,
@@ -177,7 +178,7 @@ pub(crate) struct HeaderScan<'f> {
     chunk: [u8; CHUNK],
     chunk_at: u64,
     chunk_len: usize,
-    /// Of the next batch, bytes: as a rule the size of the one before.
+    /// Expected size of the next batch, bytes. Usually the size of the previous one.
     expected_size: u64,
 }
 
@@ -187,7 +188,7 @@ impl<'f> HeaderScan<'f> {
         Self { file, position, end, chunk: [0; CHUNK], chunk_at: position, chunk_len: 0, expected_size: 0 }
     }
 
-    /// The first batch is likely to have about so many bytes. That only decides how much is read at once.
+    /// Hints at the size of the first batch. Affects only the read size.
     pub(crate) fn expect_size(&mut self, size: u64) {
         self.expected_size = size;
     }
@@ -240,7 +241,7 @@ impl<'f> HeaderScan<'f> {
         matches!(self.check(header), Ok(Ok(_))) && self.first_offset(header).is_ok_and(|first| first <= offset)
     }
 
-    /// What the batch of `header` says if it is a transaction marker.
+    /// Decodes the batch of `header` if it is a transaction marker.
     pub(crate) fn end_transaction(&self, header: &Header) -> io::Result<Option<EndTransaction>> {
         if !header.may_be_marker() {
             return Ok(None);

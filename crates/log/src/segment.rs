@@ -1,5 +1,5 @@
-//! One segment: a `.log` file of batches with its indexes. Files and index contents are touched at their first use, so that an idle
-//! segment costs its numbers only.
+//! A segment: a `.log` file of batches and its indexes. Files are opened and indexes loaded lazily, so an idle segment
+//! costs only this struct.
 
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, WRITE_OUT};
 use crate::names::{INDEX, LOG, PartitionFiles, TIME_INDEX, TXN_INDEX};
 use crate::scan::{Header, HeaderScan, ScanError};
 
-/// Below this length no space is reserved behind a segment's end: most partitions are small.
+/// No space is preallocated for a segment below this size, because most partitions are small.
 pub(crate) const RESERVE_FROM: u64 = 32 << 10;
 
-/// A part of the log with its own files, named by its base offset. A clone goes on reading as the segment is now, whatever becomes of it.
+/// A log segment, named by its base offset. A clone is a readable snapshot of the segment's current state.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
     pub(crate) base_offset: i64,
@@ -29,9 +29,9 @@ pub(crate) struct Segment {
     /// Largest timestamp and the last offset of its batch; -1 without one.
     newest: OnceLock<TimeEntry>,
     tail: Option<Tail>,
-    /// Space may stay reserved behind the end; no longer so when the index files are durable.
+    /// Space may still be reserved past the end. Cleared once the index files are durable.
     spare: bool,
-    /// The index files are complete and durable. Only ever true of segments that are not written to.
+    /// The index files are complete and durable. Never true while the segment is being written.
     pub(crate) indexes_synced: bool,
 }
 
@@ -42,16 +42,16 @@ pub(crate) struct Indexes {
     pub(crate) times: Index<TimeEntry>,
 }
 
-/// What only the segment that is written to needs.
+/// State that only the active segment needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Tail {
     /// Largest timestamp of the first batch; `None` in an empty segment.
     pub(crate) first_timestamp: Option<i64>,
-    /// Bytes appended since the batch of the last index entry, that one included.
+    /// Bytes appended since the last indexed batch, including that batch.
     pub(crate) bytes_since_index: u64,
-    /// Up to where space is reserved, bytes.
+    /// End of the reserved space, bytes.
     pub(crate) reserved: u64,
-    /// Length that the file was made with, in zeros, bytes.
+    /// The zero-filled length that the file was created with, bytes.
     length: u64,
 }
 
@@ -71,7 +71,7 @@ impl Segment {
         }
     }
 
-    /// A segment that is only read, and of which nothing is looked for under its names.
+    /// A read-only segment backed by an open handle. It never opens a file by name.
     pub(crate) fn held(
         base_offset: i64,
         size: u64,
@@ -87,8 +87,8 @@ impl Segment {
         segment
     }
 
-    /// Makes the files of an empty segment; leftovers of those names, which no segment owns, are emptied. The `.log` file gets this length, in
-    /// zeros, until the segment is finished.
+    /// Creates the files of an empty segment, truncating any orphaned files with the same names. The `.log` file is
+    /// zero-filled to `length` until the segment is finished.
     pub(crate) fn create(home: &PartitionFiles, base_offset: i64, length: u64) -> Result<Self> {
         let path = home.segment_file(base_offset, LOG);
         let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
@@ -120,12 +120,12 @@ impl Segment {
         Ok(self.file.get_or_init(|| file))
     }
 
-    /// Lets go of the `.log` file until it is needed again.
+    /// Closes the `.log` file until it is needed again.
     pub(crate) fn release(&mut self) {
         self.file = OnceLock::new();
     }
 
-    /// The same for the index files.
+    /// Closes the index files until they are needed again.
     pub(crate) fn release_indexes(&mut self) {
         if let Some(indexes) = self.indexes.get_mut() {
             indexes.offsets.release();
@@ -170,25 +170,25 @@ impl Segment {
         self.aborted.as_deref()
     }
 
-    /// Takes a transaction index whose file is there.
+    /// Sets a transaction index loaded from its file.
     pub(crate) fn set_aborted(&mut self, aborted: Index<AbortedTxn>) {
         self.aborted = Some(Box::new(aborted));
     }
 
-    /// An aborted transaction ends here; memory only.
+    /// Records an aborted transaction that ends in this segment, in memory only.
     pub(crate) fn note_aborted(&mut self, entry: AbortedTxn) {
         let base_offset = self.base_offset;
         self.aborted.get_or_insert_with(|| Box::new(Index::new(base_offset))).push(entry);
     }
 
-    /// Removes the transaction index, so that it can be made anew.
+    /// Removes the transaction index so that it can be rebuilt.
     pub(crate) fn reset_aborted(&mut self, home: &PartitionFiles) -> Result<()> {
         self.aborted = None;
         self.indexes_synced = false;
         remove_if_there(home, &home.segment_file(self.base_offset, TXN_INDEX))
     }
 
-    /// Puts rebuilt indexes in place of whatever was loaded.
+    /// Replaces the loaded indexes with rebuilt ones.
     pub(crate) fn set_indexes(&mut self, indexes: Indexes, newest: TimeEntry) {
         self.indexes = OnceLock::from(Box::new(indexes));
         self.newest = OnceLock::from(newest);
@@ -206,13 +206,13 @@ impl Segment {
         Ok(*self.newest.get_or_init(|| newest))
     }
 
-    /// Keeps what a copy has found out.
+    /// Caches the largest timestamp that a clone has loaded.
     pub(crate) fn learn_newest(&self, newest: TimeEntry) {
-        // Known already, as likely as not.
+        // It may already be set.
         let _ = self.newest.set(newest);
     }
 
-    /// Whether there is a batch as `entry` says.
+    /// Whether a batch matches `entry`.
     pub(crate) fn holds(&self, home: &PartitionFiles, entry: TimeEntry) -> Result<bool> {
         let batch = match self.locate(home, entry.offset) {
             Err(LogError::Corrupt { .. }) => None,
@@ -223,14 +223,14 @@ impl Segment {
         Ok(batch.is_some_and(|batch| batch.max_timestamp == entry.timestamp))
     }
 
-    /// As [`newest`](Self::newest), if that is known without looking into the files.
+    /// As [`newest`](Self::newest), but only if it is cached.
     pub(crate) fn known_newest(&self) -> Option<TimeEntry> {
         self.newest.get().copied()
     }
 
-    /// Takes over what a clone has learned from the files, which are those of this segment at the same size.
+    /// Caches the state that a clone has loaded. The clone must have the same files and size.
     pub(crate) fn learn(&self, clone: &Segment) {
-        // Known already, as likely as not.
+        // These may already be set.
         if let Some(file) = clone.file.get() {
             let _ = self.file.set(Arc::clone(file));
         }
@@ -252,12 +252,12 @@ impl Segment {
         Ok(self.next_header(home, &mut self.scan(home, 0)?)?.map(|header| header.max_timestamp))
     }
 
-    /// A walk over the headers from `position` on, a batch start.
+    /// Scans the headers from `position`, which must be a batch boundary.
     pub(crate) fn scan(&self, home: &PartitionFiles, position: u64) -> Result<HeaderScan<'_>> {
         Ok(HeaderScan::new(&**self.file(home)?, position, self.size))
     }
 
-    /// The next header of a walk, with this segment's path in its error.
+    /// The next header of a scan. Errors include this segment's path.
     pub(crate) fn next_header(&self, home: &PartitionFiles, scan: &mut HeaderScan<'_>) -> Result<Option<Header>> {
         scan.next().map_err(|error| match error {
             ScanError::Io(source) => LogError::Io { operation: "reading", path: self.path(home), source },
@@ -267,8 +267,8 @@ impl Segment {
 
     /// The first batch whose last offset is at or after `offset`; `None` when this segment has no such batch.
     ///
-    /// The batch that an index entry leads to must be the one that the entry names; otherwise the index is not believed and the walk
-    /// begins with the segment.
+    /// If the index entry does not match the batch it points to, the index is ignored and the scan starts at the
+    /// beginning of the segment.
     pub(crate) fn locate(&self, home: &PartitionFiles, offset: i64) -> Result<Option<Header>> {
         let offsets = &self.indexes(home)?.offsets;
         if let Ok(Some(entry)) = offsets.floor(home, offset)
@@ -290,7 +290,7 @@ impl Segment {
         }
     }
 
-    /// Last offset of a batch that begins at or behind `position`, if an index entry leads to one.
+    /// Last offset of an indexed batch that starts at or after `position`, if any.
     pub(crate) fn offset_behind(&self, home: &PartitionFiles, position: u64) -> Option<i64> {
         let indexes = self.indexes(home).ok()?;
         let entry = indexes.offsets.first_where(home, |entry| entry.position >= position).ok()??;
@@ -315,7 +315,7 @@ impl Segment {
         Ok(Some(at))
     }
 
-    /// Offset after the last batch, by the headers behind the last index entry.
+    /// Offset after the last batch, found by scanning from the last index entry.
     ///
     /// # Errors
     /// [`LogError::Corrupt`] when the bytes do not end with a whole batch.
@@ -366,7 +366,7 @@ impl Segment {
         self.indexes.get().map(|indexes| (indexes.offsets.len(), indexes.times.len()))
     }
 
-    /// Brings the file's handle and the ends of the indexes into the processor's caches.
+    /// Prefetches the file handle and the last index entries into the CPU caches.
     pub(crate) fn prefetch(&self) {
         black_box((self.size, self.tail, self.file.get().map(Arc::strong_count)));
         black_box(self.indexes.get().map(|indexes| (indexes.offsets.last_pending(), indexes.times.last_pending())));
@@ -380,7 +380,7 @@ impl Segment {
         self.tail.as_mut()
     }
 
-    /// Accounts for a batch that now stands at the end; memory only. The tail must be prepared.
+    /// Accounts for a newly appended batch, in memory only. The tail must be prepared.
     pub(crate) fn note_batch(&mut self, last_offset: i64, max_timestamp: i64, size: u64, index_interval: u64) {
         let (Some(tail), Some(indexes), Some(newest)) =
             (self.tail.as_mut(), self.indexes.get_mut(), self.newest.get_mut())
@@ -399,7 +399,7 @@ impl Segment {
         self.size += size;
     }
 
-    /// Keeps the entries in memory bounded.
+    /// Bounds the index entries buffered in memory.
     pub(crate) fn write_out_if_many(&mut self, home: &PartitionFiles) -> Result<()> {
         if let Some(aborted) = self.aborted.as_mut().filter(|aborted| aborted.pending() >= WRITE_OUT) {
             aborted.write_out(home)?;
@@ -407,10 +407,10 @@ impl Segment {
         self.indexes.get_mut().map_or(Ok(()), |indexes| indexes.write_out_if_many(home))
     }
 
-    /// Completes the files as at a roll or close: the final time entry, all index entries written, exact lengths. True when the `.log` file
-    /// has lost zeros that it was made with.
+    /// Completes the files for a roll or close: adds the final time index entry, writes all index entries and trims the
+    /// files. Returns true if the zero padding of a preallocated `.log` file was removed.
     ///
-    /// Space that is reserved behind the end stays [spare](Self::has_spare): a file system may take long to free it.
+    /// Space reserved past the end stays [spare](Self::has_spare), because freeing it can be slow.
     pub(crate) fn finish(&mut self, home: &PartitionFiles) -> Result<bool> {
         let newest = self.newest(home)?;
         let indexes = self.indexes_mut(home)?;
@@ -428,35 +428,35 @@ impl Segment {
         if shortened {
             self.file(home)?.truncate(self.size).context("trimming", &self.path(home))?;
         }
-        // Only now: whoever tries again has to cut what could not be cut.
+        // Clear the tail last, so that a retry repeats a failed trim.
         self.tail = None;
         self.spare |= !shortened && reserved > self.size;
         Ok(shortened)
     }
 
-    /// Whether space may stay reserved behind the end, which is to be given back.
+    /// Whether reserved space past the end may remain to be freed.
     pub(crate) fn has_spare(&self) -> bool {
         self.spare
     }
 
-    /// The index files are durable, and no space is spare any more.
+    /// Records that the index files are durable and the spare space is freed.
     pub(crate) fn flushed(&mut self) {
         self.indexes_synced = true;
         self.spare = false;
         self.release_indexes();
     }
 
-    /// Gives spare space back.
+    /// Frees spare space.
     pub(crate) fn give_back_spare(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.spare { self.cut_to_size(home) } else { Ok(()) }
     }
 
-    /// Gives back the space behind the end that a writer may have reserved before it crashed.
+    /// Frees space past the end that may have been reserved before a crash.
     pub(crate) fn give_back_reserved(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.size < RESERVE_FROM { Ok(()) } else { self.cut_to_size(home) }
     }
 
-    /// Cuts the file to the batches counted so far, and gives back what is reserved behind them.
+    /// Truncates the file to `size`, which also frees reserved space.
     pub(crate) fn cut_to_size(&mut self, home: &PartitionFiles) -> Result<()> {
         self.file(home)?.truncate(self.size).context("truncating", &self.path(home))?;
         self.spare = false;
@@ -467,7 +467,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Removes the batch that holds `offset` and all behind it. Returns the base offset of the first one removed.
+    /// Removes the batch that holds `offset` and all later ones. Returns the base offset of the first one removed.
     pub(crate) fn truncate_to_offset(&mut self, home: &PartitionFiles, offset: i64) -> Result<Option<i64>> {
         let Some(first) = self.locate(home, offset)? else {
             // A retry of an interrupted truncation comes here too.
@@ -490,7 +490,7 @@ impl Segment {
     /// Brings the file and the newest timestamp in line with `size`.
     fn finish_truncation(&mut self, home: &PartitionFiles) -> Result<()> {
         self.cut_to_size(home)?;
-        // What is written here next must not meet what stood here before after a power loss.
+        // Fsync, so that a power loss cannot mix truncated data with later appends.
         self.file(home)?.sync_data().context("syncing", &self.path(home))?;
         let last = self.indexes(home)?.times.last();
         self.newest = OnceLock::from(self.newest_after(home, last)?);
@@ -513,8 +513,8 @@ impl Segment {
         Ok(newest)
     }
 
-    /// Gives the files the suffix `.deleted`, the `.log` first: whatever a crash leaves of the others goes at the next start. Adds their new
-    /// paths to `deleted`, also those renamed before a failure.
+    /// Adds the suffix `.deleted` to the files, the `.log` first: after a crash, startup removes orphaned indexes. Adds
+    /// the new paths to `deleted`, including those renamed before a failure.
     pub(crate) fn rename_deleted(&self, home: &PartitionFiles, deleted: &mut Vec<PathBuf>) -> Result<()> {
         [LOG, INDEX, TIME_INDEX, TXN_INDEX]
             .iter()
@@ -542,7 +542,8 @@ fn remove_if_there(home: &PartitionFiles, path: &Path) -> Result<()> {
 }
 
 impl Indexes {
-    /// An index entry is due: the batch that begins at `batch.position`, and the newest timestamp up to and with it.
+    /// Adds index entries for the batch at `batch.position`. `newest` is the largest timestamp up to and including that
+    /// batch.
     pub(crate) fn note(&mut self, batch: OffsetEntry, newest: TimeEntry) {
         self.offsets.push(batch);
         self.push_time(newest);
@@ -555,7 +556,7 @@ impl Indexes {
         }
     }
 
-    /// Keeps the entries in memory bounded.
+    /// Bounds the index entries buffered in memory.
     pub(crate) fn write_out_if_many(&mut self, home: &PartitionFiles) -> Result<()> {
         if self.offsets.pending() >= WRITE_OUT { self.write_out(home) } else { Ok(()) }
     }

@@ -1,5 +1,5 @@
-//! Producer snapshots, `<offset>.snapshot`: the state of the producers below an offset. Kafka believes a clean stop only with one at the log
-//! end. A version, a checksum of all that follows it, a count, and 46 bytes for each producer.
+//! Producer snapshots, `<offset>.snapshot`: the producer state below an offset. Kafka trusts a clean shutdown only with
+//! a snapshot at the log end. Layout: version, checksum of the rest, count, then 46 bytes per producer.
 
 use milena_records::crc32c;
 

@@ -1,4 +1,4 @@
-//! The one writer of small files, and the text checkpoints: a version line, a count line, and one entry a line.
+//! Atomic replacement of small files, and text checkpoints: a version line, a count line and one entry per line.
 
 use std::path::{Path, PathBuf};
 
@@ -6,13 +6,13 @@ use milena_io::{Disk, FileExt, OpenMode};
 
 use crate::error::{IoContext, LogError, Result};
 
-/// Most bytes of a small file: a million checkpoint entries.
+/// Maximum size of a small file, bytes: a million checkpoint entries.
 const LIMIT: u64 = 256 << 20;
 
-/// Replaces a file's content in one step that survives a power loss.
+/// Replaces a file's content atomically and durably.
 ///
-/// Order: write (the new content goes to `<name>.tmp`), sync (of that file), rename (over the old one), sync of the directory. A crash
-/// leaves the old content or the new, and perhaps the temporary file, which the next call overwrites.
+/// Writes `<name>.tmp`, fsyncs it, renames it over the old file and fsyncs the directory. A crash leaves the old or the
+/// new content, and possibly the temporary file, which the next call overwrites.
 ///
 /// # Errors
 /// [`LogError::Io`].
@@ -24,7 +24,7 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> 
     disk.sync_dir(dir).context("syncing", dir)
 }
 
-/// A file's new content, written beside the old one. It must be synced before it is renamed.
+/// A file's new content in a temporary file. It must be fsynced before it is renamed.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     tmp: PathBuf,
@@ -52,7 +52,7 @@ impl Replacement {
 /// A small file's content; `None` if there is no such file.
 ///
 /// # Errors
-/// [`LogError::Io`], also for a file that is too large to be a small one.
+/// [`LogError::Io`], also if the file exceeds the size limit.
 pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
     match disk.open(path, OpenMode::Read).and_then(|file| file.read_all(LIMIT)) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -109,7 +109,7 @@ pub(crate) fn parse_checkpoint<T>(path: &Path, text: &str, entry: impl Fn(&[&str
     Ok(entries)
 }
 
-/// A number with the words that fit it: `1 byte is`, `2 bytes are`.
+/// A count with its singular or plural noun: `1 byte is`, `2 bytes are`.
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }

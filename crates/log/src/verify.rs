@@ -1,6 +1,6 @@
-//! Checking the files of a log directory without changing any: what a broker could not read, or would read wrongly. Beside a running
-//! broker too, whose files grow meanwhile. Here is a partition as a whole; its segments are in `segment`, their indexes in `cursor`, a log
-//! directory with its checkpoints in `directory`.
+//! Read-only verification of a log directory: finds data that a broker would fail to read or would misread. Also works
+//! while a broker is appending to the files. This module checks a partition, `segment` a segment, `cursor` an index,
+//! and `directory` a log directory with its checkpoints.
 
 mod cursor;
 mod directory;
@@ -25,39 +25,39 @@ use crate::partition_metadata::read_topic_id;
 use crate::snapshot;
 use crate::text::{read_file, read_text};
 
-/// How the broker of the directory has left it.
+/// The state of the broker that owns the directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// It is running: ends of files may be torn, and what was counted may have changed meanwhile.
+    /// Running: file ends may be torn, and counts may be stale.
     Running,
-    /// It stopped in order: everything must fit together.
+    /// Shut down cleanly: all files must be consistent.
     Stopped,
-    /// It was killed, or the machine was: the next start mends the last segment of each log.
+    /// The process or machine crashed: the next startup recovers the last segment of each log.
     Crashed,
 }
 
-/// Something that was found.
+/// A problem or notice found by verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Where.
+    /// The affected file or directory.
     pub path: PathBuf,
-    /// At which byte of the file, where one can tell.
+    /// Byte position in the file, if known.
     pub position: Option<u64>,
-    /// Something is wrong. Otherwise it is worth knowing, but nothing is lost.
+    /// True for a problem. False for a notice, which implies no data loss.
     pub is_problem: bool,
-    /// What.
+    /// The description.
     pub what: String,
 }
 
-/// Who is told what is found.
+/// Receives findings and progress.
 pub trait Report {
-    /// Something was found.
+    /// Reports a finding.
     fn found(&mut self, finding: Finding);
-    /// So many bytes more of `.log` files have been read.
+    /// Another `bytes` of `.log` files have been read.
     fn progress(&mut self, bytes: u64);
 }
 
-/// What was looked at.
+/// Counts of the data verified.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verified {
     /// Partitions.
@@ -140,15 +140,15 @@ pub fn verify_partition(
     Ok((verified, end))
 }
 
-/// One partition while it is checked.
+/// The state of one partition's verification.
 struct Partition<'v> {
     home: &'v PartitionFiles,
     condition: Condition,
     report: &'v mut dyn Report,
     names: &'v [String],
-    /// `None` where there is no file that can be understood.
+    /// `None` if the checkpoint is missing or unparsable.
     epochs: Option<EpochCache>,
-    /// Producers of whose transaction the walk has seen records, and no marker yet.
+    /// Producers with transactional records scanned but no marker yet.
     in_transaction: HashSet<i64>,
 }
 
@@ -161,7 +161,8 @@ impl Partition<'_> {
         self.found(path, position, true, what);
     }
 
-    /// Offsets that are in neither of two segments. Compaction leaves such gaps, and its checkpoint may not tell of all.
+    /// Reports an offset gap between segments. Compaction leaves such gaps, and the cleaner checkpoint may not account
+    /// for all of them.
     fn gap(&mut self, from: i64, to: i64) {
         let cleaned_to = || {
             let name = PartitionDirName::parse(self.home.dir.file_name()?.to_str()?)?;
@@ -174,7 +175,8 @@ impl Partition<'_> {
         }
     }
 
-    /// A file that can't be read, or says what can't be. One that is gone meanwhile beside a running broker was deleted by it.
+    /// Reports an unreadable or invalid file. A file that vanishes under a running broker was deleted by it and is only
+    /// a notice.
     fn failed(&mut self, path: &Path, error: &LogError) {
         let deleted = error.is_not_found() && self.condition == Condition::Running;
         let (position, what) = match error {
@@ -196,7 +198,7 @@ impl Partition<'_> {
         })
     }
 
-    /// Everything that is no segment's.
+    /// Checks the files that are not part of a segment.
     fn small_files(&mut self, bases: &[i64], only: Option<i64>) {
         if only.is_none()
             && let Err(error) = read_topic_id(&*self.home.disk, &self.home.dir)
@@ -230,7 +232,7 @@ impl Partition<'_> {
         self.found(path, None, false, what.to_owned());
     }
 
-    /// A snapshot that was torn by a crash is passed over at the next start.
+    /// Checks a producer snapshot. The next startup skips one that a crash has torn.
     fn snapshot(&mut self, path: &Path) {
         match read_file(&*self.home.disk, path) {
             Err(error) => self.failed(path, &error),

@@ -1,4 +1,4 @@
-//! Reading a segment's whole batches, a buffer full at a time.
+//! Reads a segment's whole batches, one buffer at a time.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,11 +15,12 @@ pub(crate) struct Source {
     pub(crate) file: Arc<dyn File>,
     /// For errors.
     pub(crate) path: PathBuf,
-    /// Where reading goes on, bytes.
+    /// Byte position of the next read.
     pub(crate) position: u64,
     /// End of the last batch, bytes.
     pub(crate) end: u64,
-    /// The offsets that are left for its batches: from behind the last that was checked to where the next segment begins.
+    /// The offsets valid for the remaining batches: from after the last checked batch to the next segment's base
+    /// offset.
     pub(crate) offsets: Range<i64>,
 }
 
@@ -29,8 +30,8 @@ impl Source {
         LogError::Corrupt { path: self.path.clone(), position, reason: reason.to_string() }
     }
 
-    /// Fills `buf` with whole batches from the current position on and moves behind them. Returns how many bytes they are; 0 at the end. The
-    /// buffer is as long as before, unless one batch is longer.
+    /// Fills `buf` with whole batches and advances past them. Returns their size; 0 at the end. The buffer grows only
+    /// for a batch that does not fit.
     pub(super) fn read(&mut self, buf: &mut Vec<u8>) -> Result<usize> {
         if self.position >= self.end {
             return Ok(0);
@@ -43,7 +44,7 @@ impl Source {
             }
             match whole(&buf[..read]) {
                 (0, Some(BatchError::Truncated { needed, .. })) if needed > buf.len() => {
-                    // What the length field claims is there, or no memory is taken for it.
+                    // Allocate only if the claimed length fits into the file.
                     if needed as u64 > self.end - self.position {
                         return Err(
                             self.corrupt(self.position, format!("a batch of {needed} bytes goes beyond the end"))
@@ -60,8 +61,8 @@ impl Source {
         }
     }
 
-    /// Checks an entry that stands at `position`: its offsets are no other entry's, and its bytes are what was written. Returns it as a record
-    /// batch; a message of format 0 or 1 is converted into `converted`.
+    /// Checks the offsets and checksum of the entry at `position`, and returns it as a record batch. A message of
+    /// format 0 or 1 is converted into `converted`.
     pub(super) fn check<'b>(
         &mut self,
         entry: &AnyBatch<'b>,
@@ -89,7 +90,7 @@ impl Source {
     }
 }
 
-/// Bytes of the whole batches that `bytes` begin with, and why there are no more.
+/// The size of the leading whole batches in `bytes`, and the error that ended the scan.
 fn whole(bytes: &[u8]) -> (usize, Option<BatchError>) {
     let mut walk = any_batches(bytes);
     let error = walk.find_map(std::result::Result::err);

@@ -1,5 +1,5 @@
-//! What becomes of each batch: it stays as it is, is written again with the records that stay, keeps its header only, or goes. The rules
-//! are those of Kafka's `Cleaner` and `MemoryRecords.filterTo`.
+//! Decides whether each batch is kept, rewritten with its retained records, reduced to its header, or dropped. Follows
+//! Kafka's `Cleaner` and `MemoryRecords.filterTo`.
 
 use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
@@ -12,7 +12,7 @@ use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
 use super::{BatchFault, Stats};
 
-/// The last thing that a producer wrote.
+/// A producer's last write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LastWritten {
     /// Offset of its last record; `None` when its last batch is a marker.
@@ -36,12 +36,12 @@ pub(super) struct Rules<'c> {
     pub(super) producers: &'c HashMap<i64, LastWritten>,
 }
 
-/// What is to be written for a batch.
+/// The output for a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// Nothing.
+    /// The batch is dropped.
     Nothing,
-    /// The batch as it is.
+    /// The batch is copied unchanged.
     Verbatim,
     /// The bytes in this range of the output.
     Rewritten(Range<usize>),
@@ -53,12 +53,12 @@ pub(super) struct Workbench {
     pub(super) decompressor: Decompressor,
     compressor: Compressor,
     builder: BatchBuilder,
-    /// For each record of the batch, whether it stays.
+    /// Whether each record of the batch is retained.
     stays: Vec<bool>,
 }
 
 impl Workbench {
-    /// Bodies of more than `limit` decompressed bytes are refused.
+    /// Rejects batches that decompress to more than `limit` bytes.
     pub(super) fn new(limit: usize) -> Self {
         Self {
             decompressor: Decompressor::new(limit),
@@ -76,7 +76,7 @@ pub(super) fn control_kind(batch: &Batch<'_>) -> Result<Option<ControlType>, Bat
     Ok(first.map(|record| record.key.and_then(ControlType::from_key).unwrap_or(ControlType::LeaderChange)))
 }
 
-/// Adds the records that stay to a batch that spans these offset deltas of `batch`.
+/// Adds the retained records to a batch that spans these offset deltas of `batch`.
 fn push_kept(
     builder: &mut BatchBuilder,
     batch: &Batch<'_>,
@@ -97,7 +97,7 @@ fn push_kept(
 }
 
 impl Rules<'_> {
-    /// Decides about one batch, whose offsets and checksum are checked; what is to be written instead of it is appended to `out`.
+    /// Filters one batch whose offsets and checksum are already checked. A rewritten batch is appended to `out`.
     ///
     /// `legacy_codec` is set if the batch was converted from a message of format 0 or 1. Such a batch is always rewritten, in format 2 with that
     /// codec (KIP-724).
@@ -111,7 +111,7 @@ impl Rules<'_> {
         out: &mut Vec<u8>,
     ) -> Result<Kept, BatchFault> {
         let control = batch.is_control();
-        // Nothing is left of the marker's transaction, or the transaction of these records was aborted.
+        // A marker whose transaction has no batches left, or records of an aborted transaction.
         let dead = match control {
             true => transactions.marker(batch, control_kind(batch)?),
             false => transactions.batch(batch),

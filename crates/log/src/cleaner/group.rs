@@ -1,19 +1,20 @@
-//! Which segments are written into one: as many neighbours as one segment can hold, so that cleaning does not leave ever smaller ones.
+//! Groups as many adjacent segments as fit into one, so that compaction does not leave ever smaller segments.
 
-/// What of a segment decides with which others it is cleaned.
+/// The sizes that determine a segment's group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentSizes {
     pub(crate) base_offset: i64,
-    /// Of the `.log` file, bytes.
+    /// Size of the `.log` file, bytes.
     pub(crate) size: u64,
-    /// Of the entries of `.index`, bytes.
+    /// Size of the `.index` entries, bytes.
     pub(crate) index: u64,
-    /// Of the entries of `.timeindex`, bytes.
+    /// Size of the `.timeindex` entries, bytes.
     pub(crate) time_index: u64,
 }
 
-/// The segments in groups of neighbours. A group's `.log` files are at most `segment_bytes` together, each kind of its indexes at most
-/// `index_bytes`, and its offsets fit into one segment; a segment that is larger is a group alone. No offset is at or above `end`.
+/// Groups adjacent segments. A group's `.log` files total at most `segment_bytes`, each index kind totals at most
+/// `index_bytes`, and its offsets fit into one segment. An oversized segment forms its own group. All offsets are below
+/// `end`.
 pub(super) fn group(segments: &[SegmentSizes], segment_bytes: u64, index_bytes: u64, end: i64) -> Vec<&[SegmentSizes]> {
     let mut groups = Vec::new();
     let mut rest = segments;

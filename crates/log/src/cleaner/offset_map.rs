@@ -1,5 +1,4 @@
-//! Which offset a key was written at last: the map that a cleaning is made with. Open addressing over a table of fixed size; of the keys
-//! only their hashes are kept.
+//! The cleaner's map from key to latest offset. An open-addressing table of bounded size that stores only key hashes.
 
 use milena_records::{Batch, Record, Records};
 use siphasher::sip128::{Hash128, SipHasher13};
@@ -9,29 +8,29 @@ use super::superseded::Superseded;
 
 /// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory holds as many keys.
 const ENTRY: usize = 24;
-/// Kafka's tables are arrays of Java.
+/// Kafka's table is a Java array.
 const MAX_MEMORY: u64 = i32::MAX as u64;
-/// Length of the first table.
+/// Initial number of slots.
 const FIRST: usize = 1024;
-/// Of a table that is being replaced, so many entries are given back at once.
+/// While growing, the old table is freed this many entries at a time.
 const GIVE_BACK: usize = 64 << 10;
 /// Records whose slots are loaded together.
 const RUN: usize = 32;
-/// The superseded offsets fill at most this part of what the table may, and come on top of it.
+/// The bitmap of superseded offsets may use this fraction of the table's budget, in addition to it.
 const SUPERSEDED_SHARE: u64 = 16;
 
-/// A key as the map knows it: both halves of its hash.
+/// Both halves of a key's hash.
 #[derive(Debug, Clone, Copy)]
 struct KeyHash([u64; 2]);
 
-/// Records that follow one another, each with its key.
+/// Consecutive records with their key hashes.
 type Run<'r> = Vec<(Record<'r>, Option<KeyHash>)>;
 
-/// Keys and the last offset of each. It grows with the keys, so that few of them, however often they are written, stay within the processor's
+/// Maps keys to their latest offsets. The table grows with the number of keys, so a small key set stays in the CPU
 /// caches.
 ///
-/// Two keys with the same hash would count as one. The hashes are 128 bits long and made with a secret that lasts as long as the map, so
-/// that neither chance nor intent brings that about.
+/// Keys with equal hashes would be treated as one. A 128-bit hash with a per-map secret guards against both accidental
+/// and deliberate collisions.
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     hasher: SipHasher13,
@@ -47,11 +46,12 @@ pub(super) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// A map of the records from `first_offset` on, whose table takes at most `memory` bytes, of which the part `load_factor` is filled.
+    /// A map for records from `first_offset` on. Its table uses at most `memory` bytes and is filled up to
+    /// `load_factor`.
     pub(super) fn new(first_offset: i64, memory: u64, load_factor: f64) -> Self {
         let memory = memory.min(MAX_MEMORY);
         let most_slots = (memory / ENTRY as u64) as usize;
-        // A search ends at an empty slot, so one is left.
+        // Probing stops at an empty slot, so one must remain.
         let most_keys = ((most_slots as f64 * load_factor) as usize).min(most_slots.saturating_sub(1));
         let secret = std::hash::RandomState::new();
         let half = |number: u8| std::hash::BuildHasher::hash_one(&secret, number);
@@ -67,7 +67,7 @@ impl OffsetMap {
         }
     }
 
-    /// Notes the keys of a batch and adds the records that it has read to `read`; false when the map is full before the last of them.
+    /// Inserts a batch's keys and adds the number of records read to `read`. Returns false if the map fills up first.
     pub(super) fn put_all(
         &mut self,
         batch: &Batch<'_>,
@@ -91,19 +91,20 @@ impl OffsetMap {
         Ok(true)
     }
 
-    /// Whether each offset of a checked batch is known to be that of a record whose key comes again.
+    /// Whether every offset of a checked batch is known to be superseded by a later record.
     pub(super) fn supersedes_all(&self, batch: &Batch<'_>) -> bool {
         (batch.base_offset()..=batch.last_offset()).all(|offset| self.superseded.contains(offset))
     }
 
-    /// Hands each record of a batch to `each`, and whether a later one has its key; that says nothing for markers and aborted records.
+    /// Calls `each` with every record and whether a later record has its key. The flag is meaningless for markers and
+    /// aborted records.
     pub(super) fn look_up<'r>(
         &self,
         batch: &Batch<'_>,
         mut records: Records<'r>,
         mut each: impl FnMut(&Record<'r>, bool),
     ) -> Result<(), BatchFault> {
-        // Behind what the map covers, the order of the records was not checked.
+        // Record order was not checked beyond the map's range.
         if batch.last_offset() <= self.latest_offset && self.superseded.spans(batch) {
             for record in records {
                 let record = record?;
@@ -126,8 +127,8 @@ impl OffsetMap {
         KeyHash([h1, h2])
     }
 
-    /// Makes `run` the next records; false behind the last. Their slots are read in one loop, so that the processor waits for memory once for
-    /// all of them and not once for each.
+    /// Fills `run` with the next records; false at the end. Prefetches their slots in one loop, so that the cache
+    /// misses overlap.
     fn next_run<'r>(&self, records: &mut Records<'r>, run: &mut Run<'r>) -> Result<bool, BatchFault> {
         run.clear();
         for record in records.take(RUN) {
@@ -157,9 +158,9 @@ impl OffsetMap {
         at
     }
 
-    /// Notes that `key` stands at `offset`; false, and nothing is noted, when the map is full.
+    /// Records `key` at `offset`. Returns false and changes nothing if the map is full.
     fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: i64) -> bool {
-        // Kafka does not take a key that it has either: which batch is the first that does not fit must not depend on the keys in it.
+        // Like Kafka, reject even a known key: the first batch that does not fit must not depend on its keys.
         if self.keys >= self.most_keys {
             return false;
         }
@@ -175,7 +176,7 @@ impl OffsetMap {
         true
     }
 
-    /// A table of twice the length, as far as it may be that long.
+    /// Doubles the table, up to its limit.
     fn grow(&mut self) {
         let len = (self.slots.len() * 2).min(self.most_slots);
         let mut old = std::mem::replace(&mut self.slots, vec![[0; 3]; len]);
@@ -184,14 +185,14 @@ impl OffsetMap {
                 let at = self.slot_of(KeyHash([slot[0], slot[1]]));
                 self.slots[at] = slot;
             }
-            // Both are filled from the end on: together they take hardly more memory than the new one.
+            // Both tables are processed from the end, so together they use little more memory than the new one.
             if old.len().is_multiple_of(GIVE_BACK) {
                 old.shrink_to_fit();
             }
         }
     }
 
-    /// The last offset of `key`; `None` when it is not there.
+    /// The latest offset of `key`, if present.
     fn get(&self, key: KeyHash) -> Option<i64> {
         self.offset_in(self.slot_of(key))
     }
@@ -200,7 +201,7 @@ impl OffsetMap {
         self.slots[slot][2].checked_sub(1).map(u64::cast_signed)
     }
 
-    /// The map covers everything up to this offset; it is -1 at first and never goes back.
+    /// The map covers all offsets up to this one. Starts at -1 and never decreases.
     pub(super) fn latest_offset(&self) -> i64 {
         self.latest_offset
     }
@@ -210,7 +211,7 @@ impl OffsetMap {
         self.latest_offset = self.latest_offset.max(offset);
     }
 
-    /// How full the map is, of all the keys that it may take.
+    /// Fraction of the map's capacity used.
     pub(super) fn utilization(&self) -> f64 {
         if self.most_keys == 0 { 1.0 } else { self.keys as f64 / self.most_keys as f64 }
     }
@@ -251,7 +252,7 @@ mod tests {
             let bytes = random_batches(&mut rng);
             let batches: Vec<_> = bytes.iter().map(|bytes| Batch::parse(bytes).unwrap()).collect();
             let (first, mapped) = (10 + rng.below(10) as i64, 8 + rng.below(5) as usize);
-            // The lesser memory has bits for 64 offsets.
+            // The smaller budget has bits for 64 offsets.
             let memory = [8, 1024][rng.below(2) as usize];
             let (mut map, mut latest) = (OffsetMap::new(first, 24 * 16, 0.9), HashMap::new());
             map.superseded = Superseded::new(first, memory);

@@ -1,5 +1,5 @@
-//! Which records of the dirty section have a later one with their key, one bit for each offset. The map learns it while it is filled, so
-//! that the second reading need not look their keys up again, nor unpack a batch whose every offset is among them.
+//! A bitmap of the dirty offsets whose key has a later record. It is built with the map, so that the second pass needs
+//! no key lookups and can drop fully superseded batches without decompressing them.
 
 use milena_records::Batch;
 
@@ -12,18 +12,19 @@ pub(super) struct Superseded {
     end: i64,
     /// Offset of the last record that was checked.
     last_checked: i64,
-    /// As many as the highest bit that is set needs.
+    /// Grows to hold the highest set bit.
     words: Vec<u64>,
 }
 
 impl Superseded {
-    /// For the offsets from `first` on, as many as `memory` bytes have bits.
+    /// Covers the offsets from `first` on, as many as fit into `memory` bytes.
     pub(super) fn new(first: i64, memory: u64) -> Self {
         Self { first, end: first.saturating_add_unsigned(memory / 8 * 64), last_checked: -1, words: Vec::new() }
     }
 
-    /// To be told of each record in turn. A bit stands for one record only while the offsets go up and stay within their batches: at one that
-    /// does not, all is forgotten. `milena.produce.validation=headers` lets such records into a topic that is not compacted yet.
+    /// Call for each record in order. A bit identifies one record only if offsets increase and stay within their
+    /// batches, so any violation disables the bitmap. `milena.produce.validation=headers` lets such records into a
+    /// topic that is not compacted yet.
     pub(super) fn check_order(&mut self, batch: &Batch<'_>, offset: i64) {
         if offset <= self.last_checked || !(batch.base_offset()..=batch.last_offset()).contains(&offset) {
             self.end = self.first;
@@ -31,7 +32,7 @@ impl Superseded {
         self.last_checked = offset;
     }
 
-    /// A later record has the key of the one at `offset`.
+    /// Marks the record at `offset` as superseded.
     pub(super) fn insert(&mut self, offset: i64) {
         let Some((word, bit)) = self.place(offset) else { return };
         if word >= self.words.len() {

@@ -1,4 +1,4 @@
-//! The segment that a cleaning writes: files with the suffix `.cleaned`, which nobody reads before they are swapped in.
+//! The segment that a cleaning writes. Its `.cleaned` files are not read until they are swapped in.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ struct Output {
 }
 
 impl Output {
-    /// What an earlier cleaning left under the name is emptied.
+    /// Truncates any file left by an earlier cleaning.
     fn create(home: &PartitionFiles, base_offset: i64, suffix: &str) -> Result<Self> {
         let path = home.dir.join(segment_name(base_offset, suffix) + CLEANED);
         let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
@@ -42,7 +42,7 @@ impl Output {
     }
 }
 
-/// An index, of which little is in memory.
+/// An index file with a small write buffer.
 #[derive(Debug)]
 struct IndexOutput<E> {
     output: Output,
@@ -80,21 +80,21 @@ pub(crate) struct Target {
     log: Output,
     offsets: IndexOutput<OffsetEntry>,
     times: IndexOutput<TimeEntry>,
-    /// `None` while no aborted transaction is left.
+    /// `None` until an aborted transaction is retained.
     aborted: Option<Output>,
-    /// What is in it.
+    /// The entries written to `aborted`.
     aborted_entries: Vec<AbortedTxn>,
     newest: TimeEntry,
     /// Bytes since the batch of the last index entry, that one included.
     since_entry: u64,
-    /// Of the batches noted so far, bytes.
+    /// Total size of the batches noted so far, bytes.
     noted: u64,
     index_interval_bytes: u64,
     index_bytes: u64,
 }
 
 impl Target {
-    /// Makes the files. To be called with the log held, so that `home` is where the log is.
+    /// Creates the files. Call with the log locked, so that `home` is the log's current directory.
     pub(crate) fn create(
         home: &PartitionFiles,
         base_offset: i64,
@@ -116,7 +116,7 @@ impl Target {
         })
     }
 
-    /// Accounts for a batch that is going to be written behind those before it.
+    /// Accounts for the next batch to be written.
     pub(super) fn note(&mut self, batch: &Batch<'_>) -> Result<()> {
         let last_offset = batch.last_offset();
         let size = batch.size() as u64;
@@ -138,7 +138,7 @@ impl Target {
         Ok(())
     }
 
-    /// Another entry fits into both indexes, and the time entry at the end.
+    /// Whether both indexes can take another entry, plus the final time index entry.
     fn has_room(&self) -> bool {
         let times = self.times.bytes() + 2 * TimeEntry::SIZE as u64;
         self.offsets.bytes() + OffsetEntry::SIZE as u64 <= self.index_bytes && times <= self.index_bytes
@@ -176,12 +176,12 @@ impl Target {
         &self.aborted_entries
     }
 
-    /// The segment as it can be read without its names: from the open file, walking over it.
+    /// A segment that reads from the open file by scanning, whatever the files are named.
     pub(crate) fn held(&self) -> Segment {
         Segment::held(self.base_offset, self.log.written, &self.log.file, self.newest, &self.aborted_entries)
     }
 
-    /// Stage *clean*: the files are complete and durable, their names are not.
+    /// Stage *clean*: completes and fsyncs the files, but not the directory.
     ///
     /// The segment takes over the modification time of the last one that it replaces, as in Kafka: that is the age of records without a
     /// timestamp.
@@ -211,7 +211,7 @@ impl Target {
         self.log.written
     }
 
-    /// The kinds of files that it has, the `.log` first.
+    /// The suffixes of its files, `.log` first.
     pub(crate) fn suffixes(&self) -> impl Iterator<Item = &'static str> {
         [LOG, INDEX, TIME_INDEX].into_iter().chain(self.aborted.iter().map(|_| TXN_INDEX))
     }

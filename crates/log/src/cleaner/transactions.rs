@@ -1,4 +1,4 @@
-//! The transactions that a walk over the log is in: which batches belong to an aborted one, and when a marker has nothing left to mark.
+//! Tracks transactions during a cleaner pass: which batches are aborted, and which markers have no batches left.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -7,21 +7,21 @@ use milena_records::{Batch, ControlType};
 
 use crate::aborted::AbortedTxn;
 
-/// Follows a walk in the order of the offsets.
+/// Transaction state for a scan in offset order.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// Producers with a transaction of which batches were met and that was not aborted.
+    /// Producers with batches seen in a transaction that was not aborted.
     committed: HashSet<i64>,
-    /// Producers with an aborted transaction under way, and whether a batch of it was met.
+    /// Producers inside an aborted transaction, and whether one of its batches was seen.
     aborted: HashMap<i64, (AbortedTxn, bool)>,
-    /// Aborted transactions that the walk has not reached, the nearest one last.
+    /// Aborted transactions not yet reached, the nearest one last.
     ahead: Vec<AbortedTxn>,
-    /// Aborted transactions whose markers stay because batches of theirs were met.
+    /// Aborted transactions whose markers are retained because their batches were seen.
     kept: Vec<AbortedTxn>,
 }
 
 impl Transactions {
-    /// At the beginning of a walk, which meets these aborted transactions.
+    /// Starts a scan over a range with these aborted transactions.
     pub(super) fn new(mut aborted: Vec<AbortedTxn>) -> Self {
         aborted.sort_unstable_by_key(|aborted| Reverse(aborted.first_offset));
         Self { ahead: aborted, ..Self::default() }
@@ -33,7 +33,7 @@ impl Transactions {
         }
     }
 
-    /// A batch of records. True: it belongs to an aborted transaction.
+    /// Processes a data batch. Returns true if it belongs to an aborted transaction.
     pub(super) fn batch(&mut self, batch: &Batch<'_>) -> bool {
         self.begin_up_to(batch.last_offset());
         if !batch.is_transactional() {
@@ -47,7 +47,8 @@ impl Transactions {
         false
     }
 
-    /// A control batch, whose record has `kind`; `None` for one without a record. True: nothing is left of what it marks.
+    /// Processes a control batch. `kind` is `None` if it has no record. Returns true if its transaction has no batches
+    /// left.
     pub(super) fn marker(&mut self, batch: &Batch<'_>, kind: Option<ControlType>) -> bool {
         self.begin_up_to(batch.last_offset());
         match kind {
@@ -64,7 +65,7 @@ impl Transactions {
         }
     }
 
-    /// The aborted transactions whose markers stay, since the last time: the transaction index of what was written.
+    /// Takes the aborted transactions retained since the last call, for the cleaned segment's transaction index.
     pub(super) fn take_kept(&mut self) -> Vec<AbortedTxn> {
         std::mem::take(&mut self.kept)
     }

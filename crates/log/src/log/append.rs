@@ -1,4 +1,4 @@
-//! Appending: offsets and epochs into the buffers, rolling, one vectored write.
+//! Appends: assigns offsets and epochs in place, rolls segments and issues one vectored write.
 
 use std::hint::black_box;
 use std::io::IoSlice;
@@ -15,32 +15,32 @@ use crate::names::PartitionFiles;
 use crate::producers::{ProducerAppendError, ProducerBatch, VerificationGuard, write_snapshot};
 use crate::segment::RESERVE_FROM;
 
-/// Space reserved behind the end: as much again as the segment has, within these bounds, bytes.
+/// Bounds for the space reserved past the end, bytes. Within them, the reservation equals the segment's size.
 const RESERVE: std::ops::RangeInclusive<u64> = 64 << 10..=64 << 20;
-/// Of a batch without sequences.
+/// Base sequence of a batch without sequence numbers.
 const NO_SEQUENCE: i32 = -1;
 /// Positions in an index are 31 bits.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 
-/// Where an append went. The base offsets of the batches that were written stand in their first eight bytes.
+/// The result of an append. Each written batch has its base offset in its first eight bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of the first record of the first batch that was written; the log end offset when none was.
     pub first_offset: i64,
     /// Offset of the last record of the last batch that was written; one below `first_offset` when none was.
     pub last_offset: i64,
-    /// The batches that were left out, by their place among those given, ascending; takes no memory when there are none.
+    /// The skipped batches by input position, ascending. Does not allocate when empty.
     pub unwritten: Vec<(usize, ProducerAppendError)>,
 }
 
-/// Who has made a batch.
+/// The origin of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Client,
     Coordinator,
 }
 
-/// What an append does to the last segment before anything is written.
+/// Simulates an append to the active segment before anything is written.
 struct Plan<'c> {
     config: &'c LogConfig,
     segment: i64,
@@ -74,20 +74,20 @@ impl Plan<'_> {
 }
 
 impl Log {
-    /// Appends whole batches, one in each slice; gives them consecutive offsets from the log end on and stamps offset and leader epoch into
-    /// the buffers. `now_ms` is the wall clock, ms since 1970.
+    /// Appends whole batches, one per slice. Assigns consecutive offsets from the log end and writes offset and leader
+    /// epoch into the buffers. `now_ms` is the wall clock, ms since 1970.
     ///
-    /// One write, unless a segment is rolled in between; index entries stay in memory until there are many. The log end offset moves last.
+    /// Issues one write unless a segment rolls. Index entries are buffered in memory. The log end offset advances last.
     ///
-    /// A batch of an idempotent producer is judged by what its producer has written, earlier batches of the same call included. One that may
-    /// not follow is left out and changes nothing; its buffer is of no use afterwards.
+    /// A batch of an idempotent producer is validated against the producer state, including earlier batches of this
+    /// call. A batch that fails is skipped and changes nothing. Its buffer must not be reused.
     ///
-    /// The `guards` of [`begin_verification`](Self::begin_verification) stand at the places of the batches that they were given for. One that
-    /// is not needed does no harm, and there may be fewer than batches.
+    /// `guards` come from [`begin_verification`](Self::begin_verification) and match `batches` by position. Unneeded
+    /// guards are ignored, and there may be fewer guards than batches.
     ///
     /// # Errors
-    /// Nothing was appended then. [`LogError::BatchTooLarge`], [`LogError::Malformed`], [`LogError::Poisoned`], [`LogError::Io`]. Only
-    /// when a failed write can't be cut off again is the outcome open, and the log is poisoned.
+    /// [`LogError::BatchTooLarge`], [`LogError::Malformed`], [`LogError::Poisoned`], [`LogError::Io`]. Nothing was
+    /// appended, unless a failed write can't be truncated: then the outcome is unknown and the log is poisoned.
     pub fn append(
         &mut self,
         batches: &mut [&mut [u8]],
@@ -98,8 +98,8 @@ impl Log {
         self.append_from(Origin::Client, batches, guards, leader_epoch, now_ms)
     }
 
-    /// As [`append`](Self::append), for a batch of a coordinator that lives in this broker. It has no
-    /// sequence of its own, even where it belongs to the transaction of a producer.
+    /// As [`append`](Self::append), for a batch from a coordinator on this broker. The batch has no sequence number,
+    /// even if it is part of a producer's transaction.
     ///
     /// # Errors
     /// As `append`.
@@ -148,15 +148,16 @@ impl Log {
         appended.map(|appended| Appended { unwritten, ..appended })
     }
 
-    /// Loads what an append needs from behind pointers, and changes nothing. After a pause, or among many partitions, none of it is in
-    /// the processor's caches: loads that stand together are waited for together, and not one after the other.
+    /// Prefetches the heap state that an append needs. After an idle period, or with many partitions, none of it is in
+    /// the CPU caches. Issuing the loads together lets the cache misses overlap.
     fn prefetch(&self) {
         black_box((self.is_poisoned(), self.epochs.latest(), self.recent.from()));
         self.active().prefetch();
         self.producers.prefetch();
     }
 
-    /// Whether a batch may follow those of its producer. With `more` to come it counts as written from now on.
+    /// Validates a batch against its producer's state. If `more` batches follow, they are validated as if this one were
+    /// written.
     fn judge(
         &mut self,
         batch: &Batch<'_>,
@@ -175,7 +176,7 @@ impl Log {
         Ok(())
     }
 
-    /// Appends whole batches that have their offsets and epochs from elsewhere: a leader's, or the metadata quorum's.
+    /// Appends whole batches whose offsets and epochs were assigned by the partition leader or the metadata quorum.
     ///
     /// # Errors
     /// As [`append`](Self::append), and [`LogError::OutOfOrder`] when a batch begins below the log end offset.
@@ -191,7 +192,7 @@ impl Log {
         self.append_placed(&slices, now_ms)
     }
 
-    /// Checks a batch with its offsets against the offset that it must not go below; returns the one after it.
+    /// Validates a batch's size and that its offsets are not below `least`. Returns the next offset.
     pub(super) fn admissible(&self, batch: &AnyBatch<'_>, least: i64) -> Result<i64> {
         let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset());
         if base_offset < least || last_offset < base_offset || last_offset == i64::MAX {
@@ -251,8 +252,8 @@ impl Log {
         Ok(())
     }
 
-    /// Begins a new segment if the last one, before its first append, does not end at the log end: what is written behind damage could not be
-    /// found again.
+    /// Before the first append, rolls if the active segment does not end at the log end offset. Batches written after
+    /// corrupt data would be unreachable.
     fn leave_damaged_tail(&mut self, now_ms: i64) -> Result<()> {
         let active = self.active();
         if active.tail().is_some() || active.size == 0 {
@@ -266,7 +267,7 @@ impl Log {
         }
     }
 
-    /// How many of the batches go into the last segment.
+    /// How many of the batches fit into the active segment.
     fn run_length(&self, batches: &[IoSlice<'_>], now_ms: i64) -> usize {
         let active = self.active();
         let mut plan = Plan {
@@ -282,17 +283,17 @@ impl Log {
         batches.iter().take_while(|bytes| plan.admits(&checked(bytes))).count()
     }
 
-    /// Index entries that still fit. One time entry is kept free for the end of the segment.
+    /// Index entries that still fit. One time index entry is reserved for the end of the segment.
     fn index_room(&self, active: &Segment) -> u64 {
         let Some((offsets, times)) = active.index_lengths() else { return 0 };
         let most = self.config.segment_index_bytes;
         let offsets = (most / OffsetEntry::SIZE as u64).saturating_sub(offsets);
         let times = (most / TimeEntry::SIZE as u64).saturating_sub(1).saturating_sub(times);
-        // An empty segment takes a batch whatever the limit says, or there would be no end of rolling.
+        // An empty segment always accepts a batch. Otherwise the log would roll forever.
         offsets.min(times).max(u64::from(active.size == 0))
     }
 
-    /// By how much `segment.ms` is shortened for this segment, ms; the same every time.
+    /// The jitter subtracted from `segment.ms` for this segment, ms. Deterministic.
     fn jitter(&self, base_offset: i64) -> i64 {
         let most = self.config.segment_jitter_ms.min(self.config.segment_ms);
         if most <= 0 {
@@ -305,7 +306,7 @@ impl Log {
         (hash >> 1) as i64 % most
     }
 
-    /// Stages *reserve* and *write* for batches that all go into the last segment.
+    /// Stages *reserve* and *write* for batches that all fit into the active segment.
     fn write_run(&mut self, batches: &[IoSlice<'_>]) -> Result<()> {
         let home = &self.home;
         let active = self.segments.last_mut().expect("a log has a segment");
@@ -330,7 +331,7 @@ impl Log {
         Ok(())
     }
 
-    /// Stage *cut*: the log ends at its log end offset again, or takes no more writes.
+    /// Stage *cut*: truncates back to the log end offset, or poisons the log.
     fn undo_append(&mut self, (segments, size): (usize, u64), cause: &LogError) {
         if self.segments.len() != segments || self.active().size != size {
             // The append reports its own error.
@@ -368,10 +369,10 @@ impl Log {
         self.roll_back(last, size)
     }
 
-    /// Begins a new segment at the log end; nothing happens while the last one is empty.
+    /// Rolls a new segment at the log end. Does nothing if the active segment is empty.
     ///
     /// # Errors
-    /// [`LogError::Io`]; the last segment goes on being written to.
+    /// [`LogError::Io`]. The current segment stays active.
     pub fn roll(&mut self, now_ms: i64) -> Result<()> {
         self.writable()?;
         if self.active().size == 0 {
@@ -380,7 +381,7 @@ impl Log {
         self.roll_to(self.log_end_offset, now_ms)
     }
 
-    /// Stages *finish*, *snapshot* and *create*. Whoever holds the log waits for no sync.
+    /// Stages *finish*, *snapshot* and *create*. Does not fsync, because the caller holds the log.
     pub(super) fn roll_to(&mut self, base_offset: i64, now_ms: i64) -> Result<()> {
         let home = &self.home;
         let active = self.segments.last_mut().expect("a log has a segment");
@@ -395,7 +396,7 @@ impl Log {
         match Segment::create(home, base_offset, self.config.new_length()) {
             Ok(next) => self.segments.push(next),
             Err(error) => {
-                // What was made of it must not be found beside a last segment that goes on growing.
+                // Remove partly created files: startup must not find them while the previous segment keeps growing.
                 if Segment::existing(base_offset, 0).remove(home).is_err() {
                     self.poison();
                 }
@@ -409,19 +410,19 @@ impl Log {
     }
 }
 
-/// The batches that are not left out.
+/// The batches that were not skipped.
 fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, ProducerAppendError)]) -> SmallVec<[IoSlice<'b>; 64]> {
     let mut left_out = unwritten.iter().map(|(at, _)| *at).peekable();
     let written = batches.iter().enumerate().filter(|(at, _)| left_out.next_if_eq(at).is_none());
     written.map(|(_, bytes)| IoSlice::new(bytes)).collect()
 }
 
-/// The view of a batch that was checked when the append began.
+/// Parses a batch that was already validated at the start of the append.
 fn checked<'a>(bytes: &'a [u8]) -> AnyBatch<'a> {
     AnyBatch::first(bytes).expect("the append began by parsing every batch")
 }
 
-/// Reserves space up to `end` and ahead of it. Where that fails the write decides.
+/// Preallocates space up to and beyond `end`. An allocation failure is ignored: the write reports any real error.
 fn reserve(active: &mut Segment, home: &PartitionFiles, end: u64, segment_bytes: u64) -> Result<()> {
     let Some(tail) = active.tail().filter(|tail| end > tail.reserved && end >= RESERVE_FROM) else { return Ok(()) };
     let from = tail.reserved.max(active.size);

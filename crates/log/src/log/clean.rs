@@ -1,4 +1,4 @@
-//! What a cleaning needs of the log: which part of it can be cleaned, its files, and the swap.
+//! The log's side of compaction: the cleanable range, segment access and the swap.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -14,18 +14,18 @@ use crate::error::{IoContext, LogError, Result};
 use crate::index::Index;
 use crate::names::{CLEANED, SNAPSHOT, SWAP, TXN_INDEX, segment_name};
 
-/// A log between two changes of its end.
+/// Identifies a log and its generation, to detect truncation.
 #[derive(Debug, Clone)]
 pub(crate) struct Version(Arc<Shared>, u64);
 
-/// What of a log can be cleaned depends on these.
+/// The limits on a log's cleanable range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleaningLimits {
     /// Last stable offset: nothing at or above it is cleaned.
     pub last_stable_offset: i64,
-    /// `min.compaction.lag.ms`: a segment with a younger record is left, ms.
+    /// `min.compaction.lag.ms`: a segment with a younger record is not cleaned.
     pub min_lag_ms: i64,
-    /// `max.compaction.lag.ms`: a record that is older is to be cleaned however little there is, ms.
+    /// `max.compaction.lag.ms`: an older record is cleaned regardless of the dirty ratio.
     pub max_lag_ms: i64,
     /// Wall clock, ms since 1970.
     pub now_ms: i64,
@@ -44,34 +44,35 @@ pub struct Cleanable {
     pub cleanable_bytes: u64,
     /// How much longer than `max.compaction.lag.ms` the oldest dirty segment has waited, ms; 0 when it has not.
     pub delay_ms: i64,
-    /// The checkpoint was outside of the log: the log start offset stands in.
+    /// The checkpoint was out of range, so the log start offset is used instead.
     pub reset: bool,
 }
 
 impl Cleanable {
-    /// Part of the bytes that are dirty, of those that would be read: what is compared with `min.cleanable.dirty.ratio`. NaN when there are none.
+    /// The dirty ratio, to compare with `min.cleanable.dirty.ratio`. NaN if there are no clean or cleanable bytes.
     pub fn ratio(&self) -> f64 {
         self.cleanable_bytes as f64 / (self.clean_bytes + self.cleanable_bytes) as f64
     }
 }
 
 impl Log {
-    /// As [`LogView::cleanable`], at once.
+    /// Runs [`LogView::cleanable`] on the current log.
     ///
     /// # Errors
-    /// The same.
+    /// As [`LogView::cleanable`].
     pub fn cleanable(&self, cleaned_to: Option<i64>, limits: &CleaningLimits) -> Result<Cleanable> {
         self.view_of_all().cleanable(cleaned_to, limits)
     }
 }
 
 impl LogView {
-    /// Of a [view of all segments](Log::view_of_all): what can be cleaned when everything below `cleaned_to` is clean (from `cleaner-offset-checkpoint`).
+    /// The cleanable range, given that offsets below `cleaned_to` (from `cleaner-offset-checkpoint`) are clean.
+    /// Requires a [view of all segments](Log::view_of_all).
     ///
-    /// The last segment never is, nor is what is above the last stable offset.
+    /// The active segment and offsets above the last stable offset are never cleanable.
     ///
     /// # Errors
-    /// Index files and headers that can't be read, where a lag asks for them.
+    /// An index or batch header needed for a lag check can't be read.
     pub fn cleanable(&self, cleaned_to: Option<i64>, limits: &CleaningLimits) -> Result<Cleanable> {
         let cleaned_to = cleaned_to.unwrap_or(self.log_start_offset);
         let reset = cleaned_to < self.log_start_offset || cleaned_to > self.end_offset;
@@ -105,7 +106,7 @@ impl LogView {
     fn delay_ms(&self, dirty: &[Segment], limits: &CleaningLimits) -> Result<i64> {
         let until = limits.now_ms.saturating_sub(limits.max_lag_ms.max(0));
         let mut earliest = i64::MAX;
-        // Stamps of the past are positive: nothing is read for a lag that reaches behind 1970.
+        // Valid timestamps are positive, so skip the reads if the lag reaches back before 1970.
         if until > 0 {
             for segment in dirty {
                 earliest = earliest.min(segment.first_timestamp(&self.home)?.filter(|at| *at > 0).unwrap_or(i64::MAX));
@@ -114,7 +115,7 @@ impl LogView {
         Ok(until.saturating_sub(earliest).max(0))
     }
 
-    /// Of a [view below an offset](Log::view_below).
+    /// The segment sizes of a [view below an offset](Log::view_below).
     pub(crate) fn sizes(&self) -> Result<Vec<SegmentSizes>> {
         let sizes = self.segments.iter().map(|segment| {
             let (index, time_index) = segment.index_bytes(&self.home)?;
@@ -123,8 +124,8 @@ impl LogView {
         sizes.collect()
     }
 
-    /// Of a [view below an offset](Log::view_below): where in its segment the batch that holds `offset` begins, bytes; the segment's end when
-    /// it holds none behind.
+    /// The byte position of the batch that holds `offset`, or the segment's size if no later batch exists. Requires a
+    /// [view below an offset](Log::view_below).
     pub(crate) fn position_of(&self, offset: i64) -> Result<u64> {
         let segment = &self.segments[segment_at(&self.segments, offset)];
         Ok(segment.locate(&self.home, offset)?.map_or(segment.size, |found| found.position))
@@ -137,24 +138,24 @@ impl Log {
         Version(Arc::clone(&self.shared), self.generation)
     }
 
-    /// Whether it is the same log, nothing was cut off since, and it takes changes.
+    /// Whether this is the same log, still open and not truncated since.
     pub(crate) fn is_version(&self, version: &Version) -> bool {
         Arc::ptr_eq(&self.shared, &version.0) && self.generation == version.1 && !self.closed
     }
 
-    /// A segment to read from its beginning; `None` when it has gone, or the log was cut.
+    /// Opens a segment for reading from its start. `None` if it was removed or the log was truncated.
     pub(crate) fn source(&self, version: &Version, base_offset: i64) -> Result<Option<Source>> {
         let at = self.finished_segments().binary_search_by_key(&base_offset, |segment| segment.base_offset);
         let (Ok(at), true) = (at, self.is_version(version)) else { return Ok(None) };
         let segment = &self.segments[at];
         let path = segment.path(&self.home);
-        // A handle of its own: what is cleaned once a day is not kept open for it.
+        // Use a separate handle, so that an occasional cleaning does not leave the file open.
         let file = self.home.disk.open(&path, OpenMode::Read).context("opening", &path)?;
         let offsets = base_offset..self.segments[at + 1].base_offset;
         Ok(Some(Source { file, path, position: 0, end: segment.size, offsets }))
     }
 
-    /// What each known producer wrote last.
+    /// The last write of each known producer.
     pub(crate) fn last_written(&self) -> HashMap<i64, LastWritten> {
         let last = |state: crate::ProducerState| {
             let data_offset = (state.last_offset >= 0).then_some(state.last_offset);
@@ -163,7 +164,7 @@ impl Log {
         self.producers().map(last).collect()
     }
 
-    /// Makes the files of a new segment; `None` when the log was cut or closed.
+    /// Creates the files of a cleaned segment. `None` if the log was truncated or closed.
     pub(crate) fn create_target(&self, version: &Version, base_offset: i64) -> Result<Option<Target>> {
         if !self.is_version(version) {
             return Ok(None);
@@ -178,7 +179,7 @@ impl Log {
         if self.is_version(version) { target.add_aborted(&self.home, aborted) } else { Ok(()) }
     }
 
-    /// Removes the files of a new segment that is not swapped in. What stays of them is removed at the next start.
+    /// Removes the files of a cleaned segment that will not be swapped in. The next startup removes any leftovers.
     pub(crate) fn discard_target(&self, version: &Version, target: &Target) {
         if !self.is_version(version) || self.is_poisoned() {
             return;
@@ -189,15 +190,17 @@ impl Log {
         }
     }
 
-    /// Puts the finished new segment in the place of neighbours; false, and nothing has changed, when they are not what they were.
+    /// Replaces adjacent segments with the finished cleaned segment. Returns false and changes nothing if they have
+    /// changed.
     ///
-    /// Stages *swap* (the new files get the suffix `.swap`: from here on a start completes the rest) and *replace* (the old files get the suffix
-    /// `.deleted`, the last segment first and of each its `.log` first; the new files get their names, the `.log` first). Readers of the old
-    /// files go on. The new paths of the old files are added to `deleted`, also at a failure. The names are durable once the directory is synced.
+    /// Stage *swap* renames the new files to `.swap`. From here on, startup completes the swap. Stage *replace* renames
+    /// the old files to `.deleted`, newest segment first, and then gives the new files their final names. In each
+    /// segment the `.log` is renamed first. Readers of the old files are unaffected. The `.deleted` paths are added to
+    /// `deleted`, even on failure. The renames are durable once the directory is fsynced.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io); the log is poisoned then, unless nothing has changed. It goes on being read: the old segments as long
-    /// as their files have their names, then the new one, whatever its files are called.
+    /// [`LogError::Io`](crate::LogError::Io), which poisons the log unless nothing has changed. The log stays readable:
+    /// from the old segments while their files keep their names, then from the new one under any file name.
     pub(crate) fn swap_in(
         &mut self,
         version: &Version,
@@ -231,7 +234,7 @@ impl Log {
         loaded.map(|()| true)
     }
 
-    /// Takes the transaction index of the segment that was swapped in.
+    /// Loads the transaction index of the segment that was swapped in.
     fn load_swapped(&mut self, at: usize, target: &Target) -> Result<()> {
         if target.suffixes().any(|suffix| suffix == TXN_INDEX) {
             let loaded = match Index::load_sound(&self.home, target.base_offset(), self.segment_end(at)) {

@@ -1,4 +1,4 @@
-//! The end of a log: an orderly close, or its deletion.
+//! Closing and deleting a log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,19 +14,19 @@ use crate::names::{
 use crate::snapshot;
 use crate::text::{Replacement, bad};
 
-/// What a close has written and must still make durable.
+/// The files that a close has written but not yet fsynced.
 #[derive(Debug)]
 pub(crate) struct Closing {
     small: Vec<Replacement>,
-    /// A file that says what it must, and may not be durable.
+    /// A file that is already up to date but may not be durable.
     written: Option<PathBuf>,
     strays: Vec<PathBuf>,
-    /// The last segment's `.log` has become shorter.
+    /// The active segment's `.log` was trimmed.
     shortened: bool,
 }
 
 impl Closing {
-    /// Puts the small files in place. Their contents must be durable, and the names are to be synced afterwards.
+    /// Renames the small files into place. Their contents must be durable. The caller then fsyncs the directory.
     fn rename(&self, home: &PartitionFiles) -> Result<()> {
         for stray in &self.strays {
             home.disk.remove_file(stray).context("removing", stray)?;
@@ -36,11 +36,12 @@ impl Closing {
 }
 
 impl Log {
-    /// Leaves the files as Kafka's orderly stop does, all durable: exact index lengths, the final time entry, a producer snapshot at the log
-    /// end. The log stays readable and takes no more changes. Costs nothing when it was opened clean and not changed since.
+    /// Leaves the files durable and as after Kafka's clean shutdown: trimmed indexes, the final time index entry and a
+    /// producer snapshot at the log end. The log becomes read-only. Does no I/O if the log was opened clean and is
+    /// unchanged.
     ///
     /// # Errors
-    /// [`LogError`](crate::LogError) of the stage that failed; the directory's clean marker must not be written then.
+    /// The [`LogError`](crate::LogError) of the failed stage. The caller must then not write the clean-shutdown marker.
     pub fn close(&mut self) -> Result<()> {
         if let Some(closing) = self.begin_close()? {
             let closed = self.sync_closing(&closing);
@@ -49,7 +50,7 @@ impl Log {
         Ok(())
     }
 
-    /// Stages *data*, *indexes* and the contents of the small files, then their names.
+    /// Stages *data* and *indexes*, then fsyncs the small files, renames them and fsyncs the directory.
     fn sync_closing(&self, closing: &Closing) -> Result<()> {
         let home = &self.home;
         let last = self.segments.len() - 1;
@@ -75,7 +76,8 @@ impl Log {
         if new { home.disk.sync_dir(home.parent()).context("syncing", home.parent()) } else { Ok(()) }
     }
 
-    /// Stages *finish*, *spare*, and *snapshot* and *epochs* beside the old files. `None` when the log needs nothing and is closed.
+    /// Stages *finish* and *spare*, then *snapshot* and *epochs* into temporary files. `None` if the log is clean, and
+    /// now closed.
     pub(crate) fn begin_close(&mut self) -> Result<Option<Closing>> {
         self.writable()?;
         self.closed = self.closed_cleanly;
@@ -96,7 +98,8 @@ impl Log {
         Ok(Some(closing))
     }
 
-    /// The snapshots at the segments' base offsets stay, others are of no use. A log that never held a record needs none at its end.
+    /// Keeps the snapshots at segment base offsets and drops the others. A log that never held a record needs none at
+    /// its end.
     fn plan_snapshots(&self, closing: &mut Closing) -> Result<()> {
         let (disk, dir) = (&self.home.disk, &self.home.dir);
         let name = segment_name(self.log_end_offset, SNAPSHOT);
@@ -120,7 +123,7 @@ impl Log {
         Ok(())
     }
 
-    /// The files are durable, or a stage of that has failed.
+    /// Completes the close, or poisons the log if a sync stage failed.
     pub(crate) fn end_close(&mut self, closed: Result<()>) -> Result<()> {
         if closed.is_err() {
             self.poison();
@@ -141,14 +144,14 @@ impl Log {
         closing.rename(&self.home)
     }
 
-    /// Stage *rename* of a deletion: the directory becomes `topic-N.<32 hex of unique>-delete` and waits there, out of the way of a new topic of
-    /// the same name. The log stays readable and takes no more changes.
+    /// Stage *rename* of a deletion: renames the directory to `topic-N.<32 hex of unique>-delete`, which frees the name
+    /// for a new topic. The log becomes read-only.
     ///
-    /// The new name is durable once the log directory is synced. If a crash takes it back, the partition is found again under its old name with
-    /// its old topic id.
+    /// The rename is durable once the log directory is fsynced. If a crash undoes it, the partition reappears under its
+    /// old name with its old topic id.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io); nothing has changed then.
+    /// [`LogError::Io`](crate::LogError::Io). Nothing has changed.
     pub fn rename_for_deletion(&mut self, unique: u128) -> Result<()> {
         let name = self.dir_name()?;
         self.rename_to(&PartitionDirName::format(&name.topic, name.partition, DirKind::Delete, unique))?;
@@ -156,7 +159,7 @@ impl Log {
         Ok(())
     }
 
-    /// Lets go of all files until they are needed again. A removed file keeps its space for as long as it is open.
+    /// Closes all files until they are needed again. A deleted file occupies disk space while it is open.
     pub fn release_files(&mut self) {
         for segment in &mut self.segments {
             segment.release();
@@ -170,7 +173,7 @@ impl Log {
         name.ok_or_else(|| bad(&self.home.dir, "is no directory of a partition"))
     }
 
-    /// Gives the directory another name beside its old one.
+    /// Renames the directory within its parent.
     pub(super) fn rename_to(&mut self, name: &str) -> Result<()> {
         let to = self.home.parent().join(name);
         self.supersede_flushes();
@@ -184,20 +187,20 @@ impl Log {
         self.closed_cleanly || self.home.disk.syncs_together(root, &[&self.home.dir, &self.active().path(&self.home)])
     }
 
-    /// Stage *remove* of a deletion: the directory with everything in it.
+    /// Stage *remove* of a deletion: removes the directory recursively.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io); what is left is removed after the next start.
+    /// [`LogError::Io`](crate::LogError::Io). Leftovers are removed after the next startup.
     pub fn delete(self) -> Result<()> {
         remove_partition_dir(&*self.home.disk, &self.home.dir).context("removing", &self.home.dir)
     }
 }
 
-/// Removes a partition's directory. If it is a symbolic link, then as in Kafka the segments behind it go, with their indexes and producer
-/// snapshots, and the link; its target stays with all other files.
+/// Removes a partition's directory. For a symbolic link, as in Kafka, removes the link and the target's segments,
+/// indexes and producer snapshots. The target directory and its other files remain.
 ///
 /// # Errors
-/// Those of the disk.
+/// Any I/O error.
 pub(crate) fn remove_partition_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     if disk.is_link(dir) && disk.metadata(dir)?.is_some_and(|target| target.is_dir) {
         for entry in disk.list(dir)? {

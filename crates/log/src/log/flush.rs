@@ -1,4 +1,4 @@
-//! Making the log durable, with the slow part outside of the partition's lock.
+//! Flushes a log, with the fsyncs outside the partition's lock.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,34 +14,34 @@ use crate::partition_metadata;
 use crate::segment::Segment;
 use crate::text::replace_file;
 
-/// What a log and its flushes under way share.
+/// State shared between a log and its in-flight flushes.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) poisoned: AtomicBool,
     gate: Mutex<Gate>,
 }
 
-/// Flushes of one log trim files, and write names and epochs, one at a time, the newest epochs last.
+/// Serializes file trimming, directory fsyncs and epoch checkpoint writes among a log's flushes. The newest epochs win.
 #[derive(Debug, Default)]
 struct Gate {
-    /// Generation below which a flush has nothing more to write.
+    /// Flushes of an older generation must not write anything more.
     generation: u64,
     /// Number of the newest flush whose epochs were written.
     newest: u64,
 }
 
-/// How far everything but the data is durable: counts of changes, and which of them the last flush took along.
+/// Change counters for metadata. A flush records their values to track which changes are durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Marks {
-    /// Names made or removed in the directory.
+    /// Entries created or removed in the directory.
     pub(super) names: u64,
-    /// The directory itself was made.
+    /// The directory itself was created.
     pub(super) parent: u64,
-    /// Version of the epochs.
+    /// Version of the epoch cache.
     pub(super) epochs: u64,
 }
 
-/// The slow part of a flush: [`sync`](Flush::sync) it without holding the log, then hand it to [`Log::flushed`].
+/// The slow part of a flush. Call [`sync`](Flush::sync) without holding the log, then pass it to [`Log::flushed`].
 #[derive(Debug)]
 pub struct Flush {
     disk: Arc<dyn Disk>,
@@ -49,16 +49,16 @@ pub struct Flush {
     shared: Arc<Shared>,
     generation: u64,
     end_offset: i64,
-    /// What has space reserved behind its end, and where that is, bytes.
+    /// Files with space reserved past their end, and their sizes in bytes.
     spare: Vec<(PathBuf, Arc<dyn File>, u64)>,
     data: Vec<(PathBuf, Arc<dyn File>)>,
     indexes: Vec<(PathBuf, Arc<dyn File>)>,
     finished: Vec<i64>,
     epochs: Option<String>,
     number: u64,
-    /// What this flush makes durable.
+    /// The marks that this flush makes durable.
     marks: Marks,
-    /// What was durable before it.
+    /// The marks that were durable before it.
     synced: Marks,
 }
 
@@ -68,7 +68,8 @@ impl Flush {
         self.end_offset
     }
 
-    /// Stages *spare*, *data*, *indexes*, *epochs* and *names*, the last with a new partition's topic id. Blocks as long as the disk does.
+    /// Stages *spare*, *data*, *indexes*, *epochs* and *names*. The last also fsyncs a new partition's topic id. Blocks
+    /// on disk I/O.
     ///
     /// # Errors
     /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed or
@@ -82,7 +83,8 @@ impl Flush {
         result
     }
 
-    /// A truncation, after which one of these segments may be written to again, waits for this or has superseded it.
+    /// A truncation can make one of these segments active again, so it either waits on the gate or supersedes this
+    /// flush.
     fn give_back_spare(&self) -> Result<()> {
         let gate = self.shared.gate.lock();
         if self.generation < gate.generation {
@@ -123,24 +125,25 @@ impl Flush {
 }
 
 impl Log {
-    /// What must be synced to make everything below the log end offset durable, and the index files of finished segments; `None` when all
-    /// that is.
+    /// Prepares a flush of all data below the log end offset and of the indexes of inactive segments. `None` if all are
+    /// durable.
     ///
     /// # Errors
-    /// [`LogError::Poisoned`]; files that can't be opened.
+    /// [`LogError::Poisoned`], or a file can't be opened.
     pub fn begin_flush(&mut self) -> Result<Option<Flush>> {
         self.begin_flush_of(self.segments.len())
     }
 
-    /// As [`begin_flush`](Self::begin_flush), without the segment that is written to: whoever appends does not meet the disk at work on it.
+    /// As [`begin_flush`](Self::begin_flush), but skips the active segment so that appends do not contend with the
+    /// fsync.
     ///
     /// # Errors
-    /// The same.
+    /// As [`begin_flush`](Self::begin_flush).
     pub fn begin_flush_of_finished(&mut self) -> Result<Option<Flush>> {
         self.begin_flush_of(self.segments.len() - 1)
     }
 
-    /// Of the `count` oldest segments.
+    /// Prepares a flush of the `count` oldest segments.
     fn begin_flush_of(&mut self, count: usize) -> Result<Option<Flush>> {
         self.writable()?;
         let with_data: Vec<usize> = (0..count).filter(|at| self.has_unsynced_data(*at)).collect();
@@ -179,13 +182,13 @@ impl Log {
         Ok(Some(flush))
     }
 
-    /// Whether the `.log` file of segment number `at` is to be synced: not all its batches are durable, or it may have become shorter since they
-    /// were.
+    /// Whether the `.log` file of the segment at index `at` needs an fsync: it has unsynced batches or may have been
+    /// trimmed since.
     pub(super) fn has_unsynced_data(&self, at: usize) -> bool {
         self.has_unsynced_indexes(at) || self.segment_end(at) > self.flushed_to
     }
 
-    /// Whether the segment is no longer written to and its index files are not durable.
+    /// Whether the segment is inactive and its index files are not durable.
     fn has_unsynced_indexes(&self, at: usize) -> bool {
         at + 1 < self.segments.len() && !self.segments[at].indexes_synced
     }
@@ -195,13 +198,14 @@ impl Log {
         self.flushed_to
     }
 
-    /// A segment was finished since the last flush began: a flush makes its indexes durable and lets the recovery point pass it.
+    /// Whether a segment was rolled since the last flush began. A flush fsyncs its indexes and lets the recovery point
+    /// pass it.
     pub fn wants_flush(&self) -> bool {
         self.rolled
     }
 
-    /// Takes note of a synced flush: the recovery point advances. False when the log was truncated meanwhile or is another one; then nothing is known, and
-    /// another flush must tell.
+    /// Records a completed flush and advances the recovery point. Returns false if the log was truncated meanwhile or
+    /// is a different log. The caller must then flush again.
     pub fn flushed(&mut self, flush: Flush) -> bool {
         if flush.generation != self.generation || !Arc::ptr_eq(&flush.shared, &self.shared) {
             return false;
@@ -227,7 +231,7 @@ impl Log {
         Ok(())
     }
 
-    /// What flushes under way have not written yet, they never will: the log is being changed under them.
+    /// Cancels the remaining writes of in-flight flushes, because the log is about to change under them.
     pub(super) fn supersede_flushes(&mut self) {
         self.generation += 1;
         self.shared.gate.lock().generation = self.generation;

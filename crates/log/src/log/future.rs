@@ -1,5 +1,5 @@
-//! A copy of a log in another log directory: how it grows, and how it takes the log's place. The copy's directory has the suffix `-future`
-//! until then.
+//! A future log: a copy in another log directory that catches up and then replaces the current log. Until then its
+//! directory has the suffix `-future`.
 
 use milena_records::any_batches;
 
@@ -9,8 +9,8 @@ use crate::names::{DirKind, PartitionDirName};
 use crate::producers::write_snapshot;
 
 impl Log {
-    /// Removes from this log, an older copy of `source`, what `source` does not have, as the leader epochs tell. Where nothing is common, it
-    /// begins anew at the log start of `source`.
+    /// Truncates this log, an older copy of `source`, to where their leader epochs diverge. If they share no records,
+    /// restarts at the log start offset of `source`.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -25,8 +25,8 @@ impl Log {
         self.truncate_to(agreed).map(|_| ())
     }
 
-    /// Appends the whole ones of the batches in `bytes`, which [`read`](Self::read) has found in the log that this is a copy of, at this log's end.
-    /// Returns their length.
+    /// Appends the complete batches in `bytes`, which were [`read`](Self::read) from the source log at this log's end
+    /// offset. Returns their total size.
     ///
     /// # Errors
     /// As [`append_as_follower`](Self::append_as_follower); [`LogError::Malformed`](crate::LogError::Malformed) for a batch with a wrong checksum.
@@ -40,22 +40,22 @@ impl Log {
             whole += batch.size();
         }
         if self.size() == 0 && first < self.log_end_offset {
-            // The log start of the other lies inside of a batch.
+            // The source's log start offset is inside a batch.
             self.truncate_fully_and_start_at(first)?;
         }
         self.append_as_follower(&bytes[..whole], now_ms)?;
         Ok(whole)
     }
 
-    /// Puts this log, a copy that has everything up to the end of `source`, in the place of `source`, whose directory is then one that waits for its
-    /// deletion. What is durable in `source` is durable in the copy before. `source` takes no more changes.
+    /// Replaces `source` with this fully caught-up copy. The copy is first made at least as durable as `source`.
+    /// Afterwards `source` is read-only and its directory is renamed for deletion.
     ///
-    /// Stages *keep* (a flush if the copy lacks one, and the producer snapshot), *leave* (the source gets the suffix `-delete`), *names* (of
-    /// its log directory), *enter* (the copy loses the suffix `-future`; durable with its next flush). A crash before *leave* leaves the source,
-    /// one after it a complete copy and no source.
+    /// Stages: *keep* (flush the copy if needed, write the producer snapshot), *leave* (add `-delete` to the source),
+    /// *names* (fsync its log directory), *enter* (drop `-future` from the copy; durable after its next flush). A crash
+    /// before *leave* keeps the source. A later crash leaves a complete copy and no source.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io); the source keeps its place then if the disk lets it.
+    /// [`LogError::Io`](crate::LogError::Io). The source stays the current log if the disk allows it.
     pub fn take_place_of(&mut self, source: &mut Log, unique: u128) -> Result<()> {
         self.writable()?;
         source.writable()?;

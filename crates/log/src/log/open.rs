@@ -1,4 +1,4 @@
-//! Opening a log: the files that are there, what a crash left of them, and where the log ends.
+//! Opens a log: lists its files, recovers from a crash and finds the log end offset.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,49 +21,51 @@ use crate::recover::{Rebuilt, has_gaps, rebuild};
 use crate::segment::Segment;
 use crate::text::{read_text, replace_file};
 
-/// What a log is opened with.
+/// Parameters for opening a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenParams {
-    /// The log directory was stopped in order: sizes are trusted, nothing is scanned.
+    /// The log directory was shut down cleanly, so file sizes are trusted and nothing is scanned.
     pub clean: bool,
     /// From `recovery-point-offset-checkpoint`; 0 without an entry.
     pub recovery_point: i64,
-    /// From `log-start-offset-checkpoint`; 0 without an entry. Where a new log begins.
+    /// From `log-start-offset-checkpoint`; 0 without an entry. A new log starts here.
     pub log_start_offset: i64,
-    /// From `cleaner-offset-checkpoint`; 0 without an entry. Below it compaction has been, whatever the topic's policy is now.
+    /// From `cleaner-offset-checkpoint`; 0 without an entry. Offsets below it were compacted, whatever the current
+    /// cleanup policy.
     pub cleaned_to: i64,
     /// Wall clock, ms since 1970.
     pub now_ms: i64,
 }
 
-/// What opening had to do.
+/// The recovery work done while opening a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovery {
     /// Segments whose batches were read and checked.
     pub segments_scanned: usize,
-    /// Bytes read for that.
+    /// Bytes read from those segments.
     pub bytes_scanned: u64,
-    /// Bytes cut off behind the last good batch, those of dropped later segments included.
+    /// Bytes truncated after the last valid batch, including later segments that were dropped.
     pub bytes_cut: u64,
-    /// Log end offset after a cut; `None` when nothing was cut.
+    /// Log end offset after truncation; `None` if nothing was truncated.
     pub cut_at: Option<i64>,
-    /// Why the first bad batch is bad.
+    /// Why the first invalid batch was rejected.
     pub reason: Option<String>,
-    /// The file that it is in, and where, bytes.
+    /// The file and byte position of that batch.
     pub place: Option<(PathBuf, u64)>,
-    /// Files that hold what was cut and may be sound.
+    /// Files that preserve truncated data that may be valid.
     pub kept: Vec<PathBuf>,
 }
 
 impl Log {
-    /// Opens the log in `dir`. A directory or segment that is missing is made; the directory above must exist.
+    /// Opens the log in `dir`, creating the directory and a first segment if missing. The parent directory must exist.
     ///
-    /// After an orderly stop nothing is read but names, sizes, the epochs and the producer snapshot. Otherwise every segment from the one that holds the recovery point
-    /// on is checked batch by batch, gets new indexes, and the log ends before the first bad batch. A segment without its index files is
-    /// read and indexed in any case.
+    /// After a clean shutdown, reads only file names, sizes, the epoch checkpoint and the producer snapshot. Otherwise
+    /// validates and reindexes every segment from the one that holds the recovery point on, and truncates at the first
+    /// invalid batch. A segment with missing index files is always read and reindexed.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io) when the disk fails. Damage is repaired and told in the [`Recovery`].
+    /// [`LogError::Io`](crate::LogError::Io) if the disk fails. Corruption is repaired and reported in the
+    /// [`Recovery`].
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -92,36 +94,37 @@ impl Log {
     }
 }
 
-/// The steps of opening and what they share.
+/// State shared by the steps of opening a log.
 struct Loader {
     home: PartitionFiles,
     config: Arc<LogConfig>,
     params: OpenParams,
     recovery: Recovery,
     epochs: EpochCache,
-    /// What their file says; `None` where it is lost or damaged.
+    /// The entries of the epoch checkpoint; `None` if it is missing or corrupt.
     epochs_in_file: Option<Vec<EpochEntry>>,
     /// Base offset of the first segment that was recovered.
     recovered_from: Option<i64>,
-    /// The producers as the recovery has met them: with the last batches of each, of which a snapshot tells one.
+    /// Producer state built during recovery. It has each producer's recent batches, whereas a snapshot has only the
+    /// last.
     producers: Option<Producers>,
 }
 
-/// What was there before.
+/// The state of the directory before opening.
 struct Origin {
-    /// Nothing in the directory.
+    /// The directory was empty.
     created: bool,
-    /// Not even the directory.
+    /// The directory did not exist.
     fresh: bool,
 }
 
-/// The segments in their order.
+/// The files found in the directory, with segments in offset order.
 #[derive(Default)]
 struct Found {
     segments: Vec<Segment>,
-    /// Those without complete index files, by base offset.
+    /// Base offsets of segments with missing index files.
     unindexed: Vec<i64>,
-    /// Those with a transaction index, by base offset.
+    /// Base offsets of segments with a transaction index.
     aborting: Vec<i64>,
     snapshots: Vec<i64>,
 }
@@ -138,7 +141,8 @@ impl Loader {
         Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
     }
 
-    /// Removes what an interrupted deletion or compaction left, and completes a swap that had begun. Returns the names that stay.
+    /// Removes leftovers of an interrupted deletion or compaction, and completes a pending swap. Returns the remaining
+    /// entries.
     fn tidy(&self) -> Result<Vec<Entry>> {
         let entries = self.list()?;
         let temporary = |entry: &Entry| [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix));
@@ -158,7 +162,7 @@ impl Loader {
         self.list()
     }
 
-    /// The segments that the swapped ones replace go, then the swapped ones get their names.
+    /// Deletes the segments that the `.swap` files replace, then gives those their final names.
     fn complete_swap(&self) -> Result<()> {
         let entries = self.list()?;
         let swapped: Vec<&Entry> = entries.iter().filter(|entry| offset_before(&entry.name, SWAP).is_some()).collect();
@@ -195,7 +199,7 @@ impl Loader {
         Ok(end)
     }
 
-    /// The segments by their names and sizes. Index files without a segment go.
+    /// Builds the segments from file names and sizes. Deletes orphaned index files.
     fn load_segments(&self, entries: &[Entry]) -> Result<Found> {
         let mut found = Found::default();
         let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
@@ -224,7 +228,7 @@ impl Loader {
         Ok(found)
     }
 
-    /// Reads the epochs, recovers what must be, and finds the log end. The segments are at least one.
+    /// Loads the epochs, recovers if needed and finds the log end offset. Returns at least one segment.
     fn settle(&mut self, found: &mut Found) -> Result<(Vec<Segment>, i64)> {
         let mut segments = std::mem::take(&mut found.segments);
         self.load_epochs(&segments)?;
@@ -245,8 +249,8 @@ impl Loader {
         Ok((segments, end))
     }
 
-    /// The epochs from their file; where it is lost or damaged, from the headers of the batches. Those of the segments that are recovered come with
-    /// that.
+    /// Loads the epoch checkpoint. If it is missing or corrupt, rebuilds it from batch headers. Recovery adds the
+    /// epochs of the segments it scans.
     fn load_epochs(&mut self, segments: &[Segment]) -> Result<()> {
         let path = self.home.dir.join(EPOCHS);
         let text = read_text(&*self.home.disk, &path).ok().flatten();
@@ -267,7 +271,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Number of the segment that holds the recovery point.
+    /// Index of the segment that holds the recovery point.
     fn first_to_recover(&self, segments: &[Segment]) -> usize {
         segments.partition_point(|segment| segment.base_offset <= self.params.recovery_point).saturating_sub(1)
     }
@@ -279,8 +283,8 @@ impl Loader {
         Ok(rebuilt)
     }
 
-    /// After an orderly stop: new indexes for the segments that lack them. Only the last segment is cut at a bad batch. Returns the log end
-    /// if the last segment was read.
+    /// After a clean shutdown, rebuilds missing indexes. Only the last segment is truncated at an invalid batch.
+    /// Returns the log end offset if the last segment was read.
     fn index_missing(&mut self, segments: &mut [Segment], unindexed: &[i64]) -> Result<Option<i64>> {
         let count = segments.len();
         for (at, segment) in segments.iter_mut().enumerate() {
@@ -305,7 +309,8 @@ impl Loader {
         Ok(None)
     }
 
-    /// Checks the segments from the one that holds the recovery point on, and those without indexes before it. Returns the log end.
+    /// Recovers the segments from the recovery point on, and reindexes earlier ones that lack indexes. Returns the log
+    /// end offset.
     fn recover(&mut self, segments: &mut Vec<Segment>, found: &Found) -> Result<i64> {
         let from = self.first_to_recover(segments);
         let first = segments[from].base_offset;
@@ -347,7 +352,7 @@ impl Loader {
         Source { home: &self.home, segments, end, clean: self.params.clean, expire }
     }
 
-    /// Loads the transaction indexes of the segments that were not recovered, and makes those anew that can't be true.
+    /// Loads the transaction indexes of the segments that were not recovered, and rebuilds invalid ones.
     fn load_aborted(&mut self, segments: &mut [Segment], end: i64, found: &Found) -> Result<()> {
         let recovered = self.recovered_from.unwrap_or(i64::MAX);
         for at in 0..segments.len() {
@@ -371,7 +376,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Puts what the batches say in the place of a transaction index, durably.
+    /// Rebuilds a transaction index from the batches and replaces the file durably.
     fn replace_aborted(&self, segments: &[Segment], at: usize, end: i64, snapshots: &[i64]) -> Result<()> {
         let base = segments[at].base_offset;
         let mut producers = state_at(&self.source(segments, end), at, snapshots)?;
@@ -395,10 +400,11 @@ impl Loader {
         Ok(())
     }
 
-    /// Why the first of the `later` segments cannot follow one that ends at `end`, if it cannot.
+    /// The reason, if any, why the first `later` segment cannot follow a segment that ends at `end`.
     ///
-    /// Offsets are missing between segments only where compaction has been; elsewhere the end of the earlier one was lost. Compaction begins
-    /// with the first segment, and what it cleans lies below the recovery point: where that is known, none of it is read here.
+    /// Only compaction leaves offset gaps between segments. Any other gap means that the tail of the earlier segment
+    /// was lost. Compaction starts at the first segment and stays below the recovery point, so with a known recovery
+    /// point no compacted segment is read here.
     fn gap(&self, end: i64, later: &[Segment], compacted: bool) -> Result<Option<String>> {
         let Some(base) = later.first().map(|next| next.base_offset) else { return Ok(None) };
         if base < end {
@@ -410,7 +416,7 @@ impl Loader {
         Ok(Some(format!("the next segment begins at {base}, {end} is missing")))
     }
 
-    /// Notes where a segment is damaged, and why.
+    /// Records where a segment is corrupt, and why.
     fn note_damage(&mut self, segment: &Segment, position: u64, reason: Option<&String>) {
         if let Some(reason) = reason {
             self.recovery.reason = Some(reason.clone());
@@ -432,7 +438,7 @@ impl Loader {
         }
     }
 
-    /// Takes the segments behind number `at` out of the log, from the last one down, and makes that durable.
+    /// Durably removes the segments after index `at`, newest first.
     fn drop_after(&mut self, segments: &mut Vec<Segment>, at: usize) -> Result<()> {
         if segments.len() == at + 1 {
             return Ok(());
@@ -444,8 +450,8 @@ impl Loader {
         self.home.disk.sync_dir(&self.home.dir).context("syncing", &self.home.dir)
     }
 
-    /// The log end after an orderly stop. A recovery point that a producer snapshot confirms is it; otherwise the headers behind the last index
-    /// entry tell.
+    /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it. Otherwise
+    /// scans the headers after the last index entry.
     fn end_of(&self, last: &Segment, snapshots: &[i64]) -> Result<i64> {
         let point = self.params.recovery_point;
         if point > last.base_offset && snapshots.contains(&point) {
@@ -457,7 +463,7 @@ impl Loader {
         last.end_offset(&self.home)
     }
 
-    /// Drops everything for an empty segment at the log start offset.
+    /// Replaces all segments with an empty one at the log start offset.
     fn start_anew(&mut self, mut segments: Vec<Segment>) -> Result<Segment> {
         if let Some(first) = segments.first() {
             let bytes = segments.iter().map(|segment| segment.size).sum();
@@ -489,16 +495,17 @@ impl Loader {
         self.epochs.truncate_from_end(end + 1);
         let without_records = self.epochs.version();
         self.epochs.truncate_from_end(end);
-        // An epoch without records gives way to the next leader's: that is no change to keep.
+        // The next leader's epoch replaces one without records, so dropping it does not make the log dirty.
         unchanged += self.epochs.version() - without_records;
         self.epochs.truncate_from_start(log_start_offset);
         self.load_aborted(&mut segments, end, found)?;
         let mut restored = restore(&self.source(&segments, end), &found.snapshots)?;
-        // A recovery that found no sound snapshot knows nothing of producers whose batches are deleted; a later snapshot may.
+        // Without a valid snapshot, recovery misses producers whose batches were deleted. A later snapshot may have
+        // them.
         let met = self.producers.take().filter(|met| met.states().eq(restored.producers.states()));
         restored.producers = met.unwrap_or(restored.producers);
         if !origin.created {
-            // Thousands of logs hold no file open that only a start has looked into.
+            // Close files that only startup needed: there may be thousands of logs.
             segments.iter_mut().for_each(Segment::release);
         }
         let Loader { home, config, params, recovery, mut epochs, epochs_in_file, .. } = self;

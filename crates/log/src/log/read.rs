@@ -1,4 +1,4 @@
-//! Where a fetch reads: the range of a segment's file, found without touching any payload.
+//! Resolves a fetch to a byte range of a segment file without reading any record data.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,33 +11,33 @@ use super::{Log, LogView, Segment, segment_at};
 use crate::error::{LogError, Result};
 use crate::names::PartitionFiles;
 
-/// A range of one segment's file that begins with a batch; the last batch in it may be cut.
+/// A byte range of one segment file. It starts at a batch boundary, and its last batch may be partial.
 #[derive(Debug, Clone)]
 pub struct Slice {
     /// The segment's file. It stays readable after the segment is deleted.
     pub file: Arc<dyn File>,
     /// Where the first batch begins, bytes.
     pub position: u64,
-    /// How many bytes; never 0.
+    /// Length in bytes; never 0.
     pub len: usize,
     /// Base offset of the segment.
     pub segment: i64,
     /// The bytes may not be in the page cache.
     pub cold: bool,
-    /// Records before the first batch that should be there and are not.
+    /// Records that are unexpectedly missing before the first batch.
     pub missing: Option<Box<Missing>>,
 }
 
-/// Records that should be in a log and are not: a file was lost, cut, or overwritten.
+/// Records missing from a log because a file was lost, truncated or overwritten.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
-    /// The file that they should be in or behind.
+    /// The file that should contain or precede them.
     pub path: PathBuf,
     /// Its length, bytes.
     pub size: u64,
     /// The first offset that is known to be missing.
     pub from: i64,
-    /// The first offset that is there again.
+    /// The first offset present after the gap.
     pub to: i64,
 }
 
@@ -49,14 +49,15 @@ impl fmt::Display for Missing {
 }
 
 impl Log {
-    /// Where to read from `offset` on: from the start of the batch that holds it, up to `end_offset` (exclusive: the high watermark, the last
-    /// stable offset, or the log end) and up to `max_bytes`, never over the end of a segment.
+    /// The range to read for `offset`, starting at the batch that holds it. The range is limited by `max_bytes`, the
+    /// end of the segment and `end_offset` (exclusive: the high watermark, last stable offset or log end offset).
     ///
-    /// With `at_least_one_batch` the first batch is whole even if it is longer than `max_bytes`. `None` when there is nothing to send: at or
-    /// beyond `end_offset`, or because the first batch does not fit.
+    /// With `at_least_one_batch`, the first batch is complete even if it exceeds `max_bytes`. Returns `None` if
+    /// `offset` is at or past `end_offset`, or if the first batch does not fit.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`](crate::LogError::OffsetOutOfRange) outside of log start and log end (inclusive); a damaged file.
+    /// [`LogError::OffsetOutOfRange`](crate::LogError::OffsetOutOfRange) outside log start to log end (inclusive), or a
+    /// corrupt file.
     pub fn read(
         &self,
         offset: i64,
@@ -72,23 +73,24 @@ impl Log {
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 
-    /// First offset of what was appended lately: its bytes and index entries are in memory, unless that is short. At or beyond the log
-    /// end when there is nothing.
+    /// The first recently appended offset. Data and index entries from here on are in memory, barring memory pressure.
+    /// At or past the log end offset if nothing is recent.
     pub fn recent_from(&self) -> i64 {
         self.recent.from()
     }
 
-    /// Time has passed: what was appended before the last call is [recent](Self::recent_from) no more, however little has come since.
+    /// Ages the [recent](Self::recent_from) range: data appended before the previous call stops being recent, however
+    /// little has followed.
     pub fn age_recent(&mut self) {
         self.recent.age(self.log_end_offset);
     }
 }
 
 impl LogView {
-    /// As [`Log::read`]. It also finds nothing where its segments have nothing at or behind `offset`, of which it has only some.
+    /// As [`Log::read`]. Also returns `None` if the view's subset of segments has no batch at or after `offset`.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Log::read`].
     pub fn read(
         &self,
         offset: i64,
@@ -106,24 +108,24 @@ impl LogView {
     }
 }
 
-/// Segments that are read from.
+/// The segments that a read can use.
 struct Read<'l> {
     home: &'l PartitionFiles,
     segments: &'l [Segment],
-    /// Offset behind the last one that they can hold.
+    /// Exclusive end offset of `segments`.
     log_end: i64,
-    /// Of the whole log; `None` for some of its segments.
+    /// `None` when reading through a view.
     recent: Option<&'l Recent>,
-    /// `cleanup.policy` has `compact`: single records may be gone.
+    /// `cleanup.policy` includes `compact`, so offset gaps are expected.
     compact: bool,
 }
 
-/// A batch that was looked for.
+/// The location of a batch.
 struct Place {
-    /// Number of its segment.
+    /// Index of its segment.
     at: usize,
     start: Start,
-    /// What should stand before it.
+    /// Records missing before it.
     missing: Option<Box<Missing>>,
 }
 
@@ -173,7 +175,7 @@ impl Read<'_> {
         Missing { path: segment.path(self.home), size: segment.size, from, to }
     }
 
-    /// There is no batch at or behind an offset below the log end.
+    /// Handles an offset below the log end that has no batch at or after it.
     fn nothing_from(&self, offset: i64) -> Result<Option<Slice>> {
         if self.recent.is_none() {
             return Ok(None);
@@ -183,12 +185,12 @@ impl Read<'_> {
         Err(LogError::Corrupt { path: missing.path, position: missing.size, reason })
     }
 
-    /// The first batch of a segment whose last offset is at or after `offset`, and its base offset. For a wrapper that is only a lower
-    /// bound, the segment's.
+    /// The first batch of a segment whose last offset is at or after `offset`, and its base offset. For a legacy
+    /// wrapper message, returns the segment's base offset as a lower bound.
     fn locate(&self, end: End, at: usize, offset: i64) -> Result<Option<(Start, i64)>> {
         let segment = &self.segments[at];
         let Some(header) = segment.locate(self.home, offset)? else { return Ok(None) };
-        // No checksum covers a base offset, and a consumer would go on from there.
+        // The CRC does not cover the base offset, and a consumer would continue from a corrupt one.
         let limit = self.end_of(at);
         if matches!(end, End::First) && header.last_offset >= limit {
             let reason = format!("last offset {} where the segment ends at {limit}", header.last_offset);
@@ -201,12 +203,12 @@ impl Read<'_> {
         Ok(Some((start, if header.is_wrapper() { segment.base_offset } else { header.base_offset })))
     }
 
-    /// The offset behind the last one that segment number `at` can hold.
+    /// Exclusive end offset of the segment at index `at`.
     fn end_of(&self, at: usize) -> i64 {
         self.segments.get(at + 1).map_or(self.log_end, |next| next.base_offset)
     }
 
-    /// Where reading segment number `at` must stop so that nothing at or after `end_offset` is read.
+    /// The byte position in the segment at index `at` where a read must stop to exclude `end_offset`.
     fn end_position(&self, at: usize, end_offset: i64) -> Result<u64> {
         let segment = &self.segments[at];
         if end_offset >= self.end_of(at) {

@@ -1,15 +1,15 @@
-//! Where recent appends and reads began, so that a reader at the end of the log and one that goes on where it was need no index and no
-//! disk; and from where on the log is taken to be in the page cache, for neither many bytes nor much time have passed since.
+//! Caches the positions of recent appends and reads, so that tailing and sequential readers need no index lookup or
+//! disk read. Also tracks, by bytes and by time, which offsets are assumed to be in the page cache.
 
 use parking_lot::Mutex;
 
-/// Appends remembered.
+/// Number of append positions cached.
 const APPENDS: usize = 4;
 
 /// A batch start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Start {
-    /// The offset that was looked for: within the batch.
+    /// The offset that was looked up. It lies within the batch.
     pub(super) offset: i64,
     /// Base offset of the segment.
     pub(super) segment: i64,
@@ -19,20 +19,20 @@ pub(super) struct Start {
     pub(super) size: u64,
 }
 
-/// Half of the most bytes before the log end that count as recent.
+/// Up to twice this many bytes before the log end count as recent.
 const RECENT_BYTES: u64 = 16 << 20;
 
-/// The last appends, the last read's start and the last end of a read.
+/// The positions of the last appends and of the last read's start and end.
 #[derive(Debug)]
 pub(super) struct Recent {
     appends: [Option<Start>; APPENDS],
     next: usize,
     found: Mutex<[Option<Start>; 2]>,
-    /// Where what is recent by its bytes begins, and where it will when [`RECENT_BYTES`] have come since.
+    /// The start of the recent range by size, and its next start after [`RECENT_BYTES`] more.
     by_bytes: [i64; 2],
-    /// Bytes since the second of them.
+    /// Bytes appended since `by_bytes[1]`.
     since: u64,
-    /// The log ends of the last two times that it has [aged](Self::age).
+    /// The log end offsets at the last two calls of [`age`](Self::age).
     by_time: [i64; 2],
 }
 
@@ -51,13 +51,13 @@ pub(super) enum End {
 }
 
 impl Recent {
-    /// An append of so many bytes began here.
+    /// Records an append of `bytes` at `start`.
     pub(super) fn appended(&mut self, start: Start, bytes: u64) {
         if self.since >= RECENT_BYTES {
             self.by_bytes = [self.by_bytes[1], start.offset];
             self.since = 0;
         }
-        // Behind a truncation the log goes on below.
+        // After a truncation, appends continue at lower offsets.
         for from in self.by_bytes.iter_mut().chain(&mut self.by_time) {
             *from = start.offset.min(*from);
         }
@@ -66,7 +66,7 @@ impl Recent {
         self.next = (self.next + 1) % APPENDS;
     }
 
-    /// What was there at the last call is recent no more.
+    /// Data appended before the previous call stops being recent.
     pub(super) fn age(&mut self, log_end: i64) {
         self.by_time = [self.by_time[1], log_end];
     }
@@ -80,12 +80,12 @@ impl Recent {
         appended.or_else(|| self.found.lock()[end as usize].filter(|start| start.offset == offset))
     }
 
-    /// Where what is recent begins; at or beyond the log end when nothing is.
+    /// The first recent offset; at or past the log end if nothing is recent.
     pub(super) fn from(&self) -> i64 {
         self.by_bytes[0].max(self.by_time[0])
     }
 
-    /// Forgets where batches begin.
+    /// Clears the cached batch positions.
     pub(super) fn clear(&mut self) {
         (self.appends, self.next, self.found) = Default::default();
     }

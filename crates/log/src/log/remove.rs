@@ -1,4 +1,4 @@
-//! Taking the oldest segments out of the log, as whole files.
+//! Removes the oldest segments from the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use super::{Flush, Log, Shared};
 use crate::error::{IoContext, Result};
 use crate::names::SNAPSHOT;
 
-/// The oldest segments, which are to go: [`sync`](Removal::sync) it without holding the log, then hand it to [`Log::remove_segments`].
+/// A pending removal of the oldest segments. Call [`sync`](Removal::sync) without holding the log, then pass it to
+/// [`Log::remove_segments`].
 #[derive(Debug)]
 pub struct Removal {
     disk: Arc<dyn Disk>,
@@ -23,7 +24,8 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Stage *keep*: makes durable what stands in for all that goes, the leader epochs and the producers. Blocks as long as the disk does.
+    /// Stage *keep*: fsyncs the leader epochs and producer state, which can't be rebuilt once the segments are gone.
+    /// Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io); nothing is removed then.
@@ -37,13 +39,13 @@ impl Removal {
 }
 
 impl Log {
-    /// What must be durable before the `count` oldest segments go.
+    /// Prepares the fsyncs required before the `count` oldest segments are removed.
     ///
     /// # Errors
     /// As [`begin_flush_of_finished`](Self::begin_flush_of_finished).
     ///
     /// # Panics
-    /// When no segment would be left: the last one is rolled before it goes.
+    /// If no segment would remain. Roll the active segment before removing it.
     pub fn begin_removal(&mut self, count: usize) -> Result<Removal> {
         let below = self.segments[count].base_offset;
         let snapshot = self.home.segment_file(below, SNAPSHOT);
@@ -58,15 +60,17 @@ impl Log {
         })
     }
 
-    /// Takes the segments of `removal` out of the log, the oldest first; the log then begins, at the earliest, where the next one does.
+    /// Removes the segments of `removal`, oldest first, and raises the log start offset to at least the next segment's
+    /// base offset.
     ///
-    /// Stage *rename*: their files and the producer snapshots at their base offsets get the suffix `.deleted`. Who reads one goes on reading.
-    /// The new paths are added to `deleted`, also at a failure; the caller removes them after `file.delete.delay.ms`, and a start removes them
-    /// at once. Nothing happens when no segment begins where they end any more: the log was
-    /// truncated or compacted meanwhile, or is another one.
+    /// Stage *rename* adds the suffix `.deleted` to their files and to the producer snapshots at their base offsets.
+    /// Readers are unaffected. The new paths are added to `deleted`, even on failure. The caller deletes them after
+    /// `file.delete.delay.ms`, and startup deletes them immediately. Does nothing if no segment starts at their end
+    /// offset any more: the log was truncated, compacted or replaced meanwhile.
     ///
     /// # Errors
-    /// [`LogError::Poisoned`](crate::LogError::Poisoned), [`LogError::Io`](crate::LogError::Io); segments before the one that failed are gone.
+    /// [`LogError::Poisoned`](crate::LogError::Poisoned), [`LogError::Io`](crate::LogError::Io). Segments before the
+    /// failed one stay removed.
     pub fn remove_segments(&mut self, removal: Removal, deleted: &mut Vec<PathBuf>) -> Result<()> {
         self.writable()?;
         let Removal { flush, shared, generation, below, .. } = removal;

@@ -1,31 +1,32 @@
-//! Which of the oldest segments are due to go: those below the log start offset, then by size, then by age.
+//! Selects the oldest segments for deletion: by log start offset, then by size, then by age.
 
 use super::{Log, LogView};
 use crate::error::{IoContext, Result};
 
-/// How many of the oldest segments are due, by reason; each reason looks at what the one before leaves.
+/// The number of oldest segments due for deletion, by reason. Each reason applies to the segments left by the previous
+/// one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Due {
     /// Wholly below the log start offset.
     pub below_start: usize,
-    /// The others have `retention.bytes` without them.
+    /// The log still has at least `retention.bytes` without them.
     pub by_size: usize,
     /// Their largest timestamp is older than `retention.ms`.
     pub by_age: usize,
 }
 
 impl Due {
-    /// All of them.
+    /// The total for all reasons.
     pub fn count(&self) -> usize {
         self.below_start + self.by_size + self.by_age
     }
 }
 
 impl Log {
-    /// As [`LogView::due_segments`], at once.
+    /// Runs [`LogView::due_segments`] on the current log.
     ///
     /// # Errors
-    /// The same.
+    /// As [`LogView::due_segments`].
     pub fn due_segments(&self, high_watermark: i64, now_ms: i64) -> Result<Due> {
         let view = self.view_of_all();
         let due = view.due_segments(high_watermark, now_ms);
@@ -35,13 +36,15 @@ impl Log {
 }
 
 impl LogView {
-    /// Of a [view of all segments](Log::view_of_all): the oldest ones that are due, as Kafka's `UnifiedLog.deleteOldSegments` has it: none that reaches beyond the high watermark, and not
-    /// the last one while it is empty. Without `delete` in `cleanup.policy` only the log start offset counts.
+    /// The oldest segments due for deletion, as in Kafka's `UnifiedLog.deleteOldSegments`. Requires a [view of all
+    /// segments](Log::view_of_all). Excludes segments that extend past the high watermark, and an empty active segment.
+    /// Without `delete` in `cleanup.policy`, only the log start offset applies.
     ///
-    /// A segment without timestamps, or whose index does not fit its batches, is as old as its file's last change. `now_ms` is the wall clock, ms since 1970.
+    /// If a segment has no timestamps or its index does not match its batches, its age is the file's modification time.
+    /// `now_ms` is the wall clock, ms since 1970.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io) when an index or a file can't be looked at.
+    /// [`LogError::Io`](crate::LogError::Io) if an index or file can't be read.
     pub fn due_segments(&self, high_watermark: i64, now_ms: i64) -> Result<Due> {
         let mut due = Due::default();
         let may_go = self.segments_below(high_watermark);
@@ -70,7 +73,7 @@ impl LogView {
         Ok(due)
     }
 
-    /// How many of the oldest segments end at or below the high watermark; without the last one while it is empty.
+    /// The number of oldest segments that end at or below the high watermark, excluding an empty active segment.
     fn segments_below(&self, high_watermark: i64) -> usize {
         let is_empty = self.segments.last().is_some_and(|last| last.size == 0);
         let count = self.segments.len() - usize::from(is_empty);
@@ -83,14 +86,14 @@ impl LogView {
         if retention_ms < 0 {
             return Ok(false);
         }
-        // Its open files and indexes go with the copy: what is looked at once an hour holds none.
+        // Use a clone, so that an infrequent check leaves no files open or indexes loaded.
         let segment = self.segments[at].clone();
         let newest = segment.newest(home)?;
         self.segments[at].learn_newest(newest);
         if newest.timestamp >= 0 && !older(newest.timestamp) {
             return Ok(false);
         }
-        // Nothing is deleted at an index's word alone.
+        // Never delete on the evidence of the index alone.
         let confirmed = newest.timestamp >= 0 && segment.holds(home, newest)?;
         let path = segment.path(home);
         let changed_ms = || home.disk.modified_ms(&path).context("looking at", &path);

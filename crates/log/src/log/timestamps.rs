@@ -1,5 +1,5 @@
-//! Finding records by their timestamps: the time index leads to a place, the headers behind it to a batch, and only that batch is
-//! looked into. A search may take long: it reads, and decompresses.
+//! Timestamp lookup: the time index gives a position, a header scan finds the batch, and only that batch is decoded. A
+//! lookup reads from disk and decompresses, so it may be slow.
 
 use milena_io::FileExt;
 use milena_records::{AnyBatch, Decompressor};
@@ -20,10 +20,10 @@ pub struct TimestampOffset {
 }
 
 impl Log {
-    /// As [`LogView::offset_for_timestamp`], at once.
+    /// Runs [`LogView::offset_for_timestamp`] on the current log.
     ///
     /// # Errors
-    /// The same.
+    /// As [`LogView::offset_for_timestamp`].
     pub fn offset_for_timestamp(
         &self,
         timestamp: i64,
@@ -32,17 +32,17 @@ impl Log {
         self.view_since(Some(timestamp)).offset_for_timestamp(timestamp, decompressor)
     }
 
-    /// As [`LogView::max_timestamp_offset`], at once.
+    /// Runs [`LogView::max_timestamp_offset`] on the current log.
     ///
     /// # Errors
-    /// The same.
+    /// As [`LogView::max_timestamp_offset`].
     pub fn max_timestamp_offset(&self, decompressor: &mut Decompressor) -> Result<Option<TimestampOffset>> {
         self.view_since(None).max_timestamp_offset(decompressor)
     }
 }
 
 impl LogView {
-    /// The first record at or after log start whose timestamp is `timestamp` (ms since 1970) or later. Looks at all records up to the log end.
+    /// The first record between log start and log end whose timestamp is `timestamp` (ms since 1970) or later.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io); [`LogError::Corrupt`](crate::LogError::Corrupt) when the batch can't be read,
@@ -59,7 +59,7 @@ impl LogView {
             if let Some(found) = self.first_in(segment, timestamp, decompressor)? {
                 return Ok(Some(found));
             }
-            // As in Kafka: the record that is asked for may be one of those without a timestamp, and a later offset would skip it.
+            // As in Kafka: the requested record may be one without a timestamp, and a later offset would skip it.
             if segment.newest(&self.home)?.timestamp < 0 {
                 break;
             }
@@ -100,8 +100,9 @@ impl LogView {
         Ok(None)
     }
 
-    /// The record with the largest timestamp of all up to the log end, the first of them. Where no record has a timestamp it is the first
-    /// one, if its own is the -1 that says so. Records below the log start count, and records of format 0 do not, as in Kafka.
+    /// The first record with the largest timestamp, up to the log end. If no record has a timestamp, returns the first
+    /// record provided that its timestamp is -1. As in Kafka, includes records below the log start offset and excludes
+    /// message format 0.
     ///
     /// # Errors
     /// As [`offset_for_timestamp`](Self::offset_for_timestamp).
@@ -119,7 +120,7 @@ impl LogView {
         self.record_in(segment, &header, decompressor, wanted)
     }
 
-    /// The first record of a batch whose timestamp and offset are wanted.
+    /// The first record of a batch whose timestamp and offset satisfy `wanted`.
     fn record_in(
         &self,
         segment: &Segment,

@@ -1,4 +1,4 @@
-//! Transactions as the log keeps them: markers, the last stable offset, and which aborted ones a reader must know of.
+//! Transaction markers, the last stable offset and aborted transactions for fetches.
 
 use std::io::IoSlice;
 
@@ -11,28 +11,28 @@ use crate::index::Index;
 use crate::names::PartitionFiles;
 use crate::producers::{ProducerAppendError, VerificationGuard, VerificationStart};
 
-/// The end of a transaction in this partition, as its coordinator asks for it.
+/// A transaction marker that the coordinator asks to write to this partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction.
+    /// The transaction's producer.
     pub producer_id: i64,
-    /// With transactions of version 2 one more than the transaction's batches have.
+    /// With transaction version 2, one higher than the epoch of the transaction's batches.
     pub producer_epoch: i16,
-    /// How it ends, and who says so.
+    /// Commit or abort, and the coordinator epoch.
     pub end: EndTransaction,
-    /// Version of the transactions; below 2 a marker has the epoch of its batches, and can't be told from one that comes late.
+    /// Below version 2, a marker has the same epoch as its batches, so a late marker can't be detected.
     pub transaction_version: i16,
-    /// The topic's timestamps are those of the append.
+    /// The topic uses `LogAppendTime`.
     pub log_append_time: bool,
 }
 
 impl Log {
-    /// Appends the marker of a transaction: one batch of one record, at the offset returned. A producer without an open transaction gets one
-    /// too.
+    /// Appends a transaction marker as a single-record batch and returns its offset. The marker is written even if the
+    /// producer has no open transaction.
     ///
     /// # Errors
-    /// As [`append`](Self::append). The inner error says why the marker may not be written: [`ProducerAppendError::InvalidProducerEpoch`] or
-    /// [`ProducerAppendError::CoordinatorFenced`].
+    /// As [`append`](Self::append). The inner error rejects the marker: [`ProducerAppendError::InvalidProducerEpoch`]
+    /// or [`ProducerAppendError::CoordinatorFenced`].
     pub fn append_marker(
         &mut self,
         marker: &Marker,
@@ -56,9 +56,10 @@ impl Log {
         self.append_placed(&[IoSlice::new(&bytes)], now_ms).map(|appended| Ok(appended.first_offset))
     }
 
-    /// Before the first batch of a transaction is written, its coordinator must confirm that it knows of the transaction and this partition.
-    /// The guard returned then goes with the batch to [`append`](Self::append), which refuses it if the transaction was ended
-    /// meanwhile. `None` when the transaction is open here: nothing needs to be confirmed.
+    /// Starts verification. Before a transaction's first batch is written, the coordinator must confirm that the
+    /// transaction includes this partition. Pass the guard with the batch to [`append`](Self::append), which rejects
+    /// the batch if the transaction ended meanwhile. Returns `None` if the transaction is already open here and needs
+    /// no verification.
     ///
     /// # Errors
     /// [`ProducerAppendError::InvalidProducerEpoch`] when the producer has written in a later epoch.
@@ -74,19 +75,20 @@ impl Log {
         self.producers.has_open_transaction(producer_id, epoch)
     }
 
-    /// First offset of a transaction that is open or whose marker is not known to be below the high watermark, not below the log start.
+    /// First offset of the oldest transaction that is open or whose marker is not known to be below the high watermark.
+    /// Never below the log start offset.
     pub fn first_unstable_offset(&self) -> Option<i64> {
         self.producers.first_unstable_offset().map(|offset| offset.max(self.log_start_offset))
     }
 
-    /// Takes note of the high watermark and returns the offset up to which the outcome of every transaction is known.
+    /// Records the high watermark and returns the last stable offset.
     pub fn last_stable_offset(&mut self, high_watermark: i64) -> i64 {
         self.producers.replicated_to(high_watermark);
         self.first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
     }
 
-    /// The aborted transactions that concern a reader of `slice`, which was [`read`](Self::read) from `offset` on and up to `end_offset`, in
-    /// the order of their markers. There may be some among them that begin behind the slice.
+    /// The aborted transactions that overlap `slice`, in marker order. The slice was [`read`](Self::read) from `offset`
+    /// up to `end_offset`. The result may include transactions that start after the slice.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io).
@@ -97,8 +99,8 @@ impl Log {
     }
 }
 
-/// The aborted transactions that concern the reader of a slice of `segment`, which ends at `segment_end`; `aborted` are those whose markers
-/// are in it or behind.
+/// The aborted transactions that overlap a slice of `segment`, which ends at `segment_end`. `aborted` yields the
+/// transaction indexes of that segment and later ones.
 pub(super) fn collect_aborted_txns<'l>(
     home: &PartitionFiles,
     segment: &Segment,

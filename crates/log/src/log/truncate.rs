@@ -1,4 +1,4 @@
-//! Cutting the log at its end, and beginning it anew elsewhere.
+//! Log truncation.
 
 use super::Log;
 use crate::error::{IoContext, Result};
@@ -7,13 +7,13 @@ use crate::producers::{Producers, Source, remove_snapshots, restore};
 use crate::segment::Segment;
 
 impl Log {
-    /// Removes every record at and above `offset`. Returns whether there was one.
+    /// Removes every record at and above `offset`. Returns whether any was removed.
     ///
-    /// An offset inside of a batch removes the whole batch. The recovery-point checkpoint must be written afterwards, before the next append:
-    /// until then it may say that offsets are durable which are about to be written anew.
+    /// An offset inside a batch removes the whole batch. The caller must write the recovery-point checkpoint before the
+    /// next append, because the old checkpoint may mark offsets as durable that are about to be rewritten.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io) and damaged files; the log is poisoned then.
+    /// [`LogError::Io`](crate::LogError::Io) or a corrupt file. Either poisons the log.
     pub fn truncate_to(&mut self, offset: i64) -> Result<bool> {
         self.writable()?;
         if offset >= self.log_end_offset {
@@ -27,7 +27,7 @@ impl Log {
         cut.map(|()| true)
     }
 
-    /// Removes everything and lets the log begin, and end, at `offset`.
+    /// Removes all records and restarts the log at `offset`.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -77,7 +77,7 @@ impl Log {
         remove_snapshots(&self.home)?;
         let dropped = self.drop_segments(|_| true);
         if self.segments.is_empty() {
-            // Stands in until the files are there, also if they can't be made.
+            // A placeholder until the files are created. It stays if that fails.
             self.segments.push(Segment::existing(offset, 0));
             self.log_start_offset = offset;
             self.log_end_offset = offset;
@@ -91,9 +91,10 @@ impl Log {
         Ok(())
     }
 
-    /// Stages *drop* and *names*: the last segments, as far as `which` says.
+    /// Stages *drop* and *names*: removes the trailing segments that match `which`.
     ///
-    /// From the last one down, so that a crash leaves no gap; made durable, so that none comes back behind what is written next.
+    /// Removes newest first, so that a crash leaves no gap. Fsyncs the directory, so that no segment reappears after
+    /// later appends.
     fn drop_segments(&mut self, which: impl Fn(&Segment) -> bool) -> Result<()> {
         let keep = self.segments.iter().rposition(|segment| !which(segment)).map_or(0, |last| last + 1);
         if keep == self.segments.len() {

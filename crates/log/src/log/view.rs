@@ -1,4 +1,4 @@
-//! Looking into the log without holding it: what reads from the disk may take long, and the log goes on meanwhile.
+//! Reads the log without holding its lock, so that slow disk reads do not block other operations.
 
 use std::sync::Arc;
 
@@ -11,30 +11,31 @@ use crate::error::Result;
 use crate::index::Index;
 use crate::names::PartitionFiles;
 
-/// How often segments may come or go under a look into a log without its lock.
+/// Attempts at an optimistic read before falling back to holding the lock.
 const MAX_LOOKS: usize = 4;
-/// Segments that a view for reading has. Only where compaction has emptied so many in a row does a read need more.
+/// Segments in a read view. A read needs more only if compaction has emptied this many in a row.
 const MAX_SEGMENTS: usize = 8;
 
-/// Some of a log's segments as they were when it was taken: it needs neither the log nor its lock. When it was used,
-/// [`Log::is_intact`] says whether what it told is true.
+/// A snapshot of some of a log's segments, usable without the log or its lock. After use, [`Log::is_intact`] checks
+/// whether its results are still valid.
 #[derive(Debug)]
 pub struct LogView {
     pub(super) home: PartitionFiles,
     pub(super) segments: Vec<Segment>,
     pub(super) log_start_offset: i64,
-    /// Offset behind the last one that these segments can hold.
+    /// Exclusive end offset of these segments.
     pub(super) end_offset: i64,
     pub(super) config: Arc<LogConfig>,
-    /// The aborted transactions whose markers are behind these segments; only where they were asked for.
+    /// Transaction indexes of later segments. Filled only for views that need them.
     aborted_behind: Vec<Index<AbortedTxn>>,
     generation: u64,
-    /// Count of [`Marks::names`](super::Marks::names): whatever makes, replaces or removes a segment's files adds to it.
+    /// Value of [`Marks::names`](super::Marks::names), which increases whenever segment files are created, replaced or
+    /// removed.
     names: u64,
 }
 
 impl Log {
-    /// A view for finding `timestamp` or later; `None` for any timestamp. Takes no look at a file.
+    /// A view for finding `timestamp` or later; `None` for any timestamp. Does no I/O.
     pub fn view_since(&self, timestamp: Option<i64>) -> LogView {
         let least = timestamp.unwrap_or(i64::MIN);
         let may_have = |segment: &&Segment| {
@@ -44,26 +45,26 @@ impl Log {
         self.view(self.segments.iter().filter(may_have).cloned().collect(), self.log_end_offset)
     }
 
-    /// A view for reading from `offset` on. Takes no look at a file.
+    /// A view for reading from `offset` on. Does no I/O.
     pub fn view_from(&self, offset: i64) -> LogView {
         let from = self.segment_at(offset);
         let to = self.segments.len().min(from + MAX_SEGMENTS);
         self.view(self.segments[from..to].to_vec(), self.segment_end(to - 1))
     }
 
-    /// A view of all segments. Takes no look at a file.
+    /// A view of all segments. Does no I/O.
     pub fn view_of_all(&self) -> LogView {
         self.view(self.segments.clone(), self.log_end_offset)
     }
 
-    /// A view of the segments that begin below `end`, without the last one. Takes no look at a file.
+    /// A view of the inactive segments that start below `end`. Does no I/O.
     pub(crate) fn view_below(&self, end: i64) -> LogView {
         let finished = self.finished_segments();
         let count = finished.partition_point(|segment| segment.base_offset < end);
         self.view(finished[..count].to_vec(), self.segments[count].base_offset)
     }
 
-    /// A view of the aborted transactions whose markers stand in the segment of `offset` or behind. Takes no look at a file.
+    /// A view of the aborted transactions whose markers are in the segment of `offset` or later. Does no I/O.
     pub(crate) fn view_of_aborted_from(&self, offset: i64) -> LogView {
         let mut view = self.view(Vec::new(), self.log_end_offset);
         let segments = &self.segments[self.segment_at(offset)..];
@@ -71,8 +72,8 @@ impl Log {
         view
     }
 
-    /// As [`view_from`](Self::view_from), for readers of committed records: it also knows of
-    /// [aborted transactions](LogView::aborted_transactions).
+    /// As [`view_from`](Self::view_from), for `read_committed` fetches: includes the [aborted
+    /// transactions](LogView::aborted_transactions).
     pub fn view_of_committed_from(&self, offset: i64) -> LogView {
         let mut view = self.view_from(offset);
         let behind = &self.segments[self.segment_at(offset) + view.segments.len()..];
@@ -93,8 +94,8 @@ impl Log {
         }
     }
 
-    /// Keeps what a view has learned of the segments. False when segments have come or gone meanwhile: what the view found, or its error, may be of
-    /// use no more.
+    /// Whether the view is still valid. If so, caches the files and indexes that it loaded. If segments were added or
+    /// removed meanwhile, the view's result or error may be stale.
     pub fn is_intact(&self, view: &LogView) -> bool {
         let same = view.generation == self.generation && view.names == self.marks.names;
         if !same || view.home.dir != self.home.dir {
@@ -111,8 +112,8 @@ impl Log {
     }
 }
 
-/// Looks into a view of a log without holding the log, for as long as the disk takes; while holding it only where segments come or go under
-/// the look again and again. The log comes back as it was looked at.
+/// Runs `look` on a view without holding the log's lock, and retries if the segments change meanwhile. After repeated
+/// conflicts, runs it under the lock. Returns the result with a guard for the log that it is valid for.
 pub fn look<T>(
     log: &Mutex<Log>,
     view: impl Fn(&Log) -> LogView,
@@ -132,10 +133,10 @@ pub fn look<T>(
 }
 
 impl LogView {
-    /// As [`Log::aborted_transactions`], for a slice that this view has found.
+    /// As [`Log::aborted_transactions`], for a slice read from this view.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Log::aborted_transactions`].
     pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
         let at = segment_at(&self.segments, slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.aborted_behind);
@@ -148,7 +149,8 @@ impl LogView {
         )
     }
 
-    /// The aborted transactions with records in a range of offsets, and perhaps others, of a [view of them](Log::view_of_aborted_from).
+    /// The aborted transactions that overlap an offset range, and possibly others. Requires
+    /// [`Log::view_of_aborted_from`].
     pub(crate) fn aborted_between(&self, start: i64, end: i64) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
         for aborted in &self.aborted_behind {
@@ -159,7 +161,7 @@ impl LogView {
         Ok(found)
     }
 
-    /// Offset after the last one that segment number `at` can hold.
+    /// Exclusive end offset of the segment at index `at`.
     pub(super) fn segment_end(&self, at: usize) -> i64 {
         self.segments.get(at + 1).map_or(self.end_offset, |next| next.base_offset)
     }

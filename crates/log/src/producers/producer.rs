@@ -1,11 +1,11 @@
-//! One producer: its epoch, its last batches, and the rules by which the next one is judged.
+//! One producer's epoch and recent batches, and the validation of its next batch.
 
 use milena_records::add_sequence;
 
 use super::verification::Verification;
 use super::{Content, ProducerAppendError, ProducerBatch, ProducerState};
 
-/// Batches of a producer that are remembered: as many as it may have in flight.
+/// Batches retained per producer: the maximum it may have in flight.
 const REMEMBERED: usize = 5;
 /// No sequence, no offset, no epoch.
 const NONE: i8 = -1;
@@ -22,7 +22,7 @@ struct Written {
 impl Written {
     fn first_sequence(&self) -> i32 {
         let first = self.last_sequence.wrapping_sub(self.offset_delta);
-        // Sequences go on with 0 after the largest: without their sign bit they wrap by themselves.
+        // Sequence numbers wrap to 0 after the maximum, which masking the sign bit reproduces.
         if self.last_sequence < 0 { first } else { first & i32::MAX }
     }
 
@@ -31,7 +31,7 @@ impl Written {
     }
 }
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Producer {
     epoch: i16,
@@ -44,7 +44,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// One that has written nothing: its first batch may have any epoch and sequence.
+    /// A producer with no writes. Its first batch may have any epoch and sequence.
     pub(crate) fn new() -> Self {
         Self {
             epoch: NONE.into(),
@@ -74,7 +74,7 @@ impl Producer {
         self.current_txn_first_offset >= 0 && self.epoch == epoch
     }
 
-    /// Whether `batch` is none of the last ones again.
+    /// Fails if `batch` duplicates one of the retained batches.
     pub(super) fn check_duplicate(&self, batch: &ProducerBatch) -> Result<(), ProducerAppendError> {
         let sequences = (batch.base_sequence, batch.last_sequence());
         let same = |written: &&Written| (written.first_sequence(), written.last_sequence) == sequences;
@@ -90,7 +90,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Whether `batch`, which is no duplicate, may follow. `verification` is the one that its transaction begins with.
+    /// Validates `batch`, which is not a duplicate. `verification` is the one that starts its transaction.
     pub(super) fn judge(
         &self,
         batch: &ProducerBatch,
@@ -123,8 +123,8 @@ impl Producer {
         self.epoch < 0 || sequence == expected
     }
 
-    /// Whether a marker may end the transaction. With version 2 it has a higher epoch than the transaction had; the same one again only says
-    /// what is known.
+    /// Validates a marker. With transaction version 2 it must bump the epoch. The same epoch is accepted only with no
+    /// open transaction, as in a retry.
     pub(super) fn judge_marker(
         &self,
         epoch: i16,
@@ -141,7 +141,7 @@ impl Producer {
         Ok(())
     }
 
-    /// `batch` follows, whatever [`judge`](Self::judge) would say: what stands in the log is true.
+    /// Applies `batch` without [validation](Self::judge), because the log is authoritative.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) {
         if batch.epoch != self.epoch {
             self.epoch = batch.epoch;
@@ -187,7 +187,7 @@ impl Producer {
         }
     }
 
-    /// A snapshot knows the last batch only.
+    /// A snapshot has only the last batch.
     pub(crate) fn from_state(state: &ProducerState) -> Self {
         let mut producer = Self {
             epoch: state.epoch,

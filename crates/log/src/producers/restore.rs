@@ -1,4 +1,4 @@
-//! The state of the producers at the end of a log: from its newest sound snapshot and the headers of the batches behind.
+//! Rebuilds the producer state at the log end from the newest valid snapshot and the batch headers after it.
 
 use std::path::Path;
 
@@ -13,32 +13,32 @@ use crate::segment::Segment;
 use crate::snapshot;
 use crate::text::read_file;
 
-/// A log whose producers are wanted.
+/// The log to rebuild producer state from.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'l> {
     pub(crate) home: &'l PartitionFiles,
     pub(crate) segments: &'l [Segment],
     /// Log end offset.
     pub(crate) end: i64,
-    /// Stopped in order: without any snapshot there are no producers.
+    /// The shutdown was clean, so having no snapshot means having no producers.
     pub(crate) clean: bool,
-    /// Wall clock and `producer.id.expiration.ms`: what a snapshot has of older producers is not taken.
+    /// Wall clock and `producer.id.expiration.ms`, to drop expired producers from the snapshot.
     pub(crate) expire: Option<(i64, i64)>,
 }
 
-/// What was found.
+/// The restored state.
 #[derive(Debug, Default)]
 pub(crate) struct Restored {
     pub(crate) producers: Producers,
-    /// Offset of the snapshot that was taken.
+    /// Offset of the snapshot that was loaded.
     pub(crate) snapshot: Option<i64>,
 }
 
-/// Reads the state at the log end. Snapshots that are damaged, beyond the end, or of no use go; durably, so that none comes back when the log
-/// has grown to its offset on another way.
+/// Rebuilds the state at the log end. Deletes snapshots that are corrupt, unneeded or past the end. The deletion is
+/// durable, so that none reappears after the log has regrown to its offset with different data.
 ///
-/// A snapshot that the disk does not give is passed over: all that it says the log says too. Batches below the log start offset count as long
-/// as they are there. `snapshots` are the offsets of the snapshot files.
+/// An unreadable snapshot is skipped, because the log has the same information. Batches below the log start offset
+/// count while they exist. `snapshots` are the offsets of the snapshot files.
 pub(crate) fn restore(source: &Source<'_>, snapshots: &[i64]) -> Result<Restored> {
     if source.clean && snapshots.is_empty() {
         return Ok(Restored::default());
@@ -54,14 +54,14 @@ pub(crate) fn restore(source: &Source<'_>, snapshots: &[i64]) -> Result<Restored
     Ok(restored)
 }
 
-/// The state at the base offset of segment number `at`. Changes nothing.
+/// The state at the base offset of the segment at index `at`. Read-only.
 pub(crate) fn state_at(source: &Source<'_>, at: usize, snapshots: &[i64]) -> Result<Producers> {
     let end = source.segments[at].base_offset;
     let below = Source { segments: &source.segments[..=at], end, ..*source };
     read_state(&below, snapshots).map(|(restored, _)| restored.producers)
 }
 
-/// The state at the log end, and the snapshots that are damaged or of no use.
+/// The state at the log end, and the corrupt or unneeded snapshots.
 fn read_state(source: &Source<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i64>)> {
     let (useful, mut useless) = sorted(source, snapshots);
     let mut restored = Restored::default();
@@ -87,8 +87,8 @@ fn read_state(source: &Source<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i
     Ok((restored, useless))
 }
 
-/// Snapshots from which the state can be had, ascending, and those that are of no use. Useful are those at the base offsets of segments, and
-/// the newest one behind the last of these.
+/// Splits the snapshots into usable ones, ascending, and unneeded ones. Usable are those at segment base offsets, and
+/// the newest one in the last segment.
 fn sorted(source: &Source<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>) {
     let newest = snapshots.iter().copied().filter(|offset| *offset <= source.end).max();
     let last_base = source.segments.last().map_or(i64::MAX, |last| last.base_offset);
@@ -100,8 +100,8 @@ fn sorted(source: &Source<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>) {
     (useful, useless)
 }
 
-/// Adds the batches from `from` on, and tells of the transactions among them that were aborted. Where a segment can't be read on its rest is
-/// passed over, as it is for everyone who reads the log.
+/// Replays the batches starting at `from` and calls `aborted` for each aborted transaction. Skips the rest of a segment
+/// after corruption, as every reader of the log does.
 pub(crate) fn replay(
     source: &Source<'_>,
     from: i64,
@@ -138,7 +138,7 @@ pub(crate) fn replay(
     Ok(())
 }
 
-/// Writes the snapshot of the state at `offset`, not synced: a torn one is found out by its checksum.
+/// Writes a snapshot at `offset` without an fsync. The checksum detects a torn file.
 pub(crate) fn write_snapshot(home: &PartitionFiles, offset: i64, producers: &Producers) -> Result<()> {
     let path = home.segment_file(offset, SNAPSHOT);
     let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;

@@ -13,12 +13,12 @@ fn sent(epoch: i16, base_sequence: i32, count: i64, base_offset: i64) -> Produce
     }
 }
 
-/// Whether a batch may follow when transactions need no verification.
+/// Validates a batch with transaction verification disabled.
 fn judged(producers: &Producers, batch: &ProducerBatch) -> Result<(), ProducerAppendError> {
     producers.judge(batch, false, None)
 }
 
-/// Judges and writes batches one after the other, at consecutive offsets.
+/// Validates and applies batches in order, at consecutive offsets.
 fn outcomes(given: &[(i16, i32, i64)]) -> Vec<Result<i64, ProducerAppendError>> {
     let (mut producers, mut next) = (Producers::default(), 0);
     let mut outcomes = Vec::new();

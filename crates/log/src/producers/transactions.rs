@@ -1,13 +1,13 @@
-//! Which transactions hold back the readers of committed records.
+//! The transactions that hold back the last stable offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The transactions of one partition whose outcome is not known, or not known to be replicated.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// First offsets of those without a marker.
+    /// First offsets of the open transactions.
     open: BTreeSet<i64>,
-    /// Offsets of the markers of those that have ended, by first offset.
+    /// Marker offsets of the completed transactions, by first offset.
     ended: BTreeMap<i64, i64>,
 }
 
@@ -16,8 +16,8 @@ impl Transactions {
         self.open.insert(first_offset);
     }
 
-    /// The transaction that began at `first_offset` ends with a marker. Returns the last stable offset behind it: where the next transaction
-    /// began that is still open, or the offset after the marker.
+    /// Completes the transaction that began at `first_offset`. Returns the last stable offset after it: the start of
+    /// the oldest open transaction, or the offset after the marker.
     pub(super) fn end(&mut self, first_offset: i64, marker: i64) -> i64 {
         self.open.remove(&first_offset);
         self.ended.insert(first_offset, marker);

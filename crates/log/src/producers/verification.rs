@@ -1,10 +1,10 @@
-//! Proof that the coordinator knows of a transaction before its first batch is written (KIP-890). Without it a batch that comes late would
-//! open a transaction that nobody ends.
+//! Verifies that the coordinator knows of a transaction before its first batch is written (KIP-890). Otherwise a late
+//! batch could open a hanging transaction.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Stands for one verification; never given out twice.
+/// A unique token for one verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct VerificationGuard(u64);
 
@@ -15,7 +15,7 @@ impl VerificationGuard {
     }
 }
 
-/// The batch that a verification is begun for.
+/// The batch that starts a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationStart {
     /// Its producer.
@@ -24,17 +24,17 @@ pub struct VerificationStart {
     pub epoch: i16,
     /// Its first sequence.
     pub base_sequence: i32,
-    /// Its producer gets a new epoch with every transaction, so that each begins with sequence 0 (transactions of version 2).
+    /// The producer's epoch is bumped for every transaction, so each starts at sequence 0 (transaction version 2).
     pub epoch_bumps: bool,
     /// Wall clock, ms since 1970.
     pub now_ms: i64,
 }
 
-/// A verification under way.
+/// A pending verification.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verification {
     pub(super) guard: VerificationGuard,
-    /// The smallest first sequence of the batches that wait for it: a later one must not get in front of it.
+    /// The lowest base sequence of the waiting batches. A later batch must not overtake it.
     pub(super) lowest_sequence: i32,
     pub(super) epoch_bumps: bool,
     epoch: i16,
@@ -50,7 +50,7 @@ impl Verifications {
         self.0.get(&producer_id)
     }
 
-    /// Begins one, or joins the one under way.
+    /// Starts a verification or joins the pending one.
     pub(super) fn begin(&mut self, start: &VerificationStart) -> VerificationGuard {
         let verification = self.0.entry(start.producer_id).or_insert_with(|| Verification {
             guard: VerificationGuard::new(),

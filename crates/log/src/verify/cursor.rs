@@ -1,4 +1,4 @@
-//! The entries of an index, met one after another by a walk over the log.
+//! A cursor over index entries that advances with a scan of the log.
 
 use std::path::{Path, PathBuf};
 
@@ -8,22 +8,22 @@ use crate::error::{IoContext, Result};
 use crate::index::IndexEntry;
 use crate::text::counted;
 
-/// Most bytes of an index; `segment.index.bytes` is an int32.
+/// Maximum index size, bytes; `segment.index.bytes` is an int32.
 const LIMIT: u64 = i32::MAX as u64;
 /// Bytes that are compared with zeros at once.
 const CHUNK: usize = 4096;
 
-/// The entries of an index file up to the first that can't be true, and the one that the walk comes to next.
+/// The entries of an index file up to the first invalid one, and the scan's position in them.
 #[derive(Debug)]
 pub(super) struct Cursor<E> {
     pub(super) path: PathBuf,
     entries: Vec<E>,
     at: usize,
-    /// Zeros behind the entries: what was reserved for further ones, bytes.
+    /// Preallocated zeros after the entries, bytes.
     pub(super) reserved: u64,
 }
 
-/// The bytes up to the last one that is not zero. What is reserved in a killed broker's indexes is most of its directory's size.
+/// Strips trailing zeros. Index padding makes up most of a killed broker's log directory.
 fn without_zeros(bytes: &[u8]) -> &[u8] {
     let mut rest = bytes;
     while let Some((before, last)) = rest.split_last_chunk::<CHUNK>()
@@ -34,11 +34,11 @@ fn without_zeros(bytes: &[u8]) -> &[u8] {
     &rest[..rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
 }
 
-/// A file that is no whole number of entries, or an entry that can't follow the one before: at which byte, and what is wrong.
+/// The byte position and description of a partial or out-of-order entry.
 pub(super) type Fault = (u64, String);
 
 impl<E: IndexEntry> Cursor<E> {
-    /// Reads a file; `None` without one. `follows` says whether the second entry may stand behind the first.
+    /// Reads an index file; `None` if it is missing. `follows` says whether the second entry may follow the first.
     pub(super) fn read(
         disk: &dyn Disk,
         path: &Path,
@@ -54,7 +54,7 @@ impl<E: IndexEntry> Cursor<E> {
             let left = counted(rest as u64, "byte is", "bytes are");
             ((bytes.len() - rest) as u64, format!("{left} left behind the entries of {} bytes", E::SIZE))
         });
-        // Behind the entries stands what was reserved for further ones.
+        // Preallocated zeros follow the entries.
         let used = without_zeros(&bytes).len().div_ceil(E::SIZE);
         let mut entries: Vec<E> = Vec::new();
         for (number, bytes) in bytes.chunks_exact(E::SIZE).take(used).enumerate() {

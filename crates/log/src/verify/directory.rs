@@ -73,8 +73,9 @@ fn problem(report: &mut dyn Report, path: &Path, error: &LogError) {
     report.found(Finding { path: path.to_owned(), position, is_problem: true, what });
 }
 
-/// No offset of a checkpoint is beyond the end of its log, and no log with records is gone. `ends` has an entry for each directory, with the
-/// log end of those that are in use and were read. Beside a running broker that can't be told: both move.
+/// Checks that no checkpointed offset is past its log end and that no non-empty log is missing. `ends` has an entry for
+/// each directory, with the log end offset if it is current and was read. Both checks are skipped under a running
+/// broker, where offsets move.
 fn checkpoint_fits(
     directory: &LogDirectory,
     checkpoint: Checkpoint,
@@ -101,7 +102,7 @@ fn checkpoint_fits(
         }
         let Some(&Some(end)) = end else { continue };
         if offset > end && condition != Condition::Running {
-            // A high watermark is not synced with its log, and a start takes the end where it is beyond.
+            // The high watermark is not synced with its log, and startup clamps it to the log end.
             let is_problem = checkpoint != Checkpoint::HighWatermark;
             let what = format!("has offset {offset} for {topic}-{partition}, whose log ends at {end}");
             report.found(Finding { path: path.clone(), position: None, is_problem, what });
@@ -109,7 +110,7 @@ fn checkpoint_fits(
     }
 }
 
-/// The snapshots of the metadata quorum: whole batches from a header to a footer.
+/// Checks that each metadata snapshot consists of whole batches from a header to a footer.
 fn snapshots(disk: &Arc<dyn Disk>, dir: &Path, report: &mut dyn Report) -> Result<()> {
     for entry in disk.list(dir).context("listing", dir)? {
         if !entry.name.ends_with(".checkpoint") {
@@ -127,7 +128,7 @@ fn snapshots(disk: &Arc<dyn Disk>, dir: &Path, report: &mut dyn Report) -> Resul
     Ok(())
 }
 
-/// Checks a snapshot of the metadata quorum; where and what is wrong with it.
+/// Checks a metadata snapshot. Returns the position and description of a problem, if any.
 ///
 /// # Errors
 /// [`LogError::Io`].

@@ -1,4 +1,4 @@
-//! One segment: its batches, and beside the walk over them its indexes.
+//! Verifies one segment's batches and, in the same scan, its indexes.
 
 use std::path::Path;
 
@@ -16,17 +16,17 @@ use crate::recover::{Window, check_batch, end_transaction, peek_base_offset};
 use crate::scan::Header;
 use crate::text::counted;
 
-/// Bytes after which progress is told.
+/// Bytes between progress reports.
 const STEP: u64 = 4 << 20;
 
-/// What a segment holds.
+/// The result of verifying a segment.
 pub(super) struct Checked {
     pub(super) verified: Verified,
-    /// Offset behind the last good batch; the base offset without one.
+    /// Offset after the last valid batch; the base offset if there is none.
     pub(super) next_offset: i64,
 }
 
-/// A walk over a segment.
+/// The state of a segment scan.
 struct Walk {
     base: i64,
     offsets: Option<Cursor<OffsetEntry>>,
@@ -36,14 +36,14 @@ struct Walk {
     next_offset: i64,
     position: u64,
     batches: u64,
-    /// A batch of format 2 was met.
+    /// A batch of format 2 was seen.
     has_record_batches: bool,
-    /// The epoch whose contradiction was told.
+    /// The last epoch reported as a mismatch.
     told_epoch: Option<i32>,
 }
 
 impl Walk {
-    /// Nothing is said of entries for what can't be read.
+    /// Skips the index entries of unreadable data without reporting them.
     fn skip_entries(&mut self, position: u64, last_offset: i64) {
         for cursor in self.offsets.iter_mut() {
             cursor.skip_while(|entry| entry.position <= position);
@@ -57,8 +57,8 @@ impl Walk {
     }
 }
 
-/// Why the offsets of a sound batch can't be right: no checksum covers its base offset. `behind` is the base offset of the batch behind
-/// it, `next` that of the segment behind.
+/// Why the offsets of an otherwise valid batch are wrong, if they are. The CRC does not cover the base offset. `behind`
+/// is the next batch's base offset and `next` the next segment's.
 fn misplaced(walk: &Walk, batch: &Header, behind: Option<i64>, next: Option<i64>) -> Option<String> {
     let (base, last, least) = (batch.base_offset, batch.last_offset, walk.next_offset);
     if base < least {
@@ -70,16 +70,16 @@ fn misplaced(walk: &Walk, batch: &Header, behind: Option<i64>, next: Option<i64>
     if let Some(next) = next.filter(|next| last >= *next) {
         return Some(format!("last offset {last} where the next segment begins at {next}"));
     }
-    // Where it follows without a gap, the one behind it is wrong.
+    // If this batch follows without a gap, the next batch is the wrong one.
     let behind = behind.filter(|behind| base > least && (least + 1..=last).contains(behind))?;
     Some(format!("last offset {last} where the next batch begins at {behind}"))
 }
 
 impl Partition<'_> {
-    /// Checks the segment that begins at `base`; `next` is where the one behind begins.
+    /// Checks the segment that starts at `base`. `next` is the next segment's base offset.
     pub(super) fn segment(&mut self, base: i64, next: Option<i64>, is_last: bool) -> Checked {
         let path = self.home.segment_file(base, LOG);
-        // Indexes first: their entries are written behind the batches that they point to.
+        // Read the indexes first, because entries are written after the batches they point to.
         let mut walk = Walk {
             base,
             offsets: self.index(base, is_last, |a: &OffsetEntry, b| a.offset < b.offset && a.position < b.position),
@@ -102,7 +102,7 @@ impl Partition<'_> {
         Checked { verified, next_offset: walk.next_offset }
     }
 
-    /// What the next start makes anew whatever it finds is no problem.
+    /// Whether the next startup recovers this segment anyway, so that index faults are not problems.
     fn is_mended(&self, is_last: bool) -> bool {
         is_last && self.condition == Condition::Crashed
     }
@@ -117,14 +117,14 @@ impl Partition<'_> {
         let mended = self.is_mended(is_last);
         match Cursor::read(&*self.home.disk, &path, base, follows) {
             Err(error) => self.failed(&path, &error),
-            // An empty segment may have none yet, and one without aborted transactions has no index of them.
+            // An empty segment may have no indexes yet, and the transaction index is optional.
             Ok(None) if is_last || E::SUFFIX == TXN_INDEX => {}
             Ok(None) => self.problem(&path, None, "is missing".to_owned()),
             Ok(Some((cursor, fault))) => {
                 if let Some((position, what)) = fault {
                     self.found(&path, Some(position), !mended, what);
                 }
-                // A stop cuts what was reserved, except in the metadata log.
+                // A clean shutdown trims the padding, except in the metadata log.
                 let is_metadata = self.home.dir.file_name().is_some_and(|name| name == METADATA_PARTITION);
                 if self.condition == Condition::Stopped && cursor.reserved > 0 && !is_metadata {
                     let position = Some(cursor.end());
@@ -136,7 +136,7 @@ impl Partition<'_> {
         None
     }
 
-    /// Walks over the batches. False where it had to stop before the end.
+    /// Scans the batches. Returns false if it had to stop early.
     fn walk(&mut self, path: &Path, walk: &mut Walk, next: Option<i64>, is_last: bool) -> Result<bool> {
         let file = self.home.disk.open(path, OpenMode::Read).context("opening", path)?;
         let size = file.len().context("measuring", path)?;
@@ -172,7 +172,8 @@ impl Partition<'_> {
         Ok(true)
     }
 
-    /// A batch that does not hold: the torn end of the last segment, or damage. Where the next one begins, if that can be told.
+    /// Reports an invalid batch: a torn end of the last segment, or corruption. Returns the next batch's position, if
+    /// known.
     fn bad_batch(
         &mut self,
         path: &Path,
@@ -212,8 +213,8 @@ impl Partition<'_> {
         Ok(next.map(|bad| bad.end()))
     }
 
-    /// A batch whose records are sound and whose offset is not. The walk goes on with as many offsets as it has records, so that those
-    /// behind it are measured by what is right.
+    /// Reports a batch with valid records but wrong offsets. The scan continues as if the batch had the expected base
+    /// offset, so that later batches are checked against correct offsets.
     fn misplaced_batch(&mut self, path: &Path, walk: &mut Walk, batch: &Header, is_last: bool, what: &str) {
         let what = format!("{what}: its records have wrong offsets; {}", self.what_a_start_does(is_last));
         self.problem(path, Some(batch.position), what);
@@ -225,7 +226,7 @@ impl Partition<'_> {
         walk.batches += 1;
     }
 
-    /// What becomes of damage that is no torn end.
+    /// Describes how startup handles corruption other than a torn end.
     fn what_a_start_does(&self, is_last: bool) -> &'static str {
         if self.is_mended(is_last) {
             "the next start cuts the log there and keeps what it cuts in files that end with .cut"
@@ -254,8 +255,8 @@ impl Partition<'_> {
         walk.batches += 1;
     }
 
-    /// Entries up to and with this batch, whose offsets are at least `least`. In formats 0 and 1 an entry names the first or the last offset
-    /// of a whole append, depending on Kafka's version.
+    /// Checks the offset index up to and including this batch, whose offsets are at least `least`. In formats 0 and 1
+    /// an entry names the first or last offset of a whole append, depending on the Kafka version.
     fn offset_entries(&mut self, cursor: &mut Cursor<OffsetEntry>, batch: &Header, least: i64, mended: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.position <= batch.position) {
             let what = match entry.position == batch.position {
@@ -270,7 +271,8 @@ impl Partition<'_> {
         }
     }
 
-    /// Entries up to and with this batch, whose offsets are at least `least`. An entry may name any message inside of a wrapper.
+    /// Checks the time index up to and including this batch, whose offsets are at least `least`. An entry may name any
+    /// message inside a wrapper.
     fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, least: i64, mended: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.offset <= batch.last_offset) {
             let what = match entry.offset == batch.last_offset || (batch.is_wrapper() && entry.offset >= least) {
@@ -285,7 +287,7 @@ impl Partition<'_> {
         }
     }
 
-    /// The marker that aborts records must have an entry, or readers take them for committed ones.
+    /// An abort marker with records must have an index entry, or consumers treat the records as committed.
     fn transaction(
         &mut self,
         walk: &Walk,
@@ -299,7 +301,7 @@ impl Partition<'_> {
         let Some(end) = end_transaction(window, batch)? else { return Ok(()) };
         let aborts_records = self.in_transaction.remove(&batch.producer_id) && !end.committed;
         let entry = walk.aborted.as_ref().and_then(Cursor::peek);
-        // The index of the last segment is complete only after a stop.
+        // The last segment's index is complete only after a clean shutdown.
         let is_complete = !is_last || self.condition == Condition::Stopped;
         if aborts_records && is_complete && entry.is_none_or(|entry| entry.last_offset > batch.last_offset) {
             let (producer, offset) = (batch.producer_id, batch.last_offset);
@@ -310,7 +312,7 @@ impl Partition<'_> {
         Ok(())
     }
 
-    /// Entries up to and with this batch: each ends with the marker of an abort.
+    /// Checks that each transaction index entry up to and including this batch ends at an abort marker.
     fn aborted_entries(
         &mut self,
         walk: &mut Walk,
@@ -336,7 +338,7 @@ impl Partition<'_> {
         Ok(())
     }
 
-    /// The epoch must be the one that the checkpoint has for the offset. One that is newer may not have been written yet.
+    /// The batch's epoch must match the checkpoint. A newer epoch may not have been checkpointed yet.
     fn epoch(&mut self, path: &Path, walk: &mut Walk, batch: &Header) {
         let Some(epochs) = &self.epochs else { return };
         let Some(first) = epochs.entries().first() else { return };
@@ -360,7 +362,7 @@ impl Partition<'_> {
         self.problem(path, Some(batch.position), what);
     }
 
-    /// What indexes say beyond the last batch, and what a finished time index must end with.
+    /// Reports index entries past the last batch, and checks the final entry of a finished time index.
     fn behind_the_walk(&mut self, walk: &Walk, is_last: bool) {
         let mended = self.is_mended(is_last);
         if let Some(cursor) = &walk.offsets
@@ -390,7 +392,7 @@ impl Partition<'_> {
     }
 }
 
-/// Whether what begins at `position` is what a crash, or a writer at work, leaves at the end: a batch that is cut, or zeros.
+/// Whether the data at `position` is a partial batch or zeros, as left by a crash or an append in progress.
 fn is_torn(file: &dyn File, position: u64, size: u64) -> std::io::Result<bool> {
     let mut bytes = [0; 4096];
     let read = file.read_at(&mut bytes, position)?;
