@@ -1,5 +1,5 @@
 //! AlterConfigs, which replaces all of a resource's configuration, and IncrementalAlterConfigs, which edits it key by key.
-//! What values may be is asked of the configuration's definitions.
+//! Values are validated against the config definitions.
 
 mod resource;
 
@@ -16,7 +16,7 @@ use crate::limits::check_records;
 use crate::repeated::Repeated;
 use crate::view::{Records, View};
 
-/// Decides an AlterConfigs request. Each resource is altered or refused as a whole; one that occurs twice is refused.
+/// Handles an AlterConfigs request. Each resource is altered or rejected as a whole. Duplicate resources are rejected.
 pub fn alter_configs<'a>(view: View<'_>, request: &AlterConfigsRequest<'a>) -> (Records, AlterConfigsResponse<'a>) {
     let set = |name, value| RawEdit { name, value, operation: SET };
     let alterations = request.resources.iter().map(|resource| Alteration {
@@ -30,8 +30,8 @@ pub fn alter_configs<'a>(view: View<'_>, request: &AlterConfigsRequest<'a>) -> (
     (records, AlterConfigsResponse { responses, ..AlterConfigsResponse::default() })
 }
 
-/// Decides an IncrementalAlterConfigs request. Each resource is altered or refused as a whole; one that occurs twice is
-/// refused.
+/// Handles an IncrementalAlterConfigs request. Each resource is altered or rejected as a whole. Duplicate resources are
+/// rejected.
 pub fn incremental_alter_configs<'a>(
     view: View<'_>,
     request: &IncrementalAlterConfigsRequest<'a>,
@@ -47,10 +47,10 @@ pub fn incremental_alter_configs<'a>(
     (records, IncrementalAlterConfigsResponse { responses, ..IncrementalAlterConfigsResponse::default() })
 }
 
-/// Code of the operation that sets a value.
+/// Wire code of the SET operation.
 const SET: i8 = 0;
 
-/// One key of a request, its operation not looked at yet.
+/// One config edit of a request, with its operation code not yet validated.
 struct RawEdit<'r> {
     name: &'r str,
     operation: i8,
@@ -61,18 +61,18 @@ fn raw_edit<'r>(config: &'r incremental_alter_configs_request::AlterableConfig<'
     RawEdit { name: &config.name, operation: config.config_operation, value: config.value.as_deref() }
 }
 
-/// What a request does to one resource.
+/// The requested changes to one resource.
 struct Alteration<'a, 'r> {
-    /// Code of the resource's type.
+    /// Resource type code.
     kind: i8,
     name: Str<'a>,
-    /// What is not named goes back to its default.
+    /// Whether keys that are not listed revert to their defaults.
     replaces: bool,
     edits: Vec<RawEdit<'r>>,
 }
 
 impl<'r> Alteration<'_, 'r> {
-    /// The edits, or the first operation that does not exist.
+    /// Returns the edits, or the first unknown operation code.
     fn edits(&self) -> Result<Vec<Edit<'r>>, i8> {
         let edit = |raw: &RawEdit<'r>| {
             let operation = Operation::from_code(raw.operation).ok_or(raw.operation)?;
@@ -82,13 +82,13 @@ impl<'r> Alteration<'_, 'r> {
     }
 }
 
-/// What became of one resource, as both responses say it.
+/// The result for one resource, common to both response types.
 pub struct AlterOutcome<'a> {
-    /// Code of the resource's type.
+    /// Resource type code.
     pub kind: i8,
-    /// Its name.
+    /// Resource name.
     pub name: Str<'a>,
-    /// The code is NONE when it was altered.
+    /// The error. Its code is NONE on success.
     pub error: ApiError,
 }
 

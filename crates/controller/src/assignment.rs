@@ -1,4 +1,4 @@
-//! The replicas of new partitions: whether a manual assignment is allowed, and the record that begins a partition.
+//! Replica assignment of new partitions: validates manual assignments and builds the `PartitionRecord`.
 
 use std::borrow::Cow;
 
@@ -47,26 +47,26 @@ pub(crate) fn check_manual(image: &Image, replicas: &[i32], replication_factor: 
 /// The replicas of one new partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Replicas {
-    /// All of them; the first one is the preferred leader.
+    /// All replicas. The first is the preferred leader.
     pub(crate) assigned: Vec<i32>,
-    /// Those that are in sync from the beginning: neither fenced nor shutting down.
+    /// The initial ISR: replicas that are neither fenced nor in controlled shutdown.
     pub(crate) in_sync: Vec<i32>,
 }
 
 impl Replicas {
-    /// The replicas on these brokers.
+    /// Assigns these brokers and derives the initial ISR.
     pub(crate) fn new(image: &Image, assigned: Vec<i32>) -> Self {
         let in_sync = assigned.iter().copied().filter(|id| image.cluster().is_active(*id)).collect();
         Self { assigned, in_sync }
     }
 
-    /// Whether somebody can lead.
+    /// Whether any replica can be the leader.
     pub(crate) fn has_leader(&self) -> bool {
         !self.in_sync.is_empty()
     }
 }
 
-/// The refusal of a manual assignment that nobody could lead.
+/// The error for a manual assignment without an active broker.
 pub(crate) fn nobody_leads(partition: i32) -> ApiError {
     let message = format!(
         "All brokers specified in the manual partition assignment for partition {partition} are fenced or in controlled \
@@ -75,7 +75,7 @@ pub(crate) fn nobody_leads(partition: i32) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
 }
 
-/// The record of a new partition, led by the first in-sync replica. There is one.
+/// Builds the record of a new partition, led by the first ISR member. The ISR must not be empty.
 pub(crate) fn partition_record(
     image: &Image,
     topic_id: Uuid,
@@ -99,7 +99,7 @@ pub(crate) fn partition_record(
     record.into()
 }
 
-/// Where a broker puts a new replica: the only directory it has, or the broker decides.
+/// The log directory of a new replica: the broker's only directory, or a placeholder that lets the broker choose.
 fn directory(image: &Image, broker: i32) -> Uuid {
     match image.cluster().broker(broker).map(|b| &*b.directories) {
         Some([]) => directory_migrating(),

@@ -1,4 +1,4 @@
-//! Topics that come into being because somebody uses them.
+//! Automatic topic creation on first use.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use crate::error::ApiError;
 use crate::limits::MAX_RECORDS;
 use crate::view::{Records, View};
 
-/// A coordinator's topic: where its size is configured, and what it is created with.
+/// An internal topic: the broker config keys that set its size, and its topic configs.
 struct Internal {
     name: &'static str,
     partitions: &'static str,
@@ -21,7 +21,7 @@ struct Internal {
 /// Value of an internal topic's configuration.
 enum Value {
     Is(&'static str),
-    /// The broker's value of a key.
+    /// The value of this broker config key.
     Of(&'static str),
 }
 
@@ -68,9 +68,9 @@ pub fn is_internal(name: &str) -> bool {
     INTERNAL.iter().any(|topic| topic.name == name)
 }
 
-/// The records of topics that are made on first use: internal topics get their coordinator's settings, others the
-/// broker's defaults. Those come first that are named first, as many as are committed together. Also what CreateTopics would
-/// answer for those that may not be made, TOPIC_ALREADY_EXISTS among it.
+/// Returns the records that auto-create topics. Internal topics get their coordinator's settings, others the broker
+/// defaults. Topics are taken in the given order, as many as fit in one batch. Also returns the CreateTopics error of
+/// each rejected topic, including TOPIC_ALREADY_EXISTS.
 pub fn create_topics_automatically<'n>(
     view: View<'_>,
     names: impl IntoIterator<Item = &'n str>,
@@ -94,7 +94,7 @@ pub fn create_topics_automatically<'n>(
 }
 
 fn internal_topic(view: View<'_>, internal: &Internal) -> CreatableTopic<'static> {
-    // The keys are numbers with a default; 0 would be refused like any other value below 1.
+    // These keys are integers with defaults. The fallback 0 would be rejected like any value below 1.
     let number = |key: &str| view.config.integer(key).unwrap_or(0);
     let config = |(name, value): &(&'static str, Value)| CreatableTopicConfig {
         name: Cow::Borrowed(*name),

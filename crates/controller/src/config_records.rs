@@ -1,4 +1,4 @@
-//! What goes with records of configurations: the longest value, and forgetting eligible leader replicas.
+//! Rules for config records: the value size limit, and clearing eligible leader replicas (ELR).
 
 use std::borrow::Cow;
 
@@ -8,13 +8,13 @@ use milena_protocol::{ErrorCode, MetadataRecord};
 
 use crate::error::ApiError;
 
-/// The configuration that says which replicas are eligible.
+/// The config that determines which replicas are in the ELR.
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// Longest value in bytes.
+/// Maximum length of a config value, in bytes.
 pub(crate) const MAX_VALUE_LENGTH: usize = 32_767;
 
-/// The refusal of a value above [`MAX_VALUE_LENGTH`].
+/// The error for a value longer than [`MAX_VALUE_LENGTH`].
 pub(crate) fn value_too_long() -> ApiError {
     let message = format!(
         "The configuration value cannot be added because it exceeds the maximum value size of {MAX_VALUE_LENGTH} bytes."
@@ -22,8 +22,8 @@ pub(crate) fn value_too_long() -> ApiError {
     ApiError::new(ErrorCode::INVALID_CONFIG, message)
 }
 
-/// The records that must follow `configs`: with another minimum of in-sync replicas, what is known about eligible leader
-/// replicas is not true any more.
+/// Returns the `ClearElrRecord`s that must follow `configs`, because changing `min.insync.replicas` invalidates the
+/// ELR.
 pub(crate) fn clear_elr_records(image: &Image, configs: &[MetadataRecord<'static>]) -> Vec<MetadataRecord<'static>> {
     if !image.features().elr_enabled() {
         return Vec::new();

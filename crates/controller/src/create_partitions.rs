@@ -1,4 +1,4 @@
-//! CreatePartitions: more partitions for topics that exist.
+//! CreatePartitions: adds partitions to existing topics.
 
 use milena_io::Rng;
 use milena_metadata::Topic;
@@ -14,10 +14,10 @@ use crate::placement::place;
 use crate::repeated::Repeated;
 use crate::view::{Records, View};
 
-/// Decides a CreatePartitions request: topics grow or are refused on their own; a request that is too large or too late
-/// is refused as a whole.
+/// Handles a CreatePartitions request. Each topic succeeds or fails independently. A request that is too large or has
+/// timed out is rejected as a whole.
 ///
-/// Names that occur twice get one answer, before the others.
+/// A duplicate name gets one result, before the other results.
 pub fn create_partitions<'a>(
     view: View<'_>,
     request: &CreatePartitionsRequest<'a>,
@@ -104,7 +104,7 @@ fn partition_index(topic: &Topic) -> i32 {
     i32::try_from(topic.partitions.len()).expect("partitions have indexes that are int32")
 }
 
-/// Replicas that each partition of the topic has.
+/// The topic's replication factor, taken from its first partition.
 fn replication_factor(topic: &Topic) -> usize {
     topic.partitions.first().map_or(0, |partition| partition.replicas.len())
 }

@@ -1,5 +1,5 @@
-//! CreateTopics: what is checked, in Kafka's order, and the records of a new topic. Placement and manual assignments have
-//! their own modules.
+//! CreateTopics: validates in Kafka's order and builds the records of a new topic. Placement and manual assignments
+//! have their own modules.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -21,13 +21,13 @@ use crate::placement::place;
 use crate::repeated::Repeated;
 use crate::view::{Records, View};
 
-/// The topic that the quorum keeps for itself.
+/// The topic name reserved for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Decides a CreateTopics request: each topic is created or refused on its own; a request that is too large or too late
-/// is refused as a whole.
+/// Handles a CreateTopics request. Each topic succeeds or fails independently. A request that is too large or has timed
+/// out is rejected as a whole.
 ///
-/// Names that occur twice get one answer, behind the others.
+/// A duplicate name gets one result, after the other results.
 pub fn create_topics<'a>(
     view: View<'_>,
     request: &CreateTopicsRequest<'a>,
@@ -40,8 +40,8 @@ pub fn create_topics<'a>(
     (records, CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
 }
 
-/// Makes the records of one topic after the other, each checked by the same rules as the only one of a request; the
-/// errors are what the response would say.
+/// Returns a function that builds the records of one topic. It applies the same checks, and returns the same errors, as
+/// a request for that topic alone.
 pub(crate) fn creator(view: View<'_>) -> impl Fn(&CreatableTopic<'_>, &mut dyn Rng) -> Result<Records, ApiError> {
     move |topic, rng| {
         if topic.name == METADATA_TOPIC {
@@ -140,7 +140,7 @@ impl NewTopic {
         Ok(Self { overrides, partitions })
     }
 
-    /// The topic's records go behind `records`: itself, its configurations, its partitions.
+    /// Appends the topic record, its config records and its partition records to `records`.
     fn create<'a>(
         self,
         view: View<'_>,
@@ -175,7 +175,7 @@ impl NewTopic {
     }
 }
 
-/// Names of a topic's configurations in the order of the request, each once.
+/// The topic's config names in request order, without duplicates.
 fn config_names<'t>(topic: &'t CreatableTopic<'_>) -> impl Iterator<Item = &'t str> {
     let mut seen = HashSet::new();
     topic.configs.iter().map(|c| &*c.name).filter(move |name| seen.insert(*name))
@@ -251,7 +251,7 @@ fn assigned(view: View<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Re
     Ok(placed.into_iter().map(|replicas| Replicas::new(view.image, replicas)).collect())
 }
 
-/// What the topic's configuration is. Values that were given are told as they were written, not as they are understood.
+/// The topic's effective config. Overrides are returned verbatim, not normalized.
 fn effective_configs(view: View<'_>, overrides: &Overrides) -> Vec<CreatableTopicConfigs<'static>> {
     let entries = describe::topic(view.config, overrides, Options::default()).into_iter();
     let configs = entries.map(|entry| CreatableTopicConfigs {

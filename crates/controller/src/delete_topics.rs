@@ -1,4 +1,4 @@
-//! DeleteTopics. Up to version 5 topics are named, from version 6 on by name or by id.
+//! DeleteTopics. Topics are identified by name up to version 5, and by name or id from version 6.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -11,9 +11,9 @@ use crate::error::ApiError;
 use crate::limits::check_records;
 use crate::view::{Records, View};
 
-/// Decides a DeleteTopics request of `version`. A topic that is named twice is not deleted.
+/// Handles a DeleteTopics request of `version`. A topic that is listed twice is not deleted.
 ///
-/// Results are in no particular order in Kafka; here refusals come first.
+/// Kafka returns results in no particular order. Here errors come first.
 pub fn delete_topics<'a>(
     view: View<'_>,
     request: &DeleteTopicsRequest<'a>,
@@ -64,7 +64,7 @@ fn invalid<'a>(name: Option<Str<'a>>, topic_id: Uuid, message: &'static str) -> 
     result(name, topic_id, &ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
-/// Things that a request names, each once; those named again are kept apart.
+/// The distinct names or ids of a request, with duplicates tracked separately.
 struct Once<T> {
     items: Vec<T>,
     seen: HashSet<T>,
@@ -84,7 +84,7 @@ impl<T: Clone + Eq + std::hash::Hash> Once<T> {
         }
     }
 
-    /// First occurrences, with whether there was another one.
+    /// Yields each distinct item and whether it was duplicated.
     fn iter(&self) -> impl Iterator<Item = (&T, bool)> {
         self.items.iter().map(|item| (item, self.repeated.contains(item)))
     }
@@ -100,7 +100,7 @@ struct Named<'a> {
 }
 
 impl<'a> Named<'a> {
-    /// What the request names; what is not properly named goes to `results`.
+    /// Collects the request's names and ids. Adds an error to `results` for each invalid or duplicate entry.
     fn of(request: &DeleteTopicsRequest<'a>, results: &mut Results<'a>) -> Self {
         let (mut names, mut ids) = (Once::new(), Once::new());
         request.topic_names.iter().for_each(|name| names.add(name.clone()));
@@ -125,12 +125,12 @@ impl<'a> Named<'a> {
         Self { names, ids }
     }
 
-    /// Whether nothing is named properly.
+    /// Whether the request has no valid entry.
     fn is_empty(&self) -> bool {
         self.names.unique().next().is_none() && self.ids.unique().next().is_none()
     }
 
-    /// The topics to delete. A topic that is named by id and by name too is not among them.
+    /// Returns the topics to delete, excluding any topic listed by both id and name.
     fn resolve(&self, view: View<'_>, results: &mut Results<'a>) -> Vec<(Uuid, Str<'a>)> {
         let mut doomed: Vec<(Uuid, Str<'a>)> = Vec::new();
         let mut taken: HashMap<Uuid, usize> = HashMap::new();
@@ -201,7 +201,7 @@ mod tests {
         DeleteTopicsRequest { topic_names, timeout_ms: 1, ..DeleteTopicsRequest::default() }
     }
 
-    /// Name, id and code of each answer, and how many topics go.
+    /// Returns the name, id and error code of each result, and the number of deleted topics.
     fn decide_on(node: &Node, request: &DeleteTopicsRequest<'_>) -> (Vec<(String, Uuid, i16)>, usize) {
         let (records, response) = delete_topics(node.view(), request, 6);
         let answer =

@@ -1,4 +1,4 @@
-//! ElectLeaders: partitions get their preferred leader, or, where nobody leads, one that may lack records.
+//! ElectLeaders: preferred leader election, and unclean election for leaderless partitions.
 
 use milena_metadata::{Image, LeaderRecoveryState, NO_LEADER, Partition, Topic};
 use milena_protocol::ErrorCode;
@@ -12,15 +12,15 @@ use crate::view::{Records, View};
 
 type Change = PartitionChangeRecord<'static>;
 
-/// What `ElectionType` asks for.
+/// The request's `ElectionType`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Preferred,
     Unclean,
 }
 
-/// Decides an ElectLeaders request of `version`. Without a list all partitions are meant, and those that need no election are not in
-/// the answer.
+/// Handles an ElectLeaders request of `version`. A null list means all partitions, and the response then omits those
+/// that need no election.
 pub fn elect_leaders<'a>(
     view: View<'a>,
     request: &ElectLeadersRequest<'a>,
@@ -29,7 +29,7 @@ pub fn elect_leaders<'a>(
     decide(view, request).unwrap_or_else(|error| (Vec::new(), refuse_elections(request, &error, version)))
 }
 
-/// The answer that has this error for everything that is asked for. Version 0 has none for the whole request.
+/// Builds a response with this error for every requested partition. Version 0 has no top-level error code.
 pub fn refuse_elections<'a>(
     request: &ElectLeadersRequest<'a>,
     error: &ApiError,
@@ -64,7 +64,7 @@ fn decide<'a>(
     let (mut records, mut results, mut messages) = (Records::new(), Vec::new(), Messages::new());
     let mut elect = |index: i32, change: Result<Change, ApiError>| {
         let answer = result(index, change.as_ref().map(|_| ()), &mut messages);
-        // Beyond that nothing is changed, however often a partition is named.
+        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
         if records.len() <= MAX_RECORDS {
             records.extend(change.ok().map(Into::into));
         }
@@ -111,7 +111,7 @@ fn change_in(image: &Image, name: &str, index: i32, kind: Kind) -> Result<Change
     change(image, topic, index, partition, kind)
 }
 
-/// What makes somebody else the leader.
+/// Builds the change record that elects a new leader.
 fn change(
     image: &Image,
     topic: &Topic,
@@ -151,7 +151,7 @@ fn change(
     }
 }
 
-/// A leader that is not known to have every acknowledged record is the only one in sync.
+/// Builds an unclean election. The leader may lack acknowledged records, so it becomes the only ISR member.
 fn unclean(leader: i32, partition: &Partition, record: Change) -> Change {
     let emptied = |list: &[i32]| (!list.is_empty()).then(|| Vec::new().into());
     Change {
@@ -177,7 +177,7 @@ mod tests {
     const NONE: i16 = 0;
     const NOT_NEEDED: i16 = ErrorCode::ELECTION_NOT_NEEDED.0;
 
-    /// Broker 1 is there, broker 2 is fenced; each partition has its replicas, in-sync replicas and leader.
+    /// Broker 1 is active and broker 2 is fenced. Each partition is `(replicas, ISR, leader)`.
     fn node(partitions: &[(&[i32], &[i32], i32)]) -> Node {
         let fenced = milena_metadata::Broker { fenced: true, ..broker(2) };
         let mut node = Node { image: image([broker(1), fenced]), ..Node::new() };

@@ -1,25 +1,25 @@
-//! Why a topic, a resource or a whole request is refused.
+//! Errors for a topic, a resource or a whole request.
 
 use std::borrow::Cow;
 
 use milena_config::AlterError;
 use milena_protocol::ErrorCode;
 
-/// An error code and its message, as a response says them.
+/// An error code and message for a response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {}", message.as_deref().unwrap_or_default())]
 pub struct ApiError {
-    /// The code.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// The message; `None` when the code says it all.
+    /// The error message, or `None` when the code is sufficient.
     pub message: Option<Cow<'static, str>>,
 }
 
-/// Bytes of a message at most. It may repeat names and values of the request, which are as long as a field can be.
+/// Maximum message length in bytes. A message may quote request names and values that already fill a string field.
 const LONGEST_MESSAGE: usize = 4096;
 
 impl ApiError {
-    /// A code with a message.
+    /// Creates an error with a message, which is truncated if too long.
     pub fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
         let mut message = message.into();
         if message.len() > LONGEST_MESSAGE {
@@ -29,28 +29,28 @@ impl ApiError {
         Self { code, message: Some(message) }
     }
 
-    /// A code alone.
+    /// Creates an error without a message.
     pub const fn code(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 }
 
-/// Refusals of one answer that have their messages.
+/// Maximum number of errors per response that carry a message.
 const MOST_MESSAGES: usize = 1000;
 
-/// The messages of one answer. Where a request names very many partitions, the refusals behind the first ones have only their codes, so that
-/// the answer stays small beside the request.
+/// Limits the error messages of one response. Errors past the limit carry only their code, so the response stays small
+/// relative to a request with very many partitions.
 pub(crate) struct Messages {
     left: usize,
 }
 
 impl Messages {
-    /// None is given out yet.
+    /// Starts with the full budget.
     pub(crate) fn new() -> Self {
         Self { left: MOST_MESSAGES }
     }
 
-    /// The message of an error, as long as there are any.
+    /// Returns the error's message, or `None` once the limit is reached.
     pub(crate) fn of(&mut self, error: &ApiError) -> Option<Cow<'static, str>> {
         self.left = self.left.checked_sub(1)?;
         error.message.clone()

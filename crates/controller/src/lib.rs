@@ -1,18 +1,18 @@
-//! The controller's decisions: metadata image and request in, records and response out. Pure: no clock, no file, no
-//! random number that was not handed in. Nothing here changes state; replaying the records does.
+//! Controller logic: takes a metadata image and a request, returns records and a response. It is pure: it uses no clock
+//! or files, and the caller supplies randomness. State changes only when the records are replayed.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | `create_topics`, `name`, `assignment`, `placement` | new topics: names, configurations, replicas |
-//! | `auto_create` | topics that nobody asked for by CreateTopics |
-//! | `create_partitions`, `delete_topics` | the rest of a topic's life |
+//! | `create_topics`, `name`, `assignment`, `placement` | topic creation: names, configs, replicas |
+//! | `auto_create` | automatic topic creation |
+//! | `create_partitions`, `delete_topics` | CreatePartitions and DeleteTopics |
 //! | `alter_configs`, `config_records` | AlterConfigs and IncrementalAlterConfigs |
-//! | `elect_leaders`, `reassignments` | who leads a partition, and which brokers have it |
-//! | `unregister_broker` | brokers that will not come back |
-//! | `unregister_controller` | controllers that will not come back |
-//! | `update_features` | which levels the features of the cluster have |
-//! | `producer_ids` | blocks of producer ids |
-//! | `view`, `limits`, `error` | what decisions read, how much they may change, why something is refused |
+//! | `elect_leaders`, `reassignments` | leader election and partition reassignment |
+//! | `unregister_broker` | UnregisterBroker |
+//! | `unregister_controller` | UnregisterController |
+//! | `update_features` | feature level changes |
+//! | `producer_ids` | producer id blocks |
+//! | `view`, `limits`, `error` | input state, per-request limits, errors |
 
 mod alter_configs;
 mod assignment;

@@ -1,14 +1,15 @@
-//! How much one request may change.
+//! Limits on the size of one request's changes.
 
 use milena_protocol::{ErrorCode, MetadataRecord};
 
 use crate::error::ApiError;
 
-/// Most records that one request may make, since they are committed together.
+/// Maximum number of records per request, since they are committed in one batch.
 pub const MAX_RECORDS: usize = 10_000;
 
 /// # Errors
-/// POLICY_VIOLATION for the whole request when it makes too many partitions, of which each is a record; `what` they are in words.
+/// POLICY_VIOLATION for the whole request when it creates too many partitions, each of which needs a record. `what`
+/// names them in the message.
 pub(crate) fn check_partitions(count: u64, what: &str) -> Result<(), ApiError> {
     if count <= MAX_RECORDS as u64 {
         return Ok(());

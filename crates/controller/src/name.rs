@@ -1,10 +1,10 @@
-//! Which names topics may have.
+//! Topic name validation.
 
 use milena_protocol::ErrorCode;
 
 use crate::error::ApiError;
 
-/// Longest name of a topic, in UTF-16 units: a partition's directory has room for its number behind it.
+/// Maximum topic name length, in UTF-16 units. It leaves space for the partition number in a directory name.
 pub const MAX_NAME_LENGTH: usize = 249;
 
 /// Checks the name of a topic.
@@ -27,7 +27,7 @@ pub fn validate_topic_name(name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, format!("Topic name is invalid: {reason}")))
 }
 
-/// A name that a request has, as messages repeat it: longer ones are no topics'.
+/// Truncates a requested name for use in an error message. No topic has a longer name.
 pub(crate) fn shown(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_NAME_LENGTH)]
 }

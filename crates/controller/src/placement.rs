@@ -1,16 +1,16 @@
-//! Which brokers get the replicas of new partitions: one after the other over racks, then over the brokers of a rack, from
-//! a random start, fenced brokers last and never as the leader.
+//! Replica placement for new partitions: round-robin over racks, then over the brokers of a rack, from a random start.
+//! Fenced brokers come last and are never the leader.
 
 use milena_io::Rng;
 use milena_metadata::{Broker, Image};
 
-/// Why no placement exists, in Kafka's words.
+/// Why placement failed, with Kafka's messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PlacementError {
     /// Zero or fewer replicas.
     #[error("Invalid replication factor {0}: the replication factor must be positive.")]
     NonPositive(i16),
-    /// Nobody could lead.
+    /// No broker can be the leader.
     #[error("All brokers are currently fenced.")]
     AllFenced,
     /// More replicas than brokers.
@@ -19,14 +19,14 @@ pub(crate) enum PlacementError {
          some brokers have all their log directories cordoned."
     )]
     TooFewBrokers {
-        /// Replicas asked for.
+        /// The requested replication factor.
         wanted: i16,
-        /// Brokers that take replicas.
+        /// Number of usable brokers.
         brokers: usize,
     },
 }
 
-/// Replicas of `partitions` new partitions, the first of each being the leader.
+/// Returns the replicas of `partitions` new partitions. The first replica of each is the leader.
 pub(crate) fn place(
     image: &Image,
     partitions: usize,
@@ -45,7 +45,7 @@ pub(crate) fn place(
     Ok((0..partitions).map(|_| racks.place(wanted, rng)).collect())
 }
 
-/// Whether a broker takes new replicas.
+/// Whether a broker accepts new replicas.
 pub(crate) fn has_uncordoned_directory(broker: &Broker) -> bool {
     match &broker.cordoned_directories {
         Some(cordoned) if !broker.directories.is_empty() => broker.directories.iter().any(|d| !cordoned.contains(d)),
@@ -53,7 +53,7 @@ pub(crate) fn has_uncordoned_directory(broker: &Broker) -> bool {
     }
 }
 
-/// Brokers in a ring, each given out once a round; the next round begins one further.
+/// A ring of brokers. Each is returned at most once per round, and each round starts one position later.
 #[derive(Default)]
 struct Ring {
     brokers: Vec<i32>,
@@ -121,9 +121,9 @@ impl Racks {
         all
     }
 
-    /// Replicas of one partition. There are at least `wanted` brokers and one of them is not fenced.
+    /// Returns the replicas of one partition. Requires at least `wanted` brokers, one of them unfenced.
     fn place(&mut self, wanted: usize, rng: &mut dyn Rng) -> Vec<i32> {
-        // After as many rounds as there are possible leaders the pattern would repeat.
+        // Shuffle after one round per possible leader, or the pattern would repeat.
         if self.round == self.unfenced && self.unfenced > 1 {
             self.shuffle(rng);
             self.round = 0;
@@ -160,7 +160,7 @@ impl Racks {
 }
 
 fn random_index(len: usize, rng: &mut dyn Rng) -> usize {
-    // Below a length that is a usize.
+    // The result is below `len`, so it fits a usize.
     rng.below(len as u64) as usize
 }
 

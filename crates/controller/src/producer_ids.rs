@@ -7,22 +7,22 @@ use milena_protocol::messages::ProducerIdsRecord;
 use crate::error::ApiError;
 use crate::view::Records;
 
-/// How many ids a block has.
+/// Number of ids in a block.
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
-/// Ids that belong to one broker.
+/// A range of producer ids allocated to one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     /// The first id.
     pub first: i64,
-    /// How many there are.
+    /// Number of ids.
     pub length: i64,
 }
 
-/// The next block of producer ids for a broker (AllocateProducerIds).
+/// Allocates the next block of producer ids to a broker (AllocateProducerIds).
 ///
 /// # Errors
-/// STALE_BROKER_EPOCH when the broker is not the registered one, UNKNOWN_SERVER_ERROR when all ids are used up.
+/// STALE_BROKER_EPOCH when the broker is not registered with this epoch, UNKNOWN_SERVER_ERROR when ids are exhausted.
 pub fn allocate_producer_ids(
     image: &Image,
     broker_id: i32,

@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments and ListPartitionReassignments. Nothing is copied between brokers, so replicas can be put into
-//! another order or taken away, but none can be added.
+//! AlterPartitionReassignments and ListPartitionReassignments. No data is copied between brokers, so replicas can be
+//! reordered or removed, but not added.
 
 use std::borrow::Cow;
 
@@ -26,7 +26,7 @@ use crate::view::{Records, View};
 
 type Change = PartitionChangeRecord<'static>;
 
-/// Decides an AlterPartitionReassignments request: each partition is changed or refused on its own.
+/// Handles an AlterPartitionReassignments request. Each partition succeeds or fails independently.
 pub fn alter_partition_reassignments<'a>(
     view: View<'_>,
     request: &AlterPartitionReassignmentsRequest<'a>,
@@ -41,7 +41,7 @@ pub fn alter_partition_reassignments<'a>(
     let mut records = Records::new();
     let responses = respond(request, |topic, partition| {
         let change = alter(view.image, topic, partition, same_factor)?;
-        // Beyond that nothing is changed, however often a partition is named.
+        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
         if records.len() <= MAX_RECORDS {
             records.extend(change.map(Into::into));
         }
@@ -60,7 +60,7 @@ pub fn alter_partition_reassignments<'a>(
     (records, response)
 }
 
-/// The answer that has this error for everything that is asked for.
+/// Builds a response with this error at the top level and for every requested partition.
 pub fn refuse_reassignments<'a>(
     request: &AlterPartitionReassignmentsRequest<'a>,
     error: &ApiError,
@@ -93,7 +93,7 @@ fn respond<'a>(
     topics.collect()
 }
 
-/// What changes a partition as asked; `None` when it is so already.
+/// Returns the record for the requested change, or `None` if nothing would change.
 fn alter(
     image: &Image,
     name: &str,
@@ -135,7 +135,7 @@ fn check_factor(partition: &Partition, target: &[i32], same_factor: bool) -> Res
     Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message))
 }
 
-/// The replicas before the reassignment that is under way; `None` when there is none.
+/// The replicas before the ongoing reassignment, or `None` if there is no reassignment.
 fn before(partition: &Partition) -> Option<Vec<i32>> {
     let before = partition.replicas.iter().copied().filter(|id| !partition.adding_replicas.contains(id));
     is_reassigning(partition).then(|| before.collect())
@@ -145,7 +145,7 @@ fn is_reassigning(partition: &Partition) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
-/// Leaves these of the replicas, in this order, and ends what was under way.
+/// Builds the record that keeps only the replicas in `to`, in that order, and ends any ongoing reassignment.
 fn change(topic: &Topic, partition_id: i32, partition: &Partition, to: Vec<i32>) -> Option<Change> {
     let of = |list: &[i32]| list.iter().copied().filter(|id| to.contains(id)).collect::<Vec<i32>>();
     let kept = |list: &[i32]| Some(of(list)).filter(|kept| kept != list).map(Cow::Owned);
@@ -157,7 +157,7 @@ fn change(topic: &Topic, partition_id: i32, partition: &Partition, to: Vec<i32>)
         record.directories = (directories != partition.directories).then_some(directories.into());
         record.replicas = Some(to.clone().into());
     }
-    // Those that are taken away must not be taken for followers.
+    // Bump the leader epoch so that removed replicas are no longer accepted as followers.
     if partition.replicas.iter().any(|id| !to.contains(id)) {
         record.leader = partition.leader;
     }
@@ -169,7 +169,7 @@ fn change(topic: &Topic, partition_id: i32, partition: &Partition, to: Vec<i32>)
     (record != unchanged).then_some(record)
 }
 
-/// Answers a ListPartitionReassignments request; without a list it is about all topics.
+/// Handles a ListPartitionReassignments request. A null list means all topics.
 pub fn list_partition_reassignments<'a>(
     image: &'a Image,
     request: &ListPartitionReassignmentsRequest<'a>,
@@ -186,7 +186,7 @@ pub fn list_partition_reassignments<'a>(
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
 }
 
-/// What is under way in a topic; `None` when nothing is.
+/// The ongoing reassignments among these partitions of a topic, or `None` if there are none.
 fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> Option<OngoingTopicReassignment<'_>> {
     let one = |partition_index| {
         let partition = topic.partition(partition_index).filter(|partition| is_reassigning(partition))?;
@@ -212,8 +212,8 @@ mod tests {
 
     const REFUSED: i16 = ErrorCode::INVALID_REPLICA_ASSIGNMENT.0;
 
-    /// Brokers 1, 2 and 3; broker 1 leads the partitions of `t`, which have these replicas, the first so many of which a
-    /// reassignment adds.
+    /// Brokers 1, 2 and 3, with broker 1 leading all partitions of `t`. Each partition is `(replicas, n)`, where a
+    /// reassignment is adding the first `n` replicas.
     fn node(partitions: &[(&[i32], usize)]) -> Node {
         let mut node = Node { image: image([broker(1), broker(2), broker(3)]), ..Node::new() };
         let topic_id = Uuid::from_bytes([7; 16]);

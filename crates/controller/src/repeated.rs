@@ -1,17 +1,17 @@
-//! What a request names more than once.
+//! Duplicate detection for request entries.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// Those of `all` that occur more than once.
+/// The items that occur more than once in a sequence.
 pub(crate) struct Repeated<T> {
-    /// Each once, in the order of their second occurrence.
+    /// Each duplicate once, in the order of its second occurrence.
     pub(crate) in_order: Vec<T>,
     all: HashSet<T>,
 }
 
 impl<T: Copy + Eq + Hash> Repeated<T> {
-    /// Finds them.
+    /// Finds the duplicates in `all`.
     pub(crate) fn of(all: impl Iterator<Item = T>) -> Self {
         let (mut seen, mut repeated) = (HashSet::new(), Self { in_order: Vec::new(), all: HashSet::new() });
         for one in all {
@@ -22,7 +22,7 @@ impl<T: Copy + Eq + Hash> Repeated<T> {
         repeated
     }
 
-    /// Whether `one` is among them.
+    /// Whether `one` is a duplicate.
     pub(crate) fn contains(&self, one: T) -> bool {
         self.all.contains(&one)
     }

@@ -1,4 +1,4 @@
-//! Images and configurations of tests, each made in one line.
+//! Test helpers that build images and configs.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -65,7 +65,7 @@ pub(crate) fn with(image: &Image, records: &[MetadataRecord<'_>]) -> Image {
     image.apply(records).unwrap().0
 }
 
-/// The configuration of node 1 with these lines in its file.
+/// The config of node 1, with `lines` appended to its properties file.
 pub(crate) fn config(lines: &str) -> BrokerConfig {
     let mut settings = Settings::new();
     let own = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
@@ -84,7 +84,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Node 1 alone, nothing else set.
+    /// A cluster of only node 1, with the default test config.
     pub(crate) fn new() -> Self {
         Self { image: image([broker(1)]), config: config(""), kraft_version: 0 }
     }
@@ -93,7 +93,7 @@ impl Node {
         View { image: &self.image, kraft_version: self.kraft_version, config: &self.config }
     }
 
-    /// Appends records.
+    /// Applies records to the image.
     pub(crate) fn commit(&mut self, records: &[MetadataRecord<'_>]) {
         self.image = with(&self.image, records);
     }

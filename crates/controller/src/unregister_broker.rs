@@ -1,4 +1,4 @@
-//! UnregisterBroker: a broker that will not come back is forgotten.
+//! UnregisterBroker: removes the registration of a decommissioned broker.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{UnregisterBrokerRecord, UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -6,8 +6,8 @@ use milena_protocol::messages::{UnregisterBrokerRecord, UnregisterBrokerRequest,
 use crate::error::ApiError;
 use crate::view::{Records, View};
 
-/// Decides an UnregisterBroker request. A fenced broker is in no in-sync set that another broker is in, so that its partitions stay as
-/// they are.
+/// Handles an UnregisterBroker request. A fenced broker never shares an ISR with another broker, so its partitions need
+/// no change.
 pub fn unregister_broker(
     view: View<'_>,
     request: &UnregisterBrokerRequest,
@@ -18,7 +18,7 @@ pub fn unregister_broker(
     }
 }
 
-/// The answer that has this error.
+/// Builds an error response.
 pub fn refuse_unregistration(error: ApiError) -> UnregisterBrokerResponse<'static> {
     UnregisterBrokerResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! UnregisterController: a controller that will not come back is forgotten.
+//! UnregisterController: removes the registration of a decommissioned controller.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{
@@ -8,7 +8,7 @@ use milena_protocol::messages::{
 use crate::error::ApiError;
 use crate::view::{Records, View};
 
-/// Decides an UnregisterController request.
+/// Handles an UnregisterController request.
 pub fn unregister_controller(
     view: View<'_>,
     request: &UnregisterControllerRequest,
@@ -19,7 +19,7 @@ pub fn unregister_controller(
     }
 }
 
-/// The answer that has this error.
+/// Builds an error response.
 pub fn refuse_controller_unregistration(error: ApiError) -> UnregisterControllerResponse<'static> {
     UnregisterControllerResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! UpdateFeatures: the levels of features go up or down, of all that a request names or of none.
+//! UpdateFeatures: upgrades or downgrades feature levels. A request is applied entirely or not at all.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::error::ApiError;
 use crate::name::shown;
 use crate::view::{Records, View};
 
-/// What `UpgradeType` allows.
+/// The request's `UpgradeType`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Upgrade,
@@ -24,17 +24,17 @@ enum Kind {
     UnsafeDowngrade,
 }
 
-/// The levels that are asked for, and which way they may go; `None` for a way that does not exist.
+/// The requested level and upgrade type per feature. The type is `None` if unknown.
 type Updates<'a> = BTreeMap<&'a str, (i16, Option<Kind>)>;
 
-/// Decides an UpdateFeatures request of `version`. A record for `kraft.version` is none of the metadata log: it stands for the
-/// quorum's own control records.
+/// Handles an UpdateFeatures request of `version`. A returned `kraft.version` record is not written to the metadata
+/// log. It stands for the quorum's control records.
 pub fn update_features<'a>(
     view: View<'_>,
     request: &UpdateFeaturesRequest<'a>,
     version: i16,
 ) -> (Records, UpdateFeaturesResponse<'a>) {
-    // Of a name that comes twice the last one counts.
+    // If a feature is listed twice, the last entry wins.
     let updates = request.feature_updates.iter().map(|update| {
         let kind = match update.upgrade_type {
             1 => Some(Kind::Upgrade),
@@ -60,7 +60,7 @@ pub fn update_features<'a>(
     }
 }
 
-/// The answer that has this error.
+/// Builds an error response.
 pub fn refuse_features(error: ApiError) -> UpdateFeaturesResponse<'static> {
     let why = error.message.as_deref().unwrap_or(error.code.text());
     let message = format!("The update failed for all features since the following feature had an error: {why}");
@@ -77,7 +77,7 @@ fn decide(view: View<'_>, updates: &Updates<'_>) -> Result<Records, ApiError> {
     Ok(records)
 }
 
-/// The record of one feature's new level, if there has to be one.
+/// Validates one feature's new level and returns its record, if one is needed.
 fn update(
     view: View<'_>,
     updates: &Updates<'_>,
@@ -112,7 +112,7 @@ fn update(
         KRAFT_VERSION if level == current => return Ok(None),
         KRAFT_VERSION => {}
         _ => {
-            // Level 0 of what nobody knows is within what everybody has.
+            // Level 0 of an unknown feature passes the range checks above.
             let Some(found) = feature(name) else { return invalid(&format!("Feature {} not found.", shown(name))) };
             let version = updates.get(METADATA_VERSION).map(|(level, _)| *level);
             let version = version.unwrap_or(view.image.features().level(METADATA_VERSION));
@@ -125,7 +125,7 @@ fn update(
     Ok(Some(FeatureLevelRecord { name: Cow::Owned(name.to_owned()), feature_level: level }.into()))
 }
 
-/// Which node has not got this level of a feature.
+/// Returns a message naming the first node that does not support this feature level.
 fn not_supported(view: View<'_>, name: &str, level: i16) -> Option<String> {
     const DISABLED: VersionRange = VersionRange { min: 0, max: 0 };
     let check = |who: String, range: Option<VersionRange>| {
@@ -170,7 +170,7 @@ fn check_metadata_version(view: View<'_>, level: i16, kind: Kind) -> Result<(), 
     invalid(format!("Unsupported metadata.version downgrade from {} to {level}. {why}", current.level()))
 }
 
-/// With eligible leader replicas the minimum of in-sync replicas is the cluster's, not each broker's.
+/// With ELR, `min.insync.replicas` is set for the cluster, not per broker. Returns the records that ensure this.
 fn min_insync_replicas(view: View<'_>) -> Records {
     let configs = view.image.configs();
     let record = |broker: String, value: Option<String>| {

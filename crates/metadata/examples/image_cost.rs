@@ -1,4 +1,4 @@
-//! What changes of a large image cost: `cargo run --release -p milena-metadata --example image_cost`.
+//! Measures the cost of changing a large image: `cargo run --release -p milena-metadata --example image_cost`.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an example measures")]
 

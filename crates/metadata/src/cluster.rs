@@ -20,7 +20,7 @@ pub struct Endpoint {
     pub security_protocol: i16,
 }
 
-/// The levels of one feature that a node supports, both ends included.
+/// The inclusive range of levels that a node supports for one feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
     /// Lowest level.
@@ -44,7 +44,7 @@ pub struct Broker {
     pub features: BTreeMap<String, VersionRange>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// A fenced broker leads nothing and gets no clients.
+    /// A fenced broker leads no partitions and is not advertised to clients.
     pub fenced: bool,
     /// Whether the broker is moving its leaderships away before it stops.
     pub in_controlled_shutdown: bool,
@@ -57,13 +57,13 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// The advertised address of a listener.
+    /// The advertised endpoint of the listener with this name.
     pub fn listener(&self, name: &str) -> Option<&Endpoint> {
         self.listeners.iter().find(|e| e.name == name)
     }
 
-    /// Whether a replica in this directory can be used: it is among those the broker has. A replica without a directory counts as well placed,
-    /// and so does every replica of a broker that named no directories, which is older than they are.
+    /// Whether `directory` is one of the broker's online log directories. Also true for an unassigned or migrating
+    /// replica, and for a broker that registered no directories because it predates directory ids.
     pub fn has_online(&self, directory: Uuid) -> bool {
         if directory == directory_unassigned() || directory == directory_migrating() || self.directories.is_empty() {
             return true;
@@ -92,7 +92,7 @@ pub struct Controller {
     pub features: BTreeMap<String, VersionRange>,
 }
 
-/// Everything that registered.
+/// All registered brokers and controllers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     pub(crate) brokers: BTreeMap<i32, Arc<Broker>>,
@@ -100,7 +100,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// One broker, fenced or not.
+    /// Looks up a broker, fenced or not.
     pub fn broker(&self, id: i32) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
     }
@@ -110,7 +110,7 @@ impl Cluster {
         self.brokers.values()
     }
 
-    /// One controller.
+    /// Looks up a controller.
     pub fn controller(&self, id: i32) -> Option<&Arc<Controller>> {
         self.controllers.get(&id)
     }

@@ -1,5 +1,5 @@
-//! Dynamic configuration: what `ConfigRecord`s said about topics, brokers, groups and client metrics. Their meaning,
-//! defaults and validation live with the configuration definitions.
+//! Dynamic configs of topics, brokers, groups and client metrics, as set by `ConfigRecord`s. Their meaning, defaults
+//! and validation are in the config definitions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-/// The kind of thing that is configured, by Kafka's id.
+/// A config resource type, as Kafka's numeric id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResourceType(pub i8);
 
 impl ConfigResourceType {
-    /// A topic, named.
+    /// A topic, by name.
     pub const TOPIC: Self = Self(2);
     /// A broker by id, or every broker when the name is empty.
     pub const BROKER: Self = Self(4);
@@ -36,12 +36,12 @@ impl ConfigResourceType {
     }
 }
 
-/// One thing that can be configured.
+/// A resource that can be configured.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// What kind of thing it is.
+    /// The resource type.
     pub kind: ConfigResourceType,
-    /// Its name; empty for the default of its kind.
+    /// The resource name. Empty for the default of the type.
     pub name: String,
 }
 
@@ -56,7 +56,7 @@ impl ConfigResource {
         Self { kind: ConfigResourceType::BROKER, name: id.to_string() }
     }
 
-    /// The default of all brokers.
+    /// The cluster-wide broker default.
     pub fn default_broker() -> Self {
         Self { kind: ConfigResourceType::BROKER, name: String::new() }
     }
@@ -76,19 +76,19 @@ impl fmt::Display for ConfigResource {
 /// Names and values set on one resource, ascending by name.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// All dynamic configuration. A clone shares everything with its source.
+/// All dynamic configs. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configs {
     resources: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
 }
 
 impl Configs {
-    /// What is set on a resource; `None` when nothing is.
+    /// The configs set on a resource, or `None` if there are none.
     pub fn get(&self, resource: &ConfigResource) -> Option<&Arc<ConfigMap>> {
         self.resources.get(resource)
     }
 
-    /// What is set on a topic; `None` when nothing is.
+    /// The configs set on a topic, or `None` if there are none.
     pub fn topic(&self, name: &str) -> Option<&Arc<ConfigMap>> {
         self.get(&ConfigResource::topic(name))
     }
@@ -98,7 +98,7 @@ impl Configs {
         self.get(resource)?.get(name).map(String::as_str)
     }
 
-    /// All resources that have something set, ascending.
+    /// All resources that have configs, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<ConfigMap>)> {
         self.resources.iter()
     }

@@ -1,4 +1,5 @@
-//! What changed between two images, for those who publish the change. Holds names and ids; the values are in the images.
+//! The difference between two images, for metadata publishers. It holds only names and ids. The values are in the
+//! images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +13,15 @@ use crate::topics::Topic;
 /// Topics and partitions that changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicsDelta {
-    /// Topics of the old image that are gone, by id, as they were.
+    /// Deleted topics by id, with their state in the old image.
     pub deleted: BTreeMap<Uuid, Arc<Topic>>,
-    /// Topics of the new image that the old one had not.
+    /// Topics that are in the new image but not in the old one.
     pub created: BTreeSet<Uuid>,
     /// Partitions of the new image that are new or changed, by topic id; those of created topics included.
     pub changed: BTreeMap<Uuid, BTreeSet<i32>>,
 }
 
-/// Everything that changed.
+/// All changes between two images.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Delta {
     /// Feature names whose level was written.
@@ -41,7 +42,7 @@ pub struct Delta {
     pub scram: BTreeSet<(i8, String)>,
     /// Delegation tokens set or removed.
     pub delegation_tokens: BTreeSet<String>,
-    /// Whether a producer id block was given out.
+    /// Whether a producer id block was allocated.
     pub producer_ids: bool,
 }
 

@@ -8,12 +8,12 @@ use crate::version::MetadataVersionError;
 /// node: skipping it would make the node's view differ from the quorum's.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ReplayError {
-    /// The bytes are no known metadata record.
+    /// The bytes are not a known metadata record.
     #[error("cannot decode the metadata record at offset {offset}: {reason}")]
     Decode {
         /// Offset of the record in the metadata log, or its index in a snapshot.
         offset: i64,
-        /// What the decoder said.
+        /// The decoder's error message.
         reason: String,
     },
     /// A change or removal names a broker that is not registered.
@@ -22,7 +22,7 @@ pub enum ReplayError {
         /// The broker's id.
         id: i32,
     },
-    /// A change or removal carries another broker epoch than the registration.
+    /// A change or removal has a broker epoch that differs from the registered one.
     #[error("the record names epoch {found} of broker {id}, which is registered with epoch {expected}")]
     BrokerEpoch {
         /// The broker's id.
@@ -73,12 +73,12 @@ pub enum ReplayError {
         topic_id: Uuid,
         /// The partition's index.
         partition: i32,
-        /// How many replicas it has.
+        /// Number of replicas.
         replicas: usize,
-        /// How many directories the record gives.
+        /// Number of directories in the record.
         directories: usize,
     },
-    /// A field holds a number that stands for nothing.
+    /// A field has an invalid value.
     #[error("the record's {field} is {value}, which has no meaning")]
     Value {
         /// The field's name.
@@ -95,14 +95,14 @@ pub enum ReplayError {
         /// The entry's id.
         id: Uuid,
     },
-    /// Begin inside a transaction, or end or abort outside one.
+    /// A begin record inside a transaction, or an end or abort record outside one.
     #[error("{found} at offset {offset}, but {expected}")]
     Transaction {
         /// Offset of the record.
         offset: i64,
         /// The record's name.
         found: &'static str,
-        /// What the log says instead.
+        /// The transaction state that conflicts with the record.
         expected: &'static str,
     },
 }

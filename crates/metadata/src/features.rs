@@ -1,4 +1,4 @@
-//! Feature levels: which features exist, what each level needs, and the levels a fresh cluster starts with.
+//! Feature levels: the known features, their dependencies, and the defaults of a new cluster.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use crate::version::{MetadataVersion, MetadataVersionError};
 pub const METADATA_VERSION: &str = "metadata.version";
 /// Name of the feature that is written as control records of the quorum, never as a feature level record.
 pub const KRAFT_VERSION: &str = "kraft.version";
-/// Name of the feature whose level 1 has eligible leader replicas kept.
+/// Name of the feature whose level 1 enables eligible leader replicas (ELR).
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 const GROUP_VERSION: &str = "group.version";
 const SHARE_VERSION: &str = "share.version";
 const STREAMS_VERSION: &str = "streams.version";
 const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// What this software knows about one feature.
+/// The definition of a supported feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
     /// The feature's name.
@@ -24,9 +24,9 @@ pub struct Feature {
     pub min: i16,
     /// Highest supported level.
     pub max: i16,
-    /// Levels with the metadata version from which on they are a new cluster's default, ascending.
+    /// Pairs of a level and the first metadata version in which it is a new cluster's default, ascending.
     defaults: &'static [(i16, i16)],
-    /// Levels with the metadata version they cannot do without.
+    /// Pairs of a level and the metadata version that it requires.
     needs: &'static [(i16, i16)],
 }
 
@@ -69,7 +69,7 @@ pub fn features() -> &'static [Feature] {
     &FEATURES
 }
 
-/// One feature by name.
+/// Looks up a feature by name.
 pub fn feature(name: &str) -> Option<&'static Feature> {
     FEATURES.iter().find(|f| f.name == name)
 }
@@ -117,8 +117,8 @@ fn supported_names() -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-/// The levels a cluster is formatted with: `metadata.version` first, then every other feature of a level above 0 by
-/// name, `kraft.version` left out. `overrides` are the `--feature` arguments.
+/// Returns the levels to format a cluster with: `metadata.version` first, then every other feature above level 0 by
+/// name, except `kraft.version`. `overrides` are the `--feature` arguments.
 ///
 /// # Errors
 /// [`FeatureError`] for an unknown feature or level, an unmet dependency, or an unstable metadata version.
@@ -162,7 +162,7 @@ pub struct Features {
 }
 
 impl Features {
-    /// The metadata version. A log that has not set one yet counts as the oldest.
+    /// The metadata version, or the minimum version if the log has not set one yet.
     pub fn metadata_version(&self) -> MetadataVersion {
         self.metadata_version.unwrap_or(MetadataVersion::MINIMUM)
     }
@@ -186,7 +186,7 @@ impl Features {
         first.into_iter().chain(self.levels.iter().map(|(name, level)| (name.as_str(), *level)))
     }
 
-    /// Whether eligible leader replicas are kept.
+    /// Whether eligible leader replicas (ELR) are enabled.
     pub fn elr_enabled(&self) -> bool {
         self.level(ELR_VERSION) > 0 && self.metadata_version().supports_elr()
     }

@@ -1,4 +1,4 @@
-//! The image itself: what the metadata log says up to one offset.
+//! The metadata image: the state of the metadata log at one offset.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::replay::ImageBuilder;
 use crate::security::{Acls, DelegationTokens, ScramCredentials};
 use crate::topics::Topics;
 
-/// How far into the metadata log an image goes.
+/// The position in the metadata log that an image covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
     /// Offset of the last record contained, -1 for none.
@@ -31,8 +31,8 @@ impl Default for Provenance {
     }
 }
 
-/// The cluster's metadata at one offset. Never changes; a clone is a handful of reference counts, and an image made from
-/// another one shares with it all that did not change.
+/// The cluster metadata at one offset. It is immutable. Cloning only increments a few reference counts, and a derived
+/// image shares all unchanged data with its base.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     pub(crate) provenance: Provenance,
@@ -48,7 +48,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// How far into the log this image goes.
+    /// The position in the log that this image covers.
     pub fn provenance(&self) -> Provenance {
         self.provenance
     }
@@ -78,7 +78,7 @@ impl Image {
         &self.client_quotas
     }
 
-    /// First producer id that no block contains yet.
+    /// The first producer id that has not been allocated.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id
     }
@@ -98,8 +98,8 @@ impl Image {
         &self.delegation_tokens
     }
 
-    /// The image after these records and what changed, as if they were committed together. The provenance stays; records
-    /// that begin, end or abort a transaction have no effect here (see [`crate::Loader`]).
+    /// Applies these records as one commit and returns the new image and the delta. The provenance is unchanged.
+    /// Records that begin, end or abort a transaction have no effect here (see [`crate::Loader`]).
     ///
     /// # Errors
     /// [`ReplayError`] for the first record that contradicts the image.

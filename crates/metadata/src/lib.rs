@@ -1,7 +1,7 @@
 //! The metadata image: replay of metadata records, deltas, snapshots.
 //!
-//! Everything here is pure: records in, an immutable [`Image`] and a [`Delta`] out. Reading and writing logs and snapshot
-//! files is the quorum's work; deciding which records to write is the controller's.
+//! This crate is pure: it turns records into an immutable [`Image`] and a [`Delta`]. The quorum reads and writes logs
+//! and snapshot files. The controller decides which records to write.
 
 mod cluster;
 mod configs;

@@ -1,5 +1,5 @@
-//! Batches of the metadata log become images. Knows metadata transactions: between begin and end nothing is published,
-//! and an abort forgets what came in between.
+//! Turns batches of the metadata log into images. No image is published during a metadata transaction, and an abort
+//! discards the transaction's records.
 
 use milena_protocol::MetadataRecord;
 
@@ -8,12 +8,12 @@ use crate::error::ReplayError;
 use crate::image::{Image, Provenance};
 use crate::replay::ImageBuilder;
 
-/// An image that is now current, and what changed since the one before.
+/// A newly published image and its delta.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Loaded {
-    /// The image.
+    /// The new image.
     pub image: Image,
-    /// Names what is different from the image before.
+    /// The changes since the previous image.
     pub delta: Delta,
 }
 
@@ -41,8 +41,9 @@ impl Loader {
         self.transaction.is_some()
     }
 
-    /// Replays one batch whose first record is at `base_offset` and whose last one is at `provenance`. Returns the images
-    /// this publishes, in order: none while a transaction stays open, two when one begins after other records.
+    /// Replays one batch whose first record is at `base_offset` and whose last is at `provenance`. Returns the
+    /// published images in order: none while a transaction stays open, and an extra one when a transaction begins after
+    /// other records.
     ///
     /// # Errors
     /// [`ReplayError`]; the loader must not be used further.

@@ -5,9 +5,9 @@ use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
 
 use crate::error::ReplayError;
 
-/// The leader of a partition that has none.
+/// The leader id of a leaderless partition.
 pub const NO_LEADER: i32 = -1;
-/// The leader in a change record that leaves leader and leader epoch as they are.
+/// The leader id in a change record that leaves the leader and leader epoch unchanged.
 pub const NO_LEADER_CHANGE: i32 = -2;
 
 /// Directory id of a replica that has no directory yet.
@@ -20,7 +20,7 @@ pub const fn directory_lost() -> Uuid {
     reserved(2)
 }
 
-/// Directory id of a replica from before directories were recorded.
+/// Directory id of a replica that predates directory assignments.
 pub const fn directory_migrating() -> Uuid {
     reserved(0)
 }
@@ -29,10 +29,10 @@ const fn reserved(last: u8) -> Uuid {
     Uuid::from_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, last])
 }
 
-/// Whether a leader's log is known to hold everything that was acknowledged.
+/// Whether a leader's log is known to hold all acknowledged records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeaderRecoveryState {
-    /// Elected from the in-sync replicas.
+    /// Elected from the ISR.
     #[default]
     Recovered,
     /// Elected uncleanly; the leader must recover first.
@@ -40,7 +40,7 @@ pub enum LeaderRecoveryState {
 }
 
 impl LeaderRecoveryState {
-    /// The number in records and requests.
+    /// The wire value in records and requests.
     pub const fn value(self) -> i8 {
         match self {
             Self::Recovered => 0,
@@ -66,21 +66,21 @@ pub struct Partition {
     pub directories: Vec<Uuid>,
     /// In-sync replicas.
     pub isr: Vec<i32>,
-    /// Replicas a reassignment is taking away.
+    /// Replicas that a reassignment is removing.
     pub removing_replicas: Vec<i32>,
     /// Replicas a reassignment is adding.
     pub adding_replicas: Vec<i32>,
-    /// Replicas outside the in-sync set that are known to hold everything acknowledged.
+    /// The ELR: replicas outside the ISR that are known to hold all acknowledged records.
     pub eligible_leader_replicas: Vec<i32>,
-    /// The last leaders before both sets became empty.
+    /// The last leaders before both the ISR and the ELR became empty.
     pub last_known_elr: Vec<i32>,
     /// Broker id of the leader, or [`NO_LEADER`].
     pub leader: i32,
     /// Whether the leader has to recover.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Goes up with every leader a record names, the same one included.
+    /// Incremented whenever a change record sets a leader, even the same one.
     pub leader_epoch: i32,
-    /// Goes up with every change.
+    /// Incremented on every change.
     pub partition_epoch: i32,
 }
 
@@ -107,20 +107,20 @@ impl Partition {
         Ok(partition)
     }
 
-    /// The directory of a broker's replica; `None` when it has none.
+    /// The log directory of a broker's replica, or `None` if the broker is not a replica.
     pub fn directory_of(&self, broker: i32) -> Option<Uuid> {
         let at = self.replicas.iter().position(|id| *id == broker)?;
         self.directories.get(at).copied()
     }
 
-    /// The directories with another one for a broker's replica.
+    /// Returns the directory list with the entry for `broker` replaced by `directory`.
     pub fn directories_with(&self, broker: i32, directory: Uuid) -> Vec<Uuid> {
         let pairs = self.replicas.iter().zip(&self.directories);
         pairs.map(|(id, before)| if *id == broker { directory } else { *before }).collect()
     }
 
-    /// Applies a change: absent lists stay, the partition epoch goes up by one, the leader epoch by one if a leader is
-    /// named.
+    /// Applies a change record. Absent lists are unchanged. Increments the partition epoch, and also the leader epoch
+    /// if the record sets a leader.
     pub(crate) fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
         fn set(list: &mut Vec<i32>, new: Option<&[i32]>) {
             if let Some(new) = new {
@@ -147,7 +147,7 @@ impl Partition {
         self.check(change.topic_id, change.partition_id)
     }
 
-    /// Forgets the eligible leader replicas; `false` when there were none and nothing changed.
+    /// Clears the ELR and the last known ELR. Returns `false` if both were already empty.
     pub(crate) fn clear_elr(&mut self) -> bool {
         if self.eligible_leader_replicas.is_empty() && self.last_known_elr.is_empty() {
             return false;
@@ -166,7 +166,7 @@ impl Partition {
         Err(ReplayError::DirectoryCount { topic_id, partition, replicas, directories })
     }
 
-    /// The log directory of a replica; `None` when the broker is no replica.
+    /// The log directory of a broker's replica, or `None` if the broker is not a replica.
     pub fn directory(&self, broker_id: i32) -> Option<Uuid> {
         let index = self.replicas.iter().position(|r| *r == broker_id)?;
         self.directories.get(index).copied()

@@ -1,17 +1,17 @@
-//! Client quotas as recorded.
+//! Client quotas as stored in the metadata log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-/// Whom a quota is for: entity type (`user`, `client-id`, `ip`) to name, `None` being the default of that type.
+/// A quota entity: maps entity type (`user`, `client-id`, `ip`) to name. `None` is the default entity of that type.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 /// Quota key to value.
 pub type QuotaValues = BTreeMap<String, f64>;
 
-/// All quotas. A clone shares everything with its source.
+/// All client quotas. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClientQuotas {
     entities: RedBlackTreeMapSync<QuotaEntity, Arc<QuotaValues>>,

@@ -1,4 +1,4 @@
-//! Replay: one record after the other changes a working copy, which then becomes the next image.
+//! Replay: applies records in order to a working copy, which becomes the next image.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::security::{Acl, DelegationToken, ScramCredential};
 use crate::topics::Topic;
 
-/// A topic that records have touched since the last image. Partitions above a gap wait in `pending`.
+/// A topic modified since the last image. Partitions after a gap are held in `pending`.
 #[derive(Debug)]
 struct WorkingTopic {
     topic: Topic,
@@ -41,11 +41,11 @@ impl ImageBuilder {
         Self { image: base.clone(), base: base.clone(), topics: HashMap::new(), delta: Delta::default() }
     }
 
-    /// Applies one record. Records that begin, end or abort a transaction and those that mean nothing in this release
-    /// have no effect.
+    /// Applies one record. Records that begin, end or abort a transaction have no effect, nor do records that are
+    /// unused in this release.
     ///
     /// # Errors
-    /// [`ReplayError`] when the record contradicts what came before. The builder must not be used further.
+    /// [`ReplayError`] when the record contradicts the current state. The builder must not be used further.
     pub fn replay(&mut self, record: &MetadataRecord<'_>) -> Result<(), ReplayError> {
         match record {
             MetadataRecord::RegisterBroker(r) => self.register_broker(r),
@@ -89,7 +89,7 @@ impl ImageBuilder {
         Ok(())
     }
 
-    /// The image after all replayed records, and what changed since the base.
+    /// Returns the image after all replayed records, and its delta from the base.
     ///
     /// # Errors
     /// [`ReplayError::PartitionGap`] when a topic's partitions are not consecutive from 0.
@@ -201,7 +201,7 @@ impl ImageBuilder {
         self.delta.topics.created.insert(r.topic_id);
     }
 
-    /// The working copy of a topic, made on first use.
+    /// The working copy of a topic, created on first use.
     fn topic(&mut self, id: Uuid) -> Result<&mut WorkingTopic, ReplayError> {
         use std::collections::hash_map::Entry;
         match self.topics.entry(id) {

@@ -1,4 +1,4 @@
-//! Access control entries, SCRAM credentials and delegation tokens as recorded.
+//! ACLs, SCRAM credentials and delegation tokens as stored in the metadata log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,30 +9,30 @@ use rpds::RedBlackTreeMapSync;
 /// One access control entry; the numbers are Kafka's ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acl {
-    /// What is protected: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation token, 7 user.
+    /// Resource type: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation token, 7 user.
     pub resource_type: i8,
-    /// Its name, or a prefix of it.
+    /// The resource name or name prefix.
     pub resource_name: String,
     /// 3 literal, 4 prefixed.
     pub pattern_type: i8,
-    /// Who, such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
-    /// From where; `*` is anywhere.
+    /// The client host. `*` matches any host.
     pub host: String,
-    /// What is done.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
 }
 
-/// All access control entries by id. A clone shares everything with its source.
+/// All ACLs by id. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
     pub(crate) entries: RedBlackTreeMapSync<Uuid, Arc<Acl>>,
 }
 
 impl Acls {
-    /// One entry.
+    /// Looks up an entry by id.
     pub fn get(&self, id: Uuid) -> Option<&Arc<Acl>> {
         self.entries.get(&id)
     }
@@ -42,7 +42,7 @@ impl Acls {
         self.entries.iter().map(|(id, acl)| (*id, acl))
     }
 
-    /// How many entries there are.
+    /// Number of entries.
     pub fn len(&self) -> usize {
         self.entries.size()
     }
@@ -53,7 +53,7 @@ impl Acls {
     }
 }
 
-/// What a server keeps of a SCRAM password.
+/// The values that a server stores for a SCRAM password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// Random salt.
@@ -67,7 +67,7 @@ pub struct ScramCredential {
 }
 
 impl fmt::Debug for ScramCredential {
-    /// Keys never reach a log line.
+    /// Omits the keys so that they are never logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
     }
@@ -94,15 +94,15 @@ impl ScramCredentials {
 /// A delegation token; its secret is derived, not stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Principal the token stands for.
+    /// The principal that the token authenticates as.
     pub owner: String,
-    /// Principal that asked for it.
+    /// The principal that requested the token.
     pub requester: String,
     /// Principals that may renew it.
     pub renewers: Vec<String>,
-    /// When it was made, milliseconds since 1970.
+    /// Creation time, in milliseconds since 1970.
     pub issue_timestamp: i64,
-    /// Until when it can be renewed, milliseconds since 1970.
+    /// End of the maximum lifetime, in milliseconds since 1970. Renewal cannot go past it.
     pub max_timestamp: i64,
     /// When it expires unless renewed, milliseconds since 1970.
     pub expiration_timestamp: i64,
@@ -115,7 +115,7 @@ pub struct DelegationTokens {
 }
 
 impl DelegationTokens {
-    /// One token.
+    /// Looks up a token by id.
     pub fn get(&self, id: &str) -> Option<&Arc<DelegationToken>> {
         self.entries.get(id)
     }

@@ -1,4 +1,4 @@
-//! The image as records, in the order of Kafka's snapshots. Control records around them are the quorum's.
+//! Converts an image to records, in Kafka's snapshot order. The quorum adds the surrounding control records.
 
 use milena_protocol::messages::{
     AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord,
@@ -29,8 +29,8 @@ impl<'a> VersionedRecord<'a> {
         Self { record, version }
     }
 
-    /// A record in the version that a cluster of this metadata version writes it in. A broker's registration change is
-    /// written in the lowest version that can say what it says.
+    /// Pairs a record with the record version that this metadata version requires. A broker registration change uses
+    /// the lowest version that can represent it.
     pub fn at(record: MetadataRecord<'a>, version: MetadataVersion) -> Self {
         let version = match &record {
             MetadataRecord::RegisterBroker(_) => version.register_broker_record_version(),
@@ -46,9 +46,9 @@ impl<'a> VersionedRecord<'a> {
 }
 
 impl Image {
-    /// The records that make this image when applied to an empty one: features (the metadata version first), brokers,
-    /// controllers, each topic followed by its partitions, configurations, quotas, producer ids, access control entries,
-    /// SCRAM credentials, delegation tokens. Versions follow the metadata version.
+    /// Returns the records that rebuild this image from an empty one: features (the metadata version first), brokers,
+    /// controllers, each topic followed by its partitions, configs, quotas, producer ids, ACLs, SCRAM credentials,
+    /// delegation tokens. Record versions follow the metadata version.
     pub fn records(&self) -> impl Iterator<Item = VersionedRecord<'_>> {
         let version = self.features().metadata_version();
         let features = self.features().iter().map(|(name, level)| feature_record(name, level));
@@ -144,7 +144,7 @@ fn feature_record(name: &str, feature_level: i16) -> VersionedRecord<'_> {
     VersionedRecord::new(MetadataRecord::FeatureLevel(record), 0)
 }
 
-/// The registration as a record of the version the metadata version asks for; what that version cannot say is left out.
+/// Converts a registration to a record, omitting fields that the metadata version does not support.
 fn broker_record(broker: &Broker, version: MetadataVersion) -> VersionedRecord<'_> {
     let end_points = broker.listeners.iter().map(|e| register_broker_record::BrokerEndpoint {
         name: Cow::Borrowed(&*e.name),
@@ -199,7 +199,7 @@ fn controller_record(controller: &Controller) -> VersionedRecord<'_> {
 }
 
 impl Partition {
-    /// The partition as a record of the version the metadata version asks for; what that version cannot say is left out.
+    /// Converts the partition to a record, omitting fields that the metadata version does not support.
     pub fn to_record(&self, topic_id: Uuid, partition_id: i32, version: MetadataVersion) -> VersionedRecord<'_> {
         let directories: &[Uuid] = if version.supports_directories() { &self.directories } else { &[] };
         fn elr(list: &[i32], version: MetadataVersion) -> Option<Cow<'_, [i32]>> {

@@ -11,32 +11,32 @@ use crate::partition::Partition;
 /// A topic and its partitions, indexed by partition id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// The name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// The id, which a topic of the same name made later does not share.
+    /// The topic id. A topic recreated with the same name gets a new id.
     pub id: Uuid,
     /// The partitions 0, 1, 2, …
     pub partitions: Vec<Arc<Partition>>,
 }
 
 impl Topic {
-    /// One partition; `None` for a negative index or one past the end.
+    /// Looks up a partition. Returns `None` if the index is out of range.
     pub fn partition(&self, index: i32) -> Option<&Arc<Partition>> {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 }
 
-/// All topics. A clone shares everything with its source.
+/// All topics. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
     by_name: RedBlackTreeMapSync<Arc<str>, Arc<Topic>>,
     by_id: HashTrieMapSync<Uuid, Arc<Topic>>,
-    /// The [`unified`] form and the name of each topic that has one. Clusters may hold older topics that collide.
+    /// `(unified name, name)` of each topic that has a [`unified`] form. Clusters may hold older topics that collide.
     by_unified_name: RedBlackTreeSetSync<(String, Arc<str>)>,
 }
 
 impl Topics {
-    /// How many topics there are.
+    /// Number of topics.
     pub fn len(&self) -> usize {
         self.by_name.size()
     }
@@ -46,17 +46,17 @@ impl Topics {
         self.by_name.is_empty()
     }
 
-    /// The topic of a name.
+    /// Looks up a topic by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name)
     }
 
-    /// The topic of an id.
+    /// Looks up a topic by id.
     pub fn get_by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
     }
 
-    /// A topic whose name is the same as `name` in metrics, where `_` stands for `.` too.
+    /// Returns a topic whose name collides with `name` in metric names, where `.` becomes `_`.
     pub fn colliding(&self, name: &str) -> Option<&str> {
         let from = (unified(name)?, Arc::from(""));
         let (found, name) = self.by_unified_name.range(from.clone()..).next()?;
@@ -94,7 +94,7 @@ impl Topics {
     }
 }
 
-/// The name as it is in metrics; `None` when it cannot collide with another.
+/// The name as used in metrics, or `None` if it cannot collide with another.
 fn unified(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

@@ -14,10 +14,10 @@ const NAMES: [&str; 28] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(i16);
 
-/// A name that is no metadata version, or a level outside the known range.
+/// An unknown metadata version name, or a level outside the known range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataVersionError {
-    /// The text of `--release-version` names no release.
+    /// The `--release-version` argument is not a known release.
     #[error("Unknown metadata.version '{name}'. Supported metadata.version are: {}", NAMES.join(", "))]
     UnknownName {
         /// The text as given.
@@ -40,7 +40,7 @@ impl MetadataVersion {
     pub const MINIMUM: Self = Self(7);
     /// 4.4-IV2, the newest level that is stable.
     pub const LATEST_PRODUCTION: Self = Self(33);
-    /// 4.5-IV0, the newest level known at all.
+    /// 4.5-IV0, the newest known level.
     pub const LATEST: Self = Self(34);
 
     /// The version of a level.
@@ -55,8 +55,7 @@ impl MetadataVersion {
         }
     }
 
-    /// The version a release name stands for: `4.4-IV1` is itself, `4.4` and `4.4.0` are the newest stable level of
-    /// that release.
+    /// Parses a version name. `4.4-IV1` is exact. `4.4` and `4.4.0` mean the newest level of that release.
     ///
     /// # Errors
     /// [`MetadataVersionError::UnknownName`] for any other text.
@@ -82,9 +81,9 @@ impl MetadataVersion {
         NAMES[usize::from((self.0 - Self::MINIMUM.0).unsigned_abs())]
     }
 
-    /// Whether records of this version would be lost with an older one.
+    /// Whether a downgrade from this version to `older` could lose metadata.
     pub fn has_more_records_than(self, older: Self) -> bool {
-        /// Levels that brought records, or fields of records.
+        /// Levels that introduced new records or record fields.
         const NEW_RECORDS: [i16; 11] = [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
         NEW_RECORDS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
     }
@@ -119,7 +118,7 @@ impl MetadataVersion {
         self.0 >= 30
     }
 
-    /// Whether shrinking an in-sync set must bump the leader epoch.
+    /// Whether an ISR shrink must bump the leader epoch.
     pub const fn bumps_leader_epoch_on_isr_shrink(self) -> bool {
         self.0 < 12
     }

@@ -1,5 +1,5 @@
-//! Replay of metadata records: what each one does to the image, what the delta names, and that an image's own records make
-//! it again.
+//! Tests metadata replay: each record's effect on the image and the delta, and rebuilding an image from its own
+//! records.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -147,7 +147,7 @@ fn refused(image: &Image, record: MetadataRecord<'_>) -> ReplayError {
     image.apply([&record]).unwrap_err()
 }
 
-/// An image with something of everything.
+/// An image with every kind of metadata.
 fn full() -> Image {
     after(&[
         feature("metadata.version", 33),
@@ -170,7 +170,7 @@ fn full() -> Image {
     ])
 }
 
-/// An image made from the bytes of an image's own records.
+/// Rebuilds an image by encoding, decoding and replaying its records.
 fn through_bytes(image: &Image) -> Image {
     let mut builder = ImageBuilder::new(&Image::default());
     for VersionedRecord { record, version } in image.records() {
@@ -292,7 +292,7 @@ fn a_deleted_topic_takes_its_configuration_along_and_can_be_made_again() {
     assert_eq!(without.configs().topic("a"), None);
     assert_eq!(delta.topics.deleted.get(&id(1)), image.topics().get("a"));
     assert!(delta.configs.contains(&ConfigResource::topic("a")));
-    // In one batch: gone and made again, and one that never was visible.
+    // In one batch: delete and recreate one topic, and create and delete another.
     let records =
         [gone.into(), topic("a", 9), partition(9, 0), topic("x", 8), RemoveTopicRecord { topic_id: id(8) }.into()];
     let (again, delta) = apply(&image, &records);

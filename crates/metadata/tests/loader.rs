@@ -1,4 +1,4 @@
-//! Metadata transactions: what is published when.
+//! Tests when images are published around metadata transactions.
 
 use milena_metadata::{Image, Loader, Provenance, ReplayError};
 use milena_protocol::messages::{
@@ -38,7 +38,7 @@ impl Log {
         Self { loader: Loader::new(Image::default()), offset: 0 }
     }
 
-    /// Loads a batch; returns how many topics each image published has, and its last offset.
+    /// Loads a batch. Returns the topic count and last offset of each published image.
     fn batch(&mut self, records: &[MetadataRecord<'_>]) -> Result<Vec<(usize, i64)>, ReplayError> {
         let base = self.offset;
         self.offset += records.len() as i64;

@@ -1,4 +1,4 @@
-//! Starting and stopping: the listening sockets, the reactor threads, and the order in which they go.
+//! Server startup and shutdown: the listening sockets, the reactor threads, and their shutdown order.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -13,7 +13,7 @@ use crate::limits::{Connections, ReceiveMemory};
 use crate::reactor::{self, Seed, Shared};
 use crate::{ListenerConfig, NetConfig, NetError, Service, address};
 
-/// Accepted connections that wait for their reactor, until accepting waits too.
+/// Maximum number of accepted connections queued for a reactor. Accepting pauses while the queue is full.
 const INBOX_CONNECTIONS: usize = 256;
 
 /// A listening socket.
@@ -23,7 +23,7 @@ pub(crate) struct Listener {
     pub(crate) address: SocketAddr,
 }
 
-/// Sockets that listen; what connects waits until [`BoundServer::start`].
+/// Bound listening sockets. Connections wait in the backlog until [`BoundServer::start`].
 pub struct BoundServer {
     config: NetConfig,
     listeners: Vec<Listener>,
@@ -39,17 +39,17 @@ pub struct Server {
 }
 
 impl BoundServer {
-    /// Names and addresses of the listeners, with the real ports.
+    /// Names and addresses of the listeners, with the bound ports.
     pub fn local_addrs(&self) -> Vec<(Arc<str>, SocketAddr)> {
         self.listeners.iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect()
     }
 
-    /// The limits of connections, to be changed while the server runs.
+    /// The connection limits, which can be changed while the server runs.
     pub fn limits(&self) -> Arc<Connections> {
         Arc::clone(&self.connections)
     }
 
-    /// How many reactor threads there will be.
+    /// Number of reactor threads to start.
     pub fn reactors(&self) -> usize {
         self.config.reactors.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from)).max(1)
     }
@@ -57,7 +57,7 @@ impl BoundServer {
     /// Starts the reactor threads, which accept and serve connections until [`Server::stop`].
     ///
     /// # Errors
-    /// [`NetError::Reactor`]; then nothing runs.
+    /// [`NetError::Reactor`]. No reactor is left running.
     pub fn start<S: Service>(self, service: Arc<S>) -> Result<Server, NetError> {
         let addresses = self.local_addrs();
         let reactors = self.reactors();
@@ -87,7 +87,7 @@ impl BoundServer {
     }
 }
 
-/// Starts a reactor's thread; it runs when its runtime stands.
+/// Spawns a reactor thread and waits until its runtime is built.
 fn spawn<S: Service>(index: usize, seed: Seed<S>) -> io::Result<JoinHandle<()>> {
     let (built, result) = std::sync::mpsc::sync_channel(1);
     let thread = thread::Builder::new().name(format!("reactor-{index}")).spawn(move || match reactor::runtime() {
@@ -114,26 +114,26 @@ impl Server {
         Ok(BoundServer { config, listeners, connections })
     }
 
-    /// [`Self::bind`] and [`BoundServer::start`] in one.
+    /// Calls [`Self::bind`], then [`BoundServer::start`].
     ///
     /// # Errors
-    /// Those of both.
+    /// Any error of either call.
     pub fn start<S: Service>(config: NetConfig, service: Arc<S>) -> Result<Self, NetError> {
         Self::bind(config)?.start(service)
     }
 
-    /// Names and addresses of the listeners, with the real ports.
+    /// Names and addresses of the listeners, with the bound ports.
     pub fn local_addrs(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses
     }
 
-    /// Stops accepting and reading, lets requests in flight finish and their replies leave for at most `deadline`,
-    /// closes everything and joins all threads. Blocks: not for a reactor's thread.
+    /// Stops accepting and reading, waits up to `deadline` for in-flight requests to finish and their responses to be
+    /// sent, closes all sockets and joins all threads. It blocks, so do not call it on a reactor thread.
     pub fn stop(mut self, deadline: Duration) {
         self.shut(deadline);
     }
 
-    /// Connections now.
+    /// Number of open connections.
     pub fn connections(&self) -> usize {
         self.shared.connections.total()
     }
@@ -228,7 +228,7 @@ mod tests {
         let (accepted, _) = listener.accept().unwrap();
         let options = SockRef::from(&accepted);
         assert!(options.tcp_nodelay().unwrap() && options.keepalive().unwrap());
-        // The kernel doubles what is asked for.
+        // The kernel doubles the requested size.
         assert_eq!(options.send_buffer_size().unwrap(), 200_000);
         assert_eq!(options.recv_buffer_size().unwrap(), 100_000);
     }

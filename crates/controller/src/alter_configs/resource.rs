@@ -1,4 +1,4 @@
-//! One resource's alteration: what the broker that was asked checks, then what the controller checks, then the records.
+//! Alters one resource: runs the receiving broker's checks, then the controller's, then builds the records.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::name::validate_topic_name;
 use crate::view::{Records, View};
 
-/// The records of an alteration.
+/// Validates an alteration and returns its records.
 pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Records, ApiError> {
     check_shape(alteration)?;
     if alteration.kind == ConfigResourceType::BROKER_LOGGER.0 && !alteration.replaces {
@@ -27,7 +27,7 @@ pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<R
         _ => ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR),
     });
     if resource == Resource::Broker {
-        // Without a name it is the default of all.
+        // An empty name means the cluster-wide default.
         if !alteration.name.is_empty() {
             check_node(view, &alteration.name, "Unexpected broker id, expected", "but received")?;
         }
@@ -61,7 +61,7 @@ fn invalid_request(message: impl Into<Cow<'static, str>>) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, message)
 }
 
-/// Refuses repeated keys and missing values; an operation that does not exist needs a value too.
+/// Rejects duplicate keys and missing values. An unknown operation also requires a value.
 fn check_shape<'r>(alteration: &Alteration<'_, 'r>) -> Result<(), ApiError> {
     let edit = |raw: &RawEdit<'r>| {
         let operation = Operation::from_code(raw.operation).unwrap_or(Operation::Set);
@@ -79,7 +79,7 @@ fn alter_loggers(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Reco
     Ok(Vec::new())
 }
 
-/// A node alters what is its own.
+/// Checks that the resource name is this node's id.
 fn check_node(view: View<'_>, name: &str, expected: &str, received: &str) -> Result<(), ApiError> {
     let own = view.config.node_id();
     match name.parse::<i32>() {
@@ -89,10 +89,10 @@ fn check_node(view: View<'_>, name: &str, expected: &str, received: &str) -> Res
     }
 }
 
-/// What the running broker would do with its new configuration.
+/// Checks that the running broker would accept its new config.
 fn check_dynamic(view: View<'_>, alteration: &Alteration<'_, '_>, edits: &[Edit<'_>]) -> Result<(), ApiError> {
     let per_broker = !alteration.name.is_empty();
-    // References to providers are not resolved in a value that cannot be stored.
+    // Reject an oversized value before its config provider references are resolved.
     let added = edits.iter().filter(|edit| matches!(edit.operation, Operation::Set | Operation::Append));
     if added.filter_map(|edit| edit.value).any(|value| value.len() > MAX_VALUE_LENGTH && value.contains("${")) {
         return Err(value_too_long());
@@ -107,7 +107,7 @@ fn replacement(edits: &[Edit<'_>]) -> Overrides {
     edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect()
 }
 
-/// Rules of single keys that only the controller can enforce.
+/// Checks the per-key rules that only the controller can enforce.
 fn check_change(view: View<'_>, resource: &ConfigResource, change: &Change) -> Result<(), ApiError> {
     let refuse = |message: &'static str| Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     let features = view.image.features();
@@ -130,7 +130,7 @@ fn check_change(view: View<'_>, resource: &ConfigResource, change: &Change) -> R
     }
 }
 
-/// Whether the resource may have the configuration that it would have, and exists.
+/// Checks that the resulting config is valid and that the resource exists.
 fn check_outcome(
     view: View<'_>,
     resource: Resource,
@@ -153,7 +153,7 @@ fn check_outcome(
         Resource::Group if name.is_empty() => Err(invalid_request("Default group resources are not allowed.")),
         Resource::Group => Ok(group::validate(view.config, &new)?),
         Resource::ClientMetrics => Ok(client_metrics::validate(name, &new)?),
-        // The node that decides is registered, and no other one gets here.
+        // No existence check: only this node's id gets here, and this node is registered.
         Resource::Broker => Ok(effect::check_changes(view.config, existing, changes)?),
     }
 }

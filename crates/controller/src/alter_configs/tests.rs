@@ -53,7 +53,7 @@ fn legacy_of(resources: &[(i8, &'static str, Edits)]) -> AlterConfigsRequest<'st
     AlterConfigsRequest { resources: resources.iter().map(resource).collect(), validate_only: false }
 }
 
-/// Code and message of each answer.
+/// Returns the error code and message for each resource.
 fn incremental(node: &mut Node, resources: &[(i8, &'static str, Edits)]) -> Vec<(i16, String)> {
     let (records, response) = incremental_alter_configs(node.view(), &incremental_of(resources));
     node.commit(&records);
@@ -72,7 +72,7 @@ fn value(node: &Node, resource: ConfigResource, key: &str) -> Option<String> {
     node.image.configs().value(&resource, key).map(str::to_owned)
 }
 
-/// What both APIs answer, for edits that set values.
+/// Expected results of SET edits, the same for both APIs.
 const SET_CASES: &[(i8, &str, Edits, i16, &str)] = &[
     (0, "x", &[("retention.ms", 0, Some("1"))], 42, "Unknown resource type 0"),
     (1, "x", &[], 42, "Unknown resource type 1"),

@@ -37,7 +37,7 @@ fn decide_on(node: &Node, request: &CreateTopicsRequest<'static>) -> (Records, V
     (records, response.topics)
 }
 
-/// Name, code and message of each answer.
+/// Returns the name, error code and message of each result.
 fn answers(node: &Node, topics: Vec<CreatableTopic<'static>>) -> Vec<(String, i16, String)> {
     let answer = |r: CreatableTopicResult<'_>| {
         (r.name.into_owned(), r.error_code, r.error_message.map(Cow::into_owned).unwrap_or_default())

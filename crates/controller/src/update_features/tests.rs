@@ -21,7 +21,7 @@ fn request(updates: &[(&'static str, i16, i8)]) -> UpdateFeaturesRequest<'static
     UpdateFeaturesRequest { feature_updates: updates.iter().map(update).collect(), ..Default::default() }
 }
 
-/// The message without what all have in front, and the code.
+/// Returns the error code, and the message without its common prefix.
 fn refusal(node: &Node, updates: &[(&'static str, i16, i8)]) -> (i16, String) {
     let (records, answer) = update_features(node.view(), &request(updates), 2);
     assert_eq!(records, [], "{updates:?}");
