@@ -1,5 +1,5 @@
-//! What a request costs in memory, counted and not timed: how often the broker allocates for a request that finds everything warm,
-//! that records never pass through memory of their own, and that clients leave nothing behind. Whoever makes the path longer changes a number here.
+//! Allocation counts per request on a warmed-up broker. The tests also check that records are not copied into separate
+//! allocations, and that clients leak no memory. A change that adds allocations must update a number here.
 #![allow(unreachable_pub, reason = "a test has no public surface; `pub` says what a module offers to the others")]
 
 mod allocations {
@@ -24,17 +24,17 @@ use common::requests::create_topic;
 #[global_allocator]
 static MEMORY: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Turns before any that count.
+/// Warm-up iterations, which are not measured.
 const WARM_UP: usize = 50;
-/// How often turns are counted, and how many at once. The least counts: threads in the background allocate now and then.
+/// Measured rounds, and iterations per round. The minimum is used, because background threads allocate occasionally.
 const ROUNDS: usize = 5;
 const TURNS: usize = 100;
 const ALL_TURNS: usize = WARM_UP + ROUNDS * TURNS;
-/// Bytes of one allocation on average, at most.
+/// Maximum average size of an allocation, in bytes.
 const MAX_BYTES: usize = 600;
 const TIME: i64 = 1_700_000_000_000;
 
-/// What is counted is counted for the whole process, so one test counts at a time.
+/// The allocation counters are process-wide, so tests run one at a time.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -43,7 +43,7 @@ fn alone() -> MutexGuard<'static, ()> {
 /// Id and epoch of a fetch outside of a session.
 const NO_SESSION: (i32, i32) = (0, -1);
 
-/// A node, and one connection to it that allocates nothing itself.
+/// A node, and a connection to it that does not allocate.
 struct Line {
     stream: TcpStream,
     reply: Vec<u8>,
@@ -52,7 +52,7 @@ struct Line {
 }
 
 impl Line {
-    /// A line to a node with the topic `t` of ten partitions.
+    /// Connects to a new node that has the topic `t` with ten partitions.
     fn new() -> Self {
         let alone = alone();
         let node = Node::start_with(&["num.network.threads=1"]);
@@ -62,18 +62,18 @@ impl Line {
         Self { stream, reply: vec![0; 4 << 20], _node: node, _alone: alone }
     }
 
-    /// Sends all requests in one write and reads `answers` answers; the bytes of the last one.
+    /// Sends all requests in one write, reads `answers` responses and returns the last.
     fn turn(&mut self, requests: &[u8], answers: usize) -> &[u8] {
         self.stream.write_all(requests).unwrap();
         receive(&mut self.stream, answers, &mut self.reply)
     }
 
-    /// Demands that a turn with `answers` answers costs no more than so many allocations, and no bytes to speak of.
+    /// Asserts that an iteration with `answers` responses makes at most `most` allocations, all small.
     fn costs(&mut self, what: &str, requests: &[u8], answers: usize, most: usize) {
         self.series_costs(what, std::iter::repeat_n(requests, ALL_TURNS), answers, most);
     }
 
-    /// As [`Self::costs`], where each turn has requests of its own.
+    /// Like [`Self::costs`], with different requests in each iteration.
     fn series_costs<'r>(
         &mut self,
         what: &str,
@@ -87,12 +87,12 @@ impl Line {
             let request = requests.next().unwrap();
             last = (request, self.turn(request, answers).len());
         });
-        // A refusal is cheap.
+        // An error response would be cheap, so check that the request succeeded.
         wire::succeeded(last.0, &self.reply[..last.1]).unwrap();
     }
 }
 
-/// Takes [`ALL_TURNS`] turns, and demands that one costs no more than so many allocations, and no bytes to speak of.
+/// Runs [`ALL_TURNS`] iterations, and asserts that one makes at most `most` allocations, all small.
 fn turns_cost(what: &str, most: usize, mut turn: impl FnMut()) {
     let mut turns = |count| (0..count).for_each(|_| turn());
     turns(WARM_UP);
@@ -105,11 +105,11 @@ fn turns_cost(what: &str, most: usize, mut turn: impl FnMut()) {
     let (allocations, bytes) = rounds.min().unwrap();
     println!("{what}: {} allocations, {} bytes", allocations / TURNS, bytes / TURNS);
     assert!(allocations / TURNS <= most, "{what}: {} allocations a turn, not {most}", allocations / TURNS);
-    // Index entries, and threads in the background, take a little now and then.
+    // Index entries and background threads allocate a little occasionally.
     assert!(bytes / TURNS <= MAX_BYTES * most.max(1), "{what}: {} bytes a turn", bytes / TURNS);
 }
 
-/// Reads `answers` answers; the bytes of the last one.
+/// Reads `answers` responses and returns the last.
 fn receive<'r>(stream: &mut TcpStream, answers: usize, reply: &'r mut [u8]) -> &'r [u8] {
     let mut len = 0;
     for _ in 0..answers {
@@ -137,7 +137,7 @@ fn fetch(partitions: i32, offset: i64, session: (i32, i32)) -> Vec<u8> {
     waiting_fetch(partitions, offset, session, 0, 0)
 }
 
-/// The same, which waits for so long or for so many bytes.
+/// Like [`fetch`], but waits up to `wait_ms` for `bytes`.
 fn waiting_fetch(partitions: i32, offset: i64, (id, epoch): (i32, i32), wait_ms: i32, bytes: usize) -> Vec<u8> {
     let wanted: Vec<_> = (0..partitions)
         .map(|index| json!({"partition": index, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}))
@@ -174,7 +174,7 @@ fn small_requests_of_many_connections_at_once_allocate_nothing() {
     let mut line = Line::new();
     let small = produce(1, &batch(1, 100, Codec::None));
     let mut streams: Vec<_> = (0..64).map(|_| TcpStream::connect(line.stream.peer_addr().unwrap()).unwrap()).collect();
-    // While the reactor walks over these records the others come, and are served in one round.
+    // The other requests arrive while the reactor validates these records, and are served in one round.
     let long = produce(1, &batch(5000, 1, Codec::None));
     let mut len = 0;
     turns_cost("small requests of 64 connections", 0, || {

@@ -1,6 +1,6 @@
-//! Bytes that no client sends: frames that are cut, changed, or promise more than there is. Connections that behave are
-//! served all the while, and memory stays flat. These tests are a binary of their own, and run one after another, because
-//! they look at the memory of their process.
+//! Malformed input: frames that are truncated, corrupted, or claim more data than they have. Well-behaved connections
+//! must still be served, and memory must stay flat. These tests measure process memory, so they have their own binary
+//! and run one at a time.
 #![allow(unreachable_pub, reason = "a test has no public surface; `pub` says what a module offers to the others")]
 
 mod common;
@@ -17,10 +17,10 @@ mod hostile {
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 
-/// Panics of the broker's threads, which only end a connection and so would not be noticed.
+/// Counts panics in broker threads, which only close a connection and would otherwise go unnoticed.
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
-/// Kept by the test that runs. In its end it checks that no thread of the broker has panicked.
+/// Held by the running test. On drop it asserts that no broker thread panicked.
 struct Alone {
     _guard: MutexGuard<'static, ()>,
 }
@@ -49,7 +49,7 @@ impl Drop for Alone {
     }
 }
 
-/// A line of this process's status, in bytes: `VmRSS` is what it has in memory, `VmHWM` the most it ever had.
+/// A field of this process's status file, in bytes. `VmRSS` is the resident memory and `VmHWM` its peak.
 fn memory(line: &str) -> u64 {
     common::memory("/proc/self/status", line)
 }

@@ -1,4 +1,4 @@
-//! What clients leave behind when they are gone: nothing. Bytes that live are counted, so an hour of load is as good as a minute.
+//! Clients that have left must leak no memory. Live bytes are counted exactly, so a short run is enough.
 
 use std::time::{Duration, Instant};
 
@@ -12,16 +12,16 @@ use crate::common::Node;
 use crate::common::requests::{create_topic, delete_topic};
 use crate::{MEMORY, TIME, alone};
 
-/// Lives before any that count, and those that count at once.
+/// Application lifecycles for warm-up, and measured ones.
 const WARM_UP: usize = 60;
 const LIVES: usize = 60;
-/// Bytes that a life may leave on average, at most: each one adds records to internal topics, which have index entries.
+/// Maximum average growth per lifecycle, in bytes. Each adds records to internal topics, which have index entries.
 const MAX_BYTES: isize = 256;
 
-/// Loading, not available, not coordinator, concurrent transactions: what passes.
+/// Retriable errors: loading, coordinator not available, not coordinator, concurrent transactions.
 const PASSING: [i64; 4] = [14, 15, 16, 51];
 
-/// Asks until the answer is no error that passes, and demands that it is none at all.
+/// Retries on retriable errors, and asserts that the request finally succeeds.
 fn ask(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
     loop {
         let answer = client.call(api, version, body).unwrap();
@@ -57,7 +57,7 @@ fn produce(client: &mut RawClient, topic: &str) {
     ask(client, "EndTxn", 5, &end);
 }
 
-/// A member of a group of its own reads the topic in a fetch session, commits, and leaves; its group is deleted.
+/// A member of a new group reads the topic in a fetch session, commits and leaves. The group is then deleted.
 fn consume(client: &mut RawClient, topic: &str, session_is_closed: bool) {
     ask(client, "FindCoordinator", 3, &json!({"key": topic, "keyType": 0}));
     let mut join = json!({
@@ -86,7 +86,7 @@ fn consume(client: &mut RawClient, topic: &str, session_is_closed: bool) {
     assert_eq!(deleted["results"][0]["errorCode"], 0, "{deleted}");
 }
 
-/// The whole life of an application: its topic, its records, its group, and their end.
+/// One application lifecycle: creates a topic, produces, consumes in a group, and deletes group and topic.
 fn live(node: &Node, number: usize) {
     let mut client = node.client();
     ask(&mut client, "ApiVersions", 3, &json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"}));
@@ -98,7 +98,7 @@ fn live(node: &Node, number: usize) {
     delete_topic(&mut client, &topic);
 }
 
-/// Deleted partitions are kept in mind until the maintenance thread has removed their files.
+/// Deleted partitions stay in memory until the maintenance thread has removed their files.
 fn wait_for_deletions(node: &Node) {
     let until = Instant::now() + Duration::from_secs(60);
     let names = || std::fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().file_name());
@@ -137,7 +137,8 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
     assert!(grown < MAX_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
 }
 
-/// Bytes allocated to create a topic and to delete a checkpointed one. The least of ten counts: other threads allocate now and then.
+/// Bytes allocated to create a topic and delete a checkpointed one. The minimum of ten runs, because other threads
+/// allocate occasionally.
 fn bytes_per_change(client: &mut RawClient, round: usize) -> usize {
     let cost = |number| {
         let region = Region::new(MEMORY);

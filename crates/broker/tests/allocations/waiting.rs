@@ -1,4 +1,4 @@
-//! The steady state of a consumer: each of its fetches waits at the log end, until an append wakes it or its time is up.
+//! A consumer's steady state: each fetch waits at the log end until an append wakes it or it times out.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use crate::{ALL_TURNS, Line, NO_SESSION, batch, fetch, produce, receive, request
 /// Partitions that are fetched.
 const PARTITIONS: i32 = 2;
 
-/// Id and epoch for the fetch of each turn.
+/// Session id and epoch for each iteration's fetch.
 fn sessions(line: &mut Line, in_session: bool) -> Vec<(i32, i32)> {
     if !in_session {
         return vec![NO_SESSION; ALL_TURNS];
@@ -22,12 +22,13 @@ fn sessions(line: &mut Line, in_session: bool) -> Vec<(i32, i32)> {
     (1..).map(|epoch| (id, epoch)).take(ALL_TURNS).collect()
 }
 
-/// In each turn `consumers` wait, every other one in a session, and a record of `value` bytes comes to each partition.
+/// In each iteration `consumers` fetches wait, half of them in a session, and each partition gets a record of `value`
+/// bytes.
 fn woken_fetches_cost_nothing(consumers: usize, value: usize) {
     let mut line = Line::new();
     let batch = batch(1, value, Codec::None);
     let (append, bytes) = (produce(PARTITIONS, &batch), batch.len() * PARTITIONS as usize);
-    // Its answer leaves when the fetch that came with it has begun to wait.
+    // Its response is sent once the fetch pipelined behind it has started to wait.
     let herald = request("ApiVersions", 3, &json!({}));
     let poll = |(offset, session)| [&herald[..], &waiting_fetch(PARTITIONS, offset, session, 60_000, bytes)].concat();
     let consumer = |number: usize| {

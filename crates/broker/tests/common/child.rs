@@ -1,5 +1,5 @@
-//! A node in a process of its own, for tests that kill it or want to see a directory held by another process. The process
-//! is this test binary once more, told by an environment variable to serve instead of to test.
+//! A node in a child process, for tests that kill it or need a directory locked by another process. The child is this
+//! test binary, with an environment variable that makes it serve.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -24,12 +24,12 @@ pub fn serve_if_asked() {
     broker.stop().unwrap();
 }
 
-/// Whether a process can have disks of its own here.
+/// Whether a child process can mount its own file systems here.
 pub fn can_mount() -> bool {
     Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success())
 }
 
-/// The other process; it is killed when this is dropped.
+/// The child process, killed on drop.
 pub struct Process {
     child: Child,
     _stdin: ChildStdin,
@@ -43,7 +43,7 @@ impl Process {
         Self::run(Command::new(std::env::current_exe().unwrap()), data_dir)
     }
 
-    /// Starts a node on a disk of its own with this size, MiB: a file system in memory at `data_dir`, which only the process sees.
+    /// Starts a node on a tmpfs of `mib` MiB, mounted at `data_dir` and visible only to that process.
     pub fn start_on_small_disk(data_dir: &Path, mib: u32) -> Self {
         let script = format!("mount -t tmpfs -o size={mib}m tmpfs \"${DIRECTORY}\" && exec \"$@\"");
         let mut command = Command::new("unshare");
@@ -78,7 +78,7 @@ impl Process {
         RawClient::connect(self.address).unwrap()
     }
 
-    /// A line of the process's status, in bytes: `VmHWM` is the most memory it ever had.
+    /// A field of the process's status file, in bytes. `VmHWM` is the peak resident memory.
     pub fn memory(&self, line: &str) -> u64 {
         super::memory(&format!("/proc/{}/status", self.child.id()), line)
     }

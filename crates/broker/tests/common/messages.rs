@@ -1,4 +1,4 @@
-//! What the brokers of this process say in their logs.
+//! Captures the log messages of the brokers in this process.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -19,7 +19,7 @@ impl Write for Keep {
     }
 }
 
-/// From now on messages are kept.
+/// Starts capturing warnings and errors.
 pub fn keep() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -1,4 +1,4 @@
-//! A node inside the test's own process: started in a folder of its own, on a port that the system chooses.
+//! An in-process node, started in its own temporary directory on an ephemeral port.
 
 #![allow(dead_code, unreachable_pub)] // Not every test file uses all of it.
 
@@ -20,7 +20,7 @@ use milena_testkit::client::RawClient;
 use milena_testkit::server::{CLUSTER_ID, Server};
 pub use tempfile::TempDir;
 
-/// What every node under test is started with, as lines of `--override`. Nothing happens because time passes.
+/// `--override` settings for every node under test. The initial task delay keeps periodic log tasks from running.
 const SETTINGS: &[&str] = &["num.network.threads=2", "num.partitions=1", "log.initial.task.delay.ms=3600000"];
 
 /// A running node, or the folder of one that was stopped.
@@ -31,7 +31,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node of the cluster that every server under test belongs to.
+    /// Starts a node with the cluster id that all test servers share.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -76,12 +76,12 @@ impl Node {
         self.broker = Some(start(&self.data_dir(), "127.0.0.1:0", &overrides, false).unwrap());
     }
 
-    /// Another setting as `key=value`, from the next start on.
+    /// Adds a `key=value` setting, effective from the next start.
     pub fn set(&mut self, setting: &str) {
         self.overrides.push(setting.to_owned());
     }
 
-    /// Stops in order.
+    /// Shuts down cleanly.
     pub fn stop(&mut self) {
         self.broker.take().unwrap().stop().unwrap();
     }
@@ -116,7 +116,7 @@ impl Node {
         RawClient::connect(self.address()).unwrap()
     }
 
-    /// The node as the recorded cases want it.
+    /// The node as a server for the recorded cases.
     pub fn server(&self) -> Server {
         Server::of_another(self.address(), self.dir.path())
     }
@@ -135,7 +135,7 @@ impl Drop for Node {
     }
 }
 
-/// What `milena start --data-dir … --listen …` would run with.
+/// The config that `milena start --data-dir … --listen …` would use.
 pub fn config(data_dir: &Path, listen: &str, overrides: &[&str]) -> BrokerConfig {
     let mut settings = Settings::new();
     settings.data_dir_flag(&data_dir.display().to_string());
@@ -146,17 +146,17 @@ pub fn config(data_dir: &Path, listen: &str, overrides: &[&str]) -> BrokerConfig
     BrokerConfig::load(&settings).unwrap()
 }
 
-/// Starts a broker; `may_format` is what a start without a configuration file has.
+/// Starts a broker. `may_format` is true for a start without a config file.
 pub fn start(data_dir: &Path, listen: &str, overrides: &[&str], may_format: bool) -> Result<Broker, BrokerError> {
     Broker::start(config(data_dir, listen, overrides), may_format)
 }
 
-/// Formats a directory for node 1 of the cluster that every server under test belongs to.
+/// Formats a directory for node 1 of the test cluster.
 pub fn format_directory(data_dir: &Path) {
     format_directories(&[data_dir.to_owned()]);
 }
 
-/// The same for several; the metadata log is in the first.
+/// Formats several directories. The first holds the metadata log.
 fn format_directories(dirs: &[PathBuf]) {
     let controller = controller_listener(&config(&dirs[0], "127.0.0.1:0", &[]));
     let endpoint = VoterEndpoint { name: controller.name, host: controller.host, port: controller.port };
@@ -176,7 +176,7 @@ fn format_directories(dirs: &[PathBuf]) {
     format(&disk, &options, &mut RealRng, 1_700_000_000_000).unwrap();
 }
 
-/// A line of a process's status file, in bytes.
+/// A field of a process's status file, in bytes.
 pub fn memory(status: &str, line: &str) -> u64 {
     let status = std::fs::read_to_string(status).unwrap();
     let line = status.lines().find_map(|text| text.strip_prefix(line)?.strip_prefix(':')).unwrap();

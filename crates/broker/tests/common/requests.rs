@@ -1,4 +1,4 @@
-//! The requests that many tests need, each with its answer.
+//! Request helpers shared by many tests.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use milena_testkit::batch::Stored;
 use milena_testkit::client::RawClient;
 use serde_json::{Value, json};
 
-/// Creates a topic and gives its id.
+/// Creates a topic and returns its id.
 pub fn create_topic(client: &mut RawClient, name: &str, partitions: i32, configs: &[(&str, &str)]) -> String {
     let configs: Vec<_> = configs.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
     let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
@@ -33,21 +33,21 @@ pub fn produce_request(topic: &str, partition: i32, batch: &[u8]) -> Value {
     json!({"acks": -1, "timeoutMs": 30000, "topicData": [{"name": topic, "partitionData": [data]}]})
 }
 
-/// Produces with acks=all; the partition's answer.
+/// Produces with acks=all and returns the partition's response.
 pub fn produce(client: &mut RawClient, topic: &str, partition: i32, batch: &[u8]) -> Value {
     let mut answer = client.call("Produce", 9, &produce_request(topic, partition, batch)).unwrap();
     answer["responses"][0]["partitionResponses"][0].take()
 }
 
-/// A Fetch request of one partition, outside a session, that does not wait. It has the topic's name and its id; each
-/// version takes what it knows.
+/// A sessionless Fetch request for one partition that does not wait. It has both the topic name and id, and each
+/// version uses the one it supports.
 pub fn fetch_request(topic: &str, topic_id: &str, partition: i32, offset: i64) -> Value {
     let partition = json!({"partition": partition, "fetchOffset": offset, "partitionMaxBytes": 1 << 20});
     let topic = json!({"topic": topic, "topicId": topic_id, "partitions": [partition]});
     json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "topics": [topic]})
 }
 
-/// A fetch by name; the partition's answer.
+/// Fetches by topic name and returns the partition's response.
 pub fn fetch(client: &mut RawClient, topic: &str, partition: i32, offset: i64) -> Value {
     let mut body = fetch_request(topic, "", partition, offset);
     body["topics"][0].as_object_mut().unwrap().remove("topicId");
@@ -61,7 +61,7 @@ pub fn fetch_all(client: &mut RawClient, topic: &str, partition: i32) -> Vec<u8>
         let answer = fetch(client, topic, partition, next);
         assert_eq!(answer["errorCode"], 0, "{topic}-{partition} from {next}: {answer}");
         let bytes = STANDARD.decode(answer["records"].as_str().unwrap_or_default()).unwrap();
-        // The last batch may be cut off.
+        // The last batch may be truncated.
         let batches = Stored::split(&bytes).unwrap();
         let Some(last) = batches.last() else {
             assert_eq!(answer["highWatermark"], next, "{topic}-{partition}");

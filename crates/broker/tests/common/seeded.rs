@@ -4,7 +4,7 @@
 pub struct Random(u64);
 
 impl Random {
-    /// Of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }

@@ -1,4 +1,5 @@
-//! Requests that ask for much with few bytes: long names for many partitions, the same thing named again and again.
+//! Small requests that could amplify into large responses: long names with many partitions, or one name repeated many
+//! times.
 
 use std::time::Duration;
 
@@ -10,24 +11,24 @@ use crate::common::Node;
 use crate::common::requests::{create_topic, produce};
 use crate::{alone, memory};
 
-/// How much memory one such request may take, its answer included.
+/// Memory limit for one such request, including its response.
 const MOST: u64 = 900 << 20;
 /// How often a request names the same thing, or how many partitions it names.
 const OFTEN: usize = 30_000;
 
-/// From now on [`memory`] tells the most memory that the process had since.
+/// Resets the peak (`VmHWM`) that [`memory`] reports.
 pub fn forget_most_memory() {
     std::fs::write("/proc/self/clear_refs", "5").unwrap();
 }
 
-/// A request that asks for much.
+/// An amplifying request.
 struct Row {
     api: &'static str,
     version: i16,
     body: Value,
 }
 
-/// Sends it; the broker answers or closes the connection, and has taken no more memory than it may.
+/// Sends the request. Asserts that the broker responds or closes the connection, and stays within the memory limit.
 fn ask(node: &Node, row: &Row) {
     let Row { api, version, body } = row;
     let mut client = node.client();
@@ -76,8 +77,8 @@ fn long_names_for_many_partitions_take_little_memory() {
     ask(&node, &row("OffsetFetch", 7, json!({"groupId": "g", "topics": [topic], "requireStable": false})));
 }
 
-/// A group of the consumer protocol and one of the classic, whose members say much about themselves, with a committed
-/// offset that has long metadata.
+/// Creates a consumer group and a classic group whose members have large metadata, and commits an offset with long
+/// metadata.
 fn make_groups(client: &mut RawClient) {
     client.call("FindCoordinator", 4, &json!({"keyType": 0, "coordinatorKeys": ["g"]})).unwrap();
     let commit = |client: &mut RawClient| {
@@ -148,7 +149,7 @@ fn partitions_that_are_made_up_are_kept_neither_by_a_session_nor_by_a_fetch_that
         let body = json!({"maxWaitMs": wait, "minBytes": 1, "sessionId": id, "sessionEpoch": epoch, "topics": topics});
         client.call("Fetch", 12, &body).unwrap()
     };
-    // A request that its reactor answers, and one for a worker.
+    // One request is served on the reactor, the other on a worker.
     for many in [5000, OFTEN] {
         let answer = fetch(many, &json!(0), 0, i32::MAX);
         assert_eq!(answer["sessionId"], 0);

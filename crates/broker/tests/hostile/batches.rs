@@ -1,4 +1,4 @@
-//! Batches changed at random, with a checksum that fits.
+//! Randomly corrupted batches with a valid checksum.
 
 use milena_testkit::batch::{Batch, Codec, Stored, crc};
 use milena_testkit::client::RawClient;
@@ -8,11 +8,11 @@ use crate::common::Node;
 use crate::common::requests::{create_topic, fetch_all, produce};
 use crate::common::seeded::Random;
 
-/// Where the checksum stands, and what it covers begins.
+/// Position of the checksum, and of the first byte that it covers.
 const CRC: usize = 17;
 const COVERED: usize = 21;
 
-/// A right batch of a codec with some bytes changed; mostly the checksum fits what it has become.
+/// A valid batch of a random codec with some bytes changed. The checksum is usually recomputed.
 fn spoiled(random: &mut Random) -> Vec<u8> {
     let codec = Codec::ALL[random.below(5)];
     let mut bytes = Batch::of(1 + random.below(5), 1_700_000_000_000).with(codec).build();
@@ -27,7 +27,7 @@ fn spoiled(random: &mut Random) -> Vec<u8> {
     bytes
 }
 
-/// Sends spoiled batches; gives how many records were taken.
+/// Sends corrupted batches, and returns the number of records accepted.
 fn storm(client: &mut RawClient, count: usize, random: &mut Random) -> usize {
     let mut taken = 0;
     for _ in 0..count {

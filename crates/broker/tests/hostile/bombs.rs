@@ -13,7 +13,7 @@ use crate::{alone, memory};
 
 /// Bytes of the only record's value, all zero.
 const LARGE: usize = 400 << 20;
-/// How much memory looking at them may take.
+/// Memory limit for validating these batches.
 const LITTLE: u64 = 64 << 20;
 
 /// The records of a batch with one record of `large` bytes, written piece by piece.
@@ -76,14 +76,14 @@ fn a_request_of_many_bombs_takes_little_time() {
     let answer = client.call("Produce", 9, &body).unwrap();
     let errors: Vec<&Value> =
         (0..40).map(|at| &answer["responses"][0]["partitionResponses"][at]["errorCode"]).collect();
-    // Which two is not said.
+    // Which two succeed is unspecified.
     assert_eq!(errors.iter().filter(|error| **error == 0).count(), 2, "{errors:?}");
     assert_eq!(errors.iter().filter(|error| **error == 10).count(), 38, "{errors:?}");
     let small = Batch::of(1, 1_700_000_000_000).with(Codec::Zstd).build();
     assert_eq!(produce(&mut client, "t", 0, &small)["errorCode"], 0);
 }
 
-/// Ten thousand records whose stamps lie in the future, many times.
+/// Many batches, each with ten thousand records whose timestamps are in the future.
 #[test]
 fn lists_of_rejected_records_take_little_memory() {
     let _alone = alone();
@@ -117,7 +117,7 @@ fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() 
         framed("Produce", json!({"acks": -1, "timeoutMs": 30000, "topicData": [topic]}))
     };
     let (long, short) = (produce(bomb(Codec::Zstd, 100 << 20)), produce(Batch::of(1, 1_700_000_000_000).build()));
-    // With another request between them, the last one is not taken together with the others.
+    // The Metadata request keeps the last Produce from being processed together with the others.
     client.send_bytes(&[long.repeat(3), framed("Metadata", json!({})), short].concat()).unwrap();
     let answers =
         ["Produce", "Produce", "Produce", "Metadata", "Produce"].map(|api| client.receive(api, 7, 1).unwrap());

@@ -14,12 +14,12 @@ use crate::common::seeded::Random;
 use crate::exchanges::{self, Stage, three_records};
 use crate::{alone, memory};
 
-/// How much more memory the process may have after a storm than before it.
+/// Allowed memory growth over a run of malformed frames.
 const FLAT: u64 = 16 << 20;
 /// API key, version and correlation id.
 const ADDRESS: usize = 8;
 
-/// Sends bytes, and no more after them; reads until the broker closes. A connection that stays open fails the test.
+/// Sends the bytes, half-closes, and reads until the broker closes. A connection that stays open fails the test.
 fn send_and_drain(address: SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -37,13 +37,13 @@ fn send_and_drain(address: SocketAddr, bytes: &[u8]) {
     }
 }
 
-/// APIs that can be asked what they would do.
+/// APIs that support `validateOnly`.
 const VALIDATING: [&str; 4] = ["CreateTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"];
 /// Stands for a topic that does not exist.
 const NO_TOPIC: &str = "dW5rbm93biB0b3BpYyBpZA";
 
-/// Right requests of every API and version that is advertised, and from where on they may be changed. None of them makes
-/// or deletes anything, and how long a Fetch waits stays as it is.
+/// Valid requests for every advertised API and version, each with the offset from which it may be corrupted. None
+/// creates or deletes anything, and a Fetch's wait time is never corrupted.
 fn requests(client: &mut RawClient, topic_id: &str) -> Vec<(Vec<u8>, usize)> {
     let apis = client.call("ApiVersions", 0, &json!({})).unwrap();
     let number = |api: &Value, name: &str| i16::try_from(api[name].as_i64().unwrap()).unwrap();
@@ -68,7 +68,7 @@ fn requests(client: &mut RawClient, topic_id: &str) -> Vec<(Vec<u8>, usize)> {
     all
 }
 
-/// Changes a request somewhere behind `from`.
+/// Corrupts a request at or after `from`.
 fn spoil(request: &[u8], from: usize, random: &mut Random) -> Vec<u8> {
     let mut out = request.to_vec();
     let at = from + random.below(request.len().saturating_sub(from).max(1));
@@ -104,7 +104,7 @@ fn ten_thousand_malformed_frames_leave_memory_and_other_connections_as_they_were
     let mut client = node.client();
     let topic_id = create_topic(&mut client, "t", 2, &[]);
     produce(&mut client, "t", 0, &three_records());
-    // One that waits for records, one in the middle of a frame.
+    // One connection waits for records, and one is in the middle of a frame.
     let (mut waiting, mut halfway) = (node.client(), node.client());
     let mut fetch = fetch_request("t", &topic_id, 0, 1_000_000);
     fetch["topics"][0]["partitions"][0]["partition"] = 1.into();

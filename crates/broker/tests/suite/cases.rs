@@ -1,10 +1,10 @@
-//! The cases whose outcomes were recorded from Apache Kafka, as far as they are not about what happens with time.
+//! The cases whose outcomes were recorded from Apache Kafka, except those that depend on time passing.
 
 use milena_testkit::differential::{cases, runner};
 
 use crate::common::Node;
 
-/// Runs the cases whose ids begin with one of `only`; each must end as it did with Apache Kafka.
+/// Runs the cases whose ids start with a prefix in `only`. Each must have the same outcome as on Apache Kafka.
 fn agree(only: &[&str]) {
     let node = Node::start();
     let only: Vec<_> = only.iter().map(|&start| start.to_owned()).collect();

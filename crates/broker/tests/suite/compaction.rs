@@ -1,4 +1,4 @@
-//! Compaction of a running broker: what readers see, what its settings do, and what stays over a start.
+//! Compaction on a running broker: what consumers read, the effect of its configs, and the state after a restart.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::common::Node;
 use crate::common::requests::{create_topic, delete_topic, fetch_all, produce};
 
 const TIME: i64 = 1_700_000_000_000;
-/// How long something that comes by itself is waited for.
+/// Timeout for background work.
 const PATIENCE: Duration = Duration::from_secs(60);
 const QUICK: &[&str] = &["log.cleaner.backoff.ms=20", "log.segment.delete.delay.ms=0"];
 
@@ -68,7 +68,7 @@ fn cleaner_checkpoint(node: &Node) -> String {
     std::fs::read_to_string(node.data_dir().join("cleaner-offset-checkpoint")).unwrap()
 }
 
-/// Five batches; the last one is in the segment that is written to.
+/// Produces five batches. The last is in the active segment.
 fn fill(client: &mut RawClient, topic: &str) {
     put(client, topic, 0, &[("a", Some("1")), ("b", Some("1")), ("c", Some("1"))]);
     put(client, topic, 1, &[("a", Some("2")), ("b", None)]);
@@ -113,7 +113,7 @@ fn tombstones_go_after_their_retention_and_a_change_of_policy_leaves_the_topic_r
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[&SMALL[1..], &[("delete.retention.ms", "0")]].concat());
     fill(&mut client, "t");
-    // All of it is cleaned at once: a second cleaning would take the tombstone.
+    // Everything is cleaned in one pass. A second pass would remove the tombstone.
     alter(&mut client, 2, "t", "cleanup.policy", "compact");
     settles(&mut client, "t", CLEAN);
     put(&mut client, "t", 5, &[("x", Some("1"))]);
@@ -200,7 +200,7 @@ fn a_cleaner_without_a_budget_gets_nowhere_and_goes_on_when_it_is_given_one() {
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &SMALL);
     fill(&mut client, "t");
-    // Many backoffs; however long it is, the budget is not enough for one batch.
+    // Many backoff periods. However long this takes, the I/O budget does not cover one batch.
     std::thread::sleep(Duration::from_millis(500));
     assert_eq!(records(&mut client, "t").len(), 9);
     alter(&mut client, 4, "", "log.cleaner.io.max.bytes.per.second", "1000000000");

@@ -1,4 +1,4 @@
-//! How many connections there may be, changed while the node runs.
+//! Connection limits, changed while the node runs.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Each file of a data directory with each kind of damage: what is sound is served, what is not is told with the file, and nothing is given
-//! up that may be of use.
+//! Each kind of damage to each file of a data directory. Intact data is served, damage is logged with the file name,
+//! and no potentially useful data is discarded.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -14,7 +14,7 @@ use crate::common::requests::{create_topic, fetch, fetch_all, produce};
 use crate::common::{Node, TempDir, copy, messages, start};
 
 const LONG_AGO: i64 = 1_700_000_000_000;
-/// Records of a batch, batches of a segment, segments of the topic.
+/// Records per batch, batches per segment, and segments in the topic.
 const RECORDS: i64 = 3;
 const BATCHES: i64 = 3;
 const SEGMENTS: i64 = 4;
@@ -24,12 +24,12 @@ const END: i64 = RECORDS * BATCHES * SEGMENTS;
 enum Damage {
     Missing,
     Emptied,
-    /// To half a batch less than half the length.
+    /// Truncated to half its length.
     Cut,
-    /// To one batch.
+    /// Truncated to one batch.
     CutBehindOne,
     Zeroed,
-    /// A bit of this byte.
+    /// One bit of this byte is flipped.
     Flipped(usize),
 }
 
@@ -53,10 +53,10 @@ impl Damage {
     }
 }
 
-/// A data directory that was stopped in order: `t` in four segments, and another topic.
+/// A data directory after a clean shutdown, with `t` in four segments and one other topic.
 struct Sound {
     dir: TempDir,
-    /// Who has written everything to `t`, and when: a producer is not known for ever.
+    /// The producer that wrote all of `t`, and when. The time matters because producer state expires.
     producer_id: i64,
     now: i64,
     batches: Vec<Vec<u8>>,
@@ -96,7 +96,7 @@ impl Sound {
         (dir, data)
     }
 
-    /// Starts on a copy with one damaged file, and looks at everything.
+    /// Starts a broker on a copy with one damaged file, and collects the results.
     fn damaged(&self, file: &str, damage: Damage, clean: bool) -> Seen {
         let (_dir, data) = self.copy(clean);
         damage.apply(&data.join(file));
@@ -122,7 +122,7 @@ impl Sound {
         seen
     }
 
-    /// Reads `t` from its beginning to its end, past what can't be read.
+    /// Reads `t` from start to end, skipping unreadable batches.
     fn served(&self, client: &mut RawClient) -> Seen {
         let (mut seen, mut next) = (Seen::default(), 0);
         loop {
@@ -152,22 +152,22 @@ impl Sound {
     }
 }
 
-/// What a broker makes of a damaged directory.
+/// How a broker behaved on a damaged directory.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The message of the start that failed.
+    /// The error message, if startup failed.
     refused: Option<String>,
-    /// Numbers of the batches that come as they were, and of those that do not.
+    /// Numbers of the batches that were served intact, and of those served altered.
     sound: Vec<i64>,
     altered: Vec<i64>,
     /// Offsets that can't be read, with the error.
     refusals: Vec<(i64, i64)>,
-    /// The other topic is whole.
+    /// The other topic is intact.
     other: bool,
-    /// Base offset of the last batch, sent again, and of a new one.
+    /// Base offsets returned for a retry of the last batch and for a new batch.
     again: i64,
     new: i64,
-    /// What the log of the broker says of the directory.
+    /// The broker's log messages about the directory.
     told: Vec<String>,
     kept: Vec<String>,
 }
@@ -177,7 +177,7 @@ impl Seen {
         self.refused.is_none() && self.other && self.new == END && self.again == END - RECORDS && self.has(0..12)
     }
 
-    /// Exactly these batches are served, and no others instead of them.
+    /// Whether exactly these batches are served, and none is altered.
     fn has(&self, batches: impl Iterator<Item = i64>) -> bool {
         self.altered.is_empty() && self.sound == batches.collect::<Vec<_>>()
     }
@@ -201,7 +201,7 @@ fn segment(number: i64, kind: &str) -> String {
 fn a_damaged_segment_is_told_and_everything_else_is_served_after_a_clean_stop() {
     let sound = Sound::new();
     let size = sound.batches[0].len();
-    // Damage, batches of the second segment that are served, offsets that are refused, and what is told.
+    // Damage, served batches of the second segment, offsets that fail, and the expected log message.
     let rows: [(Damage, &[i64], &[i64], &str); 6] = [
         (Damage::Missing, &[], &[], "from offset 9 to 18"),
         (Damage::Emptied, &[], &[], "from offset 9 to 18"),
@@ -250,7 +250,7 @@ fn a_damaged_last_segment_is_told_and_no_offset_is_given_twice_after_a_clean_sto
 fn a_damaged_last_segment_is_cut_after_a_crash_and_what_may_be_sound_is_kept() {
     let sound = Sound::new();
     let size = sound.batches[0].len();
-    // Damage, batches that are left of the last segment, and where what is kept began.
+    // Damage, remaining batches of the last segment, and the first offset of the preserved `.cut` file.
     let rows: [(Damage, i64, Option<i64>); 6] = [
         (Damage::Emptied, 0, None),
         (Damage::CutBehindOne, 1, None),
@@ -299,7 +299,7 @@ fn indexes_and_snapshots_are_made_anew_or_not_believed() {
 #[test]
 fn small_files_are_made_anew_or_the_start_names_them() {
     let sound = Sound::new();
-    // File, and which damages a start gets over: missing, emptied, zeroed, cut.
+    // File, and whether startup survives each damage: missing, emptied, zeroed, truncated.
     let rows = [
         ("recovery-point-offset-checkpoint", [true; 4]),
         ("replication-offset-checkpoint", [true; 4]),

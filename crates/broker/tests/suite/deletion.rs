@@ -1,4 +1,4 @@
-//! How records leave: because somebody asks for it, or because they are old.
+//! Record deletion by DeleteRecords and by retention.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,10 @@ use crate::common::child::Process;
 use crate::common::requests::{create_topic, delete_topic, fetch, fetch_request, produce};
 use crate::common::{Node, TempDir, format_directory};
 
-/// Long before the limit of any test's topic.
+/// A timestamp far older than any test topic's retention.
 const LONG_AGO: i64 = 1_500_000_000_000;
 
-/// Six records of long ago, in two batches.
+/// Produces six old records in two batches.
 fn produce_six(client: &mut RawClient) {
     for _ in 0..2 {
         let answer = produce(client, "t", 0, &Batch::of(3, LONG_AGO).build());
@@ -44,7 +44,7 @@ fn set(client: &mut RawClient, name: &str, value: &str) {
     assert_eq!(answer["responses"][0]["errorCode"], 0, "{answer}");
 }
 
-/// How many files of the partition end with this.
+/// The number of the partition's files with this suffix.
 fn files(node: &Node, suffix: &str) -> usize {
     let names = std::fs::read_dir(node.data_dir().join("t-0")).unwrap();
     names.filter(|name| name.as_ref().unwrap().file_name().to_string_lossy().ends_with(suffix)).count()

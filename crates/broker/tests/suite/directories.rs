@@ -1,4 +1,4 @@
-//! Log directories that fail while a node runs, or do not work when it starts.
+//! Log directories that fail while a node runs, or are unusable at startup.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,8 @@ fn dirs(node: &Node) -> (PathBuf, PathBuf) {
     (node.data_dir(), node.data_dir().with_file_name("more"))
 }
 
-/// A node in two directories with two partitions of `t` in each, all with one record; which of them are in the second one.
+/// A node with two log directories, each holding two one-record partitions of `t`. Also returns the partitions in the
+/// second directory.
 fn node() -> (Node, RawClient, Vec<i32>) {
     let node = Node::start_in_two_directories();
     let mut client = node.client();
@@ -35,7 +36,8 @@ fn one() -> Vec<u8> {
     Batch::of(1, 1_700_000_000_000).build()
 }
 
-/// Has the second directory fail: a topic is made while it is away, then another, so that the first one's aftermath is over.
+/// Fails the second directory by moving it away and creating a topic. Creating another topic then waits for the failure
+/// to be handled.
 fn fail_second(node: &Node, client: &mut RawClient) -> PathBuf {
     let (_, more) = dirs(node);
     let away = more.with_file_name("away");
@@ -67,7 +69,7 @@ fn log_dir(client: &mut RawClient, dir: &Path) -> Value {
     results.find(|result| result["logDir"] == dir.to_str().unwrap()).unwrap().clone()
 }
 
-/// What AlterReplicaLogDirs answers for a partition of `t`.
+/// The AlterReplicaLogDirs error code for a partition of `t`.
 fn alter(client: &mut RawClient, version: i16, partition: i32, dir: &Path) -> i64 {
     let body = json!({"dirs": [{"path": dir, "topics": [{"name": "t", "partitions": [partition]}]}]});
     let answer = client.call("AlterReplicaLogDirs", version, &body).unwrap();
@@ -75,7 +77,7 @@ fn alter(client: &mut RawClient, version: i16, partition: i32, dir: &Path) -> i6
     error_of(&answer["results"][0]["partitions"][0])
 }
 
-/// What DescribeLogDirs says of a partition of `t` in a directory: whether it is a future one; `None` when it is not there.
+/// Whether DescribeLogDirs reports a partition of `t` in `dir` as a future replica. `None` if it is not there.
 fn is_future(client: &mut RawClient, dir: &Path, partition: i32) -> Option<bool> {
     let told = log_dir(client, dir);
     let topics = told["topics"].as_array().unwrap().iter().filter(|topic| topic["name"] == "t");
@@ -103,7 +105,7 @@ fn a_partition_moves_to_another_directory_while_it_is_written_to() {
     let name = format!("t-{moved}");
     assert!(data.join(&name).exists() && !more.join(&name).exists());
     node.stop();
-    // That the directory it came from does not work is nothing to it.
+    // A failure of its previous directory must not affect the partition.
     std::fs::rename(&more, more.with_file_name("away")).unwrap();
     std::fs::write(&more, b"").unwrap();
     node.start_again();
@@ -148,7 +150,7 @@ fn what_was_in_a_failed_directory_is_back_when_the_directory_is() {
     assert!(!away.join(".kafka_cleanshutdown").exists());
     let (data, more) = dirs(&node);
     assert!(data.join(".kafka_cleanshutdown").exists());
-    // Neither a directory nor missing.
+    // The path exists, but is not a directory.
     std::fs::write(&more, b"").unwrap();
     node.start_again();
     let mut client = node.client();
@@ -205,7 +207,7 @@ fn the_metadata_says_in_which_directory_each_partition_is_and_follows_those_that
     node.start_again();
     assert_eq!(produce(&mut node.client(), "t", second[0], &one())["baseOffset"], 1);
     node.stop();
-    // In the metadata it is in the first directory now: that the second does not work is nothing to it.
+    // The metadata now places it in the first directory, so a failure of the second must not affect it.
     std::fs::rename(&more, more.with_file_name("away")).unwrap();
     std::fs::write(&more, b"").unwrap();
     node.start_again();

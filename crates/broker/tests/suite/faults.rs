@@ -13,15 +13,15 @@ use crate::common::seeded::Random;
 use crate::common::{Node, TempDir, format_directory};
 
 const PRODUCERS: i32 = 4;
-/// Requests that a producer has under way.
+/// In-flight requests per producer.
 const UNDER_WAY: u64 = 3;
 
-/// Milliseconds since 1970: of producers that were silent for long a start knows nothing.
+/// The current time in ms. Startup forgets producers that have been idle for long.
 fn now() -> i64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
-/// An idempotent producer of a partition of its own, and how many of its batches are acknowledged.
+/// An idempotent producer with its own partition, and its count of acknowledged batches.
 struct Producer {
     id: i64,
     partition: i32,
@@ -42,7 +42,7 @@ impl Producer {
         Batch { producer_id: self.id, producer_epoch: 0, base_sequence: sequence, ..batch }.build()
     }
 
-    /// Produces from the first batch that is not acknowledged on, until the other side is gone.
+    /// Produces from the first unacknowledged batch until the connection fails.
     fn run(&mut self, client: &mut RawClient, total: &AtomicU64) {
         loop {
             let numbers = self.acknowledged..self.acknowledged + UNDER_WAY;
@@ -59,7 +59,7 @@ impl Producer {
         }
     }
 
-    /// Every acknowledged batch is there once and in its place, and at most those that were under way behind them.
+    /// Asserts that every acknowledged batch is stored once and in order, followed by at most the in-flight ones.
     fn check(&self, client: &mut RawClient) {
         let bytes = fetch_all(client, "t", self.partition);
         let batches = Stored::split(&bytes).unwrap();
@@ -75,8 +75,8 @@ impl Producer {
     }
 }
 
-/// Kills a node four times for each of `MILENA_ROUNDS`, when the clients that `prepare` has made count 50 answers and up to `spread`
-/// more. Each of them does `run` until the node is gone, and `check` after every start.
+/// Kills a node four times per `MILENA_ROUNDS`, each time after 50 responses plus a random number below `spread`. Each
+/// client created by `prepare` executes `run` until the node dies, and `check` after every start.
 pub fn kill_under_load<C: Send>(
     spread: usize,
     prepare: fn(&mut RawClient) -> Vec<C>,
@@ -121,14 +121,14 @@ fn nothing_acknowledged_is_lost_or_there_twice_however_often_the_process_is_kill
     kill_under_load(1000, producers, Producer::run, Producer::check);
 }
 
-/// The error of creating a topic.
+/// Creates a topic and returns the error code.
 fn create(client: &mut RawClient, name: &str) -> i64 {
     let topic = json!({"name": name, "numPartitions": 1, "replicationFactor": 1});
     let answer = client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000})).unwrap();
     answer["topics"][0]["errorCode"].as_i64().unwrap()
 }
 
-/// Produces batches of `bytes` until one is refused; how many were taken, and the error.
+/// Produces batches of `bytes` until one is rejected. Returns the number accepted and the error.
 fn produce_until_refused(client: &mut RawClient, bytes: usize, most: u64) -> (u64, i64) {
     let record = Record { value: Some(vec![b'x'; bytes]), ..Record::text(0, 0, "key", "") };
     let batch = Batch::new(now(), vec![record]).build();
@@ -155,14 +155,14 @@ fn a_disk_filled_to_the_brim_refuses_writes_serves_reads_and_goes_on_when_there_
     for round in 0..3 {
         let filler = process.inside(dir.path()).join(format!("filler-{round}"));
         let content = vec![1; 8 << 20];
-        // The disk takes as much as there is.
+        // Write as much as fits.
         let _ = std::fs::write(&filler, &content);
         for bytes in [100_000, 1000, 1] {
             let (more, error) = produce_until_refused(&mut client, bytes, 1 << 20);
             assert_eq!(error, 56, "round {round}: {more} batches of {bytes}");
             taken += more;
         }
-        // The end of a page may have room for the record.
+        // The record may still fit in the file's last page.
         let error = create(&mut client, &format!("maybe-{round}"));
         assert!([0, 56].contains(&error), "round {round}: {error}");
         let bytes = fetch_all(&mut client, "t", 0);

@@ -21,7 +21,7 @@ fn produce_frame(correlation: i32, topic: &str, acks: i16) -> Vec<u8> {
     wire::framed(&[header, wire::encode_body("ProduceRequest", 9, &body).unwrap()].concat())
 }
 
-/// Correlation id and base offset of the next answer.
+/// Correlation id and base offset of the next response.
 fn answer(client: &mut RawClient) -> (i32, i64) {
     let Event::Frame(bytes) = client.next_event(Duration::from_secs(10)).unwrap() else { panic!("no answer") };
     let answer = wire::response("Produce", 9, &bytes).unwrap();

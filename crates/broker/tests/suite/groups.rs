@@ -14,7 +14,7 @@ const PARTITIONS: i32 = 50;
 const COMMITTERS: usize = 4;
 const NOT_COORDINATOR: i64 = 16;
 
-/// Commits one number after the other, each for all partitions at once, in a group of its own.
+/// Commits increasing offsets in its own group, each for all partitions at once.
 struct Committer {
     group: String,
     sent: i64,
@@ -26,7 +26,7 @@ impl Committer {
         Self { group: format!("group-{number}"), sent: 0, acknowledged: 0 }
     }
 
-    /// Commits the next number with so many bytes beside it; the error, or none when the other side is gone.
+    /// Commits the next offset with `bytes` of metadata. Returns the error code, or `None` if the connection failed.
     fn commit(&mut self, client: &mut RawClient, bytes: usize) -> Option<i64> {
         self.sent += 1;
         let partition = |index: i32| json!({"partitionIndex": index, "committedOffset": self.sent, "committedMetadata": "x".repeat(bytes)});
@@ -42,14 +42,14 @@ impl Committer {
         Some(error)
     }
 
-    /// Commits until the other side is gone.
+    /// Commits until the connection fails.
     fn run(&mut self, client: &mut RawClient, total: &AtomicU64) {
         while self.commit(client, 1000).is_some() {
             total.fetch_add(1, Ordering::SeqCst);
         }
     }
 
-    /// All partitions have the same number: the last one that was acknowledged, or one that was sent after it.
+    /// Asserts that all partitions have the same offset: the last one acknowledged, or one sent after it.
     fn check(&self, client: &mut RawClient) {
         let group = json!({"groupId": self.group, "topics": null});
         let body = json!({"groups": [group], "requireStable": false});
@@ -73,7 +73,7 @@ fn offsets(topic: &Value) -> Vec<i64> {
     topic["partitions"].as_array().unwrap().iter().map(|one| one["committedOffset"].as_i64().unwrap()).collect()
 }
 
-/// Asks until the answer is good.
+/// Retries until the response satisfies `good`.
 fn until(mut ask: impl FnMut() -> Value, good: impl Fn(&Value) -> bool) -> Value {
     loop {
         let answer = ask();
@@ -84,7 +84,7 @@ fn until(mut ask: impl FnMut() -> Value, good: impl Fn(&Value) -> bool) -> Value
     }
 }
 
-/// Makes the topic of the offsets, and has it compacted all the time.
+/// Creates the offsets topic and configures continuous compaction.
 fn prepare(client: &mut RawClient) {
     create_topic(client, "t", PARTITIONS, &[]);
     let find = json!({"keyType": 0, "coordinatorKeys": ["g"]});
@@ -108,7 +108,7 @@ fn no_commit_is_lost_or_torn_however_often_the_process_is_killed_while_commits_a
     kill_under_load(300, committers, Committer::run, Committer::check);
 }
 
-/// The error of joining a new group.
+/// Joins a new group and returns the error code.
 fn join(client: &mut RawClient, group: &str) -> i64 {
     let join = json!({
         "groupId": group, "sessionTimeoutMs": 30_000, "rebalanceTimeoutMs": 30_000, "memberId": "",
@@ -131,7 +131,7 @@ fn on_a_full_disk_commits_and_new_groups_are_refused_and_what_was_committed_stay
     until(|| committer.commit(&mut client, 10).unwrap().into(), |error| error == 0);
     for round in 0..2 {
         let filler = process.inside(dir.path()).join("filler");
-        // The disk takes as much as there is.
+        // Write as much as fits.
         let _ = std::fs::write(&filler, vec![1; 24 << 20]);
         for bytes in [1000, 10, 0] {
             let refused = until(|| committer.commit(&mut client, bytes).unwrap().into(), |error| error != 0);
@@ -139,7 +139,7 @@ fn on_a_full_disk_commits_and_new_groups_are_refused_and_what_was_committed_stay
         }
         committer.sent = committer.acknowledged;
         committer.check(&mut client);
-        // Its record may still fit behind the last page of its partition.
+        // The group's record may still fit in the last page of its partition.
         assert!([0, NOT_COORDINATOR].contains(&join(&mut client, &format!("full-{round}"))), "round {round}");
         std::fs::remove_file(&filler).unwrap();
         assert_eq!(committer.commit(&mut client, 1000).unwrap(), 0, "round {round}");

@@ -1,5 +1,5 @@
-//! Every setting that concerns a topic's log, changed while the topic is in use: as its own, and as the brokers' default.
-//! What it does must not show before the change, and must show after it.
+//! Changes each log config while the topic is in use, both as a topic override and as the cluster-wide default. Its
+//! effect must be absent before the change and visible after it.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
@@ -14,16 +14,16 @@ use crate::common::requests::{create_topic, fetch_all, produce};
 const LONG_AGO: i64 = 1_700_000_000_000;
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
 
-/// A setting, and what shows that it has its effect.
+/// A config, and a probe for its effect.
 struct Row {
-    /// The topic's name of it.
+    /// The topic config name.
     topic: &'static str,
-    /// The broker's name of it.
+    /// The broker config name.
     broker: &'static str,
     value: &'static str,
-    /// What the topic is created with.
+    /// Configs that the topic is created with.
     with: &'static [(&'static str, &'static str)],
-    /// Uses the topic, and says whether the effect has shown.
+    /// Uses the topic, and returns whether the effect is visible.
     shows: fn(&mut Used) -> bool,
 }
 
@@ -39,7 +39,7 @@ struct Used {
 }
 
 impl Used {
-    /// Produces after `wait` ms of the records' time.
+    /// Advances the record timestamp by `wait` ms and produces.
     fn produce_after(&mut self, wait: i64) -> Value {
         self.time += wait;
         self.send(&Batch::of(1, self.time))
@@ -55,7 +55,7 @@ impl Used {
         answer["errorCode"] == error
     }
 
-    /// Names of the files that end so, in order.
+    /// Sorted names of the files with this suffix.
     fn files(&self, suffix: &str) -> Vec<String> {
         let entries = std::fs::read_dir(&self.dir).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -68,7 +68,7 @@ impl Used {
         self.files(".log").len()
     }
 
-    /// Whether a batch begins a segment.
+    /// Whether producing the batch rolls a new segment.
     fn rolls(&mut self, batch: &Batch) -> bool {
         let before = self.segments();
         assert_eq!(self.send(batch)["errorCode"], 0);
@@ -81,7 +81,7 @@ impl Used {
         self.client.call("ListOffsets", 7, &body).unwrap()["topics"][0]["partitions"][0]["offset"].as_i64().unwrap()
     }
 
-    /// The topic's line in a checkpoint.
+    /// The topic's offset in a checkpoint file.
     fn checkpointed(&self, file: &str) -> i64 {
         let text = std::fs::read_to_string(self.dir.with_file_name(file)).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix(&format!("{} 0 ", self.name)));
@@ -95,7 +95,7 @@ impl Used {
         (last.attributes(), last.bytes().len())
     }
 
-    /// Whether what the topic compresses has another size than when it first compressed it.
+    /// Whether a batch compressed by the broker differs in size from the first time.
     fn compresses_otherwise(&mut self) -> bool {
         let words = (0..6000_u32).map(|at| ["quick ", "brown ", "fox ", "jumps "][(at * at / 7 % 4) as usize]);
         let record = Record::text(0, 0, "k", &words.collect::<String>());
@@ -120,7 +120,7 @@ fn ahead(wait: Duration) -> Batch {
 
 const QUICK_ROLL: (&str, &str) = ("segment.ms", "1000");
 
-/// Settings that show in what is written and refused.
+/// Configs that affect which batches are accepted and how they are written.
 const WRITTEN: &[Row] = &[
     Row {
         topic: "segment.bytes",
@@ -144,7 +144,7 @@ const WRITTEN: &[Row] = &[
         broker: "log.roll.jitter.ms",
         value: "604800000",
         with: &[],
-        // The first of the two begins a segment or stands a week before one would begin.
+        // The first batch either rolls a segment, or lands a week before the next roll would be due.
         shows: |used| {
             used.produce_after(WEEK - 1000);
             used.time += WEEK - 1000;
@@ -257,7 +257,7 @@ const WRITTEN: &[Row] = &[
     },
 ];
 
-/// Settings that show in what is kept, and how durably.
+/// Configs that affect retention and flushing.
 const KEPT: &[Row] = &[
     Row {
         topic: "flush.messages",
@@ -323,7 +323,7 @@ const KEPT: &[Row] = &[
     },
 ];
 
-/// Sets a key of a resource, or takes it back.
+/// Sets a resource's config, or deletes it for `None`.
 fn alter(client: &mut RawClient, kind: i8, resource: &str, name: &str, value: Option<&str>) {
     let operation = i8::from(value.is_none());
     let config = json!({"name": name, "configOperation": operation, "value": value});
@@ -332,7 +332,7 @@ fn alter(client: &mut RawClient, kind: i8, resource: &str, name: &str, value: Op
     assert_eq!(answer["responses"][0]["errorCode"], 0, "{answer}");
 }
 
-/// Whether the effect shows in time.
+/// Whether the effect appears before the timeout.
 fn comes(used: &mut Used, shows: fn(&mut Used) -> bool) -> bool {
     let began = Instant::now();
     while !shows(used) {
@@ -344,7 +344,7 @@ fn comes(used: &mut Used, shows: fn(&mut Used) -> bool) -> bool {
     true
 }
 
-/// Changes each setting of topics that are in use, as the topic's own or as the default of all brokers.
+/// Changes each config on a topic in use, as a topic override or as the cluster-wide default.
 fn changed(node: &Node, rows: &[Row], as_default: bool) {
     let mut client = node.client();
     for (at, row) in rows.iter().enumerate() {
@@ -374,7 +374,7 @@ fn what_topics_in_use_take_and_how_they_store_it_follow_the_brokers_settings() {
     changed(&Node::start(), WRITTEN, true);
 }
 
-/// A node on which the time of everything comes soon, and where nothing is due by default.
+/// A node whose periodic tasks run often, with retention and flushing off by default.
 fn busy() -> Node {
     Node::start_with(&[
         "log.initial.task.delay.ms=0",

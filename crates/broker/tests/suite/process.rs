@@ -1,4 +1,4 @@
-//! The entry of the processes that other tests start.
+//! The entry point of the child processes that other tests start.
 
 use crate::common::child::serve_if_asked;
 

@@ -1,4 +1,4 @@
-//! Idempotent producers of a whole broker: requests that are taken together, and what is known after a start.
+//! Idempotent producers on a whole broker: pipelined requests, and producer state after a restart.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use crate::common::child::Process;
 use crate::common::requests::{create_topic, fetch_all, produce};
 use crate::common::{Node, TempDir, format_directory};
 
-/// Not long ago: who has sent nothing for a day is forgotten at a start.
+/// A recent timestamp, because startup expires producers that have been idle for a day.
 static TIME: LazyLock<i64> = LazyLock::new(|| {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     now.as_millis() as i64 - 60_000
@@ -25,7 +25,7 @@ fn nth(producer_id: i64, number: i32) -> Vec<u8> {
     Batch { producer_id, producer_epoch: 0, base_sequence: number * 2, ..batch }.build()
 }
 
-/// Error code, base offset and log append time of an answer.
+/// Error code, base offset and log append time of a response.
 fn brief(answer: &Value) -> [i64; 3] {
     ["errorCode", "baseOffset", "logAppendTimeMs"].map(|field| answer[field].as_i64().unwrap())
 }
@@ -37,7 +37,7 @@ fn frame(correlation: i32, batch: &[u8]) -> Vec<u8> {
     wire::framed(&[header, wire::encode_body("ProduceRequest", VERSION, &body).unwrap()].concat())
 }
 
-/// Sends all batches in one write, a request for each; the answers in their order.
+/// Sends one request per batch in a single write, and returns the responses in order.
 fn pipelined(client: &mut RawClient, batches: &[Vec<u8>]) -> Vec<[i64; 3]> {
     let frames = batches.iter().zip(0..).map(|(batch, correlation)| frame(correlation, batch));
     client.send_bytes(&frames.collect::<Vec<_>>().concat()).unwrap();
@@ -89,7 +89,7 @@ fn a_whole_flight_sent_again_is_answered_as_the_first_time_and_stored_once() {
     assert_eq!(offsets(&mut client), [0, 2, 4, 6, 8]);
 }
 
-/// The last batch again, one too far ahead, and the next.
+/// Sends a duplicate of the last batch, an out-of-order batch and the next batch, and checks the responses.
 fn goes_on(client: &mut RawClient, last: i32) {
     let answers = [last, last + 2, last + 1].map(|number| brief(&produce(client, "t", 0, &nth(7, number))));
     let (offset, time) = (i64::from(last) * 2, *TIME + i64::from(last) + 1);

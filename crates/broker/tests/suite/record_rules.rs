@@ -1,4 +1,4 @@
-//! What a topic demands of produced records, while the topic is in use.
+//! A topic's validation rules for produced records, while the topic is in use.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ fn alter(client: &mut RawClient, topic: &str, name: &str, value: &str) {
     assert_eq!(answer["responses"][0]["errorCode"], 0, "{answer}");
 }
 
-/// Produces until the newest stored batch is as wanted: a change of a topic reaches its partitions soon, not at once.
+/// Produces until the newest stored batch satisfies `wanted`, because a config change reaches partitions
+/// asynchronously.
 fn comes_true(client: &mut RawClient, sent: &[u8], wanted: impl Fn(&Stored<'_>) -> bool) -> bool {
     for _ in 0..200 {
         assert_eq!(produce(client, "t", 0, sent)["errorCode"], 0);

@@ -1,4 +1,4 @@
-//! What a start finds after a stop in order and after a kill.
+//! State after a restart, following a clean shutdown or a kill.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -78,7 +78,7 @@ fn after_a_stop_everything_is_as_it_was() {
     assert!(after == before);
     assert_eq!(metadata(&mut client, "gone")["errorCode"], 3);
     assert_eq!(config(&mut client, "small", "retention.ms"), ("-1".to_owned(), 1));
-    // And it goes on where it was.
+    // Appends continue at the previous log end.
     let end = Stored::split(&after[1].1[0]).unwrap().last().map(|b| b.base_offset() + i64::from(b.last_offset_delta()));
     let answer = produce(&mut client, "plain", 0, &random_batch(&mut random, 100));
     assert_eq!(answer["baseOffset"].as_i64(), end.map(|last| last + 1));

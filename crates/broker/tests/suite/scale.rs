@@ -46,7 +46,7 @@ fn a_fetch_of_a_thousand_partitions_takes_little_memory() {
 
 const OPEN_FILES: u32 = 128;
 
-/// Appends a batch that is large enough for `sendfile`, and too much later than the one before to share its segment.
+/// Appends a batch that is large enough for `sendfile`, with a timestamp late enough to roll a new segment.
 fn produce_segment(client: &mut RawClient, partition: i32, number: i64) {
     let record = Record { value: Some(vec![b'v'; 40_000]), ..Record::text(0, 0, "k", "") };
     let answer = produce(client, "t", partition, &Batch::new(1_700_000_000_000 + 10 * number, vec![record]).build());

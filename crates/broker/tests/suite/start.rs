@@ -1,4 +1,4 @@
-//! A start that can't be: one message that says why, and a directory that is as it was.
+//! Failed startups. Each gives one message with the reason, and leaves the directory unchanged.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -28,7 +28,7 @@ fn snapshot(path: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     all
 }
 
-/// Starts in vain below `root`: the message, which is one line. Nothing below `root` changes.
+/// Expects startup to fail, and returns its one-line message. Asserts that nothing below `root` changes.
 fn refused(root: &Path, data_dir: &Path, listen: &str, overrides: &[&str], may_format: bool) -> String {
     let before = snapshot(root);
     let error = start(data_dir, listen, overrides, may_format).err().expect("the start is refused");
@@ -48,7 +48,7 @@ fn folder() -> (TempDir, PathBuf) {
     (root, data)
 }
 
-/// A folder whose node holds a topic with records and was stopped in order.
+/// The directory of a cleanly stopped node that has a topic with records.
 fn used() -> (TempDir, PathBuf) {
     let mut node = Node::start();
     let mut client = node.client();

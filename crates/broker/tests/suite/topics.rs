@@ -15,7 +15,7 @@ fn three() -> Vec<u8> {
     Batch::of(3, TIME).build()
 }
 
-/// A fetch in a session: the answer as a whole.
+/// Fetches in a session and returns the whole response.
 fn fetch_in_session(client: &mut RawClient, version: i16, session: i64, epoch: i32, topics: &Value) -> Value {
     let mut body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "topics": topics});
     body["sessionId"] = session.into();
@@ -24,14 +24,14 @@ fn fetch_in_session(client: &mut RawClient, version: i16, session: i64, epoch: i
     client.call("Fetch", version, &body).unwrap()
 }
 
-/// The error of the only partition of an answer, or `None` when the answer names no partition.
+/// The error of the response's only partition, or `None` if it has no partitions.
 fn only_error(answer: &Value) -> Option<i64> {
     assert_eq!(answer["errorCode"], 0, "{answer}");
     answer["responses"].get(0).map(|topic| topic["partitions"][0]["errorCode"].as_i64().unwrap())
 }
 
-/// Fetches `t` at its end in a session of `version`, deletes it, makes it again with one record: the errors that the
-/// session then tells, after the deletion and after the creation.
+/// Fetches `t` at its end in a session of `version`, deletes it, and recreates it with one record. Returns the
+/// session's errors after the deletion and after the recreation.
 fn errors_of_a_recreated_topic(version: i16) -> (Option<i64>, Option<i64>) {
     let node = Node::start();
     let mut client = node.client();
@@ -116,7 +116,7 @@ fn partitions_that_are_added_can_be_used_at_once() {
     }
 }
 
-/// Sets one configuration value of the topic `t`, or with `None` takes it back.
+/// Sets one config of the topic `t`, or deletes it for `None`.
 fn alter(client: &mut RawClient, name: &str, value: Option<&str>) -> Value {
     let config = json!({"name": name, "configOperation": i8::from(value.is_none()), "value": value});
     let resource = json!({"resourceType": 2, "resourceName": "t", "configs": [config]});
@@ -165,7 +165,7 @@ fn fifty_topics_made_by_asking_for_them_can_be_used_soon() {
     let topics: Vec<_> = names.iter().map(|name| json!({"name": name})).collect();
     client.call("Metadata", 12, &json!({"topics": topics, "allowAutoTopicCreation": true})).unwrap();
     for name in &names {
-        // As clients do: asks again until the topic is there.
+        // Retry until the topic exists, as clients do.
         while metadata(&mut client, name)["errorCode"] != 0 {
             std::thread::sleep(Duration::from_millis(5));
         }

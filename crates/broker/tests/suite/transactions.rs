@@ -1,4 +1,4 @@
-//! Transactions of a whole broker: what readers see, and what a kill leaves.
+//! Transactions on a whole broker: what consumers read, and the state after a kill.
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
@@ -15,7 +15,7 @@ const TIME: i64 = 1_700_000_000_000;
 /// Id and epoch.
 type Producer = (i64, i64);
 
-/// Asks until the coordinator is there and not busy with the transactional id.
+/// Retries until the coordinator is available and not busy with the transactional id.
 fn patiently(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
     loop {
         let answer = client.call(api, version, body).unwrap();
@@ -38,7 +38,7 @@ fn producer(answer: &Value) -> Producer {
     (answer["producerId"].as_i64().unwrap(), answer["producerEpoch"].as_i64().unwrap())
 }
 
-/// Produces one batch of one record in the transaction; the error code.
+/// Produces a one-record batch in the transaction, and returns the error code.
 fn send(client: &mut RawClient, version: i16, (id, epoch): Producer, sequence: i32, partition: i32) -> i64 {
     let batch = Batch {
         producer_id: id,
@@ -59,8 +59,8 @@ fn end(client: &mut RawClient, (id, epoch): Producer, committed: bool) -> Value 
     client.call("EndTxn", 5, &body).unwrap()
 }
 
-/// High watermark, last stable offset, first offsets of aborted transactions, and whether there are records, for a reader of
-/// committed records from `offset` on.
+/// Fetches committed records from `offset`. Returns the high watermark, the last stable offset, the first offsets of
+/// aborted transactions, and whether there are records.
 fn view(client: &mut RawClient, partition: i32, offset: i64) -> (i64, i64, Vec<i64>, bool) {
     let mut body = fetch_request("t", "", partition, offset);
     body["isolationLevel"] = 1.into();
@@ -175,7 +175,7 @@ fn wait_complete(client: &mut RawClient) -> String {
     }
 }
 
-/// An old client's AddPartitionsToTxn of a partition of a topic; the error code.
+/// Adds a partition with AddPartitionsToTxn v3, as old clients do, and returns the error code.
 fn add(client: &mut RawClient, (id, epoch): Producer, topic: &str, partition: i32) -> i64 {
     let body = json!({
         "v3AndBelowTransactionalId": "x", "v3AndBelowProducerId": id, "v3AndBelowProducerEpoch": epoch,
@@ -246,7 +246,7 @@ fn without_verification_older_clients_may_write_what_they_did_not_add() {
     create_topic(&mut client, "t", 1, &[]);
     let producer = init(&mut client);
     assert_eq!(send(&mut client, 9, producer, 0, 0), 0);
-    // Nobody knows of that transaction: it hangs until somebody writes its marker.
+    // The coordinator does not know this transaction, so it hangs until a marker is written.
     assert_eq!((state(&mut client).as_str(), view(&mut client, 0, 0).1), ("Empty", 0));
     let marker = json!({
         "producerId": producer.0, "producerEpoch": producer.1, "transactionResult": false, "coordinatorEpoch": 0,

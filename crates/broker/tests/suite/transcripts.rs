@@ -1,9 +1,9 @@
-//! What the broker answers, byte by byte: for each API a file with requests and responses of every version. With
-//! `UPDATE_TRANSCRIPTS=1` the files are written instead of compared; then read what has changed.
+//! The broker's responses, byte for byte: one file per API, with requests and responses of every version. With
+//! `UPDATE_TRANSCRIPTS=1` the files are rewritten instead of compared. Review the diff afterwards.
 //!
-//! What differs from run to run (port, ids that are drawn, the data directory, sizes of the disk) is replaced by fixed
-//! values. The bytes are those of the response with these values: the response as it came is encoded again and must be
-//! what was received, so that nothing else hides behind the replacement.
+//! Values that differ between runs (port, random ids, data directory, disk sizes) are replaced with fixed ones, and the
+//! recorded bytes encode the result. The original response is also re-encoded and must match the received bytes, so
+//! that the replacement hides nothing else.
 
 mod exchanges;
 mod normal;
@@ -55,7 +55,7 @@ fn transcripts_are_current() {
     assert_eq!(files, names, "each API that is served has a transcript, and nothing else has");
 }
 
-/// APIs that are answered by a coordinator.
+/// APIs that a coordinator serves.
 const COORDINATED: [&str; 13] = [
     "ConsumerGroupDescribe",
     "ConsumerGroupHeartbeat",
@@ -72,11 +72,11 @@ const COORDINATED: [&str; 13] = [
     "DeleteGroups",
 ];
 
-/// APIs whose answers are not those of Apache Kafka byte for byte: which APIs there are, whether coordinators are, and
-/// the order of a hash table.
+/// APIs whose responses differ from Apache Kafka's, because of the set of APIs, coordinator availability, or hash table
+/// order.
 const OTHERWISE: [&str; 5] = ["ApiVersions", "FindCoordinator", "InitProducerId", "DescribeConfigs", "ListGroups"];
 
-/// Asks Apache Kafka the same. `cargo xtask test` runs it.
+/// Sends the same requests to Apache Kafka. `cargo xtask test` runs it.
 #[test]
 #[ignore = "needs Apache Kafka, which `cargo xtask oracle` fetches"]
 fn apache_kafka_has_the_same_transcripts() {
@@ -89,7 +89,7 @@ fn apache_kafka_has_the_same_transcripts() {
             wrong.extend(difference_from_kafka(&name_of(key), min..=max));
         }
     };
-    // Much of a start of Apache Kafka's is waiting.
+    // Apache Kafka spends much of its startup waiting, so run two at once.
     let wrong: Vec<String> = std::thread::scope(|scope| {
         let threads = [(); 2].map(|()| scope.spawn(compare));
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
@@ -97,7 +97,7 @@ fn apache_kafka_has_the_same_transcripts() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Where a transcript of Apache Kafka differs from ours first.
+/// The first difference between Apache Kafka's transcript and ours.
 fn difference_from_kafka(api: &str, versions: RangeInclusive<i16>) -> Option<String> {
     let kafka = Options::new(Kind::Kafka(oracle::libs())).set("log.retention.ms", "-1").start().unwrap();
     let normal = Normal::new(kafka.addr().port(), &kafka.data_dir());
@@ -121,7 +121,7 @@ impl Stand {
         Self { client, normal, topic_id }
     }
 
-    /// Waits for the coordinator of groups, and commits an offset for each of them.
+    /// Waits for the group coordinator, and commits an offset for each test group.
     fn coordinate(&mut self) {
         let of = |group: &str| json!({"keyType": 0, "coordinatorKeys": [group]});
         let groups =
@@ -177,7 +177,7 @@ impl Stand {
     }
 }
 
-/// Apache Kafka creates a topic before its broker knows that it leads.
+/// Waits for leadership. Apache Kafka creates a topic before its broker learns that it is the leader.
 fn wait_until_led(client: &mut RawClient, partition: i32) {
     let asked = json!([{"partitionIndex": partition, "timestamp": -1}]);
     let body = json!({"replicaId": -1, "topics": [{"name": "t", "partitions": asked}]});
@@ -191,7 +191,7 @@ fn keys_of_all_partitions() -> impl Iterator<Item = String> {
     ('A'..='z').take(50).map(String::from)
 }
 
-/// The partitions of a coordinator are loaded one by one: asks until no entry of the answer's `list` waits for that.
+/// Coordinator partitions load one at a time. Retries until no entry of the response's `list` has a loading error.
 fn wait_until_loaded(client: &mut RawClient, (api, version): (&str, i16), body: &Value, list: &str) {
     let until = Instant::now() + Duration::from_secs(60);
     loop {

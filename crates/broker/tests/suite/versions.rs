@@ -1,4 +1,4 @@
-//! What ApiVersions advertises is served, in every version.
+//! Every API version that ApiVersions advertises is served.
 
 mod full_responses;
 
@@ -22,7 +22,7 @@ pub fn name_of(key: i16) -> String {
     wire::apis().unwrap().into_iter().find(|(k, _)| *k == key).unwrap().1
 }
 
-/// The least that is a request: the defaults, but an answer is wanted.
+/// A minimal request: the defaults, except that it must get a response.
 fn minimal(api: &str) -> Value {
     match api {
         "Produce" => json!({"acks": -1}),
@@ -34,7 +34,7 @@ fn minimal(api: &str) -> Value {
     }
 }
 
-/// Produce versions before 3 are advertised, so that old librdkafka versions compress, and refused.
+/// Produce versions before 3 are rejected. They are advertised so that old librdkafka versions enable compression.
 fn is_refused(api: &str, version: i16) -> bool {
     api == "Produce" && version < 3
 }

@@ -1,5 +1,5 @@
-//! What each API is asked. A body may have fields that only some versions know; each version takes its own. An API that
-//! is not listed here is asked with the defaults of its request.
+//! The requests sent for each API. A body may have fields that only some versions support, and each version uses its
+//! own. An API that is not listed here gets a default request.
 
 use milena_testkit::batch::{Batch, Codec};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::common::requests::{fetch_request, produce_request};
 /// The timestamp of the first record.
 pub const TIME: i64 = 1_700_000_000_000;
 
-/// What a request is made for.
+/// The context that a request is built for.
 pub struct Stage<'a> {
     /// The version.
     pub version: i16,
@@ -17,17 +17,17 @@ pub struct Stage<'a> {
     pub topic_id: &'a str,
 }
 
-/// A request, and what it shows.
+/// A description and a request body.
 pub type Exchange = (&'static str, Value);
 
 const UNKNOWN_ID: &str = "dW5rbm93biB0b3BpYyBpZA";
 
-/// What is in partition 0 of `t` before the first exchange.
+/// The contents of partition 0 of `t` before the first exchange.
 pub fn three_records() -> Vec<u8> {
     Batch::of(3, TIME).build()
 }
 
-/// The requests of an API in one version, in order, each with what it shows.
+/// The requests for one API version, in order, each with its description.
 pub fn of(api: &str, stage: &Stage<'_>) -> Vec<Exchange> {
     match api {
         "Produce" => produce(stage),
@@ -149,7 +149,7 @@ fn produce(stage: &Stage<'_>) -> Vec<Exchange> {
     ]
 }
 
-/// Apache Kafka never answers a request without transactions.
+/// Apache Kafka never responds to a request without transactions.
 fn add_partitions_to_txn() -> Vec<Exchange> {
     let topics = json!([{"name": "t", "partitions": [0]}]);
     let transaction = json!({
@@ -215,7 +215,7 @@ fn metadata(stage: &Stage<'_>) -> Vec<Exchange> {
         ("all topics", if stage.version == 0 { json!({}) } else { json!({"topics": null}) }),
         ("a topic", named("t")),
     ];
-    // Before version 4, asking creates.
+    // Before version 4, requesting a missing topic creates it.
     if stage.version >= 4 {
         all.push(("a topic that does not exist", named("missing")));
     }
@@ -355,7 +355,7 @@ fn describe_topic_partitions() -> Vec<Exchange> {
     ]
 }
 
-/// A group with an offset of partition 0 of `t`; those with the number of a version behind it have one too.
+/// A group with a committed offset for partition 0 of `t`. Groups with this name plus a version number have one too.
 pub const GROUP: &str = "group";
 
 /// An OffsetCommit of one partition.
@@ -442,7 +442,7 @@ fn consumer_group_heartbeat() -> Vec<Exchange> {
     ]
 }
 
-/// A rule for access, or a filter of rules: the names of most of its fields end with `suffix`.
+/// An ACL or an ACL filter. Most field names end with `suffix`.
 fn acl(suffix: &str) -> Value {
     let pattern = if suffix.is_empty() { "resourcePatternType" } else { "patternTypeFilter" };
     let mut rule = json!({"operation": 3, "permissionType": 3});

@@ -1,4 +1,4 @@
-//! Replaces what differs from run to run by fixed values of the same type.
+//! Replaces values that differ between runs with fixed values of the same type.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 const ZERO_UUID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
-/// What is replaced, and the ids met so far.
+/// The values to replace, and the ids seen so far.
 pub struct Normal {
     port: u16,
     data_dir: String,
@@ -17,7 +17,7 @@ pub struct Normal {
 }
 
 impl Normal {
-    /// For answers of the server on this port with this data directory.
+    /// A normalizer for responses of the server with this port and data directory.
     pub fn new(port: u16, data_dir: &Path) -> Self {
         Self { port, data_dir: data_dir.display().to_string(), uuids: Vec::new(), sessions: Vec::new() }
     }
@@ -58,7 +58,7 @@ impl Normal {
     }
 }
 
-/// The place in a list, counted from one; a new value goes to its end.
+/// The one-based position of `value` in the list. A new value is appended.
 fn place<T: PartialEq + Clone>(list: &mut Vec<T>, value: &T) -> usize {
     let at = list.iter().position(|known| known == value).unwrap_or_else(|| {
         list.push(value.clone());

@@ -1,10 +1,10 @@
-//! How a transcript is written.
+//! The text format of transcripts.
 
 use std::fmt::Write;
 
 use serde_json::Value;
 
-/// JSON is broken into lines where one would be longer.
+/// JSON longer than this is broken into lines.
 const WIDTH: usize = 110;
 /// Bytes on a line of hex.
 const BYTES: usize = 32;
@@ -67,7 +67,7 @@ pub fn hex(bytes: &[u8]) -> String {
     out
 }
 
-/// Where two transcripts part.
+/// Describes the first difference between two transcripts.
 pub fn first_difference(api: &str, kept: &str, fresh: &str) -> String {
     let (kept, fresh): (Vec<_>, Vec<_>) = (kept.lines().collect(), fresh.lines().collect());
     let at = kept.iter().zip(&fresh).take_while(|(a, b)| a == b).count();

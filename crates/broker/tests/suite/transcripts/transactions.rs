@@ -1,4 +1,4 @@
-//! What the APIs of transactions are asked when there is a coordinator: each version has a producer of its own.
+//! Requests for the transaction APIs once a coordinator exists. Each version has its own producer.
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::exchanges::{self, Exchange, GROUP};
 
-/// The APIs that are asked more once there is a coordinator.
+/// The APIs that get additional requests once a coordinator exists.
 pub const APIS: [&str; 9] = [
     "InitProducerId",
     "AddPartitionsToTxn",
@@ -19,7 +19,7 @@ pub const APIS: [&str; 9] = [
     "ListTransactions",
 ];
 
-/// In a batch's attributes.
+/// The transactional flag in a batch's attributes.
 const TRANSACTIONAL: i16 = 0x10;
 
 /// A version and its producer.
@@ -34,8 +34,8 @@ pub struct Stage<'a> {
     pub producer: (i64, i16),
 }
 
-/// Makes the producer of a version, in its second epoch. Where it is to be ended or told of, it has a transaction over partition 1
-/// of `t`.
+/// Creates a version's producer, in its second epoch. For APIs that end or describe a transaction, it has one open on
+/// partition 1 of `t`.
 pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i64, i16)) {
     let id = format!("tx{version}");
     patiently(client, "FindCoordinator", 3, &json!({"key": id, "keyType": 1}));
@@ -73,7 +73,7 @@ pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i6
     (id, own)
 }
 
-/// Asks until the coordinator is there.
+/// Retries until the coordinator is available.
 fn patiently(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
     loop {
         let answer = client.call(api, version, body).unwrap();
@@ -86,7 +86,7 @@ fn patiently(client: &mut RawClient, api: &str, version: i16, body: &Value) -> V
     }
 }
 
-/// The requests of an API in one version, in order, each with what it shows.
+/// The requests for one API version, in order, each with its description.
 pub fn of(api: &str, stage: &Stage<'_>) -> Vec<Exchange> {
     match api {
         "InitProducerId" => init(stage),
@@ -102,7 +102,7 @@ pub fn of(api: &str, stage: &Stage<'_>) -> Vec<Exchange> {
     }
 }
 
-/// The producer in the epoch before.
+/// The producer with its previous epoch.
 fn stale((id, epoch): (i64, i16)) -> (i64, i16) {
     (id, epoch - 1)
 }
