@@ -1,4 +1,4 @@
-//! Time as a trait: the machine's, and one that a test moves.
+//! A clock trait, with the system clock and a manual one for tests.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -44,7 +44,7 @@ impl Clock for RealClock {
     }
 }
 
-/// A clock that stands still until it is moved.
+/// A clock that advances only when a test moves it.
 #[derive(Debug)]
 pub struct SimClock {
     wall_ms: AtomicI64,
@@ -57,13 +57,13 @@ impl SimClock {
         Self { wall_ms: AtomicI64::new(now_ms), monotonic_ns: AtomicU64::new(0) }
     }
 
-    /// Lets time pass on both clocks.
+    /// Advances both clocks.
     pub fn advance(&self, by: Duration) {
         self.wall_ms.fetch_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX), Ordering::Relaxed);
         self.monotonic_ns.fetch_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Makes the wall clock jump, in either direction; the monotonic one goes on.
+    /// Sets the wall clock forwards or backwards. The monotonic clock is unaffected.
     pub fn set_now_ms(&self, now_ms: i64) {
         self.wall_ms.store(now_ms, Ordering::Relaxed);
     }

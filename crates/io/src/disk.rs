@@ -12,13 +12,13 @@ pub enum OpenMode {
     Read,
     /// An existing file, for reading and writing.
     Write,
-    /// For reading and writing; made empty if it does not exist.
+    /// For reading and writing; created empty if it does not exist.
     Create,
     /// For reading and writing; fails with `AlreadyExists` if it exists.
     CreateNew,
 }
 
-/// What a name stands for.
+/// The type and size of a file or directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {
     /// A directory; everything else counts as a file.
@@ -27,69 +27,70 @@ pub struct Metadata {
     pub len: u64,
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The name without its directory. Names that are not UTF-8 are given lossily and so cannot be opened.
+    /// The name without its directory. Non-UTF-8 names are converted lossily and so cannot be opened.
     pub name: String,
     /// A directory; everything else counts as a file.
     pub is_dir: bool,
 }
 
-/// A file system as the logs need it: names, files, and what survives a power loss.
+/// The file system operations that the logs need, with their durability guarantees.
 ///
-/// Durability: bytes survive once [`File::sync_data`] or [`File::sync_all`] returned. A name's creation, removal or renaming survives once
-/// [`Disk::sync_dir`] returned for its directory (for both directories if a rename crosses them); before that it may or may not survive,
-/// but the changes in one directory survive in the order in which they were made. A rename replaces its target in one step: after a
-/// crash the target name has the old content or the new, never neither.
+/// File data is durable once [`File::sync_data`] or [`File::sync_all`] returns. A creation, removal or rename is
+/// durable once [`Disk::sync_dir`] returns for its directory (both directories for a rename across them). Until then it
+/// may or may not survive a crash, but changes within one directory survive in order. A rename replaces its target
+/// atomically: after a crash the target has the old content or the new.
 ///
-/// A failed sync says that earlier writes may be lost for good; calling it again proves nothing.
+/// After a failed sync, earlier writes may be permanently lost. A successful retry proves nothing.
 pub trait Disk: Send + Sync + std::fmt::Debug {
-    /// Opens or makes a file.
+    /// Opens or creates a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
-    /// Makes one directory; `AlreadyExists` if the name is taken.
+    /// Creates one directory; `AlreadyExists` if the name is taken.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes a directory and those above it that are missing.
+    /// Creates a directory and any missing parents.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Gives a file or directory another name, replacing a file of that name in one step.
+    /// Renames a file or directory, atomically replacing any file of that name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file's name. Its handles work until the real disk evicts their descriptor; reads then fail with `UnexpectedEof`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory with everything in it; of a symbolic link, only the link.
+    /// Removes a directory recursively. For a symbolic link, removes only the link.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// The names in a directory, sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>>;
 
-    /// What a name stands for; `None` if there is nothing.
+    /// The metadata of a path; `None` if it does not exist.
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>>;
 
     /// When a file's content was last changed, ms since 1970 by the machine's clock.
     fn modified_ms(&self, path: &Path) -> io::Result<i64>;
 
-    /// Leaves only the owner's permission to read a file (mode 0400). Handles that are open for writing go on writing.
+    /// Makes a file read-only for its owner (mode 0400). Handles already open for writing stay writable.
     fn set_read_only(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes the names in a directory durable.
+    /// Fsyncs a directory.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Makes everything durable that was changed before on the file system that holds `path`, bytes and names: cheaper than many single
-    /// syncs.
+    /// Makes all earlier data and directory changes durable on the file system that holds `path`. Cheaper than many
+    /// fsyncs.
     fn sync_file_system(&self, path: &Path) -> io::Result<()>;
 
     /// Whether [`sync_file_system`](Self::sync_file_system) of `root` is known to make all of `paths` durable. It is not on FUSE and network
     /// file systems, or where a link or a mount leads to another file system.
     fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool;
 
-    /// Whether the name is a symbolic link, dangling or not. All other calls but those that rename or remove follow links.
+    /// Whether the path is a symbolic link, dangling or not. All other calls follow links, except renames and removals.
     fn is_link(&self, path: &Path) -> bool;
 
-    /// Takes the exclusive lock of a lock file, which is made if missing; `None` if another holds it. Never waits.
+    /// Takes an exclusive lock on a file, creating it if missing. Never blocks: returns `None` if the lock is already
+    /// held.
     ///
     /// The real disk takes a POSIX record lock, the one that Java's `FileChannel` takes, so that Kafka and this process exclude each other.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>>;
@@ -97,23 +98,24 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
 
 /// A lock of [`Disk::lock`]; dropping it releases it and leaves the file.
 pub trait DiskLock: Send + Sync + std::fmt::Debug {
-    /// As [`Disk::sync_file_system`] of the lock file. It also fails when anything on that file system could not be written back since the
-    /// lock was taken: an operating system tells each open file once.
+    /// As [`Disk::sync_file_system`] on the lock file. Also fails if any writeback on that file system has failed since
+    /// the lock was taken. The operating system reports such an error once per open file.
     fn sync_file_system(&self) -> io::Result<()>;
 
-    /// Releases the lock and removes its file, as Kafka does at an orderly stop.
+    /// Releases the lock and removes its file, as Kafka does in a clean shutdown.
     fn release(self: Box<Self>) -> io::Result<()>;
 }
 
-/// Whether a call failed because the process, or the machine, may not have more files open.
+/// Whether a call failed on the process's or the system's limit of open files.
 pub fn is_out_of_files(error: &io::Error) -> bool {
     use rustix::io::Errno;
     Errno::from_io_error(error).is_some_and(|errno| errno == Errno::MFILE || errno == Errno::NFILE)
 }
 
-/// Whether an error says that the disk does not do what it must, so that nothing on it is to be trusted any more.
+/// Whether an error means that the disk has failed and its contents can no longer be trusted.
 ///
-/// A lack of space, of open files or of memory says nothing about the disk, and a file that is too short was made so by somebody.
+/// Running out of space, descriptors or memory is not a disk failure. Neither is an unexpected end of file, which means
+/// that the file was truncated.
 pub fn is_disk_failure(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, OutOfMemory, QuotaExceeded, StorageFull, UnexpectedEof};
     let passes = [FileTooLarge, OutOfMemory, QuotaExceeded, StorageFull, UnexpectedEof].contains(&error.kind());
@@ -124,10 +126,10 @@ pub fn is_disk_failure(error: &io::Error) -> bool {
 ///
 /// The real disk may close the descriptor between calls and reopen it, so every call can fail with [`is_out_of_files`], and has then changed nothing.
 ///
-/// Shared handles are used from several threads at once; writers agree among themselves.
+/// Several threads may use a handle at once. Writers must coordinate among themselves.
 #[allow(clippy::len_without_is_empty, reason = "a length that may fail to be read is no collection's")]
 pub trait File: Send + Sync + std::fmt::Debug {
-    /// Reads into `buf` from `position` on. Fewer bytes than asked for come back only at the end of the file.
+    /// Reads into `buf` from `position`. A short read happens only at the end of the file.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
 
     /// Writes all buffers one after another from `position` on; the file grows as needed.
@@ -136,20 +138,20 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Any prefix may have been written, and the file may have grown.
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()>;
 
-    /// Where reading may go on without missing anything: every byte from `position` up to there is zero. `None` when only zeros follow, or
-    /// nothing. It is `position` itself where the file system does not know better.
+    /// Skips a hole: every byte from `position` up to the result is zero. `None` if only zeros or nothing follow.
+    /// Returns `position` if the file system cannot detect holes.
     fn skip_hole(&self, position: u64) -> io::Result<Option<u64>>;
 
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Sets the length: cuts, or grows with zeros. Also gives back what [`allocate`](File::allocate) reserved behind the end.
+    /// Truncates or zero-extends the file. Also frees space that [`allocate`](File::allocate) reserved past the end.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
     /// Reserves space for `position..position + len` without changing the length. `Unsupported` where the file system cannot.
     fn allocate(&self, position: u64, len: u64) -> io::Result<()>;
 
-    /// Sets the time of the last change, ms since 1970.
+    /// Sets the modification time, ms since 1970.
     fn set_modified_ms(&self, ms: i64) -> io::Result<()>;
 
     /// Makes the bytes and the length durable.
@@ -162,7 +164,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn os_file(&self) -> io::Result<Arc<std::fs::File>>;
 }
 
-/// What is made of a [`File`]'s few operations.
+/// Convenience methods built on [`File`].
 pub trait FileExt: File {
     /// Writes one buffer; as [`File::write_vectored_at`].
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
@@ -172,7 +174,7 @@ pub trait FileExt: File {
     /// Fills `buf` from `position` on.
     ///
     /// # Errors
-    /// `UnexpectedEof` when the file ends before.
+    /// `UnexpectedEof` if the file is too short.
     fn read_exact_at(&self, buf: &mut [u8], position: u64) -> io::Result<()> {
         if self.read_at(buf, position)? == buf.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
@@ -180,7 +182,7 @@ pub trait FileExt: File {
     /// The whole content, of at most `limit` bytes.
     ///
     /// # Errors
-    /// `FileTooLarge` when there is more; it is not read.
+    /// `FileTooLarge` if the file is larger. Nothing is read then.
     fn read_all(&self, limit: u64) -> io::Result<Vec<u8>> {
         let len = self.len()?;
         if len > limit {

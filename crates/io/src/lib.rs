@@ -1,7 +1,7 @@
 //! Disk, clock and randomness as traits: the real ones and simulated ones.
 //!
-//! What lives here: the contracts ([`Disk`], [`File`], [`Clock`], [`Rng`]), what production uses and what tests use in its place.
-//! What does not: any knowledge of Kafka's files.
+//! Defines the traits ([`Disk`], [`File`], [`Clock`], [`Rng`]) with their production and test implementations. Knows
+//! nothing of Kafka's file formats.
 
 pub mod clock;
 pub mod disk;

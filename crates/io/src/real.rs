@@ -18,7 +18,7 @@ use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};
 
-/// Most buffers that one `pwritev` takes.
+/// Maximum number of buffers in one `pwritev`.
 const IOV_MAX: usize = 1024;
 /// The `statfs` magic numbers of the file systems on which `syncfs` makes every file durable: ext2 to ext4, XFS, Btrfs, F2FS, ZFS,
 /// overlayfs and tmpfs. On FUSE it never reaches the server.
@@ -63,7 +63,7 @@ impl Disk for RealDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         cache::forget(path);
-        // An empty one goes without a file descriptor, for lack of which it may have stayed empty.
+        // An empty directory can be removed without a descriptor, and it may be empty because none was available.
         fs::remove_dir(path).or_else(|_| evicting(|| fs::remove_dir_all(path)))
     }
 
@@ -118,7 +118,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        // Opening comes after the look into the table: closing any handle of the file would drop the lock that is held.
+        // Check the table before opening: closing any descriptor of the file would drop the lock already held.
         let key = std::path::absolute(path)?;
         if !self.held.lock().insert(key.clone()) {
             return Ok(None);
@@ -133,7 +133,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Locks a file, which is made if there is none; `None` when another process holds it.
+/// Locks a file, creating it if missing; `None` if another process holds the lock.
 fn take(path: &Path) -> io::Result<Option<fs::File>> {
     loop {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
@@ -142,7 +142,7 @@ fn take(path: &Path) -> io::Result<Option<fs::File>> {
             Err(Errno::ACCESS | Errno::AGAIN) => return Ok(None),
             Err(errno) => return Err(errno.into()),
         }
-        // Who held it may have removed it meanwhile, and another one is there or will be.
+        // The previous holder may have removed the file meanwhile, so the path may lead to a new one.
         if is_at(&file, path)? {
             return Ok(Some(file));
         }
@@ -173,7 +173,7 @@ impl DiskLock for RealLock {
     }
 
     fn release(self: Box<Self>) -> io::Result<()> {
-        // While it is locked: after that, another process may hold a lock on this very file.
+        // Remove it while it is locked: after the unlock, another process may lock this same file.
         let removed = match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -189,7 +189,7 @@ impl Drop for RealLock {
     }
 }
 
-/// Writes what a short or interrupted write of `done` bytes left over, buffer by buffer.
+/// Writes the remainder after a short or interrupted write of `done` bytes, one buffer at a time.
 fn write_rest(file: &fs::File, bufs: &[IoSlice<'_>], mut done: usize, position: u64) -> io::Result<()> {
     let mut at = position;
     for buf in bufs {
@@ -233,7 +233,7 @@ impl File for fs::File {
     }
 
     fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {
-        // The cursor that this moves is used by nobody.
+        // This moves the file cursor, which nothing else uses.
         match rustix::fs::seek(self, SeekFrom::Data(position)) {
             Ok(data) => Ok(Some(data)),
             Err(Errno::NXIO) => Ok(None),

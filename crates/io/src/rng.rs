@@ -1,4 +1,4 @@
-//! Randomness as a trait: the kernel's, and a seeded one that gives the same numbers every time.
+//! A randomness trait, with the kernel's generator and a deterministic seeded one.
 
 use std::io;
 
@@ -20,7 +20,7 @@ pub trait Rng: Send {
     }
 }
 
-/// The kernel's generator: fit for ids and secrets.
+/// The kernel's generator, suitable for ids and secrets.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealRng;
 
@@ -46,7 +46,7 @@ impl Rng for RealRng {
     }
 
     /// # Panics
-    /// When the kernel refuses random numbers: ids and secrets must not be made of anything else.
+    /// If `getrandom` fails: ids and secrets must not fall back to a weaker source.
     fn fill(&mut self, buf: &mut [u8]) {
         if let Err(error) = Self::try_fill(buf) {
             panic!("the kernel gives no random numbers: {error}");

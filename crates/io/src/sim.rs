@@ -19,7 +19,7 @@ use tree::Tree;
 /// What a step does; faults can be narrowed to one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StepKind {
-    /// A file or directory is made by opening or by `create_dir`.
+    /// A file or directory is created by `open` or `create_dir`.
     Create,
     /// [`Disk::rename`].
     Rename,
@@ -41,7 +41,7 @@ pub enum StepKind {
     Read,
 }
 
-/// How a fault shows.
+/// The error that a fault produces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultKind {
     /// The device fails: EIO.
@@ -64,16 +64,16 @@ impl FaultKind {
     }
 }
 
-/// An error that the disk gives from now on, until [`SimDisk::clear_faults`].
+/// An injected error, active for `times` calls or until [`SimDisk::clear_faults`].
 #[derive(Debug, Clone)]
 pub struct Fault {
-    /// How it shows.
+    /// The error to return.
     pub kind: FaultKind,
-    /// Which calls it hits.
+    /// The kind of call that fails.
     pub on: StepKind,
     /// Only paths that contain this; empty for all. A file counts under the name that it was opened by.
     pub path_contains: String,
-    /// How many calls it hits before it is gone.
+    /// How many calls fail before the fault is removed.
     pub times: u64,
 }
 
@@ -81,7 +81,7 @@ pub struct Fault {
 #[derive(Debug, Clone)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
-    /// Something is held no more.
+    /// Notified when a hold is released.
     released: Arc<Condvar>,
 }
 
@@ -94,14 +94,14 @@ struct State {
     crash_at: Option<u64>,
     fail_at: Option<(u64, FaultKind)>,
     crashed: bool,
-    /// Counts power cycles; handles of an earlier life are dead.
+    /// Counts restarts. Handles from before a restart are invalid.
     life: u64,
     faults: Vec<Fault>,
     locks: Vec<std::path::PathBuf>,
     trace: Vec<String>,
-    /// What takes until it is released, on paths that contain a text.
+    /// The call kinds that block until released, each with a path substring.
     holds: Vec<(StepKind, String)>,
-    /// Calls that take.
+    /// The calls currently blocked.
     held: Vec<StepKind>,
     /// The machine's clock, ms since 1970.
     now_ms: i64,
@@ -136,7 +136,7 @@ impl SimDisk {
         self.state.lock().ignores_syncfs = true;
     }
 
-    /// Sets the clock by which files are stamped, ms since 1970; it stands still until the next call.
+    /// Sets the clock used for modification times, ms since 1970. It does not advance by itself.
     pub fn set_now_ms(&self, now_ms: i64) {
         self.state.lock().now_ms = now_ms;
     }
@@ -151,23 +151,23 @@ impl SimDisk {
         self.state.lock().reads
     }
 
-    /// Power fails in the middle of the step of this number (the first step is 1); `None` takes it back.
+    /// Cuts the power during this step (the first step is 1). `None` cancels it.
     pub fn crash_at(&self, step: Option<u64>) {
         self.state.lock().crash_at = step;
     }
 
-    /// The step of this number fails, and no other (the first step is 1); `None` takes it back.
+    /// Fails only this step (the first step is 1). `None` cancels it.
     pub fn fail_at(&self, step: Option<(u64, FaultKind)>) {
         self.state.lock().fail_at = step;
     }
 
-    /// Whether power has failed; every call gives an error until [`restart`](Self::restart).
+    /// Whether power has failed. Every call then fails until [`restart`](Self::restart).
     pub fn has_crashed(&self) -> bool {
         self.state.lock().crashed
     }
 
-    /// Power fails now if it has not, and comes back: what was not synced is kept, lost, torn or reordered as the seed decides.
-    /// Handles and locks from before are dead.
+    /// Cuts the power, if it is still on, and restores it. The seed decides whether unsynced changes are kept, lost,
+    /// torn or reordered. Existing handles and locks become invalid.
     pub fn restart(&self) {
         let mut state = self.state.lock();
         let State { tree, rng, .. } = &mut *state;
@@ -175,7 +175,7 @@ impl SimDisk {
         state.new_life();
     }
 
-    /// The process dies, the machine does not: everything written stays, handles and locks from before are dead.
+    /// Simulates a process crash: all written data stays, and existing handles and locks become invalid.
     pub fn kill_process(&self) {
         let mut state = self.state.lock();
         state.new_life();
@@ -186,18 +186,19 @@ impl SimDisk {
         self.state.lock().faults.push(fault);
     }
 
-    /// From now on syncs of files, or reads, take until they are [released](Self::release). A sync makes durable what was written before it began.
+    /// Blocks file syncs or reads until they are [released](Self::release). A blocked sync covers only the writes made
+    /// before it began.
     pub fn hold(&self, kind: StepKind) {
         self.hold_where(kind, "");
     }
 
-    /// As [`hold`](Self::hold), of the files only whose paths contain this.
+    /// As [`hold`](Self::hold), but only for files whose path contains `path_contains`.
     pub fn hold_where(&self, kind: StepKind, path_contains: &str) {
         assert!(matches!(kind, StepKind::Sync | StepKind::Read), "{kind:?} can't be held");
         self.state.lock().holds.push((kind, path_contains.to_owned()));
     }
 
-    /// Lets those go on that are held, and those to come.
+    /// Unblocks current and future calls of this kind.
     pub fn release(&self, kind: StepKind) {
         self.state.lock().holds.retain(|(held, _)| *held != kind);
         self.released.notify_all();
@@ -218,7 +219,7 @@ impl SimDisk {
         state.held.swap_remove(at.expect("it was put there above, and each takes one away"));
     }
 
-    /// Ends all faults.
+    /// Removes all faults.
     pub fn clear_faults(&self) {
         self.state.lock().faults.clear();
     }
@@ -230,7 +231,7 @@ impl SimDisk {
         content.flip_bit(byte as usize, bit);
     }
 
-    /// The steps since the beginning, one line each: for messages of failed tests.
+    /// All steps so far, one line each, for test failure messages.
     pub fn trace(&self) -> Vec<String> {
         self.state.lock().trace.clone()
     }
@@ -262,7 +263,7 @@ impl State {
         Err(error)
     }
 
-    /// Counts a step. `Ok(true)` when power fails in its middle: the caller applies a part of it, or nothing.
+    /// Counts a step. Returns `Ok(true)` if power fails during it; the caller then applies part of the step or none.
     fn step(&mut self, kind: StepKind, path: &str) -> io::Result<bool> {
         self.alive()?;
         self.steps += 1;
@@ -279,7 +280,7 @@ impl State {
         self.fault(kind, path).map(|()| false)
     }
 
-    /// A step on names, which happens wholly or, when power fails, wholly or not at all.
+    /// A directory operation. It is atomic even if power fails during it.
     fn name_step(
         &mut self,
         kind: StepKind,
@@ -344,7 +345,7 @@ impl Disk for SimDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        // As on a real disk, the names inside go one after another; a crash may come between any two.
+        // As on a real disk, entries are removed one by one, and a crash may fall between any two.
         for entry in self.list(path)? {
             let inside = path.join(&entry.name);
             if entry.is_dir { self.remove_dir_all(&inside)? } else { self.remove_file(&inside)? }
@@ -453,7 +454,7 @@ struct SimFile {
 }
 
 impl SimFile {
-    /// Waits while syncs are held. Gives the number of the last change before it began.
+    /// Blocks while syncs are held. Returns the number of the last change before the sync began.
     fn begin_sync(&self) -> u64 {
         let mut state = self.disk.state.lock();
         let newest = state.tree.content_mut(self.inode).newest();
@@ -498,7 +499,7 @@ impl SimFile {
     }
 }
 
-/// How far a step on a file's content gets.
+/// The outcome of a step on a file's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Done,

@@ -1,4 +1,4 @@
-//! The contract of `Disk` and `File`, tried on the real disk and on the simulated one.
+//! The contract of `Disk` and `File`, tested on both the real and the simulated disk.
 
 use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};

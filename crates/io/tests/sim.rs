@@ -1,4 +1,4 @@
-//! What only the simulated disk does: losing power, failing, filling up.
+//! Behaviour specific to the simulated disk: power loss, I/O errors and a full disk.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! What the hot path costs in CPU time: appends and reads on the real disk, beside the bare system calls. `hot DIR`
+//! Measures the CPU time of appends and reads on the real disk, compared with bare system calls. `hot DIR`
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an example measures")]
 

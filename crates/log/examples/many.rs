@@ -1,4 +1,4 @@
-//! Opens many partitions after a clean stop and tells time and memory: `many DIR PARTITIONS [make]`.
+//! Opens many partitions after a clean shutdown and reports time and memory: `many DIR PARTITIONS [make]`.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an example measures")]
 
@@ -19,7 +19,7 @@ fn main() -> Result<(), Failure> {
     if rest.first().is_some_and(|word| word == "make") { make(&directory, count.parse()?) } else { open(&directory) }
 }
 
-/// Partitions of ten batches each, closed in order.
+/// Creates partitions of ten batches each and closes them cleanly.
 fn make(directory: &LogDirectory, count: i32) -> Result<(), Failure> {
     let config = Arc::new(LogConfig::default());
     let mut points = Offsets::default();

@@ -1,4 +1,4 @@
-//! Makes a partition's directory, or opens one and tells what is in it: for comparing with Kafka's own tools by hand.
+//! Creates a partition directory, or opens one and prints its contents, for manual comparison with Kafka's tools.
 //!
 //! `partition make|crash DIR BATCHES SEGMENT_BYTES` · `partition open DIR clean|unclean RECOVERY_POINT`
 

@@ -1,4 +1,4 @@
-//! What a log does when nothing goes wrong.
+//! Log behaviour in the absence of failures.
 
 mod common;
 mod legacy;
@@ -368,7 +368,7 @@ fn a_log_that_was_only_led_before_and_after_a_kill_keeps_its_files_as_they_are()
     assert_eq!(append(&mut log, batch(1, 100, 50)), 80);
 }
 
-/// The steps of the disk from number `from` on, without their numbers.
+/// The disk's steps from number `from` on, without their numbers.
 fn steps_since(disk: &SimDisk, from: usize) -> Vec<String> {
     let steps = disk.trace().split_off(from);
     steps
@@ -379,7 +379,7 @@ fn steps_since(disk: &SimDisk, from: usize) -> Vec<String> {
         .collect()
 }
 
-/// A log with a segment that has space reserved behind its end.
+/// A log whose segment has space reserved past its end.
 fn with_reserved_space(disk: &SimDisk) -> Log {
     let (mut log, _) = open(disk, &LogConfig::default(), true, 0);
     for at in 0..10 {

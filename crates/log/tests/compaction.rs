@@ -1,5 +1,5 @@
-//! Compaction against a model that knows nothing of segments, maps and groups, for random logs of every codec; and with a crash at every
-//! step of it, by kill and by power loss, or a disk that fails or is full there.
+//! Compaction of random logs in every codec, against a model without segments, maps or groups. Also injects a kill, a
+//! power loss, an I/O error or a full disk at every step.
 
 mod common;
 
@@ -19,13 +19,13 @@ use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor,
 use milena_testkit::rounds;
 use parking_lot::Mutex;
 
-/// How long new seeds are begun.
+/// How long the test keeps starting new seeds.
 fn budget() -> Duration {
     Duration::from_secs(5).saturating_mul(rounds() as u32)
 }
 
 const RETENTION_MS: i64 = 1000;
-/// Producers that are only idempotent have the ids from 0 on, those with transactions the ids behind them.
+/// Idempotent producers have ids from 0. Transactional producers have the ids after them.
 const IDEMPOTENT: i64 = 3;
 const TRANSACTIONAL: i64 = 3;
 const CONFIG: CleanerConfig =
@@ -54,7 +54,7 @@ struct Seen {
     batch: i64,
 }
 
-/// The records that a consumer sees which reads only what is committed.
+/// The records that a `read_committed` consumer sees.
 fn seen(log: &Log) -> Vec<Seen> {
     let (mut all, mut offset, end) = (Vec::new(), log.log_start_offset(), log.log_end_offset());
     while let Some(slice) = log.read(offset, 700, i64::MAX, true).unwrap() {
@@ -156,16 +156,17 @@ fn random_log(disk: &SimDisk, rng: &mut SimRng) -> Log {
     log
 }
 
-/// The producers without their stamps: a batch is as old as its youngest record, which may have gone.
+/// The producers without their timestamps: a batch's timestamp is that of its newest record, which may have been
+/// removed.
 fn producers(log: &Log) -> Vec<ProducerState> {
     log.producers().map(|state| ProducerState { timestamp: 0, ..state }).collect()
 }
 
-/// Lets everything through and removes at once what is to be removed later.
+/// A host that never throttles and deletes files immediately.
 struct Free<'d> {
     disk: &'d SimDisk,
     high_watermark: i64,
-    /// How many times it goes on.
+    /// How many calls of `should_continue` return true.
     patience: u64,
 }
 
@@ -182,7 +183,7 @@ impl Host for Free<'_> {
 
     fn remove_later(&mut self, files: Vec<PathBuf>) {
         for file in files {
-            // A crash of the disk is what the test is about.
+            // The test crashes the disk on purpose.
             let _ = self.disk.remove_file(&file);
         }
     }
@@ -223,10 +224,11 @@ fn content(log: &Mutex<Log>) -> Vec<u8> {
     read_from(&log, log.log_start_offset(), 700)
 }
 
-/// What must be left: the last record of each key below `end`, tombstones until their batch's horizon, everything from `end` on.
+/// The expected result: each key's last record below `end`, tombstones until their delete horizon, and everything from
+/// `end` on.
 #[derive(Debug, Default)]
 struct Model {
-    /// By the base offset of the batch.
+    /// Delete horizons by batch base offset.
     horizons: HashMap<i64, i64>,
 }
 
@@ -248,7 +250,8 @@ impl Model {
     }
 }
 
-/// Indexes lead to the batches that they name; offsets go up; every batch that is left can be found by any of its offsets.
+/// Checks that index entries match their batches, offsets increase, and every remaining batch is found by any of its
+/// offsets.
 fn verify(disk: &SimDisk, log: &Log) {
     let bytes = read_from(log, log.log_start_offset(), 333);
     let mut next = 0;
@@ -431,7 +434,7 @@ fn a_batch_whose_offsets_reach_into_the_next_segment_is_not_taken_for_the_record
     assert!(error.contains("00000000000000000000.log is corrupt at byte 0: offsets 1 to 1"), "{error}");
 }
 
-/// What happens at one step of a cleaning.
+/// The fault injected at one step of a cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {
     PowerLoss,
@@ -447,7 +450,8 @@ const TROUBLES: [Trouble; 5] = [
     Trouble::Failure(FaultKind::OutOfFiles),
 ];
 
-/// Crashes, or fails, at step `at` of a cleaning and starts again; the number of steps that it takes when there is no trouble.
+/// Crashes or fails at step `at` of a cleaning, then restarts. Without a fault, returns the number of steps of the
+/// cleaning.
 fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
     let (disk, mut rng) = (disk(seed.wrapping_add(at.unwrap_or(0) << 8)), SimRng::new(seed));
     let log = Mutex::new(random_log(&disk, &mut rng));
@@ -593,6 +597,6 @@ fn what_compaction_has_left_is_no_hole_to_a_start_that_reads_it_under_another_po
     assert_eq!(read_from(&log, 0, 700), left);
     drop(log);
     disk.kill_process();
-    // Nothing says that compaction has been there.
+    // Nothing shows that the log was compacted.
     assert_eq!(reopen(0).1.cut_at, Some(1));
 }

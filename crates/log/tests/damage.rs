@@ -1,4 +1,4 @@
-//! What a log makes of files that a crash, a bad disk or another program left.
+//! Recovery of files damaged by a crash, a bad disk or another program.
 
 mod common;
 
@@ -6,7 +6,7 @@ use common::*;
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, Rng, SimDisk, SimRng, StepKind};
 use milena_log::{Log, LogConfig, LogError, Recovery};
 
-/// Forty batches of two records in two segments, closed in order. Returns their bytes.
+/// Forty batches of two records in two segments, closed cleanly. Returns their bytes.
 fn closed(disk: &SimDisk) -> Vec<u8> {
     let (mut log, _) = open(disk, &small(), true, 0);
     for at in 0..40 {
@@ -143,7 +143,7 @@ fn a_bad_batch_in_an_earlier_segment_drops_everything_behind_it() {
     assert_eq!((recovery.cut_at, recovery.bytes_cut), (Some(20), 161 * 30));
     assert_eq!((log.log_end_offset(), log.size()), (20, 1610));
     assert_eq!(read_from(&log, 0, 500), bytes[..1610]);
-    // Sound batches may be behind it: they are kept beside the log.
+    // Valid batches may follow the corruption, so the truncated data is saved in `.cut` files.
     let kept = ["00000000000000000020.log.1.cut", "00000000000000000050.log.1.cut"];
     assert_eq!(recovery.kept, kept.map(|name| dir().join(name)));
     let mut damaged = bytes;
@@ -172,7 +172,7 @@ fn what_is_cut_is_kept_under_a_name_of_its_own_where_a_sound_batch_is_behind_the
         assert!(file(&disk, &format!("00000000000000000052.log.{number}.cut")) == content[161..]);
         disk.kill_process();
     }
-    // Only the last batch is damaged: nothing is behind it.
+    // Only the last batch is corrupt, so no valid batch follows it.
     let mut content = bytes[25 * 161..].to_vec();
     content[14 * 161 + 100] ^= 1;
     write_file(&disk, name, &content);
@@ -184,7 +184,7 @@ fn what_is_cut_is_kept_under_a_name_of_its_own_where_a_sound_batch_is_behind_the
 fn what_looks_like_headers_of_batches_all_over_is_kept_without_summing_it_again_and_again() {
     let disk = disk(1);
     let sound = file_after_close();
-    // Each header claims all that is behind it, and none is right.
+    // Each header claims all the remaining bytes, and none is valid.
     let count = 5000;
     let mut tail = Vec::new();
     for number in 0..count {
@@ -292,7 +292,7 @@ fn an_epoch_file_that_is_damaged_or_lost_is_made_anew_from_the_batches() {
             true => disk.remove_file(&dir().join("leader-epoch-checkpoint")).unwrap(),
             false => write_file(&disk, "leader-epoch-checkpoint", b"0\n2\n2 \xff\n"),
         }
-        // A start behind a crash reads the last segment only.
+        // Recovery after a crash reads only the last segment.
         let (mut log, _) = open(&disk, &small(), clean, if clean { 12 } else { 11 });
         let epochs: Vec<_> = log.leader_epochs().iter().map(|entry| (entry.epoch, entry.start_offset)).collect();
         assert_eq!(epochs, [(2, 0), (5, 6), (6, 9)], "{clean} {lost}");

@@ -1,4 +1,4 @@
-//! The files beside the partitions' directories.
+//! The metadata files of a log directory.
 
 mod common;
 

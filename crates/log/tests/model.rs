@@ -1,7 +1,9 @@
-//! Random operations against a model, with a crash at every step of every run: a killed process or a power loss that loses, tears and
-//! reorders what was not synced. What was flushed must be there byte for byte, the rest a prefix, indexes, epochs and producers as a scan
-//! gives them, and the next append takes the next offset. The same with a disk that fails, or is full, at every step: the log goes on, or
-//! refuses every change from then on, and the next start finds all that.
+//! Random operations against a model, with a crash at every step of every run: a killed process, or a power loss that
+//! drops, tears and reorders unsynced writes. Flushed data must survive byte for byte, and the rest as a prefix.
+//! Indexes, epochs and producers must match a scan, and the next append must get the next offset.
+//!
+//! The same runs also inject an I/O error or a full disk at every step. The log must continue or be poisoned, and the
+//! same checks must hold after a restart.
 
 mod common;
 
@@ -20,7 +22,7 @@ use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor,
 use milena_testkit::rounds;
 
 const INTERVAL: u64 = 200;
-/// How long new seeds are begun.
+/// How long the test keeps starting new seeds.
 fn budget() -> Duration {
     Duration::from_secs(10).saturating_mul(rounds() as u32)
 }
@@ -37,7 +39,7 @@ enum Operation {
     Flush,
     FlushFinished,
     Checkpoint,
-    /// Closes everything in order and starts again.
+    /// A clean shutdown and restart.
     Restart,
     Truncate(u64),
     DeleteRecords(u64),
@@ -82,10 +84,10 @@ fn random_batch(rng: &mut SimRng, clock: &mut i64) -> Vec<u8> {
     bytes
 }
 
-/// What the log may hold.
+/// The model of the log's contents.
 #[derive(Debug, Clone, Default)]
 struct History {
-    /// Batches with their offsets, acknowledged; those below the log start offset too.
+    /// Acknowledged batches with their offsets, including those below the log start offset.
     batches: Vec<Vec<u8>>,
     /// Everything below was flushed.
     durable: i64,
@@ -107,7 +109,7 @@ impl History {
     }
 }
 
-/// Makes `bytes` a batch of a producer that has written some of `log`, or of none. Second is what becomes of it.
+/// Assigns `bytes` to a random producer, or to none. Returns the batch and the expected result of appending it.
 fn choose_producer(log: &[Vec<u8>], bytes: Vec<u8>, random: u64) -> (Vec<u8>, Result<(), ProducerAppendError>) {
     let producer_id = (random >> 8 & 3) as i64;
     let last = log.iter().map(|bytes| Batch::parse(bytes).unwrap()).rfind(|batch| batch.producer_id() == producer_id);
@@ -143,13 +145,13 @@ struct World {
     directory: LogDirectory,
     log: Log,
     history: History,
-    /// Batches of the append under way.
+    /// Batches of the append in progress.
     attempted: Vec<Vec<u8>>,
-    /// Least offset that is durable if the operation under way does not come back.
+    /// Minimum durable offset if the current operation crashes.
     durable_at_least: i64,
-    /// Least offset that a killed process leaves if the operation under way does not come back.
+    /// Minimum log end offset if the process is killed during the current operation.
     written_at_least: i64,
-    /// Log start offset of the operation under way.
+    /// The log start offset that the current operation sets.
     attempted_start: i64,
     /// The log that was deleted last, while its rename may still be lost.
     ghost: Option<History>,
@@ -161,7 +163,7 @@ fn data() -> &'static Path {
     Path::new("/data")
 }
 
-/// Takes marker and checkpoint as a start does; true when the last stop was clean.
+/// Reads the clean-shutdown marker and checkpoints as startup does. The flag is true after a clean shutdown.
 fn start(disk: &SimDisk, preallocate: bool) -> Result<(LogDirectory, Log, Recovery, bool), LogError> {
     let directory = LogDirectory::open(Arc::new(disk.clone()), data())?;
     let clean = directory.take_clean_marker()?.is_some();
@@ -204,7 +206,7 @@ impl World {
         }
     }
 
-    /// Writes both checkpoints, and removes the files whose time has come.
+    /// Writes both checkpoints and deletes the files of removed segments.
     fn checkpoint(&mut self) -> Result<(), LogError> {
         let mut offsets = Offsets::default();
         offsets.insert("t", 0, self.log.recovery_point());
@@ -221,7 +223,7 @@ impl World {
         Ok(())
     }
 
-    /// Raises the log start offset and takes `count` segments away.
+    /// Raises the log start offset and removes `count` segments.
     fn remove(&mut self, offset: i64, count: usize) -> Result<(), LogError> {
         self.log.set_log_start_offset(offset)?;
         let removal = self.log.begin_removal(count)?;
@@ -354,7 +356,8 @@ impl World {
         Ok(())
     }
 
-    /// After a step of `operation` has failed: all that was acknowledged is read, and the log goes on unless it refuses every change.
+    /// After a step of `operation` fails, all acknowledged data must be readable and the log must accept appends unless
+    /// poisoned.
     fn go_on(&mut self, operation: &Operation, error: &LogError, power_loss: bool) {
         let start = self.log.log_start_offset();
         if matches!(operation, Operation::Truncate(_) | Operation::Restart | Operation::Delete(_)) {
@@ -370,7 +373,7 @@ impl World {
             return;
         }
         if power_loss {
-            // What was cut off again may be there instead of what would come now: neither was flushed.
+            // The rolled-back data could reappear in place of a new append, because neither was flushed.
             return;
         }
         self.attempted.clear();
@@ -380,7 +383,7 @@ impl World {
         self.written_at_least = self.history.end();
     }
 
-    /// After a crash: power comes back, the log is opened, checked, appended to, closed and checked again.
+    /// After a crash: restarts, then opens, checks, appends to, closes and rechecks the log.
     fn recover(mut self, power_loss: bool) {
         if power_loss {
             self.disk.restart()
@@ -434,8 +437,8 @@ impl World {
     }
 }
 
-/// The batches of `history` up to the log's end, if the log holds just those from its start on. A log that lost what was above its start
-/// begins there without any.
+/// The batches of `history` up to the log end, if they match the log from its start offset on. A log that ended below
+/// its start offset restarts there, empty.
 fn survived(log: &Log, recovery: &Recovery, history: &History) -> Option<Vec<Vec<u8>>> {
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     if start == end && recovery.reason.as_ref().is_some_and(|reason| reason.contains("below its start offset")) {
@@ -446,8 +449,8 @@ fn survived(log: &Log, recovery: &Recovery, history: &History) -> Option<Vec<Vec
     (kept.end() == end && kept.bytes_from(start) == read_from(log, start, 700)).then_some(kept.batches)
 }
 
-/// Reading, timestamps and epochs answer as a walk over `bytes` does, those below the log start offset included. Epochs below `deleted`
-/// may be forgotten.
+/// Checks reads, timestamps and epochs against a scan of `bytes`, which includes batches below the log start offset.
+/// Epochs below `deleted` may be missing.
 fn verify(log: &Log, bytes: &[u8], deleted: i64) {
     let (start, first) = (log.log_start_offset(), log.segment_base_offsets().next().unwrap());
     let after = batches(bytes).map(Result::unwrap).filter(|batch| batch.last_offset() >= start);
@@ -501,7 +504,7 @@ fn verify(log: &Log, bytes: &[u8], deleted: i64) {
     assert_eq!(log.producers().collect::<Vec<_>>(), common::producers_of(bytes));
 }
 
-/// The index files of a closed log are what its batches demand.
+/// Checks that the index files of a closed log match its batches.
 fn verify_indexes(disk: &SimDisk, log: &Log, bytes: &[u8]) {
     for base in log.segment_base_offsets() {
         let end = log.segment_base_offsets().find(|next| *next > base).unwrap_or(i64::MAX);
@@ -527,7 +530,7 @@ fn verify_indexes(disk: &SimDisk, log: &Log, bytes: &[u8]) {
     }
 }
 
-/// Runs a seed's operations until step number `at` fails, goes on, and starts again. Returns whether there was such a step.
+/// Runs a seed's operations until step `at` fails, continues, then restarts. Returns whether the run reached that step.
 fn fail(seed: u64, at: u64, kind: FaultKind) -> bool {
     let operations = operations(&mut SimRng::new(seed));
     let mut world = World::new(seed.wrapping_mul(31).wrapping_add(at));
@@ -555,7 +558,7 @@ fn whatever_step_fails_what_was_acknowledged_is_read_and_the_next_start_finds_it
         fail(fields[0], fields[1], if fields[2] == 0 { FaultKind::Io } else { FaultKind::NoSpace });
         return;
     }
-    // A cut at a roll fails, and the roll is tried again.
+    // A truncation during a roll fails, and the roll is retried.
     fail(126, 105, FaultKind::Io);
     #[expect(clippy::disallowed_methods, reason = "a bound on how long the test searches")]
     let (begun, mut seed, mut runs) = (Instant::now(), 0, 0);

@@ -1,4 +1,4 @@
-//! Idempotent producers across appends, rolls, truncations and starts, and the snapshots that keep them.
+//! Idempotent producers and their snapshots across appends, rolls, truncations and restarts.
 
 mod common;
 
@@ -124,7 +124,7 @@ fn a_clean_stop_makes_the_snapshot_of_a_roll_at_its_end_durable_even_after_a_cra
                 log = open(&disk, &small(), false, 0).0;
             }
             log.close().unwrap();
-            // As the clean marker's writer does.
+            // Writing the clean-shutdown marker does the same.
             disk.sync_dir(dir().parent().unwrap()).unwrap();
             disk.restart();
             let (log, _) = open(&disk, &small(), true, 80);

@@ -1,4 +1,4 @@
-//! Which segments go, and what their removal leaves.
+//! Retention: which segments are deleted, and the state afterwards.
 
 mod common;
 

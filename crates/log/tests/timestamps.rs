@@ -85,7 +85,7 @@ fn an_empty_log_has_no_timestamps() {
     assert_eq!((by_time(&log, 0), log.max_timestamp_offset(&mut Decompressor::new(1)).unwrap()), (None, None));
 }
 
-/// Four segments with the offsets 0 to 3, opened again so that nothing of them is in memory.
+/// Four segments with offsets 0 to 3, reopened so that nothing is cached.
 fn four_segments(disk: &SimDisk) -> Log {
     let config = LogConfig { segment_bytes: 200, ..small() };
     let (mut log, _) = open(disk, &config, true, 0);
@@ -137,7 +137,7 @@ fn a_search_that_deletion_overtakes_is_known_to_be_of_no_use_and_leaves_no_file(
     removal.sync().unwrap();
     log.remove_segments(removal, &mut Vec::new()).unwrap();
     let before = names(&disk);
-    // Whatever it finds.
+    // The result does not matter.
     let _ = searched(&search, 15);
     assert!(!log.is_intact(&search));
     assert_eq!(names(&disk), before);

@@ -1,5 +1,5 @@
-//! Transactions across appends, rolls, truncations and starts: the last stable offset, the transaction index, and what readers of committed
-//! records are told.
+//! Transactions across appends, rolls, truncations and restarts: the last stable offset, the transaction index and the
+//! aborted transactions returned to `read_committed` consumers.
 
 mod common;
 
@@ -46,7 +46,8 @@ fn stable(log: &mut Log) -> i64 {
     log.last_stable_offset(end)
 }
 
-/// Producer 1 stays open from 0 on; producer 2 aborts at 3 and 6, 3 aborts at 7 what it began at 4. In one segment.
+/// One segment. Producer 1 stays open from offset 0, producer 2 aborts at 3 and 6, and producer 3 begins at 4 and
+/// aborts at 7.
 fn three_aborted(disk: &SimDisk) -> Log {
     let mut log = opened(disk, true, 0);
     append(&mut log, in_transaction(1, 0, 0));
@@ -70,7 +71,7 @@ fn three_entries() -> [AbortedTxn; 3] {
     [entry(2, 1, 3), entry(2, 5, 6), entry(3, 4, 7)]
 }
 
-/// What a reader from `offset` on is told, with `len` bytes at most and up to the log end.
+/// The aborted transactions returned for a read of at most `len` bytes from `offset` up to the log end.
 fn told(log: &Log, offset: i64, len: usize) -> Vec<AbortedTxn> {
     let end = log.log_end_offset();
     let slice = log.read(offset, len, end, true).unwrap().unwrap();

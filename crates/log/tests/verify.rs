@@ -1,4 +1,4 @@
-//! What the check of a partition's files finds, and what is made anew.
+//! Partition verification and index rebuilds.
 
 mod common;
 
@@ -48,7 +48,7 @@ impl RebuildReport for Heard {
     }
 }
 
-/// Forty batches of two records in two segments, closed in order.
+/// Forty batches of two records in two segments, closed cleanly.
 fn closed() -> SimDisk {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
@@ -128,7 +128,7 @@ fn a_torn_end_is_a_problem_only_where_the_broker_stopped_in_order() {
         write_file(&disk, &name, &bytes);
         let heard = checked(&disk, condition);
         assert_eq!((heard.problems.len(), heard.notes.len()), (problems, 1 - problems), "{condition:?}");
-        // In a segment that is not written to nothing may be torn.
+        // A torn batch in an inactive segment is always a problem.
         let bytes = file(&disk, &format!("{FIRST}.log"));
         write_file(&disk, &format!("{FIRST}.log"), &bytes[..bytes.len() - 1]);
         assert_eq!(checked(&disk, condition).problems.len(), problems + 1, "{condition:?}");
@@ -260,7 +260,7 @@ fn aborted_transactions_that_are_none_are_found_and_made_anew() {
     assert_eq!(bytes.len(), 34);
     assert!(checked(&sound, Condition::Stopped).problems.is_empty());
     assert!(rebuilt(&sound).changed.is_empty());
-    // Version, producer, first offset, last offset, last stable offset; a cut; an entry too many.
+    // Corrupt version, producer, first offset, last offset and last stable offset; a truncated entry; an extra entry.
     let flipped = [1, 9, 17, 25, 26].map(|at| {
         let mut bytes = bytes.clone();
         bytes[at] ^= 0x40;

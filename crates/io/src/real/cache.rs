@@ -17,7 +17,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::disk::{File, OpenMode, is_out_of_files};
 
-/// Most descriptors that are kept open, however high the limit is.
+/// Maximum number of cached descriptors, however high the process limit is.
 const MAX_OPEN_FILES: usize = 1 << 16;
 
 /// Notified when a [`PathLock`] is released.

@@ -1,16 +1,16 @@
-//! What a power loss leaves. Names: a prefix of each directory's unsynced changes. Bytes: any mixture of a file's unsynced changes,
-//! whole, torn at a sector or lost; where a later write survives without an earlier one, zeros fill the hole.
+//! Simulates a power loss. A prefix of each directory's unsynced changes survives. Each unsynced change to a file may
+//! be kept, torn at a sector or lost. If a later write survives without an earlier one, zeros fill the hole.
 
 use super::inode::{Change, Content};
 use super::tree::{Directory, Inode, Tree};
 use crate::rng::{Rng, SimRng};
 
-/// What a device writes in one piece, bytes.
+/// The unit that a device writes atomically, bytes.
 const SECTOR: usize = 512;
 
 /// Decides for every file and directory what survives, and makes that the durable and the live state.
 pub(super) fn lose_power(tree: &mut Tree, rng: &mut SimRng) {
-    // One mood for the whole disk makes the pure cases (all kept, all lost) as likely as the mixtures.
+    // One mode for the whole disk makes the pure cases (all kept, all lost) as likely as the mixtures.
     let mood = rng.below(4);
     for inode in &mut tree.inodes {
         match inode {
@@ -52,7 +52,7 @@ fn settle_file(content: &mut Content, mood: u64, rng: &mut SimRng) {
     content.live.clone_from(&content.durable);
 }
 
-/// Applies some of a write's sectors: a prefix of them, or any of them with the length already there.
+/// Applies part of a write: a prefix of its sectors, or any subset with the file already extended.
 fn torn(change: Change, rng: &mut SimRng, to: &mut Vec<u8>) {
     let Change::Write { position, bytes } = change else { return };
     let whole_length = rng.below(2) == 0;

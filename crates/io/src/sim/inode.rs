@@ -1,4 +1,4 @@
-//! A simulated file's content: as it reads now, as it is on the platters, and the changes between the two in their order.
+//! A simulated file: its current content, its durable content and the ordered unsynced changes between them.
 
 /// Names a file or directory of the simulated disk.
 pub(super) type InodeId = usize;
@@ -32,7 +32,7 @@ pub(super) struct Content {
     pub(super) live: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) pending: Vec<Change>,
-    /// Changes that were pending and are not any more.
+    /// Number of changes that are no longer pending.
     settled: u64,
     /// When it was last written or truncated, ms since 1970.
     pub(super) modified_ms: i64,

@@ -1,5 +1,5 @@
-//! The simulated disk's names: a tree of directories, each with its entries as they are now, as they are on the platters, and the
-//! changes between the two in their order.
+//! The simulated directory tree. Each directory has its current entries, its durable entries and the ordered unsynced
+//! changes between them.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -57,7 +57,7 @@ pub(super) enum Inode {
     Dir(Directory),
 }
 
-/// All files and directories. Inodes are never freed: an unsynced removal may turn out not to have happened.
+/// All files and directories. Inodes are never freed, because a crash may undo an unsynced removal.
 #[derive(Debug)]
 pub(super) struct Tree {
     pub(super) inodes: Vec<Inode>,

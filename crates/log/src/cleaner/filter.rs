@@ -28,7 +28,7 @@ pub(super) struct Rules<'c> {
     pub(super) now_ms: i64,
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
-    /// As of the beginning of the group.
+    /// As of the start of the segment being cleaned.
     pub(super) high_watermark: i64,
     /// Whether tombstones of formats 0 and 1 stay in this segment.
     pub(super) keeps_legacy_tombstones: bool,

@@ -1,4 +1,4 @@
-//! Batches by hand, and logs on a simulated disk.
+//! Test batches, and logs on a simulated disk.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_log::{Log, LogConfig, OpenParams, ProducerState, Recovery};
 use milena_records::{BATCH_OVERHEAD, Batch, BatchMut, batches};
 
-/// A batch of `count` records that are `payload` bytes of noise together: the log never looks into them.
+/// A batch that claims `count` records in `payload` bytes of noise. The log never parses them.
 pub(crate) fn batch(count: i32, payload: usize, max_timestamp: i64) -> Vec<u8> {
     let mut bytes = vec![0; BATCH_OVERHEAD + payload];
     let length = (bytes.len() - 12) as i32;
@@ -43,7 +43,7 @@ pub(crate) fn transactional(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// What a walk over all batches says of their producers, in the order of their ids.
+/// The producer states derived from a scan of all batches, ordered by producer id.
 pub(crate) fn producers_of(bytes: &[u8]) -> Vec<ProducerState> {
     let mut states: Vec<ProducerState> = Vec::new();
     for batch in batches(bytes).map(Result::unwrap).filter(Batch::has_producer_id) {
