@@ -1,4 +1,4 @@
-//! Decoding: one struct literal whose fields stand in wire order, then the tagged section.
+//! Generates decoders: one struct literal with its fields in wire order, then the tagged section.
 
 use crate::codegen::schema::{Field, Message, Struct, Type};
 use crate::codegen::{names, types};
@@ -29,7 +29,7 @@ fn untagged(message: &Message, s: &Struct, field: &Field) -> String {
     }
 }
 
-/// The field's value, given that it exists in the version.
+/// The expression that decodes the field, assuming it exists in the version.
 fn value(s: &Struct, field: &Field, flexible: &str) -> String {
     let Some(nullable) = field.nullable else {
         let value = call(&field.kind, false, flexible);

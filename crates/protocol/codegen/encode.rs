@@ -1,5 +1,5 @@
-//! Encoding: fields in wire order, then the tagged section: the number of fields that differ from their default, and
-//! those fields by ascending tag.
+//! Generates encoders: fields in wire order, then the tagged section. That section holds the number of non-default
+//! tagged fields, then those fields by ascending tag.
 
 use crate::codegen::schema::{Field, Message, Struct, Type};
 use crate::codegen::{names, types};

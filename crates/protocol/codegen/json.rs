@@ -1,4 +1,4 @@
-//! JSON: one call a field, under Kafka's names.
+//! Generates JSON conversion: one call per field, using Kafka's names.
 
 use crate::codegen::schema::{Field, Message, Struct};
 use crate::codegen::{names, types};
@@ -21,7 +21,7 @@ fn implementation(s: &Struct) -> String {
     out + "Value::Object(m)\n}\n}\n"
 }
 
-/// Fields that the version does not have are left out, and tagged ones at their default.
+/// Omits fields that the version lacks, and tagged fields at their default.
 fn conditional(s: &Struct, field: &Field, line: String) -> String {
     let exists = types::within(field.versions, s.reach);
     let present = field.tag.map(|_| types::differs(field));

@@ -1,6 +1,6 @@
-//! The code generator: Kafka's message definitions in, Rust types with their codec out.
+//! The code generator: turns Kafka's message definitions into Rust types with encoders and decoders.
 //!
-//! Everything that can live in a function of the crate's runtime does, so that the generated code stays small.
+//! Shared logic lives in the crate's runtime functions, so that the generated code stays small.
 
 mod decode;
 mod encode;
@@ -19,7 +19,7 @@ use schema::Message;
 
 /// Reads the definitions and writes the generated files into `OUT_DIR`.
 ///
-/// Any oddity in the definitions stops the build: they are part of the crate.
+/// An invalid definition fails the build, since the definitions are part of the crate.
 pub(super) fn run() {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));

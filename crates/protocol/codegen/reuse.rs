@@ -1,11 +1,11 @@
-//! What lets the arrays of the hot messages use their memory again; the shelves are in `src/reuse.rs`.
+//! Generates the code that reuses array allocations of the hot messages. The pools (`Shelf`) are in `src/reuse.rs`.
 
 use crate::codegen::schema::{Field, Message, Struct, Type};
 use crate::codegen::{names, types};
 
 const HOT: [&str; 4] = ["ProduceRequest", "ProduceResponse", "FetchRequest", "FetchResponse"];
 
-/// The fields of a struct that are arrays of structs and never null, each with the name of its item.
+/// The non-nullable struct array fields of a struct, each with its element type name.
 fn arrays(s: &Struct) -> impl Iterator<Item = (&Field, &str)> {
     s.fields.iter().filter_map(|field| {
         let Type::Array(item) = &field.kind else { return None };
@@ -18,12 +18,12 @@ fn shelf(item: &str) -> String {
     names::snake(item).to_uppercase()
 }
 
-/// Whether arrays of this struct come from a shelf.
+/// Whether arrays of this struct are pooled.
 pub(super) fn has_shelf(message: &Message, s: &Struct) -> bool {
     HOT.contains(&message.name.as_str()) && message.structs.iter().flat_map(arrays).any(|(_, item)| item == s.name)
 }
 
-/// The shelf of a struct, and `fn list`.
+/// Generates a struct's thread-local pool and `fn list`.
 pub(super) fn list(s: &Struct) -> String {
     let (name, shelf) = (types::struct_name(s), shelf(&s.name));
     format!(
@@ -51,7 +51,7 @@ pub fn recycle(mut self) {{\nlet s = &mut self;\n{}}}\n}}\n",
     )
 }
 
-/// Puts the arrays of the local `s` onto their shelves, the inner ones first.
+/// Generates code that returns the arrays of the local `s` to their pools, innermost first.
 fn keep_arrays(message: &Message, s: &Struct) -> String {
     let keep = |(field, item): (&Field, &str)| {
         let (field, inner, shelf) = (names::field(&field.name), keep_arrays(message, message.find(item)), shelf(item));

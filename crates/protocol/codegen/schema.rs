@@ -1,8 +1,8 @@
-//! Kafka's message definitions as data. Versions are ranges here, and a struct that is used twice in a message is one.
+//! Parsed Kafka message definitions. Versions are ranges, and a struct used twice in a message is stored once.
 
 use serde_json::Value;
 
-/// Arrays of structs that an encoder may also be given in their encoded form: struct and field.
+/// Struct arrays that may also be passed to the encoder pre-encoded, as `(struct, field)`.
 const GIVEN_ENCODED: [(&str, &str); 1] = [("MetadataResponseTopic", "Partitions")];
 
 /// An inclusive range of versions.
@@ -13,7 +13,7 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// `3`, `3-5`, or `3+`, which ends at `newest`; `None` for `none`.
+    /// Parses `3`, `3-5`, or `3+`, which ends at `newest`. Returns `None` for `none`.
     fn parse(text: &str, newest: i16) -> Option<Range> {
         let number = |text: &str| text.parse::<i16>().unwrap_or_else(|_| panic!("version `{text}`"));
         if text == "none" {
@@ -30,12 +30,12 @@ impl Range {
         self.lo <= version && version <= self.hi
     }
 
-    /// The versions in both.
+    /// The intersection of both ranges.
     pub(super) fn and(self, other: Range) -> Range {
         Range { lo: self.lo.max(other.lo), hi: self.hi.min(other.hi) }
     }
 
-    /// The smallest range with the versions of both.
+    /// The smallest range that covers both.
     fn or(self, other: Range) -> Range {
         Range { lo: self.lo.min(other.lo), hi: self.hi.max(other.hi) }
     }
@@ -88,14 +88,14 @@ impl Type {
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) kind: Type,
-    /// As the definition spells it, for the documentation.
+    /// The type as written in the definition, for the documentation.
     pub(super) kind_text: String,
     pub(super) versions: Range,
     pub(super) nullable: Option<Range>,
     pub(super) tag: Option<u32>,
     pub(super) default: Option<String>,
     pub(super) ignorable: bool,
-    /// The field stays in the old encoding in flexible versions.
+    /// The field keeps its non-compact encoding in flexible versions.
     pub(super) never_flexible: bool,
     /// An array that is a `Structs`, not a vector.
     pub(super) given_encoded: bool,
@@ -199,8 +199,8 @@ fn field(json: &Value, valid: Range) -> Field {
     }
 }
 
-/// Nested structs come after the struct that has them, so one pass from the end would do, were it not for those used
-/// twice; hence until nothing changes.
+/// Marks the structs that need a lifetime. Repeats until nothing changes, because one backward pass would miss structs
+/// that are used twice.
 fn mark_borrowing(structs: &mut [Struct]) {
     loop {
         let borrowing: Vec<String> = structs.iter().filter(|s| s.borrows).map(|s| s.name.clone()).collect();

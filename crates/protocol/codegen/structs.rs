@@ -29,7 +29,7 @@ pub(super) fn module(message: &Message) -> String {
     out + &message_impl(message) + &reuse::recycle(message) + "}\n"
 }
 
-/// The messages themselves, beside their modules.
+/// Re-exports each message's root struct next to its module.
 pub(super) fn reexports(messages: &[Message]) -> String {
     messages.iter().map(|m| format!("pub use {}::{};\n", names::snake(&m.name), m.name)).collect()
 }

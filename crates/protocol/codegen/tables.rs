@@ -1,4 +1,4 @@
-//! The tables beside the messages: API keys, error codes, metadata records, and the catalog of all messages.
+//! Generates the lookup tables: API keys, error codes, metadata records, and the catalog of all messages.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ fn rows(tsv: &str) -> impl Iterator<Item = Vec<&str>> {
     tsv.lines().skip(1).map(|line| line.split('\t').collect())
 }
 
-/// `apis! { … }`: the constants, then one line a key from 0 upwards. What the definitions do not say is in `flags`.
+/// `apis! { … }`: the constants, then one line per key from 0. `flags` supplies the properties that the definitions
+/// lack.
 pub(super) fn apis(messages: &[Message], flags: &str) -> String {
     let flags: BTreeMap<i16, Vec<&str>> = rows(flags).map(|row| (row[0].parse().expect("a key"), row)).collect();
     let requests = messages.iter().filter(|m| m.kind == "request");
@@ -56,7 +57,7 @@ fn api_info(request: &Message, name: &str, flags: Option<&Vec<&str>>) -> String 
     )
 }
 
-/// `requests! { … }`: every request and its response, with the lifetimes that they have.
+/// `requests! { … }`: every request and its response, with their lifetimes.
 pub(super) fn requests(messages: &[Message]) -> String {
     let response = |request: &Message| {
         let found = messages.iter().find(|m| m.kind == "response" && m.api_key == request.api_key);
@@ -68,14 +69,14 @@ pub(super) fn requests(messages: &[Message]) -> String {
     format!("requests! {{\n{lines}}}\n")
 }
 
-/// `error_codes! { … }`: one line a code.
+/// `error_codes! { … }`: one line per code.
 pub(super) fn error_codes(tsv: &str) -> String {
     let line = |row: Vec<&str>| format!("{} {} {} {:?} {:?};\n", row[1], row[0], row[2], row[3], row[4]);
     let lines: String = rows(tsv).map(line).collect();
     format!("error_codes! {{\n{lines}}}\n")
 }
 
-/// The two record enums, by record type. The remote log's records have their own numbers.
+/// The two record enums, ordered by record type. Remote log records are numbered separately.
 pub(super) fn metadata_records(messages: &[Message]) -> String {
     let mut records: Vec<&Message> = messages.iter().filter(|m| m.kind == "metadata").collect();
     records.sort_by_key(|m| m.api_key);
@@ -93,7 +94,7 @@ fn record_enum(name: &str, doc: &str, records: &[&Message]) -> String {
     out + "}\n"
 }
 
-/// `coordinator_records! { … }`: one line a record of a coordinator's topic, by coordinator and record type.
+/// `coordinator_records! { … }`: one line per coordinator record, ordered by coordinator and record type.
 pub(super) fn coordinator_records(messages: &[Message]) -> String {
     let mut lines = Vec::new();
     for key in messages.iter().filter(|m| m.kind == "coordinator-key") {

@@ -1,4 +1,4 @@
-//! What a field is in Rust: its type, its default, the test for "not at its default", and the versions it exists in.
+//! Maps a field to Rust: its type, its default, its non-default test, and its version condition.
 
 use crate::codegen::names;
 use crate::codegen::schema::{Field, Message, Range, Struct, Type};
@@ -46,7 +46,7 @@ fn number(field: &Field) -> Option<&str> {
     field.default.as_deref().filter(|text| !zero.contains(text))
 }
 
-/// Whether `Default::default()` of the Rust type is another value than Kafka's default.
+/// Whether the Rust type's `Default::default()` differs from Kafka's default.
 pub(super) fn needs_default(field: &Field) -> bool {
     match field.kind {
         Type::Primitive(_) => number(field).is_some(),
@@ -73,7 +73,7 @@ pub(super) fn default(field: &Field) -> String {
     if is_option(field) { format!("Some({value})") } else { value }
 }
 
-/// The test whether the field of `self` is not at its default.
+/// The expression that tests whether the field of `self` differs from its default.
 pub(super) fn differs(field: &Field) -> String {
     let me = format!("self.{}", names::field(&field.name));
     if defaults_to_null(field) {
@@ -108,7 +108,7 @@ pub(super) fn flexible(message: &Message, s: &Struct) -> &'static str {
     }
 }
 
-/// The same for a field, which may differ from its message.
+/// As [`flexible`], for a field, which may differ from its message.
 pub(super) fn field_flexible(message: &Message, s: &Struct, field: &Field) -> &'static str {
     if field.never_flexible { "false" } else { flexible(message, s) }
 }
@@ -133,7 +133,7 @@ pub(super) fn tagged(s: &Struct) -> Vec<(u32, &Field)> {
     fields
 }
 
-/// The fewest bytes that the struct can take, over all versions in which it occurs.
+/// The minimum encoded size of the struct over all versions in which it occurs, in bytes.
 pub(super) fn min_size(message: &Message, s: &Struct) -> usize {
     (s.reach.lo..=s.reach.hi).map(|version| min_size_in(message, s, version)).min().expect("a version")
 }

@@ -1,16 +1,16 @@
-//! API keys, and what the message definitions say about each API. Which versions a broker advertises is its own
-//! business: Produce, for one, is advertised from version 0 although 3 is the oldest that exists.
+//! API keys and the properties of each API from the message definitions. The broker decides which versions to
+//! advertise. For example, it advertises Produce from version 0, although 3 is the oldest version that exists.
 
 use std::fmt;
 
-/// The number that says what a request asks for.
+/// The numeric id of an API in a request header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiKey(pub i16);
 
-/// What is known about an API.
+/// The properties of an API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiInfo {
-    /// Its number.
+    /// The API key.
     pub key: ApiKey,
     /// Kafka's name, such as `Produce`.
     pub name: &'static str,
@@ -26,7 +26,7 @@ pub struct ApiInfo {
     pub on_broker: bool,
     /// Whether controllers serve it.
     pub on_controller: bool,
-    /// Whether it needs the right to act as a part of the cluster.
+    /// Whether it requires the CLUSTER_ACTION permission.
     pub cluster_action: bool,
     /// Whether a broker forwards it to the controller.
     pub forwardable: bool,
@@ -60,7 +60,7 @@ macro_rules! apis {
             }
         }
 
-        /// By key; `None` for keys without a version.
+        /// Indexed by key. `None` for keys that have no valid version.
         static APIS: &[Option<ApiInfo>] = &[$(apis!(@info $info $($min $max $flexible $unstable $broker $controller
             $cluster $forward)?)),*];
     };
@@ -90,7 +90,7 @@ impl fmt::Display for ApiKey {
     }
 }
 
-/// The API with this key; `None` when there is none, or none any more.
+/// Looks up an API by key. Returns `None` for an unknown or removed API.
 #[inline]
 pub fn api_info(key: ApiKey) -> Option<&'static ApiInfo> {
     APIS.get(usize::try_from(key.0).ok()?)?.as_ref()
@@ -101,10 +101,9 @@ pub fn apis() -> impl Iterator<Item = &'static ApiInfo> {
     APIS.iter().flatten()
 }
 
-/// Version of the request header in front of a request of this version, which need not exist; `None` for an unknown
-/// key.
+/// The request header version for this API version, which need not be a valid one. Returns `None` for an unknown key.
 ///
-/// Kafka takes header version 2 for whatever version of an API that was flexible from its oldest version.
+/// If an API is flexible from its oldest version, Kafka uses header version 2 for any version number.
 #[inline]
 pub fn request_header_version(key: ApiKey, version: i16) -> Option<i16> {
     let info = api_info(key)?;
@@ -112,9 +111,10 @@ pub fn request_header_version(key: ApiKey, version: i16) -> Option<i16> {
     Some(if flexible { 2 } else { 1 })
 }
 
-/// Version of the response header in front of a response of this version; `None` for an unknown key.
+/// The response header version for this API version. Returns `None` for an unknown key.
 ///
-/// ApiVersions keeps version 0, so that a client can read the answer to a version that the broker does not know.
+/// ApiVersions always uses version 0, so that a client can read the response to a version that the broker does not
+/// support.
 #[inline]
 pub fn response_header_version(key: ApiKey, version: i16) -> Option<i16> {
     let request = request_header_version(key, version)?;

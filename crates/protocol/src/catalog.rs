@@ -1,4 +1,4 @@
-//! Every message behind one type, for tests, fuzzing, and tools that find out the message at run time.
+//! A type-erased catalog of all messages, for tests, fuzzing, and tools that select a message at run time.
 
 use crate::error::{DecodeError, EncodeError};
 use crate::message::Message;
@@ -6,7 +6,7 @@ use crate::messages;
 use crate::reader::Reader;
 use crate::writer::Writer;
 
-/// A message known by its name.
+/// The properties and codec functions of one message type.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry {
     /// Kafka's name, such as `ProduceRequest`.
@@ -19,21 +19,21 @@ pub struct Entry {
     pub max: i16,
     /// First flexible version; `i16::MAX` when none is.
     pub flexible_from: i16,
-    /// Decodes the first argument in this version, and appends what that encodes to.
+    /// Decodes the bytes in this version and appends the re-encoded message to the writer.
     pub transcode: fn(&[u8], i16, &mut Writer) -> Result<Transcoded, DecodeError>,
     /// Appends the default instance in this version.
     pub encode_default: fn(&mut Writer, i16) -> Result<(), EncodeError>,
-    /// Decodes in this version, and gives the JSON.
+    /// Decodes the bytes in this version and returns the JSON.
     #[cfg(feature = "json")]
     pub to_json: fn(&[u8], i16) -> Result<serde_json::Value, DecodeError>,
 }
 
-/// What became of a message that was decoded.
+/// The result of re-encoding a decoded message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transcoded {
     /// Bytes left after the message.
     pub left: usize,
-    /// Whether it could be written again.
+    /// Whether re-encoding succeeded.
     pub encoded: Result<(), EncodeError>,
 }
 
@@ -65,7 +65,7 @@ macro_rules! catalog {
 
 include!(concat!(env!("OUT_DIR"), "/catalog.rs"));
 
-/// The message with this name.
+/// Looks up a message by name.
 pub fn find(name: &str) -> Option<&'static Entry> {
     ENTRIES.binary_search_by(|entry| entry.name.cmp(name)).ok().map(|i| &ENTRIES[i])
 }

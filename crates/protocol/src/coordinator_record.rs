@@ -1,5 +1,5 @@
-//! The records of the coordinators' topics as JSON, found by the type that their key begins with. For tools that print what
-//! they find; a coordinator uses the messages themselves.
+//! Decodes records of the coordinators' topics to JSON, selected by the record type that prefixes the key. This is for
+//! dump tools. Coordinators use the message types directly.
 
 use serde_json::Value;
 
@@ -9,7 +9,7 @@ use crate::message::Message;
 use crate::messages;
 use crate::reader::Reader;
 
-/// Whose topic a record is from.
+/// The coordinator whose topic holds a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Coordinator {
     /// `__consumer_offsets`.
@@ -20,18 +20,18 @@ pub enum Coordinator {
     Share,
 }
 
-/// One kind of record: how its key and its value are read.
+/// One record type, with the decoders of its key and value.
 #[derive(Debug, Clone, Copy)]
 pub struct CoordinatorRecord {
-    /// Whose it is.
+    /// The coordinator that writes this record type.
     pub coordinator: Coordinator,
-    /// What the key begins with, an int16.
+    /// The int16 prefix of the key.
     pub record_type: i16,
     /// The newest version of the value.
     pub max_value_version: i16,
-    /// The JSON of a key, from the bytes behind its type.
+    /// Decodes a key to JSON from the bytes after its type prefix.
     pub key: fn(&[u8]) -> Result<Value, DecodeError>,
-    /// The JSON of a value, from the bytes behind its version.
+    /// Decodes a value to JSON from the bytes after its version prefix.
     pub value: fn(&[u8], i16) -> Result<Value, DecodeError>,
 }
 
@@ -49,7 +49,7 @@ macro_rules! coordinator_records {
 
 include!(concat!(env!("OUT_DIR"), "/coordinator_record.rs"));
 
-/// The kind of record of this type in a coordinator's topic.
+/// Looks up a record type of a coordinator's topic.
 pub fn find(coordinator: Coordinator, record_type: i16) -> Option<&'static CoordinatorRecord> {
     RECORDS.iter().find(|record| record.coordinator == coordinator && record.record_type == record_type)
 }

@@ -1,15 +1,14 @@
-//! What can go wrong between bytes and messages. Kafka's error codes, which travel inside responses, are in
-//! [`crate::error_code`].
+//! Encoding and decoding errors. Kafka's error codes, which are sent in responses, are in [`crate::error_code`].
 
 use thiserror::Error;
 
-/// Why bytes are not the message they should be.
+/// Why a message could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// A field or a length reaches beyond the end of the input.
     #[error("{needed} bytes needed, {remaining} left")]
     Truncated {
-        /// Bytes that the field takes.
+        /// Bytes that the field needs.
         needed: usize,
         /// Bytes from the field's start to the end of the input.
         remaining: usize,
@@ -17,7 +16,8 @@ pub enum DecodeError {
     /// A uvarint does not end within five bytes.
     #[error("varint longer than five bytes")]
     VarintTooLong,
-    /// An array claims more elements than bytes remain, or more than one million, or than other arrays of the message have left of it.
+    /// An array's count exceeds the remaining bytes, one million, or the rest of the element budget that a message's
+    /// arrays share.
     #[error("array of {count} elements with {remaining} bytes left")]
     TooManyElements {
         /// Elements claimed.
@@ -31,7 +31,7 @@ pub enum DecodeError {
     /// A compact string claims more than 32,767 bytes.
     #[error("string of {0} bytes")]
     StringTooLong(usize),
-    /// Null where this version of the message has no null; the value names the type.
+    /// Null in a field that is not nullable in this version. The value names the type.
     #[error("null {0} where null is not allowed")]
     UnexpectedNull(&'static str),
     /// A known tag that this version of the message does not have.
@@ -47,21 +47,21 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// Name of the message.
         message: &'static str,
-        /// Version asked for.
+        /// The requested version.
         version: i16,
     },
     /// A framed record has a frame version other than 1.
     #[error("record frame version {0}")]
     FrameVersion(u32),
-    /// A framed record, or a coordinator key, of a type that does not exist.
+    /// A framed record or coordinator key has an unknown record type.
     #[error("unknown record type {0}")]
     UnknownRecordType(u32),
-    /// Bytes follow where the message must be the last thing.
+    /// Unexpected bytes follow the message.
     #[error("{0} bytes after the end of the message")]
     TrailingBytes(usize),
 }
 
-/// Why a message cannot be written in the version asked for.
+/// Why a message could not be encoded in the requested version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum EncodeError {
     /// The message has no such version.
@@ -69,18 +69,18 @@ pub enum EncodeError {
     UnsupportedVersion {
         /// Name of the message.
         message: &'static str,
-        /// Version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field holds something else than its default, and the version has neither the field nor leave to drop it.
+    /// A field that this version lacks has a non-default value and is not ignorable.
     #[error("{field} does not exist in version {version}")]
     FieldNotInVersion {
         /// Struct and field name.
         field: &'static str,
-        /// Version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field is null where the version has no null.
+    /// A field is null but is not nullable in this version.
     #[error("{field} must not be null")]
     UnexpectedNull {
         /// Struct and field name.
@@ -89,7 +89,7 @@ pub enum EncodeError {
     /// A string above 32,767 bytes, or anything above 2^31 - 1.
     #[error("{what} of length {len} is too long")]
     TooLong {
-        /// What is too long: "string", "bytes", "array", "tagged field", "frame".
+        /// The kind of value: "string", "bytes", "array", "tagged field" or "frame".
         what: &'static str,
         /// Its length, in bytes or elements.
         len: usize,

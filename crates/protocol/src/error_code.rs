@@ -1,4 +1,4 @@
-//! Kafka's error codes: what responses say when something is wrong.
+//! Kafka's response error codes.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ macro_rules! error_codes {
                 pub const $constant: ErrorCode = ErrorCode($code);
             )*
 
-            /// Every code there is, ascending.
+            /// All known codes, ascending.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode($code)),*];
 
             /// Kafka's name, such as `NOT_LEADER_OR_FOLLOWER`; `UNKNOWN` for a code that does not exist.
@@ -33,7 +33,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// What it means, in Kafka's words.
+            /// Kafka's default error message.
             pub const fn text(self) -> &'static str {
                 match self.0 {
                     $($code => $text,)*
@@ -41,7 +41,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether a client may try again.
+            /// Whether a client may retry.
             pub const fn is_retriable(self) -> bool {
                 match self.0 {
                     $($code => $retriable,)*

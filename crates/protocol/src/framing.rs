@@ -1,4 +1,4 @@
-//! What stands around a message: size and header of requests and responses, record types and versions of records.
+//! Message framing: the size and header of requests and responses, and the type and version prefixes of records.
 
 use crate::api::{ApiKey, request_header_version, response_header_version};
 use crate::error::{DecodeError, EncodeError};
@@ -7,13 +7,13 @@ use crate::messages::{RequestHeader, ResponseHeader};
 use crate::reader::Reader;
 use crate::writer::Writer;
 
-/// Takes the header of a request; `frame` is without its size, and the reader returned stands at the body.
+/// Decodes a request header. `frame` excludes the size prefix. The returned reader is positioned at the body.
 ///
-/// The first four bytes (API key and version) decide the header's form, so that is all that an unknown key can give:
-/// it is read as version 1.
+/// The first four bytes (API key and version) determine the header version. An unknown key is read with header version
+/// 1.
 ///
 /// # Errors
-/// A header which is cut off.
+/// When the header is truncated.
 pub fn decode_request_header(frame: &[u8]) -> Result<(RequestHeader<'_>, Reader<'_>), DecodeError> {
     let mut peek = Reader::new(frame);
     let (key, version) = (ApiKey(peek.i16()?), peek.i16()?);
@@ -26,7 +26,7 @@ pub fn decode_request_header(frame: &[u8]) -> Result<(RequestHeader<'_>, Reader<
 /// Appends a whole request: size, header, body.
 ///
 /// # Errors
-/// Those of the body; what was appended is taken back.
+/// When the body cannot be encoded. The partial frame is removed from `w`.
 pub fn encode_request<'a, M: Message<'a>>(
     w: &mut Writer,
     correlation_id: i32,
@@ -49,10 +49,10 @@ pub fn encode_request<'a, M: Message<'a>>(
     })
 }
 
-/// Appends a whole response: size, header, body. Gaps of the body count in the size.
+/// Appends a whole response: size, header, body. The size includes the body's gaps.
 ///
 /// # Errors
-/// Those of the body; what was appended is taken back.
+/// When the body cannot be encoded. The partial frame is removed from `w`.
 pub fn encode_response<'a, M: Message<'a>>(
     w: &mut Writer,
     correlation_id: i32,
@@ -68,10 +68,10 @@ pub fn encode_response<'a, M: Message<'a>>(
     })
 }
 
-/// Takes the header of a response to a request of this key and version; `frame` is without its size.
+/// Decodes the header of a response to a request of this key and version. `frame` excludes the size prefix.
 ///
 /// # Errors
-/// A header which is cut off.
+/// When the header is truncated.
 pub fn decode_response_header(
     frame: &[u8],
     key: ApiKey,
@@ -91,10 +91,10 @@ fn in_frame(w: &mut Writer, content: impl FnOnce(&mut Writer) -> Result<(), Enco
     result
 }
 
-/// Takes what stands in front of a metadata record: record type and version.
+/// Decodes the prefix of a metadata record. Returns the record type and version.
 ///
 /// # Errors
-/// Another frame version than 1, or a type or version beyond an int16.
+/// When the frame version is not 1, or the type or version does not fit an int16.
 pub fn decode_record_frame(r: &mut Reader<'_>) -> Result<(i16, i16), DecodeError> {
     let frame_version = r.uvarint()?;
     if frame_version != 1 {
@@ -106,7 +106,7 @@ pub fn decode_record_frame(r: &mut Reader<'_>) -> Result<(i16, i16), DecodeError
     Ok((record_type, i16::try_from(version).map_err(|_| unsupported)?))
 }
 
-/// Appends what stands in front of a metadata record. Types and versions are not negative.
+/// Appends the prefix of a metadata record. The type and version must not be negative.
 pub fn encode_record_frame(w: &mut Writer, record_type: i16, version: i16) {
     w.uvarint(1);
     w.uvarint(u32::from(record_type.cast_unsigned()));
@@ -116,16 +116,16 @@ pub fn encode_record_frame(w: &mut Writer, record_type: i16, version: i16) {
 /// Appends the key of a coordinator record: int16 record type, then the key as version 0.
 ///
 /// # Errors
-/// Those of the key.
+/// When the key cannot be encoded.
 pub fn encode_coordinator_key<'a, M: Message<'a>>(w: &mut Writer, key: &M) -> Result<(), EncodeError> {
     w.i16(M::API_KEY.ok_or(EncodeError::UnsupportedVersion { message: M::NAME, version: 0 })?);
     key.encode(w, 0)
 }
 
-/// Takes the key of a coordinator record of type `M`.
+/// Decodes the key of a coordinator record of type `M`.
 ///
 /// # Errors
-/// [`DecodeError::UnknownRecordType`] when the type is another one, and all that decoding can give.
+/// [`DecodeError::UnknownRecordType`] for any other record type, or any decoding error.
 pub fn decode_coordinator_key<'a, M: Message<'a>>(r: &mut Reader<'a>) -> Result<M, DecodeError> {
     let record_type = r.i16()?;
     if M::API_KEY != Some(record_type) {
@@ -134,20 +134,20 @@ pub fn decode_coordinator_key<'a, M: Message<'a>>(r: &mut Reader<'a>) -> Result<
     M::decode(r, 0)
 }
 
-/// Appends an int16 version and the message: values of coordinator records, keys of control records, what consumers
-/// put into group requests.
+/// Appends an int16 version and the message. Used for coordinator record values, control record keys, and consumer
+/// protocol payloads in group requests.
 ///
 /// # Errors
-/// Those of the message.
+/// When the message cannot be encoded.
 pub fn encode_prefixed<'a, M: Message<'a>>(w: &mut Writer, version: i16, message: &M) -> Result<(), EncodeError> {
     w.i16(version);
     message.encode(w, version)
 }
 
-/// Takes an int16 version and the message in that version.
+/// Decodes an int16 version and the message in that version.
 ///
 /// # Errors
-/// [`DecodeError::UnsupportedVersion`] for a version that does not exist, and all that decoding can give.
+/// [`DecodeError::UnsupportedVersion`] for an unknown version, or any decoding error.
 pub fn decode_prefixed<'a, M: Message<'a>>(r: &mut Reader<'a>) -> Result<(M, i16), DecodeError> {
     let version = r.i16()?;
     Ok((M::decode(r, version)?, version))

@@ -1,5 +1,5 @@
-//! What a fuzzer calls: bytes choose a message, a version and a body. Nothing may panic, and what could be encoded once
-//! must decode to the same bytes again.
+//! Fuzzing entry points. The input selects a message, a version and a body. Nothing may panic, and encoded output must
+//! round-trip to the same bytes.
 
 use crate::catalog::{ENTRIES, Entry};
 use crate::error::DecodeError;
@@ -7,8 +7,8 @@ use crate::framing::decode_request_header;
 use crate::metadata_record::{MetadataRecord, RemoteLogRecord};
 use crate::writer::Writer;
 
-/// Two bytes choose the message, one its version, the rest is the body. Message numbers beyond the catalog choose the
-/// decoders that find out the message themselves.
+/// The first two bytes select the message, the third its version, and the rest is the body. Numbers past the catalog
+/// select the decoders that detect the message type themselves.
 pub fn fuzz_decode(data: &[u8]) {
     let Some(([high, low, version], body)) = data.split_first_chunk() else { return };
     let number = usize::from(u16::from_be_bytes([*high, *low])) % (ENTRIES.len() + 3);
@@ -28,10 +28,10 @@ pub fn fuzz_decode(data: &[u8]) {
     }
 }
 
-/// Decodes and encodes `body`, twice when it can be: the two outputs must be equal.
+/// Decodes and re-encodes `body`. If that succeeds, transcodes the output again and compares both outputs.
 ///
 /// # Panics
-/// When they are not.
+/// When the output does not round-trip.
 pub fn check_body(entry: &Entry, version: i16, body: &[u8]) {
     let mut first = Writer::new();
     match (entry.transcode)(body, version, &mut first) {
@@ -49,7 +49,7 @@ fn check_record<R>(
     encode: impl Fn(&R, &mut Writer, i16) -> Result<(), crate::EncodeError>,
 ) {
     if let Ok((record, version)) = decoded {
-        // A string whose replaced bytes made it too long is the only thing that cannot be written.
+        // Encoding can fail only if replacing invalid UTF-8 made a string too long.
         let _ = encode(&record, &mut Writer::new(), version);
     }
 }

@@ -49,7 +49,7 @@ impl ToJson for Cow<'_, [u8]> {
     }
 }
 
-/// A gap has no bytes to show, so its length stands for it.
+/// A gap has no bytes, so it is shown as its length.
 impl ToJson for Records<'_> {
     fn to_json(&self, _: i16) -> Value {
         match self {
@@ -95,7 +95,7 @@ impl<T: ToJson> ToJson for Option<T> {
 
 #[allow(unused_mut, unused_variables, unused_imports, clippy::all)]
 mod generated {
-    /// What the generated code uses.
+    /// Imports for the generated code.
     mod rt {
         pub(super) use serde_json::{Map, Value};
 

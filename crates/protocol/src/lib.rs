@@ -1,8 +1,8 @@
 //! Kafka's wire protocol: messages, their codec, API keys, error codes and ids.
 //!
 //! The types in [`messages`] are generated from `schema/*.json` (Kafka's message definitions) by `codegen`. Decoding
-//! borrows from the input and allocates one vector an array (but see [`reuse`]); encoding appends to a byte vector and can leave out the
-//! bytes of record batches. Input is never trusted: counts and lengths are checked against the bytes that are there.
+//! borrows from the input and allocates one vector per array (but see [`reuse`]). Encoding appends to a byte vector and
+//! can leave gaps for record batches. Input is untrusted: counts and lengths are checked against the available bytes.
 //!
 //! ```
 //! use milena_protocol::messages::ListGroupsRequest;
@@ -56,13 +56,13 @@ pub use writer::{Gap, Mark, Writer};
 /// A string field: borrowed from the input, or owned.
 pub type Str<'a> = std::borrow::Cow<'a, str>;
 
-/// The messages, one module each, and their root structs side by side.
+/// The messages, one module each, with their root structs re-exported here.
 ///
 /// Field documentation gives Kafka's type, the versions that have the field, and its default when it is not the type's
 /// zero. A default instance is Kafka's default instance.
 #[allow(missing_docs, unused_variables, unused_imports, clippy::all)]
 pub mod messages {
-    /// What the generated code uses.
+    /// Imports for the generated code.
     mod rt {
         pub(crate) use std::borrow::Cow;
 

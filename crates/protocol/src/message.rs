@@ -19,21 +19,20 @@ pub trait Message<'a>: Sized {
     /// First flexible version; `i16::MAX` when none is.
     const FLEXIBLE_FROM: i16;
 
-    /// Takes a message from the bytes that `r` is at. Bytes after it are left alone.
+    /// Decodes a message at the position of `r`. Bytes after it are not consumed.
     ///
     /// # Errors
-    /// [`DecodeError::UnsupportedVersion`] when the version does not exist, anything else when the bytes are not such a
-    /// message.
+    /// [`DecodeError::UnsupportedVersion`] for an unknown version, or another variant for malformed bytes.
     fn decode(r: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError>;
 
-    /// Appends the message to `w`. After an error, `w` may hold a part of it.
+    /// Appends the message to `w`. After an error, `w` may hold a partial message.
     ///
     /// # Errors
-    /// [`EncodeError::UnsupportedVersion`] when the version does not exist, anything else when the version cannot hold
+    /// [`EncodeError::UnsupportedVersion`] for an unknown version, or another variant when the version cannot represent
     /// the message.
     fn encode(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError>;
 
-    /// How long the broker wants to hear nothing more from the client, milliseconds; 0 where a message can't say that.
+    /// The throttle time in milliseconds, or 0 if the message has no such field.
     fn throttle_time_ms(&self) -> i32 {
         0
     }
@@ -43,9 +42,9 @@ pub trait Message<'a>: Sized {
     fn for_each_error_code(&self, _visit: &mut dyn FnMut(i16)) {}
 }
 
-/// A generated struct, nested ones too; the version is one which the message has.
+/// A generated struct, top-level or nested. The version passed in must be valid for the message.
 pub(crate) trait Wire<'a>: Sized {
-    /// The fewest bytes that the struct takes in any version.
+    /// The minimum encoded size in any version, in bytes.
     const MIN_SIZE: usize;
     fn dec(r: &mut Reader<'a>, v: i16) -> Result<Self, DecodeError>;
     fn enc(&self, w: &mut Writer, v: i16) -> Result<(), EncodeError>;
@@ -55,7 +54,7 @@ pub(crate) trait Wire<'a>: Sized {
     }
 }
 
-/// Decodes when the version is one of `M`'s.
+/// Checks the version, then decodes.
 pub(crate) fn decode<'a, M: Message<'a> + Wire<'a>>(r: &mut Reader<'a>, version: i16) -> Result<M, DecodeError> {
     if version < M::MIN_VERSION || version > M::MAX_VERSION {
         return Err(DecodeError::UnsupportedVersion { message: M::NAME, version });
@@ -63,7 +62,7 @@ pub(crate) fn decode<'a, M: Message<'a> + Wire<'a>>(r: &mut Reader<'a>, version:
     M::dec(r, version)
 }
 
-/// Encodes when the version is one of `M`'s.
+/// Checks the version, then encodes.
 pub(crate) fn encode<'a, M: Message<'a> + Wire<'a>>(m: &M, w: &mut Writer, version: i16) -> Result<(), EncodeError> {
     if version < M::MIN_VERSION || version > M::MAX_VERSION {
         return Err(EncodeError::UnsupportedVersion { message: M::NAME, version });
@@ -71,13 +70,13 @@ pub(crate) fn encode<'a, M: Message<'a> + Wire<'a>>(m: &M, w: &mut Writer, versi
     m.enc(w, version)
 }
 
-/// A field that the version does not have must be at its default, unless it may be dropped.
+/// Checks that a non-ignorable field that the version lacks is at its default.
 #[inline]
 pub(crate) fn absent(differs: bool, field: &'static str, version: i16) -> Result<(), EncodeError> {
     if differs { Err(EncodeError::FieldNotInVersion { field, version }) } else { Ok(()) }
 }
 
-/// A field that has no null in this version.
+/// Unwraps a field that is not nullable in this version.
 #[inline]
 pub(crate) fn need<'b, T>(value: &'b Option<T>, field: &'static str) -> Result<&'b T, EncodeError> {
     value.as_ref().ok_or(EncodeError::UnexpectedNull { field })

@@ -1,5 +1,5 @@
-//! The records of the metadata log and of the remote log metadata topic, each as one enum, with the frame that they
-//! have as a record's value: uvarint 1, uvarint record type, uvarint version, body.
+//! One enum for the records of the metadata log and one for those of the remote log metadata topic. A record value is
+//! framed as: uvarint 1, uvarint record type, uvarint version, body.
 
 use crate::error::{DecodeError, EncodeError};
 use crate::message::Message;
@@ -40,10 +40,10 @@ macro_rules! records {
                 }
             }
 
-            /// Takes the body of a record of this type.
+            /// Decodes the body of a record of this type.
             ///
             /// # Errors
-            /// [`DecodeError::UnknownRecordType`], and all that decoding can give.
+            /// [`DecodeError::UnknownRecordType`], or any decoding error.
             pub fn decode_body(record_type: i16, r: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError> {
                 match record_type {
                     $(t if messages::$record::API_KEY == Some(t) => Ok(Self::$variant(Message::decode(r, version)?)),)*
@@ -54,17 +54,17 @@ macro_rules! records {
             /// Appends the body only.
             ///
             /// # Errors
-            /// Those of the record.
+            /// When the record cannot be encoded in this version.
             pub fn encode_body(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError> {
                 match self {
                     $(Self::$variant(record) => record.encode(w, version),)*
                 }
             }
 
-            /// The record in a record's value, and the version it was written in. Nothing may follow it.
+            /// Decodes a framed record value. Returns the record and its version.
             ///
             /// # Errors
-            /// Another frame version than 1, an unknown type or version, a bad body, trailing bytes.
+            /// A frame version other than 1, an unknown type or version, a malformed body, or trailing bytes.
             pub fn decode_framed(bytes: &'a [u8]) -> Result<(Self, i16), DecodeError> {
                 let mut r = Reader::new(bytes);
                 let (record_type, version) = framing::decode_record_frame(&mut r)?;
@@ -76,7 +76,7 @@ macro_rules! records {
             /// Appends frame and body.
             ///
             /// # Errors
-            /// Those of the record.
+            /// When the record cannot be encoded in this version.
             pub fn encode_framed(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError> {
                 framing::encode_record_frame(w, self.record_type(), version);
                 self.encode_body(w, version)

@@ -6,9 +6,9 @@ use crate::uuid::Uuid;
 pub(crate) trait Primitive: Copy + 'static {
     /// Bytes on the wire.
     const SIZE: usize;
-    /// From exactly `SIZE` bytes.
+    /// Decodes from exactly `SIZE` bytes.
     fn read(bytes: &[u8]) -> Self;
-    /// To the end of `buf`.
+    /// Appends the value to `buf`.
     fn write(self, buf: &mut Vec<u8>);
 }
 
@@ -46,7 +46,7 @@ impl Primitive for Uuid {
     }
 }
 
-/// The caller gives chunks of the type's size only.
+/// The caller must pass exactly `N` bytes.
 #[inline]
 fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut array = [0; N];

@@ -1,5 +1,5 @@
-//! Takes Kafka's primitive types from a byte slice, every length checked before it is used. Which primitives make a
-//! message is known by the generated code, not here.
+//! Reads Kafka's primitive types from a byte slice, checking every length before use. The generated code knows the
+//! message layouts.
 
 use std::borrow::Cow;
 
@@ -9,18 +9,17 @@ use crate::primitive::Primitive;
 use crate::records::Records;
 use crate::uuid::Uuid;
 
-/// Elements that one array may have, and elements with memory of their own, structs and strings, that all arrays of a message
-/// may have together.
+/// Maximum number of elements in one array. Also the limit on struct and string elements over all arrays of a message.
 const MAX_ELEMENTS: usize = 1_000_000;
-/// Elements for which memory is taken before the first of them was read.
+/// Maximum number of array elements to preallocate.
 const MAX_PREALLOCATED: usize = 1000;
-/// Fields that one tagged section may have.
+/// Maximum number of fields in one tagged section.
 const MAX_TAGGED_FIELDS: u32 = 10_000;
 const MAX_STRING: usize = i16::MAX as usize;
 
 type Result<T> = std::result::Result<T, DecodeError>;
 
-/// A position in bytes that are being decoded. What it returns borrows from those bytes where it can.
+/// A cursor over bytes being decoded. Returned values borrow from those bytes where possible.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -39,25 +38,25 @@ macro_rules! numbers {
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the first of `bytes`.
+    /// Creates a reader at the start of `bytes`.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, elements_left: MAX_ELEMENTS, array_bytes: 0 }
     }
 
-    /// Bytes not yet taken.
+    /// Number of unread bytes.
     #[inline]
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// The bytes not yet taken.
+    /// The unread bytes.
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// What the arrays that were taken so far hold in memory beside the bytes they were taken from.
+    /// Memory used by the arrays decoded so far, in bytes, not counting the input.
     pub fn array_bytes(&self) -> usize {
         self.array_bytes
     }
@@ -100,7 +99,7 @@ impl<'a> Reader<'a> {
 
     numbers!(i8 i8, i16 i16, u16 u16, i32 i32, u32 u32, i64 i64, f64 f64);
 
-    /// One byte; everything but zero is true.
+    /// Reads one byte. Any nonzero value is true.
     #[inline]
     pub fn bool(&mut self) -> Result<bool> {
         Ok(self.i8()? != 0)
@@ -112,7 +111,8 @@ impl<'a> Reader<'a> {
         Ok(Uuid::from_bytes(self.array_of_bytes()?))
     }
 
-    /// Seven bits a byte, low group first. Non-minimal forms are taken, bits beyond the 32nd are dropped.
+    /// Reads an unsigned varint: seven bits per byte, low group first. Accepts non-minimal forms and drops bits above
+    /// 32.
     #[inline]
     pub fn uvarint(&mut self) -> Result<u32> {
         match self.rest.split_first() {
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong)
     }
 
-    /// A compact length: uvarint(length + 1). Whatever is negative as a signed number means null.
+    /// Reads a compact length: uvarint(length + 1). Any length that is negative as an i32 means null.
     #[inline]
     fn compact_len(&mut self) -> Result<Option<usize>> {
         let len = (self.uvarint()? as i32).wrapping_sub(1);
@@ -157,7 +157,7 @@ impl<'a> Reader<'a> {
             return Err(DecodeError::StringTooLong(len));
         }
         let bytes = self.take(len)?;
-        // The strict check takes fewer instructions than the one that mends.
+        // Try the strict check first, because it takes fewer instructions than the lossy conversion.
         Ok(Some(str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)))
     }
 
@@ -189,14 +189,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Record batches. `Some` so that both forms have one type.
+    /// Reads non-null record batches. Always `Some`, so that nullable and non-nullable fields have one type.
     pub fn records(&mut self, flexible: bool) -> Result<Option<Records<'a>>> {
         let records = self.opt_records(flexible)?;
         if records.is_none() { Err(DecodeError::UnexpectedNull("records")) } else { Ok(records) }
     }
 
-    /// The count of an array whose elements take at least `size` bytes, checked against the bytes that remain and the
-    /// limit of elements. Kafka refuses more elements than bytes even where elements are empty.
+    /// Reads the count of an array whose elements take at least `size` bytes, and checks it against the remaining bytes
+    /// and the element limit. Kafka rejects more elements than bytes even when elements are empty.
     #[inline]
     fn count(&mut self, flexible: bool, size: usize) -> Result<Option<usize>> {
         match self.len(flexible)? {
@@ -207,7 +207,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// As [`count`](Self::count), for elements whose memory is not that of their bytes; all arrays of a message share a limit.
+    /// As [`count`](Self::count), for elements whose memory size differs from their wire size. All such arrays of a
+    /// message share one limit.
     #[inline]
     fn shared_count<T>(&mut self, flexible: bool, size: usize) -> Result<Option<usize>> {
         let Some(count) = self.count(flexible, size)? else { return Ok(None) };
@@ -270,12 +271,12 @@ impl<'a> Reader<'a> {
         self.opt_structs(flexible, version)?.ok_or(DecodeError::UnexpectedNull("array"))
     }
 
-    /// A nullable struct: a signed byte in front, negative for null.
+    /// A nullable struct, prefixed by a signed byte that is negative for null.
     pub(crate) fn opt_struct<T: Wire<'a>>(&mut self, version: i16) -> Result<Option<T>> {
         if self.i8()? < 0 { Ok(None) } else { T::dec(self, version).map(Some) }
     }
 
-    /// A nullable struct inside a tag: an unsigned varint in front, zero for null.
+    /// A nullable struct in a tagged field, prefixed by an unsigned varint that is zero for null.
     pub(crate) fn opt_tagged_struct<T: Wire<'a>>(&mut self, version: i16) -> Result<Option<T>> {
         if self.uvarint()? == 0 { Ok(None) } else { T::dec(self, version).map(Some) }
     }
@@ -290,12 +291,13 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// The next field's tag and size. A known field's size is not looked at, as its content has its own.
+    /// Reads the next field's tag and size. The size of a known field is ignored, because its content is
+    /// self-delimiting.
     pub(crate) fn tag(&mut self) -> Result<(u32, u32)> {
         Ok((self.uvarint()?, self.uvarint()?))
     }
 
-    /// A whole tagged section of which nothing is known.
+    /// Skips the tagged section of a struct that has no known tags.
     #[inline]
     pub(crate) fn skip_tags(&mut self, flexible: bool) -> Result<()> {
         match self.rest {
@@ -315,7 +317,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The content of a field which the message does not have, or does not have in this version.
+    /// Skips an unknown tagged field. Fails if the tag is `known` but not valid in this version.
     #[cold]
     pub(crate) fn unknown_tag(&mut self, (tag, size): (u32, u32), known: bool, version: i16) -> Result<()> {
         if known {

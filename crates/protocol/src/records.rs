@@ -1,19 +1,19 @@
-//! The `records` field type: raw record batches inside a message. What a batch looks like is not known here.
+//! The `records` field type: raw record batches inside a message. This crate does not parse batches.
 
 use std::ops::Range;
 
-/// Record batches as they travel, back to back, never decoded here.
+/// Concatenated record batches in wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Records<'a> {
-    /// The batches themselves. Decoding always gives this form.
+    /// The batch bytes. Decoding always returns this variant.
     Bytes(&'a [u8]),
-    /// So many bytes that the encoder leaves out: only their length is written, and the place is noted in
-    /// [`Writer::gaps`](crate::Writer::gaps) for the caller to send the bytes from a file.
+    /// A placeholder for this many bytes. The encoder writes only the length and records the position in
+    /// [`Writer::gaps`](crate::Writer::gaps), so the caller can send the bytes from a file.
     Gap(usize),
 }
 
 impl<'a> Records<'a> {
-    /// Length in bytes, of a gap too.
+    /// Length in bytes, also for a gap.
     pub fn len(&self) -> usize {
         match self {
             Records::Bytes(bytes) => bytes.len(),
@@ -21,7 +21,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Whether there is not a single byte.
+    /// Whether the length is zero.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -34,9 +34,9 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Where the bytes lie within `frame`, if they were decoded from it.
+    /// The range of the bytes within `frame`, if they were decoded from it.
     ///
-    /// For handlers that decode a request, and then change its batches in the buffer it came in.
+    /// Lets a handler modify a request's batches in place in the receive buffer.
     pub fn range_in(&self, frame: &[u8]) -> Option<Range<usize>> {
         let Records::Bytes(bytes) = self else { return None };
         let start = (bytes.as_ptr() as usize).checked_sub(frame.as_ptr() as usize)?;

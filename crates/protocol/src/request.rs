@@ -1,4 +1,4 @@
-//! Which response answers a request, for those who send requests of any kind.
+//! Maps each request type to its response type, for generic client code.
 
 use crate::api::ApiKey;
 use crate::error::EncodeError;
@@ -6,18 +6,18 @@ use crate::message::Message;
 use crate::writer::Writer;
 use crate::{framing, messages};
 
-/// A request, and what answers it.
+/// A request type with its response type.
 pub trait Request {
-    /// The key that it is sent under.
+    /// The API key.
     const KEY: ApiKey;
 
-    /// What answers it; borrows from the bytes that it is decoded from.
+    /// The response type. It borrows from the bytes that it is decoded from.
     type Response<'r>: Message<'r>;
 
     /// Appends the whole request: size, header, body.
     ///
     /// # Errors
-    /// Those of [`framing::encode_request`].
+    /// As [`framing::encode_request`].
     fn encode_request(
         &self,
         w: &mut Writer,

@@ -1,36 +1,36 @@
-//! Lists whose memory a thread uses again and again, also where their items borrow from something that does not last.
+//! Thread-local reuse of `Vec` allocations, including for items that borrow short-lived data.
 //!
-//! The arrays of Produce and Fetch are such lists: decoding and each struct's `list` take them, a message's `recycle` gives them
-//! back. [`reused!`](crate::reused) makes one for any other use.
+//! Produce and Fetch arrays use it: decoding and each struct's `list` take a vector from the pool, and a message's
+//! `recycle` returns it. [`reused!`](crate::reused) provides a reusable vector for any other purpose.
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 
-/// Most lists on a shelf.
+/// Maximum number of vectors per pool.
 const MOST_LISTS: usize = 16;
-/// Most bytes of an array of a message that are kept.
+/// Maximum capacity of a pooled message array, in bytes.
 const MOST_ARRAY_BYTES: usize = 64 << 10;
-/// Most bytes of a [`Reused`] that are kept.
+/// Maximum capacity that a [`Reused`] retains, in bytes.
 #[doc(hidden)]
 pub const MOST_REUSED_BYTES: usize = 1 << 20;
 
-/// Empty lists of one thread. `T` is their item with `'static` for each lifetime.
+/// A per-thread pool of empty vectors. `T` is the item type with `'static` for each lifetime.
 #[derive(Debug)]
 pub struct Shelf<T>(RefCell<Vec<Vec<T>>>);
 
 impl<T> Shelf<T> {
-    /// One without lists.
+    /// Creates an empty pool.
     pub const fn empty() -> Self {
         Self(RefCell::new(Vec::new()))
     }
 
-    /// An empty list, with the memory of an earlier one if there is one.
+    /// Returns an empty vector, reusing a pooled allocation if there is one.
     #[inline]
     pub fn take(&self) -> Vec<T> {
         self.0.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// Drops the items of a list and keeps its memory, unless that is much.
+    /// Clears `list` and pools its allocation, unless it is too large or the pool is full.
     #[inline]
     pub fn keep<U>(&self, list: Vec<U>) {
         let Some(list) = emptied(list, MOST_ARRAY_BYTES) else { return };
@@ -41,26 +41,27 @@ impl<T> Shelf<T> {
     }
 }
 
-/// The memory of a list, for items that differ in their lifetimes only; `None` when there is none, or more than `most` bytes.
+/// Clears `list` and reuses its allocation for an item type that differs only in lifetimes. Returns `None` if the
+/// capacity is zero or above `most` bytes.
 #[doc(hidden)]
 #[inline]
 pub fn emptied<U, T>(mut list: Vec<U>, most: usize) -> Option<Vec<T>> {
     const { assert!(size_of::<T>() == size_of::<U>()) };
     list.clear();
     let is_worth_it = (1..=most).contains(&(list.capacity() * size_of::<U>()));
-    // Collected in place.
+    // `collect` reuses the allocation in place.
     is_worth_it.then(|| list.into_iter().map(|_| unreachable!("the list is empty")).collect())
 }
 
-/// A list that goes back to the place where it was made when it is dropped.
+/// A vector whose allocation returns to its call site's thread-local cache on drop.
 #[derive(Debug)]
 pub struct Reused<T> {
     list: Vec<T>,
     keep: fn(Vec<T>),
 }
 
-/// An empty [`Reused`] with the memory of the last one that this thread made at this place. Takes the type of the items, with
-/// `'static` for each lifetime.
+/// Creates an empty [`Reused`] with the allocation that this thread last used at this call site. Takes the item type,
+/// with `'static` for each lifetime.
 #[macro_export]
 macro_rules! reused {
     ($item:ty) => {{
@@ -79,7 +80,7 @@ impl<T> Reused<T> {
         Self { list, keep }
     }
 
-    /// The same, with these items.
+    /// Appends `items` and returns the vector.
     #[must_use]
     pub fn with(mut self, items: impl IntoIterator<Item = T>) -> Self {
         self.list.extend(items);

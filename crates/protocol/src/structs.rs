@@ -1,4 +1,4 @@
-//! An array of structs that need not be encoded for every message it is in.
+//! A struct array that can be encoded once and reused in many messages.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use crate::messages::MetadataResponse;
 use crate::messages::metadata_response::MetadataResponsePartition;
 use crate::writer::Writer;
 
-/// An array of structs. As a slice it is its items; those of an encoded one can't be looked at.
+/// An array of structs. It derefs to its items, or to an empty slice when pre-encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Structs<T> {
-    /// The items. Decoding always gives this form.
+    /// The items. Decoding always returns this variant.
     Items(Vec<T>),
-    /// The array with its length in front, as one version of the message has it.
+    /// The array with its length prefix, encoded for one message version.
     Encoded(Arc<[u8]>),
 }
 
@@ -51,10 +51,10 @@ impl<T> Structs<T> {
 }
 
 impl Structs<MetadataResponsePartition<'_>> {
-    /// The encoded form, for responses of `version` only.
+    /// Encodes the array. The result is valid only in responses of `version`.
     ///
     /// # Errors
-    /// When the version cannot hold an item.
+    /// When the version cannot represent an item.
     pub fn encode(&self, version: i16) -> Result<Arc<[u8]>, EncodeError> {
         let mut writer = Writer::new();
         self.write(&mut writer, version >= MetadataResponse::FLEXIBLE_FROM, version)?;

@@ -1,4 +1,4 @@
-//! Kafka's 16-byte identifiers and their text form. Random bytes come from whoever asks for a random id.
+//! Kafka's 16-byte ids and their text form. The caller supplies the randomness for random ids.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,7 +28,7 @@ pub struct Uuid([u8; 16]);
 #[error("`{0}` is not a UUID in base64url")]
 pub struct ParseUuidError(String);
 
-/// How many ids, counted from zero, stand for something else than a topic or a directory.
+/// Ids below this value are reserved and never identify a topic or directory.
 const RESERVED: u128 = 100;
 
 impl Uuid {
@@ -57,13 +57,13 @@ impl Uuid {
         *self == Self::ZERO
     }
 
-    /// Whether this is one of the ids that stand for something else than a topic or a directory.
+    /// Whether this id is reserved, and so identifies no topic or directory.
     pub fn is_reserved(&self) -> bool {
         u128::from_be_bytes(self.0) < RESERVED
     }
 
-    /// A random id (a version 4 UUID) of the bytes that `fill` gives, as Kafka draws them: never a reserved one, and its
-    /// text never begins with a hyphen, which command lines would take for an option.
+    /// Generates a version 4 UUID from the bytes that `fill` supplies. As in Kafka, it is never reserved, and its text
+    /// never starts with a hyphen, which a command line would parse as an option.
     pub fn random(mut fill: impl FnMut(&mut [u8])) -> Self {
         loop {
             let mut bytes = [0; 16];

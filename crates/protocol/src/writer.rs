@@ -1,5 +1,4 @@
-//! Appends Kafka's primitive types to a byte vector. Which primitives make a message is known by the generated code,
-//! not here.
+//! Appends Kafka's primitive types to a byte vector. The generated code knows the message layouts.
 
 use crate::error::EncodeError;
 use crate::message::Wire;
@@ -12,25 +11,25 @@ const MAX_LEN: usize = i32::MAX as usize;
 
 type Result<T> = std::result::Result<T, EncodeError>;
 
-/// Bytes that belong into the output and are not in it.
+/// A run of output bytes that is omitted from the buffer and that the caller must supply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
-    /// Position in [`Writer::buf`] before which they belong.
+    /// Position in [`Writer::buf`] at which to insert the bytes.
     pub at: usize,
-    /// How many they are.
+    /// Number of bytes.
     pub len: usize,
 }
 
-/// Output of the encoder: bytes, and the places where bytes from elsewhere belong.
+/// Encoder output: a buffer, and the gaps that the caller must fill.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Writer {
-    /// What has been written, after what was there before.
+    /// The encoded bytes, after any initial content.
     pub buf: Vec<u8>,
-    /// The places of [`Records::Gap`], ascending.
+    /// The positions of the [`Records::Gap`] fields, ascending.
     pub gaps: Vec<Gap>,
 }
 
-/// The start of something whose length stands in front of it and is not known yet.
+/// The start of a length-prefixed section whose length is not known yet.
 #[derive(Debug, Clone, Copy)]
 #[must_use]
 pub struct Mark {
@@ -49,17 +48,17 @@ macro_rules! numbers {
 }
 
 impl Writer {
-    /// An empty output.
+    /// Creates an empty writer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An output that continues `buf`. Positions of gaps count from the start of `buf`.
+    /// Creates a writer that appends to `buf`. Gap positions count from the start of `buf`.
     pub fn over(buf: Vec<u8>) -> Self {
         Self { buf, gaps: Vec::new() }
     }
 
-    /// The bytes, for those who know that there are no gaps.
+    /// Returns the buffer. There must be no gaps.
     pub fn into_bytes(self) -> Vec<u8> {
         debug_assert!(self.gaps.is_empty(), "bytes are missing at {:?}", self.gaps);
         self.buf
@@ -79,7 +78,7 @@ impl Writer {
         self.buf.extend_from_slice(value.as_bytes());
     }
 
-    /// Seven bits a byte, low group first, in as few bytes as possible.
+    /// Writes an unsigned varint in minimal form: seven bits per byte, low group first.
     #[inline]
     pub fn uvarint(&mut self, mut value: u32) {
         while value >= 0x80 {
@@ -115,7 +114,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A length, or a count, of bytes, records or an array; `None` is null.
+    /// Writes the length prefix of bytes, records or an array. `None` is null.
     #[inline]
     fn len(&mut self, flexible: bool, what: &'static str, len: Option<usize>) -> Result<()> {
         match len {
@@ -140,7 +139,7 @@ impl Writer {
         self.opt_bytes(flexible, Some(value))
     }
 
-    /// Record batches, or null. Of a gap only the length is written, and its place is noted.
+    /// Record batches, or null. For a gap, writes only the length and records the position.
     pub fn opt_records(&mut self, flexible: bool, value: Option<&Records<'_>>) -> Result<()> {
         self.len(flexible, "records", value.map(Records::len))?;
         match value {
@@ -199,13 +198,13 @@ impl Writer {
         self.opt_structs(flexible, Some(value), version)
     }
 
-    /// A nullable struct: a signed byte in front, -1 for null, 1 for present.
+    /// A nullable struct, prefixed by a signed byte: -1 for null, 1 for present.
     pub(crate) fn opt_struct<'a, T: Wire<'a>>(&mut self, value: Option<&T>, version: i16) -> Result<()> {
         self.i8(if value.is_some() { 1 } else { -1 });
         value.map_or(Ok(()), |value| value.enc(self, version))
     }
 
-    /// A nullable struct inside a tag: an unsigned varint in front, 0 for null, 1 for present.
+    /// A nullable struct in a tagged field, prefixed by an unsigned varint: 0 for null, 1 for present.
     pub(crate) fn opt_tagged_struct<'a, T: Wire<'a>>(&mut self, value: Option<&T>, version: i16) -> Result<()> {
         self.uvarint(u32::from(value.is_some()));
         value.map_or(Ok(()), |value| value.enc(self, version))
@@ -220,14 +219,14 @@ impl Writer {
         self.buf.len() - mark.at + self.gaps[mark.gaps..].iter().map(|gap| gap.len).sum::<usize>()
     }
 
-    /// Begins the content of a tagged field. A byte is kept free for its size.
+    /// Begins a tagged field, reserving one byte for its size.
     pub(crate) fn begin_tag(&mut self, tag: u32) -> Mark {
         self.uvarint(tag);
         self.buf.push(0);
         self.mark()
     }
 
-    /// Ends the content of a tagged field and puts its size in front, moving the content if one byte is not enough.
+    /// Ends a tagged field and fills in its size, shifting the content if the size needs more than one byte.
     pub(crate) fn end_tag(&mut self, mark: Mark) -> Result<()> {
         let size = self.since(mark);
         if size > MAX_LEN {
@@ -256,7 +255,7 @@ impl Writer {
         self.mark()
     }
 
-    /// Ends a frame: the size in front of it is what was written since, gaps included.
+    /// Ends a frame: sets its size prefix to the bytes written since `mark`, gaps included.
     ///
     /// # Errors
     /// [`EncodeError::TooLong`] when the frame exceeds 2^31 - 1 bytes.
@@ -267,7 +266,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes back everything written since `mark`, and the four bytes of the frame's size.
+    /// Discards everything written since `mark`, and the frame's four-byte size prefix.
     pub fn cancel_frame(&mut self, mark: Mark) {
         self.buf.truncate(mark.at - 4);
         self.gaps.truncate(mark.gaps);

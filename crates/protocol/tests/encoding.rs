@@ -1,5 +1,5 @@
-//! What golden bytes cannot show: gaps in place of records, sizes of tagged fields, and messages that a version cannot
-//! hold.
+//! Cases that the golden bytes do not cover: gaps in place of records, tagged field sizes, and messages that a version
+//! cannot represent.
 
 use milena_protocol::framing::encode_response;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -107,10 +107,10 @@ fn invalid_utf8_is_replaced_and_valid_utf8_is_borrowed() {
 
 #[test]
 fn lengths_and_booleans_are_read_as_leniently_as_kafka_does() {
-    // A negative array length is null, whatever its value; a boolean is anything but zero.
+    // Any negative array length is null, and any nonzero boolean is true.
     let request = MetadataRequest::decode(&mut Reader::new(&[0x80, 0, 0, 0, 7]), 4).unwrap();
     assert_eq!((request.topics, request.allow_auto_topic_creation), (None, true));
-    // Non-minimal varints are numbers like others: zero in two bytes, then an empty section in two bytes.
+    // Non-minimal varints are accepted: zero in two bytes, then an empty tagged section in two bytes.
     let request = MetadataRequest::decode(&mut Reader::new(&[0x80, 0, 1, 0, 0x80, 0]), 11).unwrap();
     assert_eq!(request.topics, None);
 }

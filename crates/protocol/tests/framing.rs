@@ -12,7 +12,7 @@ use milena_protocol::{
 use serde_json::Value;
 use support::{hex, lines, same_json, unhex};
 
-/// One line of the data.
+/// One test vector.
 struct Frame {
     line: Value,
     entry: &'static Entry,
@@ -25,7 +25,7 @@ impl Frame {
         self.line["headerVersion"].as_i64().unwrap().try_into().unwrap()
     }
 
-    /// Checks the body's JSON, and appends the body as encoded anew.
+    /// Checks the body's JSON and appends the re-encoded body.
     fn body(&self, bytes: &[u8], w: &mut Writer) {
         let json = (self.entry.to_json)(bytes, self.version).unwrap();
         assert!(same_json(&json, &self.line["json"]), "{json}\n{}", self.line);
@@ -33,7 +33,7 @@ impl Frame {
         assert_eq!((done.left, done.encoded), (0, Ok(())), "{}", self.line);
     }
 
-    /// The frame as encoded anew.
+    /// Re-encodes the frame.
     fn again(&self) -> Writer {
         let mut w = Writer::new();
         match self.line["what"].as_str().unwrap() {

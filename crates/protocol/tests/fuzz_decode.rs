@@ -1,5 +1,5 @@
-//! Hostile bytes, bounded and seeded: every message in every version takes arbitrary and mutated bytes without a panic,
-//! and without taking more memory than a small multiple of the input. Set `MILENA_SEED` to repeat a run.
+//! Bounded, seeded fuzzing: decoding arbitrary and mutated bytes must not panic or use more memory than a small
+//! multiple of the input, for every message and version. Set `MILENA_SEED` to repeat a run.
 
 mod support;
 
@@ -15,10 +15,10 @@ use support::{hex, lines, unhex};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// Bytes of memory that one byte of input may take while it is decoded: an empty array is one byte on the wire and a
-/// vector in memory, and tagged fields are nothing on the wire.
+/// Allowed bytes of memory per input byte. An empty array is one byte on the wire but a vector in memory, and absent
+/// tagged fields take no wire bytes.
 const PER_BYTE: usize = 64;
-/// What a short input may take besides.
+/// Fixed memory allowance in bytes, for short inputs.
 const BASE: usize = 4096;
 
 /// Prints what is needed to repeat the failure.
@@ -37,7 +37,7 @@ impl Drop for OnFailure {
     }
 }
 
-/// Decodes once with the memory measured, then as the fuzzer does. Returns bytes of memory for each byte of input.
+/// Decodes once while measuring memory, then runs the fuzzer's check. Returns bytes of memory per input byte.
 fn run(seed: u64, entry: &Entry, version: i16, body: Vec<u8>) -> usize {
     let context = OnFailure { seed, name: entry.name, version, body };
     let body = &context.body[..];
@@ -51,7 +51,7 @@ fn run(seed: u64, entry: &Entry, version: i16, body: Vec<u8>) -> usize {
     taken.saturating_sub(BASE) / body.len().max(1)
 }
 
-/// Bytes with many small numbers, as counts and lengths are.
+/// Random bytes biased towards small values, like counts and lengths.
 fn arbitrary(rng: &mut Rng) -> Vec<u8> {
     let len = 1 << rng.usize(..12);
     let zeros = rng.u8(..);
@@ -81,7 +81,7 @@ fn mutated(rng: &mut Rng, original: &[u8], other: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// An array that claims as many elements as there are bytes, at every position where a count may stand.
+/// Replaces the bytes from `at` with a large array count followed by zeros.
 fn inflated(original: &[u8], at: usize) -> Vec<u8> {
     let mut bytes = original[..at].to_vec();
     bytes.extend(if at.is_multiple_of(2) { vec![0xf0, 0x07] } else { vec![0, 0, 0x03, 0xf0] });

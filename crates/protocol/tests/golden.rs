@@ -1,5 +1,5 @@
-//! The codec against bytes that Kafka's own encoder wrote: every message in every version, with every nullable field
-//! null and set, every tagged field present, every array empty and filled; and against bytes that Kafka refuses.
+//! Tests the codec against bytes from Kafka's own encoder: every message in every version, with every nullable field
+//! null and set, every tagged field present, and every array empty and filled. Also tests bytes that Kafka rejects.
 
 mod support;
 
