@@ -1,6 +1,7 @@
-//! What validation costs: checksum, decompression and walk of batches as producers send them, in ns a record and GB/s of records.
+//! Measures validation cost (checksum, decompression and record walk) of producer batches, in ns per record and GB/s of
+//! records.
 //!
-//! `cargo run --release -p milena-records --example walk`, pinned to one processor; the best of seven rounds counts.
+//! Run `cargo run --release -p milena-records --example walk`, pinned to one CPU. It reports the best of seven rounds.
 
 use milena_records::{Batch, BatchBuilder, Compression, Decompressor, crc32c, validate};
 use std::hint::black_box;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 const ROUND: Duration = Duration::from_millis(60);
 
-/// Seconds of one call, the best of the rounds.
+/// Seconds per call in the fastest round.
 fn seconds(mut work: impl FnMut()) -> f64 {
     let mut best = f64::MAX;
     for _ in 0..7 {

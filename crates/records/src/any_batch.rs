@@ -4,7 +4,7 @@
 use crate::legacy::LegacyMessage;
 use crate::{Batch, BatchError, Decompressor, split};
 
-/// Most bytes that a wrapper is decompressed to for its first offset.
+/// Decompression limit when reading a wrapper's first offset, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// A record batch, or a message of format 0 or 1.
@@ -17,7 +17,7 @@ pub enum AnyBatch<'a> {
 }
 
 impl<'a> AnyBatch<'a> {
-    /// The entry that `bytes` begin with.
+    /// Parses the entry at the start of `bytes`.
     ///
     /// # Errors
     /// As the first item of [`batches`](crate::batches), but never [`BatchError::LegacyMagic`].
@@ -53,7 +53,8 @@ impl<'a> AnyBatch<'a> {
         self.bytes().len()
     }
 
-    /// The first offset. A compressed message of format 0 or 1 is decompressed for it; if that fails, its last offset is returned.
+    /// The first offset. A compressed message of format 0 or 1 is decompressed to find it. If that fails, returns the
+    /// last offset.
     #[inline]
     pub fn base_offset(&self) -> i64 {
         match self {
@@ -125,7 +126,7 @@ pub struct AnyBatches<'a> {
 }
 
 impl AnyBatches<'_> {
-    /// Where the next entry, or the bytes that were no entry, begin.
+    /// Byte position of the next entry, or of the bytes that failed to parse.
     pub fn position(&self) -> usize {
         self.position
     }

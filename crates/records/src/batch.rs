@@ -1,5 +1,5 @@
-//! The borrowed view of one record batch: its 61-byte header and where its records are. Reading the records lives in `record`,
-//! changing the header in `batch_mut`.
+//! A borrowed view of one record batch: its 61-byte header and its body. `record` reads the records, and `batch_mut`
+//! modifies the header.
 
 use crate::error::BatchError;
 use crate::layout::{
@@ -12,7 +12,7 @@ use crate::{crc, split};
 /// Codec of a batch's records, by its id in bits 0 to 2 of the attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub enum Compression {
-    /// Records as they are.
+    /// Uncompressed.
     #[default]
     None,
     /// RFC 1952.
@@ -30,7 +30,7 @@ impl Compression {
     pub const ALL: [Compression; 5] =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-    /// The codec of an id; `None` for the unused ids 5 to 7 and everything that is no id.
+    /// Looks up a codec by id. Returns `None` for any other value, including the unused ids 5 to 7.
     pub fn from_id(id: i16) -> Option<Compression> {
         usize::try_from(id).ok().and_then(|index| Self::ALL.get(index)).copied()
     }
@@ -57,35 +57,35 @@ impl Compression {
         }
     }
 
-    /// The codec of a name as [`name`](Self::name) gives it.
+    /// Looks up a codec by its [`name`](Self::name).
     pub fn from_name(name: &str) -> Option<Compression> {
         Self::ALL.into_iter().find(|codec| codec.name() == name)
     }
 }
 
-/// What a batch's timestamps mean, bit 3 of the attributes.
+/// The timestamp type of a batch, bit 3 of the attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum TimestampType {
-    /// Each record has the stamp that its producer gave.
+    /// Each record has the timestamp set by its producer.
     #[default]
     CreateTime,
-    /// Every record has the batch's maximum timestamp, the leader's clock at the append.
+    /// Every record has the batch's max timestamp, which is the leader's clock at append time.
     LogAppendTime,
 }
 
 /// One whole record batch of magic 2.
 ///
-/// The length field agrees with the bytes, which are at least [`BATCH_OVERHEAD`]. Nothing else is checked: neither the CRC nor
-/// that the fields make sense.
+/// The length field matches the bytes, which are at least [`BATCH_OVERHEAD`] long. The CRC and the other fields are not
+/// validated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Batch<'a>(&'a [u8]);
 
 impl<'a> Batch<'a> {
-    /// The view of exactly one batch.
+    /// Parses `bytes` as exactly one batch.
     ///
     /// # Errors
-    /// What [`batches`](crate::batches) gives for a piece that is no whole batch of magic 2, and [`BatchError::TrailingBytes`]
-    /// when bytes follow the batch.
+    /// The errors of [`batches`](crate::batches) for anything but a whole batch of magic 2, and
+    /// [`BatchError::TrailingBytes`] when bytes follow the batch.
     pub fn parse(bytes: &'a [u8]) -> Result<Batch<'a>, BatchError> {
         let batch = split::first_batch(bytes)?;
         if batch.size() != bytes.len() {
@@ -94,7 +94,7 @@ impl<'a> Batch<'a> {
         Ok(batch)
     }
 
-    /// `bytes` have passed the checks that this type promises.
+    /// Wraps `bytes` that already satisfy this type's invariants.
     pub(crate) fn of_checked(bytes: &'a [u8]) -> Batch<'a> {
         assert!(bytes.len() >= BATCH_OVERHEAD, "a batch of {} bytes has no header", bytes.len());
         Batch(bytes)
@@ -123,7 +123,8 @@ impl<'a> Batch<'a> {
         i64::from_be_bytes(self.field(0))
     }
 
-    /// Offset of the last record: base offset plus last offset delta (wrapping, as hostile headers can).
+    /// Offset of the last record: base offset plus last offset delta. Wraps on overflow, which a malformed header can
+    /// cause.
     #[inline]
     pub fn last_offset(&self) -> i64 {
         self.base_offset().wrapping_add(i64::from(self.last_offset_delta()))
@@ -146,13 +147,13 @@ impl<'a> Batch<'a> {
         MAGIC
     }
 
-    /// The stored checksum; not compared with the bytes.
+    /// The stored checksum, unverified.
     #[inline]
     pub fn crc(&self) -> u32 {
         u32::from_be_bytes(self.field(CRC_AT))
     }
 
-    /// All 16 attribute bits, the unused ones as they came.
+    /// All 16 attribute bits, including the unused ones.
     #[inline]
     pub fn attributes(&self) -> i16 {
         i16::from_be_bytes(self.field(ATTRIBUTES_AT))
@@ -164,7 +165,7 @@ impl<'a> Batch<'a> {
         Compression::from_id(self.attributes() & CODEC_MASK)
     }
 
-    /// Whose stamps the records have.
+    /// Whether the records have create time or log append time.
     #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes() & LOG_APPEND_TIME_BIT == 0 {
@@ -186,7 +187,8 @@ impl<'a> Batch<'a> {
         self.attributes() & CONTROL_BIT != 0
     }
 
-    /// When the cleaner may drop the tombstones and markers in here, ms since 1970; kept in the base timestamp's place.
+    /// When the cleaner may remove this batch's tombstones and markers, in ms since 1970. Stored in the base timestamp
+    /// field.
     pub fn delete_horizon(&self) -> Option<i64> {
         (self.attributes() & DELETE_HORIZON_BIT != 0).then(|| self.base_timestamp())
     }
@@ -197,13 +199,13 @@ impl<'a> Batch<'a> {
         i32::from_be_bytes(self.field(LAST_OFFSET_DELTA_AT))
     }
 
-    /// What the records' timestamp deltas count from, ms since 1970; need not be the smallest stamp.
+    /// The base of the records' timestamp deltas, in ms since 1970. It need not be the smallest timestamp.
     #[inline]
     pub fn base_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.field(BASE_TIMESTAMP_AT))
     }
 
-    /// Largest stamp of the records, or the append time, ms since 1970; -1 without stamps.
+    /// The largest record timestamp or the log append time, in ms since 1970. -1 without timestamps.
     #[inline]
     pub fn max_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.field(MAX_TIMESTAMP_AT))
@@ -227,7 +229,7 @@ impl<'a> Batch<'a> {
         i32::from_be_bytes(self.field(BASE_SEQUENCE_AT))
     }
 
-    /// Sequence of the last record; after 2^31-1 comes 0. -1 without a base sequence.
+    /// Sequence of the last record, wrapping from 2^31-1 to 0. -1 without a base sequence.
     pub fn last_sequence(&self) -> i32 {
         let (base, delta) = (self.base_sequence(), self.last_offset_delta());
         if base == -1 { -1 } else { add_sequence(base, delta) }
@@ -238,13 +240,13 @@ impl<'a> Batch<'a> {
         self.producer_id() > NO_PRODUCER_ID
     }
 
-    /// The header's number of records; not compared with the records that are there.
+    /// The record count in the header, not checked against the body.
     #[inline]
     pub fn count(&self) -> i32 {
         i32::from_be_bytes(self.field(COUNT_AT))
     }
 
-    /// The records, compressed as [`compression`](Self::compression) says.
+    /// The encoded records, compressed with [`compression`](Self::compression).
     #[inline]
     pub fn body(&self) -> &'a [u8] {
         &self.0[BATCH_OVERHEAD..]
@@ -284,9 +286,9 @@ impl std::fmt::Debug for Batch<'_> {
     }
 }
 
-/// `sequence` advanced by `increment` records: 0 follows 2^31-1.
+/// Advances `sequence` by `increment` records, wrapping from 2^31-1 to 0.
 ///
-/// Both are non-negative in sound batches; others wrap without meaning.
+/// Both are non-negative in valid batches. Otherwise the result is meaningless.
 pub fn add_sequence(sequence: i32, increment: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(increment);
     if sum > i64::from(i32::MAX) { (sum - i64::from(i32::MAX) - 1) as i32 } else { sum as i32 }

@@ -1,5 +1,5 @@
-//! Changing a batch's header in place. Base offset and leader epoch lie before the checksum's range and can be set freely; everything
-//! else needs the checksum again.
+//! In-place changes to a batch header. The checksum does not cover the base offset and leader epoch. Changing any other
+//! field requires recomputing it.
 
 use crate::batch::{Batch, TimestampType};
 use crate::error::BatchError;
@@ -9,12 +9,12 @@ use crate::layout::{
 };
 use crate::split;
 
-/// One whole record batch of magic 2 whose header may be changed; the same promises as [`Batch`].
+/// One whole record batch of magic 2 with a mutable header. It has the same invariants as [`Batch`].
 #[derive(Debug)]
 pub struct BatchMut<'a>(&'a mut [u8]);
 
 impl<'a> BatchMut<'a> {
-    /// The view of exactly one batch.
+    /// Parses `bytes` as exactly one batch.
     ///
     /// # Errors
     /// As [`Batch::parse`].
@@ -23,7 +23,7 @@ impl<'a> BatchMut<'a> {
         Ok(BatchMut(bytes))
     }
 
-    /// The view of the first batch in `bytes`, and the bytes behind it.
+    /// Splits `bytes` into the first batch and the remaining bytes.
     ///
     /// # Errors
     /// As the first item of [`batches`](crate::batches).
@@ -33,7 +33,7 @@ impl<'a> BatchMut<'a> {
         Ok((BatchMut(first), rest))
     }
 
-    /// `bytes` are a whole batch: the builder has just written its header.
+    /// Wraps a whole batch whose header the builder has just written.
     pub(crate) fn of_checked(bytes: &'a mut [u8]) -> BatchMut<'a> {
         BatchMut(bytes)
     }
@@ -53,10 +53,11 @@ impl<'a> BatchMut<'a> {
         self.put(LEADER_EPOCH_AT, epoch.to_be_bytes());
     }
 
-    /// Sets the timestamp type and the largest stamp (ms since 1970), and the checksum if one of them is new.
+    /// Sets the timestamp type and the max timestamp (ms since 1970), and updates the checksum if either changed.
     ///
-    /// With [`TimestampType::LogAppendTime`] the stamp is the append time and becomes every record's; base timestamp and deltas stay.
-    /// Returns whether the checksum was computed again; attribute bits without a meaning are gone then, as in Kafka.
+    /// With [`TimestampType::LogAppendTime`] the timestamp is the append time and applies to every record. The base
+    /// timestamp and deltas are unchanged. Returns whether the checksum was recomputed. In that case unused attribute
+    /// bits are cleared, as in Kafka.
     pub fn set_max_timestamp(&mut self, timestamp_type: TimestampType, max_timestamp: i64) -> bool {
         let batch = self.as_batch();
         if batch.timestamp_type() == timestamp_type && batch.max_timestamp() == max_timestamp {

@@ -1,5 +1,6 @@
-//! Building batches: records are encoded as they come, the header and the compression follow at the end. For the metadata log, control
-//! records, rebuilt batches, clients and tests; a produced batch that is stored as it came never comes here.
+//! Builds batches: records are encoded as they are added, and the header and compression are applied at the end. Used
+//! for the metadata log, control records, rebuilt batches, clients and tests, but not for produced batches that are
+//! stored unchanged.
 
 use crate::layout::{
     ATTRIBUTES_AT, BASE_SEQUENCE_AT, BASE_TIMESTAMP_AT, CONTROL_BIT, COUNT_AT, DELETE_HORIZON_BIT,
@@ -20,14 +21,14 @@ pub enum BuildError {
     /// The body cannot be compressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
-    /// The batch is longer than its 32-bit length field can say.
+    /// The batch length does not fit its 32-bit field.
     #[error("batch is longer than its length field can say")]
     TooLong,
 }
 
-/// Builds one batch after the other; every setting stays until it is changed, the records are used up by [`finish`](Self::finish).
+/// A reusable batch builder. Settings persist until changed, and [`finish`](Self::finish) consumes the records.
 ///
-/// The first record's stamp is the base timestamp, the largest one the maximum timestamp.
+/// The first record's timestamp is the base timestamp, and the largest is the max timestamp.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     compression: Compression,
@@ -43,7 +44,7 @@ pub struct BatchBuilder {
     max_timestamp: i64,
     last_offset_delta: i32,
     count: i32,
-    /// Room for the header, then the records; empty without records.
+    /// Space for the header, then the records. Empty until the first record.
     batch: Vec<u8>,
 }
 
@@ -69,7 +70,8 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A builder of batches as a plain producer sends them: base offset 0, no leader epoch, no producer id, no compression.
+    /// Creates a builder with a plain producer's settings: base offset 0, no leader epoch, no producer id, no
+    /// compression.
     pub fn new() -> BatchBuilder {
         BatchBuilder::default()
     }
@@ -95,7 +97,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Id, epoch and sequence of the first record of an idempotent producer.
+    /// Sets the producer id, producer epoch and base sequence of an idempotent producer.
     #[must_use]
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> BatchBuilder {
         (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
@@ -108,28 +110,29 @@ impl BatchBuilder {
         self.flag(TRANSACTIONAL_BIT, on)
     }
 
-    /// Marks the batch as one of control records.
+    /// Marks the batch as a control batch.
     #[must_use]
     pub fn control(self, on: bool) -> BatchBuilder {
         self.flag(CONTROL_BIT, on)
     }
 
-    /// Stamps the batch with its append time, ms since 1970; the records keep theirs as deltas.
+    /// Sets the log append time, in ms since 1970. The records keep their own timestamps as deltas.
     #[must_use]
     pub fn log_append_time(mut self, now: i64) -> BatchBuilder {
         self.append_time = now;
         self.flag(LOG_APPEND_TIME_BIT, true)
     }
 
-    /// Puts a delete horizon, ms since 1970, in the base timestamp's place; stamps count from it. Before the first record.
+    /// Stores a delete horizon (ms since 1970) as the base timestamp, so deltas count from it. Call it before adding
+    /// records.
     #[must_use]
     pub fn delete_horizon(mut self, horizon: i64) -> BatchBuilder {
         self.base_timestamp = Some(horizon);
         self.flag(DELETE_HORIZON_BIT, true)
     }
 
-    /// Takes codec, flags, producer fields, base offset and leader epoch of `batch`, and of a LogAppendTime batch the append time too:
-    /// for a batch whose records are written again.
+    /// Copies the codec, flags, producer fields, base offset, leader epoch and any log append time of `batch`, for
+    /// rewriting its records.
     #[must_use]
     pub fn like(mut self, batch: &Batch<'_>) -> BatchBuilder {
         if let Some(codec) = batch.compression()
@@ -151,27 +154,28 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets the base offset of the next batch of a builder that is in use.
+    /// Sets the base offset of the next batch, without consuming the builder.
     pub fn set_base_offset(&mut self, offset: i64) {
         self.base_offset = offset;
     }
 
-    /// Sets the sequence of the next batch's first record of a builder that is in use.
+    /// Sets the base sequence of the next batch, without consuming the builder.
     pub fn set_base_sequence(&mut self, sequence: i32) {
         self.base_sequence = sequence;
     }
 
-    /// Sets id, epoch and sequence of the first record of the next batch of a builder that is in use.
+    /// Sets the producer id, epoch and base sequence of the next batch, without consuming the builder.
     pub fn set_producer(&mut self, id: i64, epoch: i16, base_sequence: i32) {
         (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
     }
 
-    /// Takes memory for so many bytes of a batch at once.
+    /// Reserves capacity for at least `bytes` more bytes.
     pub fn reserve(&mut self, bytes: usize) {
         self.batch.reserve(bytes);
     }
 
-    /// Sets the offset delta of the batch's end, when records that followed are gone; before [`finish`](Self::finish).
+    /// Overrides the last offset delta, for a batch whose trailing records were removed. Call it before
+    /// [`finish`](Self::finish).
     pub fn set_last_offset_delta(&mut self, delta: i32) {
         self.last_offset_delta = delta;
     }
@@ -191,7 +195,7 @@ impl BatchBuilder {
         self.batch.len().max(BATCH_OVERHEAD)
     }
 
-    /// Appends a record behind the last one; its stamp in ms since 1970.
+    /// Appends a record at the next offset. `timestamp` is in ms since 1970.
     pub fn push(
         &mut self,
         timestamp: i64,
@@ -207,7 +211,7 @@ impl BatchBuilder {
         self.push(timestamp, Some(&kind.key()), Some(value), &[])
     }
 
-    /// Appends a record with the offset delta given; deltas that are left out stay free.
+    /// Appends a record with the given offset delta. Skipped deltas leave offset gaps.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -219,7 +223,7 @@ impl BatchBuilder {
         self.push_any(offset_delta, timestamp, key, value, headers)
     }
 
-    /// Appends a record behind the last one, with headers whose keys are text.
+    /// Appends a record at the next offset, with string header keys.
     pub fn push_named(
         &mut self,
         timestamp: i64,
@@ -248,7 +252,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Appends `record` of another batch with the offset delta and stamp given.
+    /// Appends `record` from another batch with the given offset delta and timestamp.
     pub fn push_record(&mut self, offset_delta: i32, timestamp: i64, record: &Record<'_>) -> &mut BatchBuilder {
         let encoded = record.headers.encoded();
         self.begin_record(offset_delta, timestamp, record.key, record.value, record.headers.len(), encoded.len());
@@ -289,12 +293,12 @@ impl BatchBuilder {
         self.count += 1;
     }
 
-    /// Appends the batch to `out` and forgets its records; the settings stay. Returns its size in bytes.
+    /// Appends the batch to `out` and clears the records, keeping the settings. Returns the batch size in bytes.
     ///
-    /// A batch without records is one too: compaction keeps the header for its producer state.
+    /// An empty batch is valid: compaction keeps the header for its producer state.
     ///
     /// # Errors
-    /// [`BuildError`]; `out` is then as it was before.
+    /// [`BuildError`], with `out` unchanged.
     pub fn finish(&mut self, compressor: &mut Compressor, out: &mut Vec<u8>) -> Result<usize, BuildError> {
         let start = out.len();
         out.resize(start + BATCH_OVERHEAD, 0);
@@ -316,11 +320,11 @@ impl BatchBuilder {
         Ok(out.len() - start)
     }
 
-    /// The batch as bytes of its own, and the records forgotten. Without compression, it is the memory that the records were
-    /// appended to, and nothing is copied.
+    /// Returns the batch as an owned buffer and clears the records. Without compression, it returns the builder's own
+    /// buffer without copying.
     ///
     /// # Errors
-    /// [`BuildError`]; the records are then still there.
+    /// [`BuildError`]. The builder keeps its records.
     pub fn take(&mut self, compressor: &mut Compressor) -> Result<Vec<u8>, BuildError> {
         if self.compression != Compression::None || self.batch.is_empty() {
             let mut out = Vec::new();
@@ -339,7 +343,7 @@ impl BatchBuilder {
         self.flags &= !DELETE_HORIZON_BIT;
     }
 
-    /// The batch alone, built with a compressor of its own; for places that build few.
+    /// Builds the batch with a temporary compressor, for callers that build few batches.
     ///
     /// # Errors
     /// [`BuildError`].

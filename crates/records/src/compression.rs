@@ -1,5 +1,5 @@
-//! The four codecs of batch bodies, as reusable contexts: [`Decompressor`] and [`Compressor`], one of each a thread. One file a codec
-//! below; what the decompressed bytes mean lives in `record` and `validate`.
+//! The four compression codecs, behind the reusable per-thread contexts [`Decompressor`] and [`Compressor`]. Each codec
+//! has a submodule. `record` and `validate` parse the decompressed bytes.
 
 mod compressor;
 mod decompressor;
@@ -20,7 +20,7 @@ use std::ops::RangeInclusive;
 pub(crate) enum Mode {
     /// The body is about to be stored. It is accepted only if Kafka's Java decoders can read it.
     Produced,
-    /// The body is in a log already. Whatever can be decoded is accepted, so that no stored record becomes unreadable.
+    /// The body is already in a log. Anything decodable is accepted, so that no stored record becomes unreadable.
     Stored,
     /// As `Stored`, and the LZ4 header checksum is ignored: clients of message format 0 computed it wrongly (KIP-57).
     Format0,
@@ -29,21 +29,21 @@ pub(crate) enum Mode {
 /// A body that cannot be compressed or decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
-    /// The body holds more than the limit.
+    /// The decompressed body exceeds the limit.
     #[error("decompressed records are longer than the limit of {limit} bytes")]
     LimitExceeded {
         /// The limit, bytes.
         limit: usize,
     },
-    /// The bytes are not what the codec writes.
+    /// The bytes are not valid for the codec.
     #[error("{} payload: {what}", codec.name())]
     Malformed {
         /// The codec that the batch names.
         codec: Compression,
-        /// What is wrong with them.
+        /// A description of the defect.
         what: &'static str,
     },
-    /// The codec's library refused to work: no memory, or bytes beyond its own limits.
+    /// The codec library failed: out of memory, or input beyond its own limits.
     #[error("{} compression failed", codec.name())]
     Failed {
         /// The codec.
@@ -52,7 +52,7 @@ pub enum CompressionError {
 }
 
 impl Compression {
-    /// The level of `compression.<codec>.level` when nothing else is configured; 0 for codecs without levels.
+    /// The default of `compression.<codec>.level`, or 0 for codecs without levels.
     pub fn default_level(self) -> i32 {
         match self {
             Compression::None | Compression::Snappy => 0,
@@ -62,7 +62,8 @@ impl Compression {
         }
     }
 
-    /// Levels that the topic configuration allows; gzip also has -1, its library's own choice, and not 0.
+    /// The levels that the topic config allows. For gzip, -1 is the library default, and 0 is in the range but not
+    /// allowed.
     pub fn levels(self) -> RangeInclusive<i32> {
         match self {
             Compression::None | Compression::Snappy => 0..=0,
@@ -73,7 +74,7 @@ impl Compression {
     }
 }
 
-/// The big-endian or little-endian 32 bits at `at`, if they are there.
+/// The four bytes at `at`, or `None` if they are out of bounds.
 fn four_bytes(bytes: &[u8], at: usize) -> Option<[u8; 4]> {
     let field = bytes.get(at..at.checked_add(4)?)?;
     Some([field[0], field[1], field[2], field[3]])

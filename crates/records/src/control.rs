@@ -1,5 +1,5 @@
-//! Control records: what kind of record a control batch holds is in its key. The values are messages of the protocol, except the
-//! transaction marker's, which is here.
+//! Control records. The key holds the record type. The values are protocol messages, except for the transaction
+//! marker's, which is encoded here.
 
 use crate::{Batch, BatchBuilder, Compression};
 
@@ -16,7 +16,7 @@ pub enum ControlType {
     SnapshotHeader,
     /// Last record of a metadata snapshot.
     SnapshotFooter,
-    /// Level of the quorum's own feature.
+    /// The `kraft.version` level.
     KRaftVersion,
     /// The quorum's voters.
     KRaftVoters,
@@ -33,7 +33,7 @@ impl ControlType {
         ControlType::KRaftVoters,
     ];
 
-    /// The key's second field.
+    /// The type id, which is the key's second field.
     pub fn id(self) -> i16 {
         self as i16
     }
@@ -44,7 +44,7 @@ impl ControlType {
         [0, 0, id[0], id[1]]
     }
 
-    /// The kind of a control record's key, in whatever version; `None` for kinds that are not known and for other keys.
+    /// Parses a control record key of any version. Returns `None` for an unknown type or a malformed key.
     pub fn from_key(key: &[u8]) -> Option<ControlType> {
         let &[version_high, version_low, id_high, id_low, ..] = key else { return None };
         if i16::from_be_bytes([version_high, version_low]) < 0 {
@@ -55,17 +55,17 @@ impl ControlType {
     }
 }
 
-/// The end of a transaction, as the control record that marks it in each partition says it.
+/// The content of a transaction marker, the control record that ends a transaction in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EndTransaction {
     /// Committed; otherwise aborted.
     pub committed: bool,
-    /// Epoch of the coordinator that decided it.
+    /// Epoch of the transaction coordinator that ended the transaction.
     pub coordinator_epoch: i32,
 }
 
 impl EndTransaction {
-    /// What a control batch says; `None` when it is no transaction marker, or compaction has taken its record.
+    /// Parses a transaction marker. Returns `None` if the batch is not one, or if compaction removed its record.
     pub fn of(batch: &Batch<'_>) -> Option<EndTransaction> {
         if !batch.is_control() || batch.compression() != Some(Compression::None) {
             return None;
@@ -84,7 +84,7 @@ impl EndTransaction {
         if self.committed { ControlType::Commit } else { ControlType::Abort }
     }
 
-    /// A builder that holds the marker of a producer's transaction; `timestamp` in ms since 1970.
+    /// Returns a builder that holds this marker for a producer. `timestamp` is in ms since 1970.
     pub fn marker(self, producer_id: i64, producer_epoch: i16, timestamp: i64) -> BatchBuilder {
         let mut builder =
             BatchBuilder::new().producer(producer_id, producer_epoch, -1).transactional(true).control(true);
@@ -99,7 +99,7 @@ pub fn end_transaction_marker(coordinator_epoch: i32) -> [u8; 6] {
     [0, 0, epoch[0], epoch[1], epoch[2], epoch[3]]
 }
 
-/// The coordinator's epoch in a transaction marker's value; `None` when it is no such value.
+/// Reads the coordinator epoch from a transaction marker's value. Returns `None` if the value is malformed.
 pub fn coordinator_epoch(value: &[u8]) -> Option<i32> {
     let &[version_high, version_low, a, b, c, d, ..] = value else { return None };
     (i16::from_be_bytes([version_high, version_low]) >= 0).then(|| i32::from_be_bytes([a, b, c, d]))

@@ -1,32 +1,31 @@
-//! The typed errors of this crate: what can be wrong with a batch's header, its compressed body and its records.
-//! Which wire error code each one becomes is the broker's decision.
+//! Errors in a batch's framing and header. The broker maps them to wire error codes.
 
-/// A batch that cannot be split off, or whose header does not hold together.
+/// A batch that cannot be split off or has an invalid header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// Fewer bytes than the batch needs: the tail of a fetch, a torn write, or a length field that is too big.
     #[error("batch is cut: it needs {needed} bytes and {available} are there")]
     Truncated {
-        /// Bytes needed to go on: the 12 or 17 bytes of a header's start, or the whole batch.
+        /// Bytes needed to continue: the first 12 or 17 bytes of the header, or the whole batch.
         needed: usize,
-        /// Bytes that are there.
+        /// Bytes available.
         available: usize,
     },
-    /// The length field is below the least that any record format needs.
+    /// The length field is below the minimum of every record format.
     #[error("batch length field {length} is below the least possible, {}", crate::split::MIN_LENGTH_FIELD)]
     LengthTooSmall {
         /// The length field as read.
         length: i32,
     },
-    /// Longer than one batch may be where it was read from.
+    /// Extra bytes follow where exactly one batch was expected.
     #[error("bytes of one batch expected: its length field says {expected}, {available} are there")]
     TrailingBytes {
         /// Size of the batch by its length field, bytes.
         expected: usize,
-        /// Bytes that are there.
+        /// Bytes available.
         available: usize,
     },
-    /// A magic that no Kafka has written: negative or above 2.
+    /// The magic is negative or above 2.
     #[error("unknown magic {0}")]
     UnknownMagic(i8),
     /// Magic 0 or 1, the message formats before record batches.
@@ -38,10 +37,10 @@ pub enum BatchError {
         /// Size of the batch, bytes.
         size: usize,
     },
-    /// The checksum does not fit the bytes.
+    /// The checksum does not match the bytes.
     #[error("CRC is {stored:#010x} in the header, {computed:#010x} over the bytes")]
     Crc {
-        /// The header's field.
+        /// The checksum in the header.
         stored: u32,
         /// CRC-32C over byte 21 to the end.
         computed: u32,

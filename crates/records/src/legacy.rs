@@ -12,14 +12,14 @@ use crate::{BatchError, Compression, RecordFault, TimestampType, batch_size};
 
 /// Size of the smallest message, bytes. It covers every field of a [`LegacyHeader`].
 pub const HEADER_SIZE: usize = 26;
-/// Where the range of the checksum begins; it ends with the message.
+/// Start of the checksummed range, which extends to the end of the message.
 pub const CRC_FROM: usize = MAGIC_AT;
 
 const ATTRIBUTES_AT: usize = 17;
 const TIMESTAMP_AT: usize = 18;
 const NO_TIMESTAMP: i64 = -1;
 
-/// The fields in front of a message's key.
+/// The fields before a message's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LegacyHeader {
@@ -80,10 +80,10 @@ pub struct LegacyMessage<'a>(&'a [u8]);
 type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 impl<'a> LegacyMessage<'a> {
-    /// The message that `bytes` begin with.
+    /// Parses the message at the start of `bytes`.
     ///
     /// # Errors
-    /// Those of [`batch_size`], [`BatchError::Truncated`], and [`BatchError::UnknownMagic`] for a record batch.
+    /// The errors of [`batch_size`], [`BatchError::Truncated`], and [`BatchError::UnknownMagic`] for a record batch.
     pub fn first(bytes: &'a [u8]) -> Result<LegacyMessage<'a>, BatchError> {
         let size = batch_size(bytes)?;
         let whole = bytes.get(..size).ok_or(BatchError::Truncated { needed: size, available: bytes.len() })?;
@@ -93,8 +93,8 @@ impl<'a> LegacyMessage<'a> {
         }
     }
 
-    /// Takes `bytes` as one message whatever their length field and magic are, for tools that show damaged files. `None` when they
-    /// are shorter than [`HEADER_SIZE`].
+    /// Treats `bytes` as one message regardless of its length field and magic, for tools that dump corrupt files.
+    /// Returns `None` if `bytes` is shorter than [`HEADER_SIZE`].
     pub fn unchecked(bytes: &'a [u8]) -> Option<LegacyMessage<'a>> {
         (bytes.len() >= HEADER_SIZE).then_some(LegacyMessage(bytes))
     }
@@ -104,7 +104,7 @@ impl<'a> LegacyMessage<'a> {
         self.0
     }
 
-    /// The fields in front of the key.
+    /// The fields before the key.
     pub fn header(&self) -> LegacyHeader {
         LegacyHeader::read(self.0.first_chunk().expect("the constructors check the minimum size"))
     }

@@ -1,7 +1,7 @@
 //! Record batch v2: views, builder, compression, checksum.
 //!
-//! What lives here: everything that reads or writes the bytes of a record batch (magic 2), and the reader of message formats 0 and 1
-//! ([`legacy`]). What does not: segments, indexes, producer state, and the error codes that a broker answers with.
+//! This crate holds all code that reads or writes the bytes of a record batch (magic 2), and the reader of message
+//! formats 0 and 1 ([`legacy`]). Segments, indexes, producer state and the broker's error codes are elsewhere.
 
 mod any_batch;
 mod batch;

@@ -1,16 +1,16 @@
-//! Writing a produced batch again for a topic whose codec is not the batch's: the records are decoded and encoded anew, as Kafka does.
-//! Whether a batch must be rebuilt is the broker's decision; a batch that need not be is stored as it came.
+//! Recompresses a produced batch whose codec differs from the topic's. As in Kafka, the records are decoded and
+//! re-encoded. The broker decides whether a batch must be rebuilt, and otherwise stores it as received.
 
 use crate::{Batch, BatchBuilder, BuildError, Compression, Compressor, Decompressor, RecordError};
 
-/// What the rebuilt batch is to be.
+/// The settings of the rebuilt batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RebuildTarget {
     /// The topic's codec.
     pub compression: Compression,
     /// The topic's level for that codec.
     pub level: i32,
-    /// The append time, ms since 1970, on a LogAppendTime topic; `None` keeps the records' own stamps.
+    /// The append time on a LogAppendTime topic, in ms since 1970. `None` keeps the records' own timestamps.
     pub append_time: Option<i64>,
 }
 
@@ -25,14 +25,15 @@ pub enum RebuildError {
     Build(#[from] BuildError),
 }
 
-/// Appends to `out` the records of `batch` as a batch that is what `target` says. Returns its size in bytes.
+/// Re-encodes `batch` with the settings of `target` and appends it to `out`. Returns its size in bytes.
 ///
-/// Keys, values, headers, stamps and their order stay, and so do producer id, epoch, base sequence, the transactional and the control
-/// bit, base offset and leader epoch. Offset deltas become 0, 1, 2; the first stamp becomes the base timestamp; other attribute bits
-/// and the records' attributes become 0. The decompressed records are held in memory twice.
+/// Preserves keys, values, headers, timestamps, record order, producer id, epoch, base sequence, the transactional and
+/// control bits, base offset and leader epoch. Offset deltas are renumbered from 0, and the first timestamp becomes the
+/// base timestamp. Other attribute bits and the records' attributes are cleared. The decompressed records are held in
+/// memory twice.
 ///
 /// # Errors
-/// [`RebuildError`]; `out` is then as it was before.
+/// [`RebuildError`], with `out` unchanged.
 pub fn rebuild(
     batch: &Batch<'_>,
     target: RebuildTarget,

@@ -1,5 +1,5 @@
-//! Reading the records of one batch: borrowed from the batch, or from the decompressor's buffer. Nothing is allocated a record, and
-//! headers are decoded when asked for. Checking a batch without needing its records lives in `validate`.
+//! Reads the records of one batch, borrowing from the batch or the decompressor's buffer. There is no per-record
+//! allocation, and headers are decoded on demand. `validate` checks a batch without returning its records.
 
 use crate::batch::TimestampType;
 use crate::record_error::{RecordError, RecordFault};
@@ -10,9 +10,9 @@ use crate::{Batch, Compression, Decompressor, varint};
 pub struct Record<'a> {
     /// Offset minus the batch's base offset.
     pub offset_delta: i32,
-    /// Stamp minus the batch's base timestamp, ms.
+    /// Timestamp minus the batch's base timestamp, in ms.
     pub timestamp_delta: i64,
-    /// Unused by Kafka; as it came.
+    /// The attributes byte as received. Unused by Kafka.
     pub attributes: i8,
     /// Key; any negative length reads as null.
     pub key: Option<&'a [u8]>,
@@ -23,12 +23,13 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// The record's offset in its log (wrapping, as hostile deltas can).
+    /// The record's offset in its log. Wraps on overflow, which a malformed delta can cause.
     pub fn offset(&self, batch: &Batch<'_>) -> i64 {
         batch.base_offset().wrapping_add(i64::from(self.offset_delta))
     }
 
-    /// The stamp that a consumer sees, ms since 1970: the batch's append time, or base timestamp plus delta (wrapping).
+    /// The timestamp that a consumer sees, in ms since 1970: the batch's append time, or base timestamp plus delta
+    /// (wrapping).
     pub fn timestamp(&self, batch: &Batch<'_>) -> i64 {
         match batch.timestamp_type() {
             TimestampType::LogAppendTime => batch.max_timestamp(),
@@ -37,7 +38,7 @@ impl Record<'_> {
     }
 }
 
-/// The headers of one record: how many, and an iterator that decodes them.
+/// The headers of one record, decoded lazily by an iterator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Headers<'a> {
     count: usize,
@@ -54,8 +55,8 @@ pub struct Header<'a> {
 }
 
 impl<'a> Headers<'a> {
-    /// Headers by their number and their bytes, such as those of a [`Record`] that was read before. Of bytes that are no
-    /// headers fewer come out.
+    /// Creates headers from a count and encoded bytes, such as those of a [`Record`] read earlier. Malformed bytes
+    /// yield fewer headers.
     pub fn new(count: usize, bytes: &'a [u8]) -> Self {
         Self { count, bytes }
     }
@@ -102,7 +103,7 @@ impl<'a> Iterator for HeaderIter<'a> {
 
     fn next(&mut self) -> Option<Header<'a>> {
         self.left = self.left.checked_sub(1)?;
-        // The record's iterator has read all of them once; none can fail now.
+        // The record iterator has already validated these headers, so this cannot fail.
         self.fields.header().ok()
     }
 
@@ -114,11 +115,11 @@ impl<'a> Iterator for HeaderIter<'a> {
 impl<'a> Batch<'a> {
     /// The batch's records, decompressed into `decompressor` where needed.
     ///
-    /// As many records as the header counts come out, or an error, which ends the iteration; bytes behind the last record are an
-    /// error too. Offset deltas, stamps and the checksum are not looked at.
+    /// The iterator yields the number of records that the header declares, or stops at the first error. Bytes after the
+    /// last record are an error too. Offset deltas, timestamps and the checksum are not checked.
     ///
     /// # Errors
-    /// Unknown codec, negative count, or what [`Decompressor::decompress`] says.
+    /// An unknown codec, a negative count, or an error of [`Decompressor::decompress`].
     pub fn records<'r>(&self, decompressor: &'r mut Decompressor) -> Result<Records<'r>, RecordError>
     where
         'a: 'r,
@@ -128,7 +129,7 @@ impl<'a> Batch<'a> {
         Ok(Records::new(self.checked_count()?, max_size, decompressor.decompress(codec, self.body())?))
     }
 
-    /// The batch's records out of its body, which the caller has decompressed.
+    /// Reads the batch's records from a body that the caller has decompressed.
     ///
     /// # Errors
     /// Negative count.
@@ -136,10 +137,10 @@ impl<'a> Batch<'a> {
         Ok(Records::new(self.checked_count()?, i32::MAX, body))
     }
 
-    /// The records of a batch that is not compressed, which need no decompressor.
+    /// The records of an uncompressed batch, without a decompressor.
     ///
     /// # Errors
-    /// [`RecordError::UnknownCodec`] when a codec is named at all; negative count.
+    /// [`RecordError::UnknownCodec`] for any compressed batch, or a negative count.
     pub fn plain_records(&self) -> Result<Records<'a>, RecordError> {
         match self.codec()? {
             Compression::None => Ok(Records::new(self.checked_count()?, i32::MAX, self.body())),
@@ -172,7 +173,8 @@ impl<'a> Records<'a> {
         Records { count, index: 0, max_size, fields: Fields::new(body), ended: false }
     }
 
-    /// Passes over the next record, unless the walk has ended: what was read once need not be looked into again.
+    /// Skips the next record without decoding it, for example one that was read before. Has no effect after the
+    /// iteration ends.
     pub fn pass_over(&mut self) {
         if self.ended || self.index == self.count {
             return;
@@ -238,7 +240,7 @@ impl<'a> Iterator for Records<'a> {
 
 impl std::iter::FusedIterator for Records<'_> {}
 
-/// A checked walk over fields.
+/// A bounds-checked reader of record fields.
 #[derive(Debug, Clone)]
 struct Fields<'a> {
     rest: &'a [u8],

@@ -1,4 +1,4 @@
-//! What can be wrong with the records of a batch. Which wire error code each one becomes is the broker's decision.
+//! Errors in the records of a batch. The broker maps them to wire error codes.
 
 use crate::CompressionError;
 
@@ -17,7 +17,7 @@ pub enum RecordError {
     /// The bytes end before the header's count is reached.
     #[error("record {index} of {count} is missing")]
     Missing {
-        /// The first record that is not there.
+        /// Index of the first missing record.
         index: i32,
         /// The header's count.
         count: i32,
@@ -28,28 +28,28 @@ pub enum RecordError {
         /// The header's count.
         count: i32,
     },
-    /// One record does not hold together.
+    /// One record is malformed.
     #[error("record {index}: {fault}")]
     Malformed {
-        /// The record.
+        /// Index of the record.
         index: i32,
-        /// What is wrong with it.
+        /// The defect.
         fault: RecordFault,
     },
 }
 
-/// What is wrong with one record.
+/// The defect of a malformed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// The record's length is negative.
     #[error("length {0} is negative")]
     NegativeLength(i32),
-    /// The record's length goes beyond the body.
+    /// The record's length exceeds the remaining body.
     #[error("length {length} is beyond the {available} bytes that are there")]
     LengthBeyondBytes {
         /// The length as read.
         length: i32,
-        /// Bytes behind it.
+        /// Bytes remaining after the length field.
         available: usize,
     },
     /// A record of a compressed batch is longer than the topic allows.
@@ -60,19 +60,19 @@ pub enum RecordFault {
         /// [`Decompressor::max_record_size`](crate::Decompressor::max_record_size).
         limit: i32,
     },
-    /// A field goes beyond the bytes.
+    /// A field extends past the available bytes.
     #[error("a field goes beyond the bytes")]
     Truncated,
-    /// A varint goes on after its last possible byte.
+    /// A varint exceeds its maximum length.
     #[error("a varint goes on after its last possible byte")]
     VarintTooLong,
     /// The number of headers is negative.
     #[error("header count {0} is negative")]
     NegativeHeaderCount(i32),
-    /// A header without key.
+    /// A header has a null key.
     #[error("a header key is null")]
     NullHeaderKey,
-    /// The record's length is not that of its fields.
+    /// The record's length does not match the size of its fields.
     #[error("length {length} is not that of the fields")]
     LengthMismatch {
         /// The length as read.

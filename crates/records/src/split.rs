@@ -1,20 +1,20 @@
-//! Splitting bytes into batches by their length fields alone. The only such scanner: produce, recovery, fetch and the metadata log
-//! all use it.
+//! Splits bytes into batches using only their length fields. Produce, recovery, fetch and the metadata log all use this
+//! scanner.
 
 use crate::batch::Batch;
 use crate::error::BatchError;
 use crate::layout::{BATCH_OVERHEAD, LENGTH_AT, LOG_OVERHEAD, MAGIC, MAGIC_AT};
 
-/// Least value of a length field: the overhead of a message of magic 0, the smallest thing that any format stores.
+/// Minimum value of a length field: the overhead of a magic 0 message, the smallest entry in any format.
 pub const MIN_LENGTH_FIELD: i32 = 14;
 
 /// The batches in `bytes`, split by length only.
 ///
-/// The first error ends the iteration: what follows it has no known beginning. A tail that is no whole batch is
-/// [`BatchError::Truncated`]; [`Batches::position`] says where it begins.
+/// The first error ends the iteration, because the start of the next batch is unknown. An incomplete last batch is
+/// [`BatchError::Truncated`], and [`Batches::position`] returns its start.
 ///
-/// A piece is judged in this order: 12 bytes there, length field at least 14, 17 bytes there, magic known, whole batch there,
-/// magic 2, at least a header.
+/// Checks run in this order: 12 bytes present, length field at least 14, 17 bytes present, known magic, whole batch
+/// present, magic 2, size at least a header.
 pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { bytes, position: 0, failed: false }
 }
@@ -28,7 +28,7 @@ pub struct Batches<'a> {
 }
 
 impl Batches<'_> {
-    /// Where the next batch, or the piece that was no batch, begins: bytes from the start.
+    /// Byte position of the next batch, or of the bytes that failed to parse.
     pub fn position(&self) -> usize {
         self.position
     }
@@ -53,7 +53,8 @@ impl<'a> Iterator for Batches<'a> {
 
 impl std::iter::FusedIterator for Batches<'_> {}
 
-/// Size of the batch that begins with `bytes`, once its start (17 bytes) is there: its magic is known to be 0, 1 or 2.
+/// Returns the size of the batch at the start of `bytes`. Needs only the first 17 bytes, and checks that the magic is
+/// 0, 1 or 2.
 ///
 /// For callers that read a header first and the rest later. The whole batch need not be in `bytes`.
 ///
@@ -77,7 +78,7 @@ pub fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     Ok(LOG_OVERHEAD + length.unsigned_abs() as usize)
 }
 
-/// The batch that `bytes` begin with.
+/// Parses the batch at the start of `bytes`.
 pub(crate) fn first_batch(bytes: &[u8]) -> Result<Batch<'_>, BatchError> {
     let size = batch_size(bytes)?;
     let Some(whole) = bytes.get(..size) else {

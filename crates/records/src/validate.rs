@@ -1,6 +1,6 @@
-//! Walking over all records of a batch without their keys and values: what a leader must know before it stores the batch. A compressed
-//! body is walked piece by piece while its bytes are in the processor's cache, and never held as a whole. Which finding is an error for
-//! which topic is the broker's decision.
+//! Scans all records of a batch, skipping keys and values, to collect the facts that a leader needs before appending
+//! it. A compressed body is scanned piece by piece while it is in the CPU cache, and is never buffered whole. The
+//! broker decides which findings are errors for a topic.
 
 mod usual;
 
@@ -8,50 +8,51 @@ use crate::compression::{Mode, Pieces};
 use crate::record_error::{RecordError, RecordFault};
 use crate::{Batch, CompressionError, Decompressor, varint};
 
-/// What one walk has found.
+/// The findings of one walk over a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalkSummary {
     /// Offset deltas are 0, 1, 2, and so on.
     pub offsets_sequential: bool,
-    /// Smallest stamp, ms since 1970 (base timestamp plus delta, wrapping); -1 without records.
+    /// Smallest timestamp, in ms since 1970 (base timestamp plus delta, wrapping). -1 without records.
     pub min_timestamp: i64,
-    /// Largest stamp, as above.
+    /// Largest timestamp, defined like `min_timestamp`.
     pub max_timestamp: i64,
     /// Every record has a key.
     pub keyed: bool,
-    /// Every record's length field is that of its fields. Kafka stores a compressed batch where it is not; in others that is an error.
+    /// Every record's length field matches its fields. Kafka accepts a mismatch in a compressed batch. In an
+    /// uncompressed batch it is an error.
     pub lengths_fit: bool,
-    /// Bytes of all records, decompressed.
+    /// Total decompressed size of the records, in bytes.
     pub records_size: u64,
 }
 
-/// One record without its bytes.
+/// The metadata of one record, without its key, value and header bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordShape {
-    /// Place in the batch, from 0.
+    /// Index in the batch, from 0.
     pub index: i32,
-    /// Unused by Kafka; as it came.
+    /// The attributes byte as received. Unused by Kafka.
     pub attributes: i8,
-    /// Stamp minus the batch's base timestamp, ms.
+    /// Timestamp minus the batch's base timestamp, in ms.
     pub timestamp_delta: i64,
     /// Offset minus the batch's base offset.
     pub offset_delta: i32,
-    /// Bytes of the key; `None` for a null one.
+    /// Key length in bytes, or `None` for a null key.
     pub key_length: Option<usize>,
-    /// Bytes of the value; `None` for a null one.
+    /// Value length in bytes, or `None` for a null value.
     pub value_length: Option<usize>,
     /// Number of headers.
     pub header_count: i32,
-    /// The length field is that of the fields.
+    /// Whether the length field matches the size of the fields.
     pub length_fits: bool,
 }
 
-/// Walks over all records of `batch`.
+/// Walks over all records of `batch`. Memory use stays small, however large the decompressed body is.
 ///
 /// # Errors
-/// [`RecordError`] at the first record that cannot be read, at a missing one, at bytes behind the last one. Memory stays small
-/// whatever the body expands to; more than the decompressor's limit is an error, and so is a longer record than it allows.
-/// A body that Kafka's Java decoders cannot read is an error too, even if [`Batch::records`] can.
+/// [`RecordError`] for the first malformed or missing record, for bytes after the last record, and for exceeding the
+/// decompressor's body or record size limit. A body that Kafka's Java decoders cannot read is an error too, even if
+/// [`Batch::records`] can read it.
 pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSummary, RecordError> {
     let (min_timestamp, max_timestamp) = if batch.count() > 0 { (i64::MAX, i64::MIN) } else { (-1, -1) };
     let summary = WalkSummary {
@@ -67,10 +68,11 @@ pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSu
     Ok(WalkSummary { records_size, ..summing.summary })
 }
 
-/// Walks over all records of `batch` and shows each to `visit`; for lists of offenders. Returns the records' bytes, decompressed.
+/// Calls `visit` for each record of `batch`, for example to list invalid records. Returns the decompressed size in
+/// bytes.
 ///
 /// # Errors
-/// As [`walk`]; the records before the bad one have been shown.
+/// As [`walk`]. The records before the failing one have been visited.
 pub fn walk_each(
     batch: &Batch<'_>,
     decompressor: &mut Decompressor,
@@ -79,7 +81,7 @@ pub fn walk_each(
     visit_all(batch, decompressor, visit).map(|(records_size, _)| records_size)
 }
 
-/// Who is shown the records. It is handed on by value, and comes back.
+/// A record visitor. It is passed and returned by value.
 trait Visit {
     fn record(&mut self, record: &RecordShape);
 }
@@ -108,7 +110,7 @@ impl Visit for Summing {
     }
 }
 
-/// Returns the records' bytes, decompressed.
+/// Returns the decompressed size in bytes, and the visitor.
 fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit: V) -> Result<(u64, V), RecordError> {
     let codec = batch.codec()?;
     let count = batch.checked_count()?;
@@ -134,8 +136,8 @@ fn walk_plain<V: Visit>(body: &[u8], count: i32, mut visit: V) -> Result<(u64, V
     }
 }
 
-/// Most records lie whole within one piece and are read from it in one go; one that does not is read again byte by byte, with the next
-/// pieces taken as they are needed.
+/// Most records lie within one piece and are read directly from it. A record that spans pieces is read again byte by
+/// byte, fetching further pieces as needed.
 fn walk_compressed<V: Visit>(
     mut window: Window<'_>,
     count: i32,
@@ -186,20 +188,20 @@ impl<T: Into<RecordFault>> From<T> for Stop {
     }
 }
 
-/// Bytes that are read once, from the front.
+/// A forward-only byte source.
 trait Source {
     fn varint(&mut self) -> Result<i32, Stop>;
     fn varlong(&mut self) -> Result<i64, Stop>;
     fn byte(&mut self) -> Result<u8, Stop>;
     fn skip(&mut self, bytes: usize) -> Result<(), Stop>;
-    /// Where the source stands, for [`Self::read_since`].
+    /// Marks the current position, for [`Self::read_since`].
     fn mark(&self) -> u64;
-    /// Bytes read since it stood there.
+    /// Bytes read since `mark`.
     fn read_since(&self, mark: u64) -> u64;
-    /// Bytes to come, as far as they are known.
+    /// Bytes known to be available.
     fn available(&self) -> usize;
 
-    /// Skips a field of bytes; its length, `None` for a null.
+    /// Skips a length-prefixed field. Returns its length, or `None` for null.
     #[inline]
     fn field(&mut self) -> Result<Option<usize>, Stop> {
         match usize::try_from(self.varint()?) {
@@ -209,7 +211,7 @@ trait Source {
     }
 }
 
-/// Reads one record. `STRICT` demands that its length field is that of its fields, before memory for them could be needed.
+/// Reads one record. With `STRICT`, the length field must fit the available bytes and match the size of the fields.
 #[inline]
 fn read_shape<S: Source, const STRICT: bool>(source: &mut S, index: i32, max_size: i32) -> Result<RecordShape, Stop> {
     let length = source.varint()?;
@@ -254,7 +256,7 @@ fn read_shape<S: Source, const STRICT: bool>(source: &mut S, index: i32, max_siz
     })
 }
 
-/// Bytes that are all there.
+/// A source over one contiguous slice.
 struct Whole<'a> {
     rest: &'a [u8],
 }
@@ -299,7 +301,7 @@ impl Source for Whole<'_> {
     }
 }
 
-/// The piece of a compressed body that is looked at now, and the place in it.
+/// A source over a compressed body: the current piece and the position in it.
 struct Window<'a> {
     pieces: Pieces<'a>,
     at: usize,
@@ -312,13 +314,13 @@ impl<'a> Window<'a> {
         Window { pieces, at: 0, dropped: 0 }
     }
 
-    /// Nothing is left. Otherwise at least one byte of the piece is.
+    /// Whether the body is exhausted. If not, the current piece has at least one unread byte.
     #[inline]
     fn at_end(&mut self) -> Result<bool, CompressionError> {
         if self.at < self.pieces.current().len() { Ok(false) } else { self.next_piece().map(|more| !more) }
     }
 
-    /// Takes the next piece; false at the end of the body.
+    /// Advances to the next piece. Returns false at the end of the body.
     #[cold]
     fn next_piece(&mut self) -> Result<bool, CompressionError> {
         self.dropped += self.at as u64;

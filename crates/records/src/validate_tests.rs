@@ -4,7 +4,7 @@ use crate::{BatchBuilder, BatchMut, Compression, Compressor};
 
 const T0: i64 = 1_700_000_000_000;
 
-/// A record by hand: the body that a length field counts.
+/// Encodes a record's fields, without the length prefix.
 fn fields(offset_delta: i32, key_length: i32, value_length: i32, header_count: i32, headers: &[u8]) -> Vec<u8> {
     let mut out = vec![0];
     write_varlong(&mut out, i64::from(offset_delta));
@@ -29,7 +29,7 @@ fn fitting(fields: &[u8]) -> Vec<u8> {
     record(fields.len() as i32, fields)
 }
 
-/// A batch around records made by hand, with the count given and a right checksum.
+/// Wraps raw records in a batch with the given count and a valid checksum.
 fn batch_of(codec: Compression, count: i32, records: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = BatchBuilder::new().compression(codec, codec.default_level()).build().unwrap();
     bytes.truncate(61);
@@ -52,7 +52,7 @@ fn walk_and_read(bytes: &[u8]) -> (Result<WalkSummary, RecordError>, Result<usiz
     (walked, read)
 }
 
-/// What the second of three records makes of it, without compression and with.
+/// Walks and reads a batch with `bad` as the second of three records, both uncompressed and compressed.
 fn second_is(bad: Vec<u8>) -> [(Result<WalkSummary, RecordError>, Result<usize, RecordError>); 2] {
     let records = [fitting(&fields(0, 1, 1, 0, &[])), bad, fitting(&fields(2, 1, 1, 0, &[]))];
     [Compression::None, Compression::Gzip].map(|codec| walk_and_read(&batch_of(codec, 3, &records)))
@@ -249,7 +249,7 @@ fn unknown_codecs_are_told() {
     }
 }
 
-/// Whether the quick walk takes the first record; if so, it has read it as the other one does.
+/// Whether the fast path accepts the first record. If so, asserts that the general path reads it identically.
 fn is_usual(bytes: &[u8], max_size: i32) -> bool {
     let mut quick = None;
     let (left, ..) = usual::walk(bytes, 0, 1, max_size, |shape: &RecordShape| quick = Some(*shape));

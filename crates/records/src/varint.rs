@@ -1,26 +1,26 @@
-//! Zigzag varints of records: 7 bits a byte, least significant first, the top bit says that another byte follows. The unsigned varints
-//! of the wire protocol are not here.
+//! Zigzag varints in records: 7 bits per byte, least significant first, with the top bit as the continuation flag. The
+//! wire protocol's unsigned varints are elsewhere.
 
-/// Most bytes of a varint (32 bits).
+/// Maximum size of a varint (32 bits), in bytes.
 pub const MAX_VARINT: usize = 5;
-/// Most bytes of a varlong (64 bits).
+/// Maximum size of a varlong (64 bits), in bytes.
 pub const MAX_VARLONG: usize = 10;
 
 /// Why a varint could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VarintError {
-    /// The bytes end inside of it.
+    /// The input ends inside the varint.
     #[error("the bytes end inside a varint")]
     Truncated,
-    /// It goes on after its fifth byte, or after its tenth for a varlong.
+    /// The varint is longer than five bytes, or ten for a varlong.
     #[error("a varint goes on after its last possible byte")]
     TooLong,
 }
 
-/// Takes a varint off the front of `rest`. Longer forms than needed are read too; bits beyond 32 are dropped.
+/// Reads a varint and advances `rest`. Accepts non-minimal forms and drops bits above 32.
 ///
 /// # Errors
-/// [`VarintError`]; nothing is taken then.
+/// [`VarintError`], with `rest` unchanged.
 #[inline]
 pub fn take_varint(rest: &mut &[u8]) -> Result<i32, VarintError> {
     match **rest {
@@ -40,10 +40,10 @@ pub fn take_varint(rest: &mut &[u8]) -> Result<i32, VarintError> {
     }
 }
 
-/// Takes a varlong off the front of `rest`. Longer forms than needed are read too; bits beyond 64 are dropped.
+/// Reads a varlong and advances `rest`. Accepts non-minimal forms and drops bits above 64.
 ///
 /// # Errors
-/// [`VarintError`]; nothing is taken then.
+/// [`VarintError`], with `rest` unchanged.
 #[inline]
 pub fn take_varlong(rest: &mut &[u8]) -> Result<i64, VarintError> {
     match **rest {
@@ -63,8 +63,8 @@ pub fn take_varlong(rest: &mut &[u8]) -> Result<i64, VarintError> {
     }
 }
 
-/// One of any length; its bits and how many bytes it takes. Most take one or two: this is kept out of their way, and it is given the
-/// bytes by value, so that the caller's slice stays in registers.
+/// Reads a varint of any length and returns its raw bits and size. It is not inlined, because most varints take one or
+/// two bytes. It takes the slice by value so that the caller's slice stays in registers.
 #[inline(never)]
 fn read_long(bytes: &[u8], most: usize) -> Result<(u64, usize), VarintError> {
     let mut value = 0u64;
@@ -92,7 +92,7 @@ pub fn write_varlong(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// Bytes of `value`'s shortest form, for a varint as well as for a varlong.
+/// Size of `value`'s shortest encoding in bytes, as a varint or a varlong.
 pub fn size_of_varlong(value: i64) -> usize {
     let bits = 64 - (zigzag64(value) | 1).leading_zeros() as usize;
     bits.div_ceil(7)

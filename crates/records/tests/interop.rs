@@ -1,4 +1,5 @@
-//! Batches made by Apache Kafka's own classes (tests/java/GoldenBatches.java made tests/data) are read here, and ours are read there.
+//! Interoperability with Apache Kafka's classes: each side reads the other's batches. tests/java/GoldenBatches.java
+//! generated tests/data.
 
 mod legacy;
 

@@ -104,7 +104,7 @@ proptest! {
     }
 }
 
-/// Reads a hostile batch in both ways and compares what they say.
+/// Checks that the walk and the record iterator agree on a mutated batch.
 fn read_hostile(batch: &Batch<'_>, decompressor: &mut Decompressor, limit: usize) {
     let walked = validate::walk(batch, decompressor);
     let read = batch.records(decompressor).and_then(|records| {
@@ -153,8 +153,8 @@ fn mutated_batches_never_panic_and_never_exceed_the_limit() {
     }
 }
 
-/// One to four changes: a byte, a bit, a cut, a doubled part, a large length in the header or the body. The length field is put right
-/// most of the time, so that the changes are met further in.
+/// Applies one to four mutations: a changed byte or bit, a truncation, a duplicated range, or a large length in the
+/// header or body. Usually repairs the length field, so that parsing reaches the mutations.
 fn mutate(bytes: &mut Bytes, rng: &mut fastrand::Rng) {
     for _ in 0..rng.usize(1..5) {
         let at =

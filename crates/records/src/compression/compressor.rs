@@ -1,11 +1,11 @@
-//! The reusable compressor: the contexts of the codecs that have one, and the choice between the codecs.
+//! The reusable compressor: holds the codec contexts and dispatches by codec.
 
 use super::gzip::Deflater;
 use super::zstd::ZstdCompressor;
 use super::{CompressionError, lz4, snappy};
 use crate::Compression;
 
-/// Contexts for writing compressed bodies, reused from batch to batch; one a thread.
+/// Compression contexts, reused across batches. Use one per thread.
 #[derive(Debug)]
 pub struct Compressor {
     gzip: Deflater,
@@ -14,7 +14,7 @@ pub struct Compressor {
 }
 
 impl Compressor {
-    /// A compressor whose contexts are made at first use.
+    /// Creates a compressor. Its contexts are created on first use.
     pub fn new() -> Compressor {
         Compressor { gzip: Deflater::default(), snappy: snap::raw::Encoder::new(), zstd: ZstdCompressor::default() }
     }
@@ -25,7 +25,7 @@ impl Compressor {
     /// without levels ignore it.
     ///
     /// # Errors
-    /// [`CompressionError::Failed`] when the codec's library gives up; `out` may then end with a part of the body.
+    /// [`CompressionError::Failed`] when the codec library fails. `out` may then end with a partial body.
     pub fn compress(
         &mut self,
         codec: Compression,

@@ -1,5 +1,5 @@
-//! The reusable decompressor: its output buffer with the byte limit, and the choice of the codec's stream. A stream gives one piece
-//! at a time, so the same code fills a buffer with the whole body or walks over it in a small window.
+//! The reusable decompressor: a size-limited output buffer and dispatch by codec. A codec stream yields one piece at a
+//! time, so the same code can buffer a whole body or scan it through a small window.
 
 use super::gzip::{GzipContext, GzipStream};
 use super::lz4::Lz4Stream;
@@ -8,13 +8,13 @@ use super::zstd::{ZstdContext, ZstdStream};
 use super::{CompressionError, Mode};
 use crate::Compression;
 
-/// A larger buffer is given back to the system before the next use.
+/// A buffer larger than this is freed before the next use.
 const RETAINED_BUFFER: usize = 8 << 20;
 const FIRST_BUFFER: usize = 64 << 10;
 
-/// Contexts and output buffer for reading compressed bodies, reused from batch to batch; one a thread.
+/// Decompression contexts and an output buffer, reused across batches. Use one per thread.
 ///
-/// Never produces more than its limit, whatever a body announces.
+/// Output never exceeds the limit, whatever size a body declares.
 #[derive(Debug)]
 pub struct Decompressor {
     limit: usize,
@@ -26,7 +26,7 @@ pub struct Decompressor {
 }
 
 impl Decompressor {
-    /// A decompressor that refuses bodies of more than `limit` decompressed bytes. Contexts are made at first use.
+    /// Creates a decompressor that rejects bodies above `limit` decompressed bytes. Contexts are created on first use.
     pub fn new(limit: usize) -> Decompressor {
         Decompressor {
             limit,
@@ -38,36 +38,36 @@ impl Decompressor {
         }
     }
 
-    /// Most decompressed bytes of one body.
+    /// Maximum decompressed size of one body, in bytes.
     pub fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Changes the limit for the bodies to come.
+    /// Sets the limit for subsequent bodies.
     pub fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// Bytes that all bodies so far were decompressed to, except for those that went to other outputs. Stored pieces count too,
-    /// and one that could not be decoded with all of its room.
+    /// Total bytes decompressed so far, excluding those written to a caller's [`Output`]. Stored (uncompressed) pieces
+    /// count too. A piece that failed to decode counts with all the space reserved for it.
     pub fn produced(&self) -> u64 {
         self.output.in_all()
     }
 
-    /// Longest record, by its length field, that a compressed body may hold; any by default.
+    /// Maximum length field of a record in a compressed body. Unlimited by default.
     pub fn max_record_size(&self) -> i32 {
         self.max_record_size
     }
 
-    /// Sets the longest record for the bodies to come: `max.decompressed.message.bytes` of the topic.
+    /// Sets the maximum record size for subsequent bodies: the topic's `max.decompressed.message.bytes`.
     pub fn set_max_record_size(&mut self, bytes: i32) {
         self.max_record_size = bytes;
     }
 
-    /// The whole decompressed body: in this decompressor's buffer, or `body` itself when it is not compressed.
+    /// Decompresses the whole body into this decompressor's buffer. Returns `body` itself if it is not compressed.
     ///
     /// # Errors
-    /// [`CompressionError::LimitExceeded`] as soon as the limit is passed; [`CompressionError::Malformed`].
+    /// [`CompressionError::LimitExceeded`] as soon as the limit is exceeded, or [`CompressionError::Malformed`].
     pub fn decompress<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Result<&'r [u8], CompressionError> {
         self.decompress_as(Mode::Stored, codec, body)
     }
@@ -83,8 +83,8 @@ impl Decompressor {
         Ok(output.filled())
     }
 
-    /// Appends the whole decompressed body to what `output` holds; `body` itself when it is not compressed. The limit is this
-    /// body's alone. After an error, what was appended has no meaning; [`Output::truncate`] takes it away.
+    /// Appends the decompressed body to `output`, or `body` itself if it is not compressed. The limit applies to this
+    /// body alone. After an error the appended bytes are invalid. Remove them with [`Output::truncate`].
     ///
     /// # Errors
     /// As [`decompress`](Self::decompress).
@@ -113,7 +113,7 @@ impl Decompressor {
         Some(Pieces { stream, output: &mut self.output, stored: None })
     }
 
-    /// Bytes that the output buffer holds on to.
+    /// Capacity of the output buffer, in bytes.
     #[cfg(test)]
     pub(crate) fn buffer_size(&self) -> usize {
         self.output.buffer.capacity()
@@ -138,23 +138,23 @@ fn stream<'r>(
     }
 }
 
-/// A body that is looked at one piece at a time; a stored piece is not copied.
+/// A body that is read one piece at a time. Stored (uncompressed) pieces are not copied.
 #[derive(Debug)]
 pub(crate) struct Pieces<'a> {
     stream: Stream<'a>,
     output: &'a mut Output,
-    /// The current piece, where it is not in the output.
+    /// The current piece, if it is borrowed from the body instead of held in the output.
     stored: Option<&'a [u8]>,
 }
 
 impl Pieces<'_> {
-    /// Empty before the first piece and behind the last.
+    /// The current piece. Empty before the first piece and after the last.
     #[inline]
     pub(crate) fn current(&self) -> &[u8] {
         self.stored.unwrap_or_else(|| self.output.filled())
     }
 
-    /// Goes on to the next piece that is not empty; false at the end of the body.
+    /// Advances to the next non-empty piece. Returns false at the end of the body.
     pub(crate) fn next_piece(&mut self) -> Result<bool, CompressionError> {
         self.stored = None;
         self.output.clear();
@@ -169,7 +169,7 @@ impl Pieces<'_> {
     }
 }
 
-/// One body on its way through its codec.
+/// The decompression stream of one body.
 #[derive(Debug)]
 enum Stream<'a> {
     Gzip(GzipStream<'a>),
@@ -178,17 +178,17 @@ enum Stream<'a> {
     Zstd(ZstdStream<'a>),
 }
 
-/// Where a piece of a body is. It may be empty.
+/// The location of a piece, which may be empty.
 #[derive(Debug)]
 pub(super) enum Piece<'a> {
     /// At the end of the output.
     Appended,
-    /// In the body itself, not compressed. It has not counted for the limit yet: the caller copies or counts it.
+    /// Uncompressed in the body itself. Not yet counted against the limit: the caller must copy or count it.
     Stored(&'a [u8]),
 }
 
 impl<'a> Stream<'a> {
-    /// The next piece; `None` when the body is at its end.
+    /// The next piece, or `None` at the end of the body.
     fn next_piece(&mut self, output: &mut Output) -> Result<Option<Piece<'a>>, CompressionError> {
         let appended = match self {
             Stream::Gzip(stream) => stream.next_piece(output)?,
@@ -210,16 +210,16 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// Bytes that were decompressed, and room for more. Where [`Decompressor::append`] puts them, to be used again and again.
+/// A reusable buffer of decompressed bytes, filled by [`Decompressor::append`].
 #[derive(Debug, Default)]
 pub struct Output {
     buffer: Vec<u8>,
     filled: usize,
     produced: usize,
     limit: usize,
-    /// Produced by earlier bodies.
+    /// Bytes produced by earlier bodies.
     before: u64,
-    /// Length of the space that was given out and has not been filled.
+    /// Length of the slice that `space` returned and that is not yet committed by `advance`.
     given: usize,
 }
 
@@ -236,32 +236,33 @@ impl Output {
         self.before + (self.produced + self.given) as u64
     }
 
-    /// What is there.
+    /// The decompressed bytes.
     pub fn filled(&self) -> &[u8] {
         &self.buffer[..self.filled]
     }
 
-    /// Drops all but the first `len` bytes; nothing if there are fewer.
+    /// Keeps only the first `len` bytes. Has no effect if there are fewer.
     pub fn truncate(&mut self, len: usize) {
         self.filled = self.filled.min(len);
     }
 
-    /// Bytes of memory that it takes.
+    /// Allocated capacity, in bytes.
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
 
-    /// Drops what is there, to use its place again.
+    /// Clears the contents and keeps the allocation.
     pub fn clear(&mut self) {
         self.filled = 0;
     }
 
-    /// How many bytes may still be produced.
+    /// Bytes left before the limit.
     pub(super) fn room(&self) -> usize {
         self.limit - self.produced
     }
 
-    /// Place for `wanted` more bytes, or for one more than the limit leaves: filling that one is how a stream notices it.
+    /// Returns space for `wanted` more bytes, capped at one byte past the limit. Filling that byte shows that the limit
+    /// is exceeded.
     pub(super) fn space(&mut self, wanted: usize) -> &mut [u8] {
         let end = self.filled + wanted.min(self.room().saturating_add(1));
         if self.buffer.len() < end {
@@ -272,7 +273,7 @@ impl Output {
         &mut self.buffer[self.filled..end]
     }
 
-    /// `bytes` more of the space are filled.
+    /// Marks `bytes` more bytes of the space as filled.
     pub(super) fn advance(&mut self, bytes: usize) -> Result<(), CompressionError> {
         self.count(bytes)?;
         self.filled += bytes;
@@ -289,7 +290,7 @@ impl Output {
         self.advance(bytes.len())
     }
 
-    /// `bytes` more are produced, here or elsewhere, if the limit allows it.
+    /// Counts `bytes` against the limit, whether or not they are in this buffer.
     fn count(&mut self, bytes: usize) -> Result<(), CompressionError> {
         if bytes > self.room() {
             return Err(self.exceeded());

@@ -1,5 +1,6 @@
-//! Gzip members around raw deflate streams. Header and trailer are read here, so that the inflater can be reused and the checksum is
-//! computed with the processor's help. A further member is decoded as part of the body, anything else behind a member is ignored.
+//! Gzip members around raw deflate streams. The header and trailer are parsed here, so that the inflater can be reused
+//! and the checksum is hardware-accelerated. Concatenated members are decoded as part of the body. Other trailing bytes
+//! are ignored.
 
 use super::decompressor::Output;
 use super::{CompressionError, four_bytes};
@@ -7,14 +8,15 @@ use crate::Compression;
 use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
 
 pub(super) const DEFAULT_LEVEL: i32 = -1;
-/// The level that zlib takes for -1.
+/// The level that zlib uses for -1.
 const ZLIB_DEFAULT: u32 = 6;
 
 const PIECE: usize = 64 << 10;
 const MAGIC: [u8; 3] = [0x1f, 0x8b, 8];
 const HEADER: usize = 10;
 const TRAILER: usize = 8;
-/// Java's reader ignores up to so many bytes after a member, even if they begin with a header. No member is that short.
+/// Java's reader ignores up to this many bytes after a member, even if they begin with a header. No member is that
+/// short.
 const IGNORED_TAIL: usize = HEADER + TRAILER;
 const HEADER_CRC: u8 = 0x02;
 const EXTRA: u8 = 0x04;
@@ -26,7 +28,7 @@ fn malformed(what: &'static str) -> CompressionError {
     CompressionError::Malformed { codec: Compression::Gzip, what }
 }
 
-/// The inflater and the checksum of its output, made at first use.
+/// The inflater and the checksum of its output, created on first use.
 #[derive(Debug, Default)]
 pub(super) struct GzipContext(Option<Member>);
 
@@ -36,7 +38,7 @@ struct Member {
     crc: crc_fast::Digest,
 }
 
-/// A body on its way through the inflater, up to 64 KiB a piece.
+/// Decompresses a gzip body in pieces of up to 64 KiB.
 #[derive(Debug)]
 pub(crate) struct GzipStream<'a> {
     member: &'a mut Member,
@@ -74,7 +76,7 @@ impl<'a> GzipStream<'a> {
         let status = inflate
             .decompress(self.input, space, FlushDecompress::None)
             .map_err(|_| malformed("deflate stream is broken"))?;
-        // One call moves no more than the lengths of two slices.
+        // Both counts are bounded by slice lengths, so they fit a usize.
         let (read, written) = ((inflate.total_in() - read) as usize, (inflate.total_out() - written) as usize);
         self.input = &self.input[read..];
         crc.update(&space[..written]);
@@ -113,7 +115,7 @@ impl<'a> GzipStream<'a> {
     }
 }
 
-/// Length of the member header that `bytes` begin with; `None` if it is none.
+/// Length of the member header at the start of `bytes`, or `None` if there is no valid header.
 fn header_length(bytes: &[u8]) -> Option<usize> {
     if bytes.get(..3)? != MAGIC {
         return None;
@@ -138,7 +140,7 @@ fn header_length(bytes: &[u8]) -> Option<usize> {
     (bytes.len() >= length).then_some(length)
 }
 
-/// The deflater and its level, made at first use and made again for another level.
+/// The deflater and its level. Created on first use and recreated when the level changes.
 #[derive(Debug, Default)]
 pub(super) struct Deflater(Option<(i32, Compress)>);
 
@@ -173,7 +175,8 @@ impl Deflater {
     }
 }
 
-/// More than a raw deflate stream of `length` bytes can take: stored blocks cost 5 bytes each, the fixed code at most a ninth bit a byte.
+/// Upper bound on the deflated size of `length` bytes: a stored block adds 5 bytes, and fixed Huffman codes use at most
+/// 9 bits per byte.
 fn deflate_bound(length: usize) -> usize {
     length + length / 8 + 256
 }

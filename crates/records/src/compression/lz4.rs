@@ -1,9 +1,9 @@
-//! LZ4 frames as Kafka's clients write them: independent blocks of up to 64 KiB, no checksums but the header's. Read are also larger
-//! blocks, a content size, block checksums (compared) and a content checksum (skipped, as Kafka does); linked blocks, dictionaries and
-//! a wrong header checksum are refused. Bytes behind the end mark are ignored.
+//! LZ4 frames. The writer matches Kafka's clients: independent blocks of up to 64 KiB and only the header checksum. The
+//! reader also accepts larger blocks, a content size, block checksums (verified) and a content checksum (skipped, as in
+//! Kafka). It rejects linked blocks, dictionaries and a wrong header checksum. Bytes after the end mark are ignored.
 //!
-//! Kafka's reader fails if an announced content checksum is missing, and takes a block that decompresses to nothing for the end of the
-//! data. [`Mode::Produced`] therefore rejects the former, and data after the latter.
+//! Kafka's reader fails if a declared content checksum is missing, and treats a block that decompresses to nothing as
+//! the end of the data. [`Mode::Produced`] therefore rejects a missing checksum, and data after an empty block.
 
 use super::decompressor::{Output, Piece};
 use super::{CompressionError, Mode, four_bytes};
@@ -24,7 +24,7 @@ const RESERVED_OR_DICTIONARY: u8 = 0x03;
 /// Block maximum of 64 KiB in the block descriptor byte.
 const DESCRIPTOR_64_KIB: u8 = 0x40;
 const WRITTEN_BLOCK: usize = 64 << 10;
-/// Bit of a block's size that says its bytes are not compressed.
+/// Flag in a block's size field that marks the block as uncompressed.
 const STORED: u32 = 0x8000_0000;
 const CHECKSUM: usize = 4;
 
@@ -32,7 +32,7 @@ fn malformed(what: &'static str) -> CompressionError {
     CompressionError::Malformed { codec: Compression::Lz4, what }
 }
 
-/// A frame on its way through the decoder, one block a piece.
+/// Decompresses an LZ4 frame, one block per piece.
 #[derive(Debug)]
 pub(super) struct Lz4Stream<'a> {
     input: &'a [u8],

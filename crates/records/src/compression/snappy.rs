@@ -9,14 +9,14 @@ const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const XERIAL_HEADER: usize = 16;
 const XERIAL_VERSION: i32 = 1;
 const WRITTEN_CHUNK: usize = 32 << 10;
-/// A copy element of three bytes makes 64 at the most.
+/// Maximum expansion ratio: a three-byte copy element produces at most 64 bytes.
 const MAX_EXPANSION: usize = 22;
 
 fn malformed(what: &'static str) -> CompressionError {
     CompressionError::Malformed { codec: Compression::Snappy, what }
 }
 
-/// A body on its way through the decoder, one chunk a piece.
+/// Decompresses a snappy body, one chunk per piece.
 #[derive(Debug)]
 pub(crate) struct SnappyStream<'a> {
     decoder: &'a mut snap::raw::Decoder,
@@ -49,7 +49,7 @@ impl<'a> SnappyStream<'a> {
         if self.state == State::End {
             return Ok(false);
         }
-        // Fewer than four bytes behind the last chunk are no chunk and no error for the xerial library.
+        // The xerial library ignores fewer than four bytes after the last chunk.
         let Some(length) = four_bytes(self.input, 0) else { return Ok(false) };
         if length == XERIAL_MAGIC[..4] {
             return self.next_stream();
@@ -61,8 +61,8 @@ impl<'a> SnappyStream<'a> {
         Ok(true)
     }
 
-    /// Skips the header of a concatenated stream as the xerial library does: only here does it check the version, and only if the rest
-    /// of the magic is right.
+    /// Skips the header of a concatenated stream. Like the xerial library, it checks the version only here, and only if
+    /// the whole magic matches.
     fn next_stream(&mut self) -> Result<bool, CompressionError> {
         let (header, rest) =
             self.input.split_at_checked(XERIAL_HEADER).ok_or(malformed("header within the chunks is cut"))?;
@@ -77,7 +77,7 @@ impl<'a> SnappyStream<'a> {
         Ok(true)
     }
 
-    /// Takes a header away if one stands here, whatever its version is.
+    /// Consumes a xerial header of any version, if present.
     fn take_xerial_header(&mut self) -> bool {
         let header = self.input.split_at_checked(XERIAL_HEADER).filter(|(header, _)| header[..8] == XERIAL_MAGIC);
         let Some((_, rest)) = header else { return false };

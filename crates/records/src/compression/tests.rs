@@ -256,7 +256,7 @@ fn what_was_produced_is_counted_and_a_piece_that_failed_as_well() {
     }
     let mut body = Vec::new();
     Compressor::new().compress(Compression::Zstd, 3, &sample, &mut body).unwrap();
-    // The content size: in one call all is decompressed before it is found to be another.
+    // Corrupt the content size. Single-call decoding detects the mismatch only after decompressing everything.
     body[5] += 1;
     for _ in 0..2 {
         decompressor.decompress(Compression::Zstd, &body).unwrap_err();

@@ -1,5 +1,5 @@
-//! Zstandard frames: any number of them, skippable ones included. A body of moderate size is decompressed in one go into the output
-//! buffer, which needs no window of its own; a larger one in pieces.
+//! Zstandard bodies of any number of frames, including skippable ones. A moderately sized body is decompressed in one
+//! call into the output buffer, which needs no separate window. A larger body is decompressed in pieces.
 //!
 //! Kafka uses zstd's streaming decoder, which checks more than the single-call one: the window is at most 128 MiB, and no block is
 //! larger than the window or 128 KiB. [`Mode::Produced`] therefore uses the streaming decoder too.
@@ -20,7 +20,7 @@ const KAFKA_PIECE: usize = 16 << 10;
 const KAFKA_INPUT: usize = (128 << 10) + 3;
 /// Bit of the frame header descriptor: there is no window descriptor, and the window is the content size.
 const SINGLE_SEGMENT: u8 = 0x20;
-/// Up to here one call without a window is faster; beyond, both cost the same and pieces need less memory.
+/// Up to this size, one call without a window is faster. Above it, both cost the same and pieces need less memory.
 const ONE_CALL: usize = 2 << 20;
 /// A context whose window has grown beyond this is dropped after use.
 const RETAINED_CONTEXT: usize = 16 << 20;
@@ -32,7 +32,7 @@ fn malformed(what: &'static str) -> CompressionError {
 const BROKEN: CompressionError =
     CompressionError::Malformed { codec: Compression::Zstd, what: "frame cannot be decompressed" };
 
-/// The decompression context, made at first use.
+/// The decompression context, created on first use.
 #[derive(Default)]
 pub(super) struct ZstdContext {
     decoder: Option<DCtx<'static>>,
@@ -82,15 +82,15 @@ fn window_size(bytes: &[u8]) -> Option<u64> {
     (descriptor & SINGLE_SEGMENT == 0).then(|| base + base / 8 * u64::from(window & 7))
 }
 
-/// Whether Kafka's verdict on `input` is that of [`ZstdContext::stream_in_place`]: it is one frame, too long to skip the checks, and
-/// no match in it can reach beyond the window.
+/// Whether [`ZstdContext::stream_in_place`] accepts `input` exactly when Kafka does. That requires a single frame, too
+/// long for Kafka to skip the checks, in which no match can reach beyond the window.
 fn can_check_in_place(input: &[u8], bound: usize) -> bool {
     zstd_safe::find_frame_compressed_size(input) == Ok(input.len())
         && bound > KAFKA_PIECE
         && window_size(input).is_none_or(|window| bound as u64 <= window)
 }
 
-/// A body on its way through the decoder.
+/// The decompression stream of a zstd body.
 #[derive(Debug)]
 pub(crate) struct ZstdStream<'a> {
     context: &'a mut ZstdContext,
@@ -184,7 +184,7 @@ impl<'a> ZstdStream<'a> {
     }
 }
 
-/// The compression context and the level it is set to, made at first use.
+/// The compression context and its level, created on first use.
 #[derive(Default)]
 pub(super) struct ZstdCompressor(Option<(i32, CCtx<'static>)>);
 
@@ -204,7 +204,7 @@ impl ZstdCompressor {
             self.0 = Some((level, context));
         }
         let (_, context) = self.0.as_mut().expect("made above if it was not there");
-        // Reserved and not filled: most of it is never touched.
+        // Reserve without zeroing, because most of the space is never touched.
         out.reserve(zstd_safe::compress_bound(input.len()));
         let at = out.len() as u64;
         let mut behind = std::io::Cursor::new(out);

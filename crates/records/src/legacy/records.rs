@@ -41,13 +41,15 @@ impl<'a> LegacyMessage<'a> {
     /// Appends the messages inside of a wrapper to `output`, or the message itself if it is not compressed.
     ///
     /// # Errors
-    /// A codec that these formats do not have (zstd too), a wrapper without a value, and those of [`Decompressor::append`].
+    /// A codec that these formats do not support (including zstd), a wrapper with a null value, or an error of
+    /// [`Decompressor::append`].
     pub fn decompress(&self, decompressor: &mut Decompressor, output: &mut Output) -> Result<(), RecordError> {
         let (codec, mode, payload) = self.payload()?;
         Ok(decompressor.append_as(mode, codec, payload, output)?)
     }
 
-    /// The message's records out of `body`: the result of [`decompress`](Self::decompress), or the bytes of an uncompressed message.
+    /// Reads the message's records from `body`, which is the output of [`decompress`](Self::decompress) or an
+    /// uncompressed message.
     ///
     /// # Errors
     /// A wrapper without messages, or with offsets that contradict its own.
@@ -58,7 +60,7 @@ impl<'a> LegacyMessage<'a> {
     /// The same records as an uncompressed record batch without producer and leader epoch. Records of format 0 get the timestamp -1.
     ///
     /// # Errors
-    /// Those of [`records`](Self::records), and offsets that do not increase or do not fit into one batch.
+    /// The errors of [`records`](Self::records), and offsets that do not increase or do not fit into one batch.
     pub fn to_batch(&self, decompressor: &mut Decompressor) -> Result<Vec<u8>, RebuildError> {
         let header = self.header();
         let mut builder = BatchBuilder::new();

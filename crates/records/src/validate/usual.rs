@@ -1,20 +1,21 @@
-//! The quick way over records that are sound and whose numbers are short, as nearly all have. It blames nobody: it stops
-//! before any other record, and leaves that to the walk that knows every form and every fault.
+//! The fast path for well-formed records with short varints, which covers nearly all records. It reports no errors: it
+//! stops before any other record and leaves it to the general path.
 
 use super::{RecordShape, Visit};
 use crate::varint::unzigzag64;
 
-/// Most bytes of a length, a count or an offset delta here: they are below 2^20.
+/// Maximum bytes of a length, count or offset delta on the fast path, so values are below 2^20.
 const NUMBER: usize = 3;
-/// Most bytes of a timestamp delta here: 69 years either way.
+/// Maximum bytes of a timestamp delta on the fast path: 69 years in either direction.
 const STAMP: usize = 6;
-/// Bytes that hold all before the key: length, attributes, timestamp delta, offset delta and key length.
+/// Maximum bytes before the key: length, attributes, timestamp delta, offset delta and key length.
 const HEAD: usize = NUMBER + 1 + STAMP + 2 * NUMBER;
 
-/// Shows the usual records at the front of `rest` to `visit`, from record `index` up to record `count`. Returns what is left, and the index
-/// of its first record.
+/// Visits the fast-path records at the start of `rest`, from record `index` up to record `count`. Returns the remaining
+/// bytes and the index of the next record.
 ///
-/// A function of its own that calls none: so most of what it looks at stays in registers. Made of `read_shape`, it takes twice as long.
+/// This is a separate leaf function so that most of its state stays in registers. Built on `read_shape`, it takes twice
+/// as long.
 #[inline(never)]
 pub(super) fn walk<V: Visit>(
     mut rest: &[u8],
@@ -32,8 +33,8 @@ pub(super) fn walk<V: Visit>(
     (rest, index, visit)
 }
 
-/// The record at the front, and what is behind it. That follows from its length alone, so a processor goes on with the next record
-/// while it checks this one.
+/// Parses the first record and returns the bytes after it. Their position depends only on the length field, so the CPU
+/// can start on the next record while it checks this one.
 #[inline(always)]
 fn record(bytes: &[u8], index: i32, max_size: i32) -> Option<(RecordShape, &[u8])> {
     let head = bytes.first_chunk::<HEAD>()?;
@@ -66,7 +67,7 @@ fn record(bytes: &[u8], index: i32, max_size: i32) -> Option<(RecordShape, &[u8]
     length_fits.then_some((shape, after))
 }
 
-/// Passes over a field of bytes, even beyond the end; its length, `None` for a null.
+/// Skips a length-prefixed field, possibly past the end of `bytes`. The inner value is its length, or `None` for null.
 #[inline(always)]
 fn field(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
     let length = number(bytes, at)?;
@@ -74,13 +75,13 @@ fn field(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
     Some(length)
 }
 
-/// Passes over a varint; its value, `None` for a negative one.
+/// Reads a zigzag varint. The inner value is `None` if it is negative.
 #[inline(always)]
 fn number(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
     bits(bytes, at, NUMBER).map(|bits| (bits & 1 == 0).then_some(bits as usize >> 1))
 }
 
-/// Passes over a varint of `most` bytes at most; its bits.
+/// Reads the raw bits of a varint of at most `most` bytes.
 #[inline(always)]
 fn bits(bytes: &[u8], at: &mut usize, most: usize) -> Option<u64> {
     let mut bits = 0;

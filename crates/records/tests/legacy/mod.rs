@@ -1,4 +1,5 @@
-//! Message formats 0 and 1. tests/java/LegacySegment.java made `legacy.log`, and `legacy.tsv` is Kafka's reading of it.
+//! Message formats 0 and 1. tests/java/LegacySegment.java generated `legacy.log`, and `legacy.tsv` lists the records
+//! that Kafka reads from it.
 
 use milena_records::legacy::LegacyMessage;
 use milena_records::{
