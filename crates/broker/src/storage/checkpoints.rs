@@ -64,7 +64,7 @@ impl Storage {
     /// Removes the offsets of the partitions that startup is about to create, because they belong to an earlier log.
     pub(super) fn forget_missing(&self, lines: &mut [Lines], jobs: &[Job]) -> Result<(), LogError> {
         let missing: Vec<_> = jobs.iter().filter(|job| job.place.is_none()).map(|job| &job.wanted).collect();
-        for (directory, lines) in self.directories.iter().zip(lines) {
+        for (directory, lines) in self.directories.iter().zip(lines).filter(|(it, _)| !it.is_offline()) {
             for (which, offsets) in Checkpoint::ALL.into_iter().zip(&mut lines.0) {
                 let Some(offsets) = offsets else { continue };
                 let removed = missing.iter().filter_map(|wanted| offsets.remove(&wanted.topic.name, wanted.index));

@@ -98,8 +98,12 @@ impl Storage {
             let place = places.current.remove(&name);
             let place = place.map(|place| self.own_place(&wanted, place)).transpose()?.flatten();
             let (place, future) = self.settle_move(&wanted, place, places.future.remove(&name).unwrap_or_default())?;
+            if place.is_none() {
+                self.fail_dangling_links(&wanted);
+            }
             let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
-            if let Some(end) = place.is_none().then(durable).flatten().filter(|end| *end > 0) {
+            let is_gone = place.is_none() && self.online().count() == self.directories.len();
+            if let Some(end) = is_gone.then(durable).flatten().filter(|end| *end > 0) {
                 tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
             }
             jobs.push(Job { wanted, place, future });

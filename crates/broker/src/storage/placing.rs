@@ -60,6 +60,18 @@ impl Storage {
         directories
     }
 
+    /// Fails each log directory in which a partition is a link to nothing, as Kafka does. The target may be on a disk that is not
+    /// mounted yet, so the partition must not begin empty in another directory.
+    pub(super) fn fail_dangling_links(&self, wanted: &Wanted) {
+        let name = PartitionDirName::format(&wanted.topic.name, wanted.index, DirKind::Current, 0);
+        for directory in self.online() {
+            let path = directory.path().join(&name);
+            if self.disk.is_link(&path) {
+                directory.fail(&format_args!("{} is a link to no directory; is its disk mounted?", path.display()));
+            }
+        }
+    }
+
     fn create_in(&self, directory: &Directory, new: &New<'_>) -> Result<Log, LogError> {
         let New { topic, index, settings, .. } = *new;
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);

@@ -251,3 +251,19 @@ fn a_dangling_link_to_a_partition_stays_until_its_target_is_back() {
     assert_eq!(produce(&mut node.client(), "t", 0, &Batch::of(1, 1_700_000_000_000).build())["baseOffset"], 3);
     assert!(link.is_symlink());
 }
+
+#[test]
+fn a_partition_behind_a_dangling_link_does_not_begin_empty_in_another_directory() {
+    let mut node = Node::start_in_two_directories();
+    create_topic(&mut node.client(), "t", 2, &[]);
+    node.stop();
+    let (data, more) = (node.data_dir(), node.data_dir().with_file_name("more"));
+    let name = ["t-0", "t-1"].into_iter().find(|name| more.join(name).exists()).unwrap();
+    std::fs::remove_dir_all(more.join(name)).unwrap();
+    std::os::unix::fs::symlink("unmounted", more.join(name)).unwrap();
+    for _ in 0..2 {
+        node.start_again();
+        node.stop();
+        assert!(more.join(name).is_symlink() && !data.join(name).exists());
+    }
+}
