@@ -3,6 +3,7 @@
 mod doctor;
 mod escaping;
 mod input;
+mod released_data;
 mod signals;
 
 use std::io::{BufRead, BufReader, Read, Write};

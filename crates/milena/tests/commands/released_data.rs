@@ -1,0 +1,36 @@
+//! Data directories of format version 1 keep opening. Commit 55147d1 wrote those in `tests/data/format-1`: `stopped` after a clean
+//! shutdown, `killed` as a copy of the running broker's files. Never regenerate them; add directories for later releases.
+
+use std::path::Path;
+
+use super::*;
+
+fn server_on_copy_of(name: &str, dir: &Path) -> Server {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1").join(name);
+    assert!(Command::new("cp").arg("-R").arg(source).arg(dir.join("data")).status().unwrap().success());
+    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).dir(dir);
+    // The committed offset gets older with every year.
+    options.set("offsets.retention.minutes", "2000000000").start().unwrap()
+}
+
+#[test]
+fn records_offsets_transactions_and_configs_of_the_first_release_are_served() {
+    for name in ["stopped", "killed"] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = server_on_copy_of(name, dir.path());
+        let codecs = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter();
+        let written = codecs.flat_map(|codec| [1, 2].map(|number| format!("{codec}-{number}-{}\n", "a".repeat(32))));
+        let written: Vec<String> = written.collect();
+        assert_eq!(run(&server, "consume plain --from beginning -e"), written[1..].concat(), "{name}");
+        assert_eq!(run(&server, "consume plain -g readers --from beginning -c 1"), written[5], "{name}");
+        assert_eq!(run(&server, "consume txn --from beginning -e"), "committed\naborted\nlater\n", "{name}");
+        assert!(run(&server, "kafka-transactions {at} list").contains("writer"), "{name}");
+        produce(&server, "txn -X transactional.id=writer", "new\n");
+        assert_eq!(run(&server, "consume txn --from beginning --committed -c 3"), "committed\nlater\nnew\n", "{name}");
+        let topics = run(&server, "kafka-topics {at} --list --exclude-internal");
+        assert_eq!(topics, "plain\ntxn\n", "{name}");
+        assert!(run(&server, "kafka-topics {at} --describe --topic plain").contains("segment.ms=1000"), "{name}");
+        let defaults = run(&server, "kafka-configs {at} --describe --entity-type brokers --entity-default");
+        assert!(defaults.contains("log.cleaner.threads=2"), "{name}");
+    }
+}
