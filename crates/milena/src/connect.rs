@@ -44,6 +44,8 @@ pub struct Connection {
     builder: ClientBuilder,
     /// What was set, the settings of producers and consumers among it.
     properties: Properties,
+    /// How many of the first properties come from `--command-config` of one of Milena's own commands.
+    from_file: usize,
     /// Whether a cluster that is not there is waited for.
     waits: bool,
 }
@@ -67,13 +69,32 @@ impl Connection {
     pub fn of_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
         providers::resolve_all(&mut properties)?;
         let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
-        Ok(Self { builder, properties, waits: true })
+        Ok(Self { builder, properties, from_file: 0, waits: true })
     }
 
     /// With this limit for each call, whatever the settings say.
     #[must_use]
     pub fn within(self, timeout: Duration) -> Self {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
+    }
+
+    /// The last value of a setting, without surrounding blanks.
+    pub fn property(&self, name: &str) -> Option<&str> {
+        self.properties().filter(|(key, _)| *key == name).last().map(|(_, value)| value.trim())
+    }
+
+    /// Warns of the keys in `--command-config` that no client, producer or consumer has.
+    fn warn_of_unknown_keys(&self, client: &Client) {
+        for (key, value) in self.properties().take(self.from_file) {
+            let outcomes = [
+                Client::builder().property(key, value),
+                client.producer().property(key, value),
+                client.consumer().property(key, value),
+            ];
+            if outcomes.iter().all(|known| matches!(known, Ok(false))) && !providers::is_provider_setting(key) {
+                crate::settings::warn(&format!("{key} in --command-config has no effect"));
+            }
+        }
     }
 
     /// What was set.
@@ -116,6 +137,7 @@ impl Arguments {
             properties = properties_in(path)?;
             builder = builder.properties(pairs(&properties)).with_context(|| path.display().to_string())?;
         }
+        let from_file = properties.len();
         // A flag may refer to a provider of the file.
         properties.extend(further);
         providers::resolve_all(&mut properties)?;
@@ -124,7 +146,7 @@ impl Arguments {
         if let Some(servers) = self.bootstrap_server.clone().or(variable) {
             builder = builder.bootstrap_servers(&servers);
         }
-        Ok(Connection { builder, properties, waits: false })
+        Ok(Connection { builder, properties, from_file, waits: false })
     }
 
     /// Has `work` ask the cluster.
@@ -179,6 +201,7 @@ pub fn run_client<T, E: From<Error>>(
     let runtime = runtime.expect("a runtime on the current thread needs a few descriptors only");
     let outcome = runtime.block_on(async {
         let client = connection.builder.clone().build()?;
+        connection.warn_of_unknown_keys(&client);
         if connection.waits {
             tokio::spawn(warn_if_away(client.clone()));
         } else {

@@ -52,7 +52,7 @@ pub struct Arguments {
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
     /// Where to begin: beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or so long ago: PT15M. Without it at the
-    /// end, or where -X auto.offset.reset says
+    /// end, or where auto.offset.reset says
     #[arg(long, value_name = "WHERE", conflicts_with = "last")]
     from: Option<String>,
     /// Begins so many offsets before the end of each partition. That may be fewer records: the end of a transaction takes an
@@ -96,6 +96,12 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.from.is_some() && reset.is_some() {
         return Err(usage!("--from and {RESET}: one of them says where to begin"));
     }
+    let reset = match reset {
+        None if arguments.from.is_none() => {
+            arguments.at.connection(properties.clone())?.property(RESET).map(str::to_owned)
+        }
+        given => given,
+    };
     let from = arguments.from(reset.as_deref())?;
     if arguments.committed {
         properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));

@@ -128,7 +128,8 @@ pub enum Mode {
     Text,
     /// A line ends with LF, and every other byte is kept.
     Raw,
-    /// `Text` for a Windows text file, whose first line is text and ends with CRLF; `Raw` for any other stream.
+    /// `Text` for a Windows text file, whose first line is text and has a byte order mark, is UTF-16 or ends with CRLF. `Raw`
+    /// for any other stream.
     Detect,
 }
 
@@ -146,7 +147,8 @@ fn detect_mode(head: &[u8], searched: usize) -> Option<Mode> {
     let line = encoding.decode_without_bom_handling_and_without_replacement(&head[..from + units * line_feed.len()]);
     // Text has no control characters but white space, escape and the separators.
     let is_binary = |character| matches!(character, '\0'..='\x08' | '\x0e'..='\x1a');
-    let is_windows = line.is_some_and(|line| line.ends_with("\r\n") && !line.contains(is_binary));
+    let is_marked = encoding != UTF_8 || head.starts_with(BOM);
+    let is_windows = line.is_some_and(|line| (is_marked || line.ends_with("\r\n")) && !line.contains(is_binary));
     Some(if is_windows { Mode::Text } else { Mode::Raw })
 }
 
@@ -306,7 +308,10 @@ mod tests {
                 assert_eq!(lines(&bytes, piece, Mode::Detect).await.unwrap(), [long.as_bytes(), b"b", b"c"]);
             }
             let others = [&b"a\nb\r\n"[..], b"\xff\r\nb\r\n", b"\0\x01\r\nb\r\n", b"a\r"].map(<[u8]>::to_vec);
-            for bytes in others.into_iter().chain(encodings("plums\npears\r\n")) {
+            for bytes in encodings("plums\npears\n") {
+                assert_eq!(lines(&bytes, piece, Mode::Detect).await.unwrap(), [b"plums", b"pears"]);
+            }
+            for bytes in others {
                 assert_eq!(lines(&bytes, piece, Mode::Detect).await, lines(&bytes, piece, Mode::Raw).await);
             }
         }

@@ -180,3 +180,19 @@ fn property_flags_can_declare_a_provider_and_refer_to_it() {
         }
     }
 }
+
+#[test]
+fn a_client_file_says_where_to_begin_and_its_typos_get_a_warning() {
+    let server = server();
+    topic(&server, "t", 1, "first\n");
+    let file = b"auto.offset.reset=earliest \nlinger.ms=5\ncompresion.type=zstd\n";
+    for (flags, expected) in [("-e", "first\n"), ("-g g -c 1", "first\n"), ("-e --from end", "")] {
+        let mut client_file = tempfile::NamedTempFile::new().unwrap();
+        client_file.write_all(file).unwrap();
+        let line = format!("consume t {flags} --command-config {}", client_file.path().display());
+        let output = command(&server, &line).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{flags}");
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(warnings, "milena: warning: compresion.type in --command-config has no effect\n");
+    }
+}

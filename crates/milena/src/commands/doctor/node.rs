@@ -7,6 +7,7 @@ use anyhow::Result;
 use milena_broker::broker::check_supported;
 use milena_config::BrokerConfig;
 use milena_io::{Disk, RealDisk};
+use milena_log::{DirKind, PartitionDirName};
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
 
@@ -79,6 +80,7 @@ fn directories(dirs: &[PathBuf], has_file: bool, findings: &mut Findings) {
             Ok(found) => fullness(findings, &place, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize),
         }
         last_stop(&dir, &place, findings);
+        dangling_links(&dir, findings);
         let cut = cut_files(&dir);
         if !cut.is_empty() {
             let what = format!("{} files with what a start has cut off logs: {}", cut.len(), names(cut));
@@ -102,6 +104,19 @@ fn last_stop(dir: &Path, place: &str, findings: &mut Findings) {
         None => {
             let advice = "Its broker was killed, or the machine was: the next start checks what was open.";
             findings.add(Level::Note, "last stop", format!("{place} was not left in order"), advice);
+        }
+    }
+}
+
+/// Reports partitions that are links to nothing: their log directory fails at the start.
+fn dangling_links(dir: &Path, findings: &mut Findings) {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let is_partition = |name: &str| PartitionDirName::parse(name).is_some_and(|name| name.kind == DirKind::Current);
+    for entry in entries.filter(|entry| entry.file_name().to_str().is_some_and(is_partition)) {
+        let path = entry.path();
+        if let Some(target) = path.read_link().ok().filter(|_| !path.is_dir()) {
+            let what = format!("{} is a link to {}, which is no directory", path.display(), target.display());
+            findings.add(Level::Wrong, "directories", what, "Mount its disk before the node starts.");
         }
     }
 }
@@ -157,6 +172,14 @@ mod tests {
         assert_eq!(at(&missing), [(Level::Wrong, "directories", format!("{} does not exist", missing.display()))]);
         let what = format!("{} is not formatted.", dir.path().display());
         assert_eq!(at(dir.path())[0], (Level::Wrong, "directories", what));
+    }
+
+    #[test]
+    fn a_dangling_link_to_a_partition_is_wrong() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("unmounted", dir.path().join("t-0")).unwrap();
+        let what = format!("{}/t-0 is a link to unmounted, which is no directory", dir.path().display());
+        assert!(at(dir.path()).contains(&(Level::Wrong, "directories", what)));
     }
 
     #[test]

@@ -4,11 +4,17 @@ use std::io::{self, Write};
 
 use anyhow::{Context, Result};
 use milena_broker::log_levels::{self, LogLevels};
+use milena_config::logger;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 
 /// Installs the subscriber, with the levels of `MILENA_LOG`. They can be changed while the broker runs.
 pub(super) fn init(directives: Option<&str>) -> Result<()> {
     let (levels, filter) = filter(directives)?;
+    for name in unknown_names(directives.unwrap_or_default()) {
+        let levels = "error, warn, info, debug and trace";
+        crate::settings::warn(&format!("MILENA_LOG: `{name}` is no level, logger or module; the levels are {levels}"));
+    }
     let builder = tracing_subscriber::fmt().with_target(false).log_internal_errors(false).with_writer(|| LogLine);
     let builder = builder.with_env_filter(filter).with_filter_reloading();
     let handle = builder.reload_handle();
@@ -17,6 +23,15 @@ pub(super) fn init(directives: Option<&str>) -> Result<()> {
         handle.reload(EnvFilter::new(directives)).expect("the global subscriber is never dropped");
     });
     Ok(())
+}
+
+/// The names that select no log line. The filter takes them for modules, so a misspelt level would turn the log off.
+fn unknown_names(directives: &str) -> impl Iterator<Item = &str> {
+    let names = directives.split(',').filter_map(|directive| directive.split('=').next()).map(str::trim);
+    names.filter(|name| {
+        let is_level = name.parse::<LevelFilter>().is_ok() || name.eq_ignore_ascii_case("fatal");
+        !(is_level || *name == logger::ROOT || logger::exists(name) || name.starts_with("milena") || name.contains('['))
+    })
 }
 
 fn filter(directives: Option<&str>) -> Result<(LogLevels, EnvFilter)> {
@@ -71,6 +86,12 @@ mod tests {
             let error = crate::failure::message(&filter(Some(bad)).unwrap_err());
             assert!(error.starts_with(&format!("MILENA_LOG={bad}: expected a level")), "{error}");
         }
+    }
+
+    #[test]
+    fn misspelt_levels_and_loggers_are_found() {
+        let directives = "warning, WARN,,root=fatal,milena_net=debug,kafka.request.loger=debug,kafka.server=info";
+        assert_eq!(unknown_names(directives).collect::<Vec<_>>(), ["warning", "kafka.request.loger"]);
     }
 
     #[test]
