@@ -1,5 +1,5 @@
-//! Makes a log directory whose metadata log and snapshots hold registrations, topics, configurations, producer ids and a
-//! clean stop, for tools that read such directories: `metadata_directory DIR [static|standalone] [RELEASE]`.
+//! Creates a log directory whose metadata log and snapshots hold registrations, topics, configs, producer ids and a
+//! clean shutdown, for tools that read such directories: `metadata_directory DIR [static|standalone] [RELEASE]`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn now() -> i64 {
     RealClock::new().now_ms()
 }
 
-/// One run of a node: start, some records, two snapshots, clean stop. Returns the broker epoch.
+/// Simulates one run of a node: start, some records, two snapshots, clean shutdown. Returns the broker epoch.
 fn run(disk: &Arc<dyn Disk>, dir: &Path, previous_epoch: i64, name: &str) -> Outcome<i64> {
     let mut rng = RealRng;
     let directories = Directories::load(disk, &[dir.to_owned()], dir, 1, &mut rng, now())?;

@@ -1,4 +1,4 @@
-//! Batches of the metadata log and of snapshots: records and control records to bytes and back.
+//! Encoding and decoding of the data and control batches in the metadata log and its snapshots.
 
 use milena_metadata::VersionedRecord;
 use milena_protocol::messages::{
@@ -11,9 +11,9 @@ use milena_records::{Batch, BatchBuilder, BuildError, ControlType};
 
 use crate::error::QuorumError;
 
-/// Most records of one batch.
+/// Maximum number of records in a batch.
 pub(crate) const MAX_BATCH_RECORDS: usize = 10_000;
-/// Most bytes of one batch's records.
+/// Maximum total size of a batch's records, bytes.
 pub(crate) const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// A control record of the metadata log or of a snapshot.
@@ -26,19 +26,19 @@ pub(crate) enum ControlRecord {
     Voters(VoterSet),
 }
 
-/// What a batch holds.
+/// The decoded records of a batch.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Contents<'a> {
     Control(Vec<ControlRecord>),
     Data(Vec<MetadataRecord<'a>>),
 }
 
-/// Where a batch stands.
+/// The base offset, leader epoch and timestamp of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     pub(crate) base_offset: i64,
     pub(crate) epoch: i32,
-    /// Of the batch and all its records, milliseconds since 1970.
+    /// Timestamp of the batch and all its records, milliseconds since 1970.
     pub(crate) timestamp: i64,
 }
 
@@ -48,7 +48,7 @@ impl Position {
     }
 }
 
-/// A record as the value it has in a batch.
+/// Encodes a metadata record as a record value.
 pub(crate) fn encode_value(record: &VersionedRecord<'_>) -> Result<Vec<u8>, QuorumError> {
     let mut w = Writer::new();
     record.record.encode_framed(&mut w, record.version).map_err(|e| QuorumError::Encode {
@@ -191,8 +191,8 @@ fn voter_from_wire(voter: &voters_record::Voter<'_>) -> Voter {
     }
 }
 
-/// The records of a batch. Unknown kinds of control records are skipped, as Kafka skips them; unknown metadata records
-/// are an error.
+/// Decodes the records of a batch. Unknown control record types are skipped, as in Kafka. Unknown metadata records are
+/// an error.
 pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<Contents<'a>, String> {
     let records = batch.plain_records().map_err(|e| e.to_string())?;
     if batch.is_control() {
@@ -213,7 +213,7 @@ pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<Contents<'a>, String> {
     Ok(Contents::Data(data))
 }
 
-/// Voters named in the static configuration: no directories, no `kraft.version` above 0.
+/// A voter from the static configuration. It has no directory id and supports only `kraft.version` 0.
 pub(crate) fn static_voter(id: i32, endpoints: Vec<VoterEndpoint>) -> Voter {
     Voter { key: ReplicaKey { id, directory_id: Uuid::ZERO }, endpoints, kraft_versions: (0, 0) }
 }

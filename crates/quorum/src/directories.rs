@@ -1,4 +1,4 @@
-//! The log directories at start: which cluster and node they belong to, and whether they may be used together.
+//! Startup validation of the log directories: their cluster id, node id and directory ids.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use milena_io::{Disk, Rng};
 use milena_log::{LogDirectory, LogError, MetaProperties};
 use milena_protocol::Uuid;
 
-/// Name of the file that makes a directory formatted.
+/// The file whose presence marks a directory as formatted.
 pub(crate) const FILE_NAME: &str = "meta.properties";
 
 /// Formatted log directories of one node.
@@ -15,16 +15,16 @@ pub(crate) const FILE_NAME: &str = "meta.properties";
 pub struct Directories {
     /// Id of the cluster.
     pub cluster_id: String,
-    /// Each directory that can be used with its id, in the order they were given.
+    /// The usable directories with their ids, in the order given.
     pub ids: Vec<(PathBuf, Uuid)>,
-    /// Those that can't be used because their file can't be read, and why.
+    /// The directories whose `meta.properties` cannot be read, each with its error.
     pub failed: Vec<(PathBuf, LogError)>,
 }
 
-/// Directories a node must not start with. Nothing was changed.
+/// A problem with the log directories that prevents startup. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// None is formatted.
+    /// No directory is formatted.
     #[error(
         "No readable meta.properties files found in {} (have you run `milena storage format` to format the directory?)",
         dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(", ")
@@ -33,24 +33,25 @@ pub enum DirectoryError {
         /// The directories.
         dirs: Vec<PathBuf>,
     },
-    /// One of several is not formatted.
+    /// One of several directories is not formatted.
     #[error("No `{FILE_NAME}` found in {} (have you run `milena storage format` to format the directory?)", dir.display())]
     NotFormatted {
         /// The directory.
         dir: PathBuf,
     },
-    /// A file cannot be read, written, or understood.
+    /// A file cannot be read, written or parsed.
     #[error(transparent)]
     Unusable(#[from] LogError),
-    /// A directory's id is none.
+    /// A `directory.id` is not a valid UUID.
     #[error("Invalid directory.id {text} found in {}", dir.display())]
     DirectoryId {
         /// The directory.
         dir: PathBuf,
-        /// What stands there.
+        /// The invalid value.
         text: String,
     },
-    /// A file of the format before KRaft, which names nothing that must be there; also what is left of a damaged one.
+    /// The file has the pre-KRaft format (version 0). That format requires no fields, so a damaged file also parses as
+    /// it.
     #[error(
         "{} has no version 1: it is from a cluster before KRaft, or damaged; restore the file, or format an empty directory",
         dir.join(FILE_NAME).display()
@@ -66,7 +67,7 @@ pub enum DirectoryError {
         dir: PathBuf,
         /// The cluster id of the directories before it.
         expected: String,
-        /// What it says.
+        /// The cluster id in this directory.
         found: String,
     },
     /// The directory belongs to another node.
@@ -78,12 +79,12 @@ pub enum DirectoryError {
     NodeId {
         /// The directory.
         dir: PathBuf,
-        /// The node id it says.
+        /// The node id stored in the directory.
         stored: i32,
         /// The configured node id.
         configured: i32,
     },
-    /// Two directories have one id: one is a copy of the other.
+    /// Two directories have the same id, so one is a copy of the other.
     #[error("Found duplicate directory.id {id} in {} and {}", first.display(), second.display())]
     DuplicateId {
         /// The id.
@@ -93,7 +94,7 @@ pub enum DirectoryError {
         /// The other.
         second: PathBuf,
     },
-    /// The id stands for something else than a directory.
+    /// The directory id is a reserved value.
     #[error("Invalid reserved directory ID {id} found in {}", dir.display())]
     ReservedId {
         /// The directory.
@@ -101,7 +102,7 @@ pub enum DirectoryError {
         /// The id.
         id: Uuid,
     },
-    /// A directory is named twice.
+    /// A directory is configured twice.
     #[error("{} is named more than once in the configuration", dir.display())]
     NamedTwice {
         /// The directory.
@@ -110,12 +111,12 @@ pub enum DirectoryError {
 }
 
 impl Directories {
-    /// Reads `meta.properties` of every directory and checks them against each other and the configured node id. A
-    /// directory without an id, from before directories had one, gets one. One whose file can't be read or understood is
-    /// left out if it is not `metadata_dir`, as Kafka does; one without the file is not.
+    /// Reads `meta.properties` in every directory and validates the files against each other and the configured node
+    /// id. A directory that predates directory ids is assigned one. As in Kafka, a directory with an unreadable or
+    /// malformed file is skipped unless it is `metadata_dir`. A missing file is an error.
     ///
     /// # Errors
-    /// [`DirectoryError`]; then nothing was changed, except that ids may have been given.
+    /// [`DirectoryError`]. Nothing was changed, except that directory ids may have been assigned.
     pub fn load(
         disk: &Arc<dyn Disk>,
         dirs: &[PathBuf],
@@ -163,12 +164,12 @@ impl Directories {
     }
 }
 
-/// What was found in the directories.
+/// The result of reading `meta.properties` in each directory.
 pub(crate) struct Found {
     pub(crate) formatted: Vec<(PathBuf, MetaProperties)>,
     /// Missing directories, and those without the file.
     pub(crate) empty: Vec<PathBuf>,
-    /// Directories whose file can't be read or understood.
+    /// Directories whose file cannot be read or parsed.
     pub(crate) failed: Vec<(PathBuf, LogError)>,
 }
 
@@ -215,7 +216,7 @@ impl Found {
     }
 }
 
-/// The id a directory's file gives it.
+/// Parses the directory id in `meta.properties`.
 fn directory_id(dir: &Path, properties: &MetaProperties) -> Result<Option<Uuid>, DirectoryError> {
     let Some(text) = &properties.directory_id else { return Ok(None) };
     let bad = |_| DirectoryError::DirectoryId { dir: dir.to_owned(), text: text.clone() };

@@ -1,10 +1,10 @@
-//! Which leader and which in-sync set a partition gets when a broker goes or comes. Pure: partition in, change record out.
+//! Computes a partition's leader and ISR when a broker leaves or returns. No I/O: a partition in, a change record out.
 
 use milena_metadata::{LeaderRecoveryState, MetadataVersion, NO_LEADER, NO_LEADER_CHANGE, Partition};
 use milena_protocol::Uuid;
 use milena_protocol::messages::PartitionChangeRecord;
 
-/// What an election knows about the cluster and the topic.
+/// The cluster and topic state that an election depends on.
 pub(crate) struct Election<'a> {
     pub(crate) version: MetadataVersion,
     pub(crate) elr_enabled: bool,
@@ -14,9 +14,9 @@ pub(crate) struct Election<'a> {
     pub(crate) unclean_allowed: bool,
     /// Whether a broker may lead.
     pub(crate) acceptable: &'a dyn Fn(i32) -> bool,
-    /// A broker that leaves the in-sync set but keeps its data.
+    /// A broker that leaves the ISR but keeps its data.
     pub(crate) leaving: Option<i32>,
-    /// A broker that may have lost data: it also leaves the eligible leader replicas.
+    /// A broker that may have lost data. It also leaves the eligible leader replicas (ELR).
     pub(crate) unclean: Option<i32>,
 }
 
@@ -29,7 +29,7 @@ struct Target {
 }
 
 impl Election<'_> {
-    /// The change a partition needs; `None` when it stays as it is.
+    /// The partition's change record, or `None` if nothing changes.
     pub(crate) fn change(
         &self,
         topic_id: Uuid,
@@ -44,7 +44,7 @@ impl Election<'_> {
         if target.leader_is_unclean && partition.leader_recovery_state != LeaderRecoveryState::Recovering {
             record.leader_recovery_state = LeaderRecoveryState::Recovering.value();
         }
-        // Without eligible leader replicas the last member of an in-sync set stays in it.
+        // Without ELR, the last member of the ISR is never removed.
         if target.isr != partition.isr && (self.elr_enabled || !target.isr.is_empty()) {
             let shrinks = partition.isr.iter().any(|id| !target.isr.contains(id));
             if shrinks && self.version.bumps_leader_epoch_on_isr_shrink() && record.leader == NO_LEADER_CHANGE {
@@ -81,7 +81,7 @@ impl Election<'_> {
         } else if let Some(leader) = self.unclean_leader(partition, &isr, &elr) {
             return Target { isr: vec![leader], elr: Vec::new(), leader, leader_is_unclean: true };
         }
-        // A leader from the eligible replicas is the first member of the new in-sync set.
+        // A leader elected from the ELR becomes the only member of the new ISR.
         if target.leader != partition.leader && elr.contains(&target.leader) {
             target.isr = vec![target.leader];
             target.elr = elr.into_iter().filter(|id| *id != target.leader).collect();
@@ -91,8 +91,8 @@ impl Election<'_> {
         target
     }
 
-    /// A leader that may lack acknowledged records: the last known one if nobody else is known to have them, or any replica
-    /// if the topic allows it.
+    /// Picks a leader that may lack acknowledged records: the last known leader if both ISR and ELR are empty, or else
+    /// any replica if the topic allows unclean election.
     fn unclean_leader(&self, partition: &Partition, isr: &[i32], elr: &[i32]) -> Option<i32> {
         let acceptable = |id: &i32| (self.acceptable)(*id);
         if let [last] = partition.last_known_elr[..]
@@ -106,7 +106,7 @@ impl Election<'_> {
         partition.replicas.iter().copied().find(acceptable).filter(|_| self.unclean_allowed)
     }
 
-    /// Remembers the leader when the in-sync set becomes empty, and forgets it when there is a leader again.
+    /// Records the last known leader when the ISR becomes empty, and clears it when there is a leader again.
     fn set_last_known_leader(&self, partition: &Partition, record: &mut PartitionChangeRecord<'static>) {
         let known = &partition.last_known_elr;
         if !self.elr_enabled {

@@ -1,4 +1,4 @@
-//! What can go wrong with the metadata log and its directory.
+//! Errors of the metadata log and its directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,18 +7,18 @@ use milena_log::LogError;
 use milena_metadata::ReplayError;
 use milena_raft::ElectionStateError;
 
-/// An error of the metadata log. All are fatal for a controller: what it has acknowledged stays on disk, and it must be
-/// opened again before it acknowledges anything else.
+/// An error of the metadata log. All are fatal for a controller. Acknowledged records stay on disk, and the log must be
+/// reopened before anything else is acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
-    /// The disk failed.
+    /// A disk operation failed.
     #[error("{operation} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         operation: &'static str,
-        /// On which file.
+        /// The file or directory.
         path: PathBuf,
-        /// The disk's answer.
+        /// The I/O error.
         source: io::Error,
     },
     /// The log failed.
@@ -31,7 +31,7 @@ pub enum QuorumError {
         base_offset: i64,
         /// Last offset of the batch.
         last_offset: i64,
-        /// What is wrong with it.
+        /// The cause.
         source: ReplayError,
     },
     /// A batch of the log or of a snapshot cannot be read.
@@ -41,10 +41,10 @@ pub enum QuorumError {
         path: PathBuf,
         /// Base offset of the batch.
         offset: i64,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
-    /// The log is damaged in its middle. Nothing was changed.
+    /// The log is corrupt before its last batch. Nothing was changed.
     #[error(
         "{}: the batch at byte {position}, which should begin with offset {offset}, is damaged ({reason}), but records behind \
          it are whole, so this is no interrupted write; restore the file from a copy, or remove what follows that byte to go \
@@ -53,37 +53,37 @@ pub enum QuorumError {
     Damaged {
         /// The segment.
         path: PathBuf,
-        /// Where the bad batch begins, bytes.
+        /// Byte position of the corrupt batch.
         position: u64,
-        /// Offset that it should begin with.
+        /// The expected base offset of the batch.
         offset: i64,
-        /// What is wrong with it.
+        /// Why the batch is invalid.
         reason: String,
     },
-    /// No snapshot can be read that the log continues.
+    /// No readable snapshot reaches the log start offset.
     #[error("{}: {reason}, and no older snapshot reaches the log start offset {log_start_offset}", path.display())]
     Snapshot {
         /// The newest snapshot.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why it cannot be read.
         reason: String,
-        /// Where the log begins.
+        /// The log start offset.
         log_start_offset: i64,
     },
-    /// The log's beginning is gone and no snapshot stands for it.
+    /// The start of the log was deleted, and no snapshot covers it.
     #[error("{}: the metadata log begins at offset {log_start_offset}, but there is no snapshot up to there", dir.display())]
     MissingSnapshot {
         /// The directory of the metadata log.
         dir: PathBuf,
-        /// Where the log begins.
+        /// The log start offset.
         log_start_offset: i64,
     },
-    /// The file `quorum-state` cannot be understood.
+    /// The file `quorum-state` cannot be parsed.
     #[error("{}: {source}", path.display())]
     QuorumState {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         source: ElectionStateError,
     },
     /// This node is not the only voter, so it cannot lead alone.
@@ -94,7 +94,7 @@ pub enum QuorumError {
     NotTheOnlyVoter {
         /// This node.
         node_id: i32,
-        /// Its metadata directory.
+        /// The id of its metadata directory.
         directory_id: String,
         /// Ids of the voters.
         voters: String,
@@ -102,22 +102,22 @@ pub enum QuorumError {
     /// Records that do not fit into one batch.
     #[error("{records} records of {bytes} bytes do not fit into one batch of the metadata log")]
     TooLarge {
-        /// How many records.
+        /// The number of records.
         records: usize,
-        /// Their size.
+        /// Their total size, bytes.
         bytes: usize,
     },
-    /// A record that has no form in the version asked for.
+    /// A record cannot be encoded in the requested version.
     #[error("a {record} cannot be written in version {version}: {reason}")]
     Encode {
         /// The record's name.
         record: &'static str,
         /// The version.
         version: i16,
-        /// What the encoder said.
+        /// The encoder's error message.
         reason: String,
     },
-    /// An earlier failure: nothing is acknowledged any more.
+    /// The log failed earlier and accepts no more writes.
     #[error("the metadata log takes no more records: {reason}")]
     Failed {
         /// The first error.
@@ -125,7 +125,7 @@ pub enum QuorumError {
     },
 }
 
-/// Adds what was tried on which file.
+/// Adds the operation and the path to an I/O error.
 pub(crate) trait IoContext<T> {
     fn context(self, operation: &'static str, path: &Path) -> Result<T, QuorumError>;
 }
@@ -137,7 +137,7 @@ impl<T> IoContext<T> for io::Result<T> {
 }
 
 impl QuorumError {
-    /// The disk does not do what it must.
+    /// Whether the error indicates a disk failure.
     pub fn is_disk_failure(&self) -> bool {
         match self {
             Self::Io { source, .. } => milena_io::is_disk_failure(source),

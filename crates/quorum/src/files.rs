@@ -1,11 +1,11 @@
-//! Directories that survive a power loss.
+//! Directory creation that survives a power loss.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use milena_io::Disk;
 
-/// Makes a directory and those above it, durably: each name that was missing is synced in its parent.
+/// Creates a directory and its missing ancestors, and fsyncs the parent of each one created.
 pub(crate) fn create_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let mut missing: Vec<PathBuf> = Vec::new();
     let mut at = dir.to_owned();
@@ -22,7 +22,7 @@ pub(crate) fn create_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The directory a path is in; `.` for a bare name.
+/// The parent directory of a path, or `.` for a bare name.
 pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,

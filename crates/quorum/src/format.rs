@@ -1,5 +1,5 @@
-//! `storage format`: prepares empty log directories for a node. The records a cluster starts with become the snapshot
-//! `0-0` of the metadata directory; `meta.properties`, written last, is what makes a directory formatted.
+//! `storage format`: prepares empty log directories for a node. The bootstrap records become the snapshot `0-0` in the
+//! metadata directory. `meta.properties` is written last and marks a directory as formatted.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::metadata_log::{KRAFT_VERSIONS, METADATA_DIR};
 use crate::quorum_mode::{InitialController, QuorumMode, QuorumModeError};
 use crate::snapshot::{self, QuorumRecords, SnapshotId};
 
-/// What to format, and how.
+/// Options of `storage format`.
 #[derive(Clone, Debug)]
 pub struct FormatOptions {
     /// Id of the cluster; any text.
@@ -29,7 +29,7 @@ pub struct FormatOptions {
     pub node_id: i32,
     /// All log directories.
     pub dirs: Vec<PathBuf>,
-    /// The one of them that holds the metadata log.
+    /// The directory in `dirs` that holds the metadata log.
     pub metadata_dir: PathBuf,
     /// Whether the node has the controller role; only controllers get a snapshot.
     pub is_controller: bool,
@@ -39,13 +39,13 @@ pub struct FormatOptions {
     pub release: Option<MetadataVersion>,
     /// `--feature` arguments.
     pub features: BTreeMap<String, i16>,
-    /// Leave directories alone that are formatted already.
+    /// Skip directories that are already formatted.
     pub ignore_formatted: bool,
-    /// Credentials the cluster starts with.
+    /// The cluster's initial SCRAM credentials.
     pub scram: Vec<UserScramCredentialRecord<'static>>,
 }
 
-/// Formatting that was refused or failed.
+/// Why formatting was rejected or failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// The features cannot be combined.
@@ -66,13 +66,13 @@ pub enum FormatError {
         /// The first such directory.
         dir: PathBuf,
     },
-    /// The metadata directory is none of the directories.
+    /// The metadata directory is not one of the log directories.
     #[error("The specified metadata log directory, {} was not one of the given directories", dir.display())]
     MetadataDirectory {
         /// The metadata directory.
         dir: PathBuf,
     },
-    /// Credentials for a metadata version that cannot hold them.
+    /// SCRAM credentials were given, but the metadata version does not support them.
     #[error("SCRAM is only supported in metadata.version 3.5-IV2 or later.")]
     Scram,
     /// Writing failed.
@@ -80,19 +80,19 @@ pub enum FormatError {
     Write(#[from] QuorumError),
 }
 
-/// What formatting did.
+/// The result of formatting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Formatted {
     /// The directories that were formatted.
     pub dirs: Vec<PathBuf>,
-    /// The lines for standard output, Kafka's.
+    /// The lines for standard output, in Kafka's wording.
     pub lines: Vec<String>,
 }
 
 /// Formats all directories that are not formatted yet. Running it again after a crash completes it.
 ///
 /// # Errors
-/// [`FormatError`]; before [`FormatError::Write`] nothing was changed.
+/// [`FormatError`]. Nothing was changed unless the error is [`FormatError::Write`].
 pub fn format(
     disk: &Arc<dyn Disk>,
     options: &FormatOptions,
@@ -131,7 +131,7 @@ pub fn format(
     Ok(formatted)
 }
 
-/// The records a cluster starts with, and where they go.
+/// The bootstrap records, and the options for writing them.
 struct Bootstrap<'a> {
     options: &'a FormatOptions,
     levels: &'a [(String, i16)],
@@ -148,7 +148,7 @@ impl Bootstrap<'_> {
         features.chain(scram).map(|record| VersionedRecord::new(record, 0))
     }
 
-    /// Kafka's line about the records. Keys and salts of credentials are left out.
+    /// Describes the records in Kafka's wording. The keys and salts of credentials are omitted.
     fn describe(&self) -> String {
         let records = self.records().map(|r| {
             let text = match &r.record {
@@ -174,7 +174,7 @@ impl Bootstrap<'_> {
         dir == self.options.metadata_dir
     }
 
-    /// Kafka's words for a directory.
+    /// Kafka's name for this kind of directory.
     fn kind(&self, dir: &Path) -> &'static str {
         match &self.options.mode {
             _ if !self.is_metadata_dir(dir) => "data directory",
@@ -208,7 +208,7 @@ impl Bootstrap<'_> {
         Ok(())
     }
 
-    /// The id a voter list gives the metadata directory, or a random one.
+    /// The metadata directory's id from `--initial-controllers`, or else a random id.
     fn directory_id(&self, dir: &Path, rng: &mut dyn Rng) -> Uuid {
         let given = match &self.options.mode {
             QuorumMode::InitialControllers(voters) if self.is_metadata_dir(dir) => {

@@ -1,4 +1,4 @@
-//! `storage info`: what is in the log directories.
+//! `storage info`: reports the state of the log directories.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,18 +10,18 @@ use milena_log::{LogDirectory, MetaProperties};
 
 use crate::directories::FILE_NAME;
 
-/// What was found. Its text is what Kafka prints.
+/// The report. It displays as Kafka prints it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Info {
     /// The directories that exist, ascending.
     pub dirs: Vec<PathBuf>,
-    /// The first file found.
+    /// The first `meta.properties` found.
     pub metadata: Option<MetaProperties>,
-    /// What is wrong; the command fails if there is anything.
+    /// The problems found. The command fails if there are any.
     pub problems: Vec<String>,
 }
 
-/// Looks into the log directories. Changes nothing.
+/// Inspects the log directories without changing them.
 pub fn info(disk: &Arc<dyn Disk>, dirs: &[PathBuf]) -> Info {
     let mut sorted = dirs.to_vec();
     sorted.sort();

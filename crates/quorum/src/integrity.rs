@@ -1,6 +1,6 @@
-//! Tells damage from an interrupted write before the log is opened, which would cut both. Every append waits for the disk,
-//! so only the very last batch can be torn. A bad batch with a whole one behind it was acknowledged, and what follows it
-//! was too: cutting there would lose topics.
+//! Distinguishes corruption from a torn write before the log is opened, because recovery would truncate both. Every
+//! append is flushed, so only the last batch can be torn. A bad batch followed by a valid one was acknowledged, as was
+//! the data after it, so truncating there would lose topics.
 
 use std::path::{Path, PathBuf};
 
@@ -12,32 +12,32 @@ use crate::error::{IoContext, QuorumError};
 use crate::metadata_log::METADATA_DIR;
 use crate::snapshot::{self, SnapshotId};
 
-/// How much of a segment is looked at at once, bytes. More than two of the largest batches.
+/// Size of the read window, bytes. It holds more than two batches of the maximum size.
 const WINDOW: usize = 32 << 20;
 
-/// Where the batches of a segment stop being whole.
+/// The first invalid batch of a segment.
 struct Bad {
     position: u64,
-    /// Offset that the bad batch should begin with.
+    /// The expected base offset of the batch.
     offset: i64,
     reason: String,
 }
 
-/// A log of whole batches, as its files have it.
+/// The range of valid batches in the log's files.
 #[derive(Debug, Default)]
 pub(crate) struct Walked {
     /// Offset of the first batch.
     pub(crate) start: i64,
-    /// Offset after the last whole batch.
+    /// Offset after the last valid batch.
     pub(crate) end: i64,
-    /// Epoch of the last whole batch, 0 without one.
+    /// Epoch of the last valid batch, or 0 if there is none.
     pub(crate) epoch: i32,
 }
 
-/// Walks over all batches, and looks for a bad one that has a whole one behind it. A log that is not there is empty.
+/// Scans all batches for a bad one that is followed by a valid one. A missing log counts as empty.
 ///
 /// # Errors
-/// [`QuorumError::Damaged`]; the files are as they were.
+/// [`QuorumError::Damaged`]. No file is changed.
 pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<Walked, QuorumError> {
     let mut walked = Walked::default();
     if disk.metadata(dir).context("cannot look at", dir)?.is_none() {
@@ -51,7 +51,7 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<Walked, QuorumError> 
         let file = disk.open(&path, OpenMode::Read).context("cannot open", &path)?;
         let is_empty = file.len().context("cannot read", &path)? == 0;
         if let Some((path, bad)) = bad.take() {
-            // A later segment with records was begun after this one was complete and on disk.
+            // A later segment gets records only after the previous one is complete and flushed.
             return if is_empty { Ok(walked) } else { Err(damaged(path, bad)) };
         }
         if base_offset != walked.end && !is_empty {
@@ -68,7 +68,7 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<Walked, QuorumError> 
     Ok(walked)
 }
 
-/// Gives `sink` the batches of a log that was walked over, from the one with `offset` on.
+/// Passes the batches of a checked log to `sink`, starting with the one that contains `offset`.
 pub(crate) fn replay(
     disk: &dyn Disk,
     dir: &Path,
@@ -106,8 +106,8 @@ pub(crate) fn replay(
     Ok(())
 }
 
-/// Whether no record of a metadata log is left in a metadata directory: no snapshot but that of the formatting, and no
-/// segment that begins with a whole batch.
+/// Whether a metadata directory holds no metadata records: no snapshot except the bootstrap snapshot, and no segment
+/// that starts with a valid batch.
 ///
 /// # Errors
 /// [`QuorumError::Io`].
@@ -143,7 +143,7 @@ fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(i64, PathBuf)>, QuorumEr
     Ok(found)
 }
 
-/// Bytes of a file from a position on, at most a window.
+/// Reads up to one window of a file, starting at `position`.
 fn window(file: &dyn File, position: u64, path: &Path) -> Result<Vec<u8>, QuorumError> {
     let len = file.len().context("cannot read", path)?.saturating_sub(position);
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(WINDOW).min(WINDOW)];
@@ -151,7 +151,7 @@ fn window(file: &dyn File, position: u64, path: &Path) -> Result<Vec<u8>, Quorum
     Ok(bytes)
 }
 
-/// The first batch of a segment that is not whole or does not follow the one before.
+/// Finds the first batch of a segment that is invalid or has an unexpected base offset.
 fn first_bad(file: &dyn File, path: &Path, walked: &mut Walked) -> Result<Option<Bad>, QuorumError> {
     let mut position = 0;
     loop {
@@ -179,7 +179,7 @@ fn first_bad(file: &dyn File, path: &Path, walked: &mut Walked) -> Result<Option
     }
 }
 
-/// Whether a whole batch with a later offset begins anywhere behind a bad one.
+/// Whether a valid batch with a later offset starts at any position after a bad one.
 fn whole_batch_behind(file: &dyn File, bad: &Bad, path: &Path) -> Result<bool, QuorumError> {
     let mut position = bad.position + 1;
     loop {
@@ -195,7 +195,7 @@ fn whole_batch_behind(file: &dyn File, bad: &Bad, path: &Path) -> Result<bool, Q
         if bytes.len() < WINDOW {
             return Ok(false);
         }
-        // Half a window again, so that no batch lies across a border.
+        // Advance by half a window, so that every batch lies entirely within some window.
         position += (WINDOW / 2) as u64;
     }
 }

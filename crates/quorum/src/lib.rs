@@ -1,7 +1,7 @@
 //! Drives the quorum over a directory: metadata log, snapshots, quorum state, formatting.
 //!
-//! The decisions are elsewhere: who leads in `raft`, what records mean in `metadata`, which records to write in
-//! `controller`. Here they meet a disk.
+//! This crate does the disk I/O. The logic is elsewhere: leader election in `raft`, the meaning of records in
+//! `metadata`, and the choice of records to write in `controller`.
 
 mod batches;
 mod directories;

@@ -1,5 +1,5 @@
-//! A node's way through the metadata log: registration, unfencing, controlled shutdown, fencing. The records are those that
-//! Kafka's controller writes, in its order; partitions go offline and come back with their broker.
+//! A node's lifecycle in the metadata log: registration, unfencing, controlled shutdown and fencing. The records and
+//! their order match Kafka's controller. Partitions go offline and come back online with their broker.
 
 mod replica_directories;
 
@@ -19,7 +19,7 @@ use crate::election::Election;
 use crate::error::QuorumError;
 use crate::metadata_log::MetadataLog;
 
-/// How a controller registers.
+/// The data of a controller registration.
 #[derive(Clone, Debug)]
 pub struct ControllerRegistration {
     /// `node.id`.
@@ -30,7 +30,7 @@ pub struct ControllerRegistration {
     pub listeners: Vec<Endpoint>,
 }
 
-/// How a broker registers.
+/// The data of a broker registration.
 #[derive(Clone, Debug)]
 pub struct BrokerRegistration {
     /// `node.id`.
@@ -47,7 +47,7 @@ pub struct BrokerRegistration {
     pub previous_epoch: i64,
 }
 
-/// Static settings that hold where no dynamic configuration says otherwise.
+/// Static settings that apply unless a dynamic config overrides them.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicDefaults {
     /// `min.insync.replicas`.
@@ -66,7 +66,7 @@ impl Default for TopicDefaults {
 type Records = Vec<VersionedRecord<'static>>;
 
 impl MetadataLog {
-    /// Registers this process as a controller, if the metadata version knows such registrations.
+    /// Registers this process as a controller, if the metadata version supports controller registration.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -83,9 +83,9 @@ impl MetadataLog {
 
     /// Registers this process as a broker, fenced. Returns its broker epoch, the offset of the registration's batch.
     ///
-    /// The only broker of a quorum of one cannot be alive twice, so an earlier registration that is not fenced ends here
-    /// instead of waiting for its session to expire. If the broker did not stop in order, it leaves the in-sync and
-    /// eligible sets, since it may have lost what was not flushed.
+    /// The only broker of a single-node quorum cannot run twice, so an earlier unfenced registration is fenced
+    /// immediately instead of after its session expires. After an unclean shutdown the broker leaves the ISR and the
+    /// ELR, because it may have lost unflushed data.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -113,8 +113,8 @@ impl MetadataLog {
         Ok((epoch, loaded))
     }
 
-    /// Registers this process again where the metadata version has risen to one that knows more of it: controllers, and the
-    /// log directories of brokers. The broker stays what it is.
+    /// Registers this process again after a metadata version upgrade that adds controller registrations or broker log
+    /// directories. The broker keeps its epoch and state.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -140,8 +140,8 @@ impl MetadataLog {
         Ok(loaded)
     }
 
-    /// Unfences a broker: it may lead, and leads what has no leader and can have it. These directories of it take no new replicas. Nothing happens
-    /// if it is not fenced.
+    /// Unfences a broker and elects leaders for the leaderless partitions that can now have one. The `cordoned`
+    /// directories take no new replicas. Does nothing if the broker is not fenced.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -164,8 +164,8 @@ impl MetadataLog {
         Ok(self.append_split(&records, now_ms)?.loaded)
     }
 
-    /// Notes that the partitions a broker leads after an unclean election hold all that they will ever hold: a leader says
-    /// so once it has recovered its log.
+    /// Marks as recovered the partitions that a broker leads after an unclean election. A leader reports this once it
+    /// has recovered its log.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -191,7 +191,7 @@ impl MetadataLog {
         Ok(self.append_split(&records, now_ms)?.loaded)
     }
 
-    /// Takes a broker out of service before it stops: its leaderships move or end, then it is fenced.
+    /// Performs a controlled shutdown: moves or ends the broker's leaderships, then fences it.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -216,7 +216,7 @@ impl MetadataLog {
         Ok(loaded)
     }
 
-    /// Fences a broker: it leads nothing any more. Nothing happens if it is fenced or not registered.
+    /// Fences a broker and removes its leaderships. Does nothing if it is already fenced or not registered.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -231,7 +231,7 @@ impl MetadataLog {
     }
 }
 
-/// Elections in all partitions that a broker's coming or going concerns.
+/// Runs leader elections for all partitions affected by a broker that leaves or returns.
 struct Elections<'a> {
     image: &'a Image,
     defaults: TopicDefaults,
@@ -256,7 +256,7 @@ impl Elections<'_> {
         }
     }
 
-    /// The change that one partition needs.
+    /// The change record for one partition, if it needs one.
     fn change(&self, topic: &Topic, index: i32, partition: &Partition) -> Option<PartitionChangeRecord<'static>> {
         let unclean_allowed = self.topic_setting(topic, "unclean.leader.election.enable");
         let unclean_allowed = unclean_allowed.map_or(self.defaults.unclean_leader_election, |v| v == "true");
@@ -279,7 +279,7 @@ impl Elections<'_> {
         !gone && directory && (Some(id) == self.coming || broker.is_active())
     }
 
-    /// A topic's dynamic configuration, else the cluster's.
+    /// A topic's dynamic config value, falling back to the cluster-wide default.
     fn topic_setting(&self, topic: &Topic, name: &str) -> Option<&str> {
         let configs = self.image.configs();
         let of_topic = configs.topic(&topic.name).and_then(|values| values.get(name)).map(String::as_str);
@@ -329,7 +329,7 @@ fn controller_record(registration: &ControllerRegistration) -> VersionedRecord<'
     VersionedRecord::new(MetadataRecord::RegisterController(record), 0)
 }
 
-/// The registration of a fenced broker, and what `change` makes of it.
+/// Builds the registration record of a fenced broker, then applies `change` to it.
 fn broker_record(
     image: &Image,
     registration: &BrokerRegistration,

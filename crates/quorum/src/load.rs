@@ -1,4 +1,4 @@
-//! What is on disk becomes an image: the newest snapshot that can be read, then the log behind it.
+//! Builds the metadata image from disk: the newest readable snapshot, then the log after it.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use crate::error::{IoContext, QuorumError};
 use crate::integrity::{self, Walked};
 use crate::snapshot::{self, SnapshotId, Unreadable};
 
-/// Name of the snapshot that older releases formatted every log directory with.
+/// The bootstrap snapshot that older releases wrote into every log directory.
 const LEGACY_BOOTSTRAP: &str = "bootstrap.checkpoint";
 
 /// The state of the metadata log on disk.
@@ -22,20 +22,20 @@ pub(crate) struct State {
     pub(crate) kraft_version: i16,
     /// The recorded voters; `None` when only the configuration names them.
     pub(crate) voters: Option<VoterSet>,
-    /// Whether version and voters stand only in the bootstrap snapshot and must be written into the log.
+    /// Whether `kraft.version` and the voters are only in the bootstrap snapshot and must be written to the log.
     pub(crate) voters_unlogged: bool,
-    /// Encoded records a fresh cluster starts with.
+    /// The encoded bootstrap records of a new cluster.
     pub(crate) bootstrap: Vec<Vec<u8>>,
     pub(crate) epoch: i32,
-    /// Bytes of the log behind the newest snapshot.
+    /// Bytes of the log after the newest snapshot.
     pub(crate) bytes_since_snapshot: u64,
-    /// Timestamp of the first batch behind the newest snapshot.
+    /// Timestamp of the first batch after the newest snapshot.
     pub(crate) oldest_unsnapshotted: Option<i64>,
-    /// Where the log must begin, emptied, when the newest snapshot is ahead of it.
+    /// If the newest snapshot is ahead of the log, the offset at which the fully truncated log must start.
     pub(crate) begins_anew: Option<i64>,
 }
 
-/// Loads snapshots and the log that was walked over. Changes nothing.
+/// Loads the snapshots and the checked log. Changes nothing on disk.
 pub(crate) fn load(disk: &dyn Disk, metadata_dir: &Path, dir: &Path, walked: &Walked) -> Result<State, QuorumError> {
     let ids = match disk.metadata(dir).context("cannot look at", dir)? {
         Some(_) => snapshot::list(disk, dir)?,
@@ -61,7 +61,7 @@ pub(crate) fn load(disk: &dyn Disk, metadata_dir: &Path, dir: &Path, walked: &Wa
     Ok(state)
 }
 
-/// The newest snapshot whose content is whole. An older one serves if the log reaches from it to the end.
+/// Finds the newest intact snapshot. An older one is usable if the log covers everything after it.
 fn newest_readable(
     disk: &dyn Disk,
     dir: &Path,
@@ -109,7 +109,7 @@ impl State {
         }
     }
 
-    /// Takes voters and first records from the snapshot that formatting wrote, here or where older releases put it.
+    /// Reads the voters and the bootstrap records from the bootstrap snapshot, in its current or legacy location.
     fn read_bootstrap(
         &mut self,
         disk: &dyn Disk,

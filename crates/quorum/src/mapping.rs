@@ -1,4 +1,4 @@
-//! `storage version-mapping` and `storage feature-dependencies`: what the feature tables say, as Kafka prints it.
+//! `storage version-mapping` and `storage feature-dependencies`: the feature tables in Kafka's output format.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ const ORDER: [&str; 6] = [
     "streams.version",
 ];
 
-/// The levels that a release's features have by default, one a line. `None` is the newest stable release.
+/// The default feature levels of a release, one per line. `None` means the newest stable release.
 ///
 /// # Errors
 /// [`MetadataVersionError::UnknownName`].
@@ -29,7 +29,7 @@ pub fn version_mapping(release: Option<&str>) -> Result<String, MetadataVersionE
     Ok(text)
 }
 
-/// A feature level that does not exist. The texts are Kafka's.
+/// A feature level that does not exist. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DependencyError {
     /// No such feature.
@@ -48,7 +48,7 @@ pub enum DependencyError {
     },
 }
 
-/// What each feature level depends on, one or two lines each.
+/// The dependencies of each feature level, in one or two lines each.
 ///
 /// # Errors
 /// [`DependencyError`] for the first level that does not exist.
@@ -74,10 +74,10 @@ pub fn feature_dependencies(levels: &[(String, i16)]) -> Result<String, Dependen
     Ok(text)
 }
 
-/// Reads a `--feature` argument, `name=level`.
+/// Parses a `--feature` argument, `name=level`.
 ///
 /// # Errors
-/// Kafka's message for text without an equals sign or a level that is no number.
+/// Kafka's message if the equals sign is missing or the level is not a number.
 pub fn parse_feature(argument: &str) -> Result<(String, i16), String> {
     let argument = argument.trim();
     let Some((name, level)) = argument.split_once('=') else {
@@ -89,7 +89,7 @@ pub fn parse_feature(argument: &str) -> Result<(String, i16), String> {
     Ok((name.trim().to_owned(), level))
 }
 
-/// Reads all `--feature` arguments of `format`.
+/// Parses all `--feature` arguments of `format`.
 ///
 /// # Errors
 /// As [`parse_feature`]; also for a feature that is named twice.

@@ -1,4 +1,4 @@
-//! The metadata log of a quorum of one: open, append, snapshot, close. What it has acknowledged is on disk.
+//! The metadata log of a single-node quorum: open, append, snapshot, close. Acknowledged records are on disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,12 +26,12 @@ use crate::{files, integrity};
 /// Name of the metadata log's directory.
 pub(crate) const METADATA_DIR: &str = "__cluster_metadata-0";
 const QUORUM_STATE: &str = "quorum-state";
-/// The lowest and the highest `kraft.version` that this software knows.
+/// The lowest and highest supported `kraft.version`.
 pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 /// The metadata topic's id, which is 1.
 const METADATA_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
-/// What the metadata log is opened with. The names in the field comments are Kafka's configurations.
+/// Options for opening the metadata log. The field comments name Kafka's configs.
 #[derive(Clone, Debug)]
 pub struct MetadataLogOptions {
     /// The log directory that holds the metadata log (`metadata.log.dir`).
@@ -89,11 +89,11 @@ pub struct CommittedRecords {
     pub base_offset: i64,
     /// Offset of the last record.
     pub last_offset: i64,
-    /// The images this led to, in order: one unless a transaction began or stays open.
+    /// The resulting images, in order: one, unless a transaction began or stays open.
     pub loaded: Vec<Loaded>,
 }
 
-/// The metadata log of a node that leads a quorum of one.
+/// The metadata log of the leader of a single-node quorum.
 pub struct MetadataLog {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -118,16 +118,16 @@ impl std::fmt::Debug for MetadataLog {
 }
 
 impl MetadataLog {
-    /// Opens the metadata log of a formatted directory and makes this node its leader: loads the newest snapshot and the
-    /// log, cuts a torn tail, elects itself in the next epoch, and writes the records of a fresh cluster if the log has
-    /// none. `now_ms` is milliseconds since 1970.
+    /// Opens the metadata log of a formatted directory and makes this node its leader. Loads the newest snapshot and
+    /// the log, truncates a torn tail, wins the election for the next epoch, and writes the bootstrap records if the
+    /// log has none. `now_ms` is milliseconds since 1970.
     ///
     /// # Errors
     /// [`QuorumError`]; [`QuorumError::NotTheOnlyVoter`] when the quorum has other voters.
     pub fn open(disk: Arc<dyn Disk>, options: MetadataLogOptions, now_ms: i64) -> Result<Self, QuorumError> {
         let dir = options.metadata_dir.join(METADATA_DIR);
         let local = ReplicaKey { id: options.node_id, directory_id: options.directory_id };
-        // First what may fail, and then has changed nothing.
+        // Run the read-only checks first, so that their failure changes nothing.
         let walked = integrity::check(&*disk, &dir)?;
         let state = load::load(&*disk, &options.metadata_dir, &dir, &walked)?;
         let voters = state.voters.clone().unwrap_or_else(|| options.static_voters.clone());
@@ -184,12 +184,12 @@ impl MetadataLog {
         self.log.log_end_offset()
     }
 
-    /// First offset that is not committed; -1 when nothing is.
+    /// First uncommitted offset, or -1 if nothing is committed.
     pub fn high_watermark(&self) -> i64 {
         self.quorum.high_watermark().unwrap_or(-1)
     }
 
-    /// Where the log begins.
+    /// The first offset in the log.
     pub fn log_start_offset(&self) -> i64 {
         self.log.log_start_offset()
     }
@@ -214,7 +214,7 @@ impl MetadataLog {
         self.newest_snapshot
     }
 
-    /// Runs the election; afterwards this node leads and a record of its epoch is committed.
+    /// Runs the election. Afterwards this node is the leader and a record of its epoch is committed.
     fn elect(
         &mut self,
         stored: Option<ElectionState>,
@@ -261,8 +261,8 @@ impl MetadataLog {
         }
     }
 
-    /// What a new leader writes first: the end of a transaction that an earlier one left open, and the records of a fresh
-    /// cluster.
+    /// Writes a new leader's first records: the abort of a transaction that an earlier leader left open, and the
+    /// bootstrap records of a new cluster.
     fn activate(&mut self, bootstrap: Vec<Vec<u8>>, now_ms: i64) -> Result<(), QuorumError> {
         if self.loader.in_transaction() {
             let reason = Some("A new leader began in the middle of the transaction".into());
@@ -301,7 +301,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Raises `kraft.version`: from now on the log itself says who votes, this node alone, at these addresses.
+    /// Raises `kraft.version`. From then on the log records the voter set: this node alone, with these endpoints.
     ///
     /// # Errors
     /// As [`append`](Self::append).
@@ -326,18 +326,17 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Appends records as one batch, which is on disk entirely or not at all. They are on disk and applied to the image
-    /// when this returns.
+    /// Appends records atomically as one batch. On return they are flushed and applied to the image.
     ///
     /// # Errors
-    /// [`QuorumError::TooLarge`] or [`QuorumError::Encode`] when nothing was changed, [`QuorumError::Log`] with a full
-    /// disk when it may be tried again; anything else is final, and every later call fails with [`QuorumError::Failed`].
+    /// After [`QuorumError::TooLarge`] or [`QuorumError::Encode`] nothing was changed. [`QuorumError::Log`] for a full
+    /// disk may be retried. Any other error is fatal, and every later call fails with [`QuorumError::Failed`].
     pub fn append(&mut self, records: &[VersionedRecord<'_>], now_ms: i64) -> Result<CommittedRecords, QuorumError> {
         let values = encode_all(records)?;
         self.append_values(records, &[values], now_ms)
     }
 
-    /// Appends any number of records in as many batches as they need. After a crash a prefix of them may be there.
+    /// Appends any number of records, split into batches as needed. After a crash only a prefix of them may remain.
     ///
     /// # Errors
     /// As [`append`](Self::append), except that no number of records is too large.
@@ -394,12 +393,12 @@ impl MetadataLog {
         Ok(CommittedRecords { base_offset, last_offset, loaded })
     }
 
-    /// Writes batches and waits for the disk after each, so that only the last one can be torn. Only a full disk leaves the
-    /// log usable after an error.
+    /// Appends batches and flushes after each, so that only the last one can be torn. The only error that can leave the
+    /// log usable is a full disk.
     fn write(&mut self, batches: Vec<Vec<u8>>, epoch: i32, now_ms: i64) -> Result<(), QuorumError> {
         for (index, mut batch) in batches.into_iter().enumerate() {
-            // Apache Kafka opens the metadata log before it looks at the directory's lock. What it wrote is not to be
-            // written over.
+            // Apache Kafka opens the metadata log before it checks the directory lock. Do not overwrite data that it
+            // has written.
             self.log.check_sole_writer().map_err(|error| self.fail(error.into()))?;
             match retrying(|| self.log.append(&mut [&mut batch], &[], epoch, now_ms)) {
                 Ok(_) => {}
@@ -422,7 +421,7 @@ impl MetadataLog {
         error
     }
 
-    /// Writes a snapshot if enough was appended since the last one, or the oldest of it is old enough.
+    /// Writes a snapshot if the records appended since the last one have reached the size or age limit.
     ///
     /// # Errors
     /// [`QuorumError`] when the snapshot could not be written; the log is not affected.
@@ -436,7 +435,7 @@ impl MetadataLog {
         self.snapshot(now_ms).map(Some)
     }
 
-    /// Writes a snapshot of everything appended so far, and removes those that are too old or too many.
+    /// Writes a snapshot of everything appended so far, and removes snapshots beyond the retention limits.
     ///
     /// # Errors
     /// As [`maybe_snapshot`](Self::maybe_snapshot).
@@ -457,10 +456,10 @@ impl MetadataLog {
         Ok(id)
     }
 
-    /// Gives up leadership and leaves the files as a clean stop does.
+    /// Resigns leadership and closes the log cleanly.
     ///
     /// # Errors
-    /// [`QuorumError`] when the log cannot be closed; everything acknowledged is on disk all the same.
+    /// [`QuorumError`] when the log cannot be closed. Acknowledged records are still on disk.
     pub fn close(mut self) -> Result<(), QuorumError> {
         self.quorum.on(Event::Resign);
         self.log.close()?;
@@ -468,7 +467,8 @@ impl MetadataLog {
     }
 }
 
-/// Retries for up to a minute while no descriptor is free: giving up in the middle of a write leaves the log unusable.
+/// Retries for up to a minute while file descriptors are exhausted, because a failure mid-write leaves the log
+/// unusable.
 fn retrying<T>(mut call: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
     for _ in 0..600 {
         match call() {
@@ -483,14 +483,14 @@ fn encode_all(records: &[VersionedRecord<'_>]) -> Result<Vec<Vec<u8>>, QuorumErr
     records.iter().map(encode_value).collect()
 }
 
-/// The records of a cluster whose formatting left none: the newest stable metadata version and no other feature.
+/// The bootstrap records to use if formatting wrote none: the newest stable metadata version and no other feature.
 fn default_bootstrap() -> Vec<VersionedRecord<'static>> {
     let feature_level = MetadataVersion::LATEST_PRODUCTION.level();
     let record = FeatureLevelRecord { name: "metadata.version".into(), feature_level };
     vec![VersionedRecord::new(MetadataRecord::FeatureLevel(record), 0)]
 }
 
-/// The election that the file `quorum-state` tells of; `None` without a file.
+/// Reads the election state from the file `quorum-state`. Returns `None` if there is no file.
 fn stored_election(disk: &dyn Disk, dir: &Path) -> Result<Option<ElectionState>, QuorumError> {
     let path = dir.join(QUORUM_STATE);
     let stored = read_file(disk, &path)?.map(|text| ElectionState::from_json(&String::from_utf8_lossy(&text)));

@@ -9,9 +9,9 @@ use milena_raft::VoterEndpoint;
 pub enum QuorumMode {
     /// `controller.quorum.voters` names them; `kraft.version` 0.
     StaticVoters,
-    /// `--standalone`: this node is the only one.
+    /// `--standalone`: this node is the only voter.
     Standalone {
-        /// Its controller listener as others reach it.
+        /// The node's advertised controller listener.
         endpoint: VoterEndpoint,
     },
     /// `--initial-controllers`.
@@ -48,10 +48,10 @@ pub struct QuorumArguments<'a> {
     pub controller_listener: &'a str,
 }
 
-/// Arguments that choose no mode. The texts are Kafka's.
+/// Arguments that select no valid mode. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumModeError {
-    /// No argument, but one is needed.
+    /// A mode argument is required, but none was given.
     #[error(
         "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
          --standalone, --initial-controllers, or --no-initial-controllers."
@@ -81,16 +81,16 @@ pub enum QuorumModeError {
          --standalone, --initial-controllers, or --no-initial-controllers and removing controller.quorum.voters."
     )]
     KRaftVersionTooHigh(i16),
-    /// `--initial-controllers` that cannot be read.
+    /// `--initial-controllers` cannot be parsed.
     #[error("{0}")]
     Voters(String),
 }
 
 impl QuorumMode {
-    /// The mode that arguments choose.
+    /// Selects the mode from the arguments.
     ///
     /// # Errors
-    /// [`QuorumModeError`] for arguments that choose none or contradict the configuration.
+    /// [`QuorumModeError`] if the arguments select no mode or contradict the configuration.
     pub fn choose(arguments: QuorumArguments<'_>) -> Result<Self, QuorumModeError> {
         let initial = arguments.initial_controllers.map(|text| parse_voters(text, arguments.controller_listener));
         let initial = initial.transpose()?;
@@ -117,7 +117,7 @@ impl QuorumMode {
         i16::from(*self != Self::StaticVoters)
     }
 
-    /// Checks a `kraft.version` that was asked for.
+    /// Checks a requested `kraft.version` against the mode.
     pub(crate) fn check_kraft_version(&self, asked: Option<i16>) -> Result<(), QuorumModeError> {
         match asked {
             Some(0) if self.kraft_version() > 0 => Err(QuorumModeError::KRaftVersionTooLow),
@@ -127,7 +127,7 @@ impl QuorumMode {
     }
 }
 
-/// Reads `id@host:port:directoryId,…`.
+/// Parses `id@host:port:directoryId,…`.
 fn parse_voters(text: &str, listener: &str) -> Result<Vec<InitialController>, QuorumModeError> {
     let mut voters: Vec<InitialController> = Vec::new();
     for voter in text.split(',') {

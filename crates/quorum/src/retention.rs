@@ -1,5 +1,5 @@
-//! Old snapshots are removed when they, or the metadata log with them, become too old or too many. The newest one and the
-//! one that formatting wrote always stay; the log itself is kept whole.
+//! Removes old snapshots that exceed the age limit or, together with the metadata log, the size limit. The newest
+//! snapshot and the bootstrap snapshot are always kept. No log segments are deleted.
 
 use std::path::Path;
 
@@ -10,15 +10,15 @@ use crate::batches::{Contents, ControlRecord, decode};
 use crate::error::{IoContext, QuorumError};
 use crate::snapshot::{self, SnapshotId};
 
-/// Bytes that hold a snapshot's first batch.
+/// Bytes to read to get a snapshot's first batch.
 const HEADER_BYTES: usize = 4096;
 
-/// What may stay.
+/// The retention limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// `metadata.max.retention.bytes`: most bytes of the log and all snapshots together; negative for no limit.
+    /// `metadata.max.retention.bytes`: maximum total size of the log and the snapshots; negative for no limit.
     pub(crate) bytes: i64,
-    /// `metadata.max.retention.ms`: greatest age of a snapshot's last record; negative for no limit.
+    /// `metadata.max.retention.ms`: maximum age of a snapshot's last record; negative for no limit.
     pub(crate) ms: i64,
 }
 
@@ -55,8 +55,8 @@ pub(crate) fn clean(
     Ok(removed)
 }
 
-/// Timestamp of the last record a snapshot contains, from its header. A snapshot without one counts as new: what is broken
-/// is told when it is loaded.
+/// Reads the timestamp of a snapshot's last record from its header. A snapshot without a valid header counts as new.
+/// Its corruption is reported when it is loaded.
 fn last_timestamp(disk: &dyn Disk, path: &Path) -> Result<i64, QuorumError> {
     let file = disk.open(path, OpenMode::Read).context("cannot open", path)?;
     let mut bytes = vec![0; HEADER_BYTES];

@@ -1,4 +1,4 @@
-//! `storage format --add-scram`: a credential that a cluster starts with, from the argument's text.
+//! `storage format --add-scram`: parses an argument into an initial SCRAM credential.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -11,11 +11,11 @@ use milena_io::Rng;
 use milena_protocol::messages::UserScramCredentialRecord;
 use sha2::{Sha256, Sha512};
 
-/// Rounds of a credential that names none.
+/// Iteration count if the argument gives none.
 const DEFAULT_ITERATIONS: i32 = 4096;
 const MIN_ITERATIONS: i32 = 4096;
 const MAX_ITERATIONS: i32 = 16_384;
-/// Characters of a random salt, which is text as in Kafka: 128 bits and more in base 36.
+/// Length of a random salt. As in Kafka it is base-36 text, with at least 128 bits.
 const SALT_LEN: usize = 26;
 
 /// A hash function that SCRAM is used with.
@@ -27,7 +27,7 @@ pub enum ScramMechanism {
     Sha512,
 }
 
-/// An argument that describes no credential. The texts are Kafka's.
+/// An invalid `--add-scram` argument. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ScramError(String);
@@ -42,7 +42,7 @@ impl ScramMechanism {
         }
     }
 
-    /// The number in records and requests.
+    /// The mechanism's numeric id in records and requests.
     pub fn id(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -66,7 +66,7 @@ impl ScramMechanism {
         }
     }
 
-    /// What a server keeps of a salted password: the stored key and the server key.
+    /// Derives the stored key and the server key from a salted password.
     pub fn server_keys(self, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let mac = |label: &[u8]| match self {
             Self::Sha256 => keyed::<Hmac<Sha256>>(salted_password, label),
@@ -87,7 +87,7 @@ fn keyed<M: Mac + hmac::digest::KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> 
     mac.finalize().into_bytes().to_vec()
 }
 
-/// Reads `SCRAM-SHA-256=[name=alice,password=secret,…]`; a salt that is not given is drawn.
+/// Parses `SCRAM-SHA-256=[name=alice,password=secret,…]`. Generates a random salt if none is given.
 ///
 /// # Errors
 /// [`ScramError`] with Kafka's message.
@@ -146,7 +146,7 @@ enum Secret<'a> {
     Salted(Vec<u8>),
 }
 
-/// Splits `a=b,c="d"`; of two with one name the later one counts.
+/// Splits `a=b,c="d"`. For duplicate names, the last one wins.
 fn components(config: &str) -> Result<BTreeMap<&str, &str>, ScramError> {
     let mut parts = BTreeMap::new();
     for component in config.split(',') {

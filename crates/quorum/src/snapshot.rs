@@ -1,5 +1,5 @@
-//! Snapshots of the metadata log: `<end offset>-<epoch>.checkpoint` files, each a header, the image's records and a
-//! footer. They are written beside their final name and renamed, so a file with the final name is whole.
+//! Snapshots of the metadata log: `<end offset>-<epoch>.checkpoint` files, each with a header, the image's records and
+//! a footer. They are written under a temporary name and then renamed, so a file with the final name is complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use milena_records::batches;
 use crate::batches::{Contents, ControlRecord, MAX_BATCH_BYTES, Position, control_batch, data_batch, decode};
 use crate::error::{IoContext, QuorumError};
 
-/// Records of one batch in a snapshot.
+/// Maximum number of records per batch in a snapshot.
 const BATCH_RECORDS: usize = 1024;
 /// Largest snapshot that is read, bytes.
 const MAX_SNAPSHOT: u64 = 4 << 30;
@@ -21,7 +21,7 @@ const MAX_SNAPSHOT: u64 = 4 << 30;
 const SUFFIX: &str = ".checkpoint";
 const PART_SUFFIX: &str = ".checkpoint.part";
 
-/// Names a snapshot: everything below `end_offset`, whose last record has `epoch`.
+/// Identifies a snapshot of all records below `end_offset`, the last of which has `epoch`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
     /// First offset that is not contained.
@@ -31,7 +31,7 @@ pub struct SnapshotId {
 }
 
 impl SnapshotId {
-    /// The snapshot that formatting writes. It holds the records a cluster starts with, not an image.
+    /// The snapshot that formatting writes. It holds the bootstrap records, not an image.
     pub(crate) const BOOTSTRAP: Self = Self { end_offset: 0, epoch: 0 };
 
     /// The file's name.
@@ -71,7 +71,7 @@ impl QuorumRecords {
     }
 }
 
-/// Writes a snapshot of encoded records; afterwards it is durable.
+/// Writes a snapshot of encoded records and fsyncs it.
 pub(crate) fn write(
     disk: &dyn Disk,
     dir: &Path,
@@ -146,7 +146,7 @@ pub(crate) struct Snapshot {
     pub(crate) image: Image,
 }
 
-/// Why a snapshot cannot be used: the disk, or its content.
+/// Why a snapshot cannot be used: an I/O error or invalid content.
 pub(crate) enum Unreadable {
     Io(QuorumError),
     Content(String),
@@ -178,7 +178,7 @@ pub(crate) fn read_records(
     parse(&bytes, sink).map_err(Unreadable::Content)
 }
 
-/// The records of a snapshot's bytes: every batch's checksum, the header first and the footer last.
+/// Parses a snapshot. Verifies every batch's checksum, and that the header comes first and the footer last.
 pub(crate) fn parse(
     bytes: &[u8],
     mut sink: impl FnMut(&MetadataRecord<'_>) -> Result<(), String>,
@@ -226,7 +226,7 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, Quoru
     Ok(ids)
 }
 
-/// Removes what interrupted writes and deletions have left of snapshots.
+/// Removes the files left by interrupted snapshot writes and deletions.
 pub(crate) fn remove_remains(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
     let entries = disk.list(dir).context("cannot list", dir)?;
     let remains = |name: &str| name.ends_with(PART_SUFFIX) || name.ends_with(".checkpoint.deleted");

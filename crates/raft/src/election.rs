@@ -1,5 +1,5 @@
-//! What a replica must remember about elections: the file `quorum-state`, one JSON object without a newline. Version 0
-//! belongs to `kraft.version` 0, version 1 to 1.
+//! A replica's persistent election state: the file `quorum-state`, one JSON object without a newline. The file's
+//! version, 0 or 1, matches `kraft.version`.
 
 use milena_protocol::Uuid;
 use serde_json::{Map, Value, json};
@@ -13,20 +13,20 @@ pub struct ElectionState {
     pub epoch: i32,
     /// The epoch's leader.
     pub leader_id: Option<i32>,
-    /// Whom this replica voted for in the epoch; the directory id is zero in version 0 of the file.
+    /// The candidate that this replica voted for in the epoch. The directory id is zero in version 0 of the file.
     pub voted: Option<ReplicaKey>,
 }
 
-/// A `quorum-state` file that cannot be understood.
+/// Why a `quorum-state` file cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElectionStateError {
     /// Not one JSON object.
     #[error("not a JSON object: {0}")]
     Json(String),
-    /// A field is missing or of the wrong kind.
+    /// A field is missing or has the wrong type.
     #[error("field {0} is missing or has no usable value")]
     Field(&'static str),
-    /// A version of the format this software does not know.
+    /// The format version is unknown.
     #[error("unknown data_version {0}")]
     Version(i64),
 }
@@ -52,7 +52,7 @@ impl ElectionState {
         content.to_string()
     }
 
-    /// Reads a file's content.
+    /// Parses the file's content.
     ///
     /// # Errors
     /// [`ElectionStateError`] when it is not JSON, a field is unusable, or the version is unknown.

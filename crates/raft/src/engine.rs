@@ -1,14 +1,14 @@
-//! The state machine of one replica. It decides about epochs, votes, leadership and the high watermark; writing the
-//! election to disk and records to the log is the driver's work.
+//! The state machine of one replica. It decides epochs, votes, leadership and the high watermark. The driver persists
+//! the election state and writes records to the log.
 
 use crate::election::ElectionState;
 use crate::voters::{ReplicaKey, VoterSet};
 
-/// What happened.
+/// An input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The replica starts. `stored` is what the file `quorum-state` says, `log_epoch` the epoch of the last record in the
-    /// log or its newest snapshot.
+    /// The replica starts. `stored` is the content of the file `quorum-state`. `log_epoch` is the epoch of the last
+    /// record in the log or its newest snapshot.
     Start {
         /// The stored election; `None` without a file.
         stored: Option<ElectionState>,
@@ -17,7 +17,7 @@ pub enum Event {
     },
     /// The election of the last [`Effect::Persist`] is on disk.
     Persisted {
-        /// Log end offset at this moment: where a new leader's epoch begins.
+        /// The current log end offset, at which a new leader's epoch starts.
         log_end_offset: i64,
     },
     /// Everything below this offset is on disk.
@@ -25,11 +25,11 @@ pub enum Event {
         /// Log end offset, exclusive.
         end_offset: i64,
     },
-    /// This replica shall lead no longer.
+    /// This replica must give up leadership.
     Resign,
 }
 
-/// What the driver must do, in order.
+/// An action for the driver. Effects must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Write the election to disk and report [`Event::Persisted`]. Nothing else may be done before that.
@@ -40,7 +40,7 @@ pub enum Effect {
         epoch: i32,
         /// Ids of all voters.
         voters: Vec<i32>,
-        /// Ids of those that voted for this replica.
+        /// Ids of the voters that voted for this replica.
         granting_voters: Vec<i32>,
     },
     /// Everything below this offset is committed.
@@ -57,21 +57,21 @@ pub enum State {
         /// Known epoch.
         epoch: i32,
     },
-    /// Asks for votes, its own included.
+    /// Requests votes, including its own.
     Candidate {
         /// The epoch it wants to lead.
         epoch: i32,
     },
-    /// Leads.
+    /// Leads the quorum.
     Leader {
         /// The epoch it leads.
         epoch: i32,
         /// Offset of the epoch's first record; `None` until the election is on disk.
         epoch_start_offset: Option<i64>,
-        /// Everything below is committed; `None` until a record of this epoch is.
+        /// The high watermark; `None` until a record of this epoch is committed.
         high_watermark: Option<i64>,
     },
-    /// Led and leads no longer, or led before it was restarted.
+    /// Has given up leadership, or was the leader before a restart.
     Resigned {
         /// The epoch it led.
         epoch: i32,
@@ -114,16 +114,16 @@ impl Quorum {
         &self.voters
     }
 
-    /// Others vote from now on.
+    /// Replaces the voter set.
     ///
     /// # Panics
-    /// When this replica would not be one of them.
+    /// When this replica is not in the new set.
     pub fn change_voters(&mut self, voters: VoterSet) {
         assert!(voters.contains(self.local), "{:?} is none of {voters:?}", self.local);
         self.voters = voters;
     }
 
-    /// The committed end of the log, if this replica leads and knows it.
+    /// The high watermark, if this replica is the leader and has established one.
     pub fn high_watermark(&self) -> Option<i64> {
         match self.state {
             State::Leader { high_watermark, .. } => high_watermark,
@@ -131,7 +131,7 @@ impl Quorum {
         }
     }
 
-    /// Takes an event and says what must be done.
+    /// Handles an event and returns the effects to execute.
     ///
     /// # Panics
     /// When an event cannot happen in the current state: the driver and the machine disagree.
@@ -147,10 +147,11 @@ impl Quorum {
     fn start(&mut self, stored: Option<ElectionState>, log_epoch: i32) -> Vec<Effect> {
         let stored = stored.unwrap_or_default();
         self.state = if stored.epoch < log_epoch {
-            // The file lost a write that the log proves; nobody can have voted since in an epoch this replica knows.
+            // The log's epoch shows that the file lost a write. No vote can have been cast since in an epoch this
+            // replica knows.
             State::Unattached { epoch: log_epoch }
         } else if stored.leader_id == Some(self.local.id) {
-            // A restarted leader never goes on leading its epoch.
+            // A restarted leader never resumes leadership in its old epoch.
             State::Resigned { epoch: stored.epoch }
         } else {
             State::Unattached { epoch: stored.epoch }
@@ -181,8 +182,8 @@ impl Quorum {
         }
     }
 
-    /// The sole voter has all of the log that is on disk, so that is what is committed; but only once a record of its own
-    /// epoch is among it.
+    /// With a single voter, everything flushed is committed, but only once it includes a record of the leader's own
+    /// epoch.
     fn flushed(&mut self, end_offset: i64) -> Vec<Effect> {
         let State::Leader { epoch_start_offset: Some(start), ref mut high_watermark, .. } = self.state else {
             return Vec::new();

@@ -1,8 +1,8 @@
 //! The KRaft quorum as a state machine: events in, effects out.
 //!
-//! No clock, no disk, no network: a driver executes the effects in order and reports back. Elections of a quorum with one
-//! voter are complete; the states, the persisted election and the voter set are those of Kafka, so that votes and fetches
-//! of other voters are further events of the same machine.
+//! The crate uses no clock, disk or network. A driver executes the effects in order and reports back. Only elections
+//! with a single voter are implemented. The states, the persisted election and the voter set are Kafka's, so votes and
+//! fetches from other voters can be added as further events.
 
 mod election;
 mod engine;

@@ -1,4 +1,4 @@
-//! Who votes.
+//! The voters of the quorum.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub struct ReplicaKey {
 }
 
 impl fmt::Display for ReplicaKey {
-    /// As Kafka names a replica in its messages.
+    /// The format that Kafka uses in its messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { id, directory_id } = self;
         if directory_id.is_zero() {
@@ -24,7 +24,7 @@ impl fmt::Display for ReplicaKey {
     }
 }
 
-/// Where a voter's controller listener is.
+/// The address of a voter's controller listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterEndpoint {
     /// Name of the listener.
@@ -53,7 +53,7 @@ pub struct VoterSet {
 }
 
 impl VoterSet {
-    /// A set of these voters; of two with one id the later one counts.
+    /// Builds a set from these voters. For duplicate ids, the last one wins.
     pub fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
         let mut set: Vec<Voter> = Vec::new();
         for voter in voters {
@@ -70,12 +70,12 @@ impl VoterSet {
         self.voters.iter()
     }
 
-    /// How many there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.voters.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no voters.
     pub fn is_empty(&self) -> bool {
         self.voters.is_empty()
     }
@@ -86,7 +86,7 @@ impl VoterSet {
         self.voters.iter().any(|v| v.key.id == key.id && matches(v))
     }
 
-    /// Whether a replica is the only one that votes.
+    /// Whether a replica is the only voter.
     pub fn is_only_voter(&self, key: ReplicaKey) -> bool {
         self.voters.len() == 1 && self.contains(key)
     }

@@ -1,4 +1,4 @@
-//! Which log directories a broker has, and in which of them its replicas are.
+//! A broker's log directories, and the assignment of its replicas to them.
 
 use milena_metadata::{Loaded, NO_LEADER, Partition, VersionedRecord};
 use milena_protocol::messages::PartitionChangeRecord;
@@ -8,7 +8,7 @@ use super::{Elections, Records, TopicDefaults, change_record};
 use crate::error::QuorumError;
 use crate::metadata_log::MetadataLog;
 
-/// In which directory a replica is.
+/// The assignment of a replica to a log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assignment {
     /// Id of the topic.
@@ -17,13 +17,14 @@ pub struct Assignment {
     pub partition_id: i32,
     /// Id of the directory.
     pub directory: Uuid,
-    /// The replica was not made just now: if the partition has no leader, it may be one.
+    /// The replica was not newly created, so it may be elected if the partition has no leader.
     pub may_lead: bool,
 }
 
 impl MetadataLog {
-    /// Log directories of a broker have failed: what is in them has no leader any more, and neither has what the broker has lost with them, by topic
-    /// id and partition, wherever the metadata has it. Nothing happens when the broker does not have them.
+    /// Records the failure of a broker's log directories. The broker stops leading the partitions in them, and also
+    /// those in `lost` (topic id and partition), whichever directory the metadata assigns these to. Does nothing if
+    /// none of the directories is registered for the broker.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -59,7 +60,7 @@ impl MetadataLog {
         Ok(self.append_split(&records, now_ms)?.loaded)
     }
 
-    /// These directories of a broker take no new replicas. Nothing happens when that is known.
+    /// Cordons directories of a broker, so that they take no new replicas. Does nothing if this is already recorded.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
@@ -74,7 +75,8 @@ impl MetadataLog {
         Ok(self.append(&[record], now_ms)?.loaded)
     }
 
-    /// A broker tells in which directory replicas are. One that it has found where the metadata did not have it may lead.
+    /// Records the directories in which a broker reports its replicas. A replica found in a different directory than
+    /// recorded may become the leader.
     ///
     /// # Errors
     /// As [`MetadataLog::append`].
