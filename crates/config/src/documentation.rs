@@ -1,4 +1,4 @@
-//! What is said about each key: one line of our own (`data/documentation.tsv`, or made of what the tables say), and
+//! The one-line description of each key (from `data/documentation.tsv`, or derived from its definition), and
 //! the page `docs/configuration.md`, which a test compares with the committed one.
 
 use std::collections::HashMap;
@@ -6,7 +6,8 @@ use std::fmt::Write;
 use std::sync::LazyLock;
 
 use crate::broker::OWN_START;
-use crate::definition::{self, Catalog, Definition};
+use crate::definition::{self, Catalog, Definition, UpdateMode};
+use crate::effect::{UNSUPPORTED_KEYS, follows_changes};
 
 /// One line about a key, never empty.
 pub fn line(definition: &Definition) -> String {
@@ -74,7 +75,12 @@ pub fn page() -> String {
     section("Group keys that Milena acts on", definition::group().iter().filter(|d| d.effective).collect());
     let metrics = definition::client_metrics().iter().filter(|d| d.effective);
     section("Client metrics keys that Milena acts on", metrics.collect());
-    page.push_str("\n## Keys without effect\n\nParsed, checked and described as in Kafka; nothing acts on them.\n");
+    page.push_str("\n## Keys that prevent startup\n\n");
+    page.push_str("Milena lacks these features. It refuses to start unless the value is unset, empty or `false`.\n\n");
+    page.extend(UNSUPPORTED_KEYS.map(|name| format!("- `{name}`\n")));
+    page.push_str(
+        "\n## Keys without effect\n\nThese keys are parsed, validated and described as in Kafka, but have no effect.\n",
+    );
     let catalogs = [
         ("Broker", definition::broker()),
         ("Topic", definition::topic()),
@@ -82,7 +88,8 @@ pub fn page() -> String {
         ("Client metrics", definition::client_metrics()),
     ];
     for (title, catalog) in catalogs {
-        let inert = catalog.iter().filter(|d| !d.effective && !d.internal && !own(d));
+        let inert =
+            catalog.iter().filter(|d| !d.effective && !d.internal && !own(d) && !UNSUPPORTED_KEYS.contains(&d.name));
         let names: Vec<String> = inert.map(|d| format!("`{}`", d.name)).collect();
         if !names.is_empty() {
             let _ = write!(page, "\n{title}: {}\n", names.join(", "));
@@ -92,7 +99,7 @@ pub fn page() -> String {
 }
 
 fn table(page: &mut String, definitions: &[&Definition]) {
-    page.push_str("| key | type | default | allowed | changes | what it is |\n|---|---|---|---|---|---|\n");
+    page.push_str("| key | type | default | allowed | update mode | description |\n|---|---|---|---|---|---|\n");
     for d in definitions {
         let default = match d.default_text() {
             Some(text) if text.is_empty() => "empty".to_owned(),
@@ -101,7 +108,8 @@ fn table(page: &mut String, definitions: &[&Definition]) {
             None => "unset".to_owned(),
         };
         let allowed = d.validator.describe().unwrap_or_default();
-        let (kind, mode) = (d.kind.name().to_lowercase(), d.update_mode.name());
+        let mode = if follows_changes(d) { d.update_mode } else { UpdateMode::ReadOnly };
+        let (kind, mode) = (d.kind.name().to_lowercase(), mode.name());
         let _ = writeln!(page, "| `{}` | {kind} | {default} | {allowed} | {mode} | {} |", d.name, line(d));
     }
 }
@@ -133,6 +141,25 @@ mod tests {
         }
         for definition in catalogs.iter().flat_map(|(_, catalog)| catalog.iter()) {
             assert!(!line(definition).is_empty(), "{}", definition.name);
+        }
+    }
+
+    #[test]
+    fn keys_that_are_only_read_at_startup_are_listed_as_read_only() {
+        let page = page();
+        let row = |key: &str| page.lines().rfind(|row| row.starts_with(&format!("| `{key}` |"))).unwrap();
+        for key in ["listeners", "listener.security.protocol.map", "num.network.threads"] {
+            assert!(row(key).contains("| read-only |"), "{}", row(key));
+        }
+        assert!(row("num.io.threads").contains("| cluster-wide |"));
+    }
+
+    #[test]
+    fn keys_that_prevent_startup_are_not_listed_as_without_effect() {
+        let page = page();
+        let (before, without_effect) = page.split_once("## Keys without effect").unwrap();
+        for key in UNSUPPORTED_KEYS {
+            assert!(before.contains(&format!("- `{key}`")) && !without_effect.contains(key), "{key}");
         }
     }
 

@@ -9,6 +9,15 @@ use crate::dynamic::{definition_of, listener_base, refuse_names};
 use crate::error::AlterError;
 use crate::providers::is_provider_setting;
 
+/// Keys of features that Milena lacks. Ignoring one would bypass a check or hide records, so any value other than an empty one or
+/// `false` fails the start.
+pub const UNSUPPORTED_KEYS: [&str; 4] = [
+    "authorizer.class.name",
+    "alter.config.policy.class.name",
+    "create.topic.policy.class.name",
+    "remote.log.storage.system.enable",
+];
+
 /// Keys that take effect with a listener's prefix.
 const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connections"];
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use milena_config::BrokerConfig;
 use milena_config::broker::{Listener, SecurityProtocol};
+use milena_config::effect::UNSUPPORTED_KEYS;
 use milena_metadata::Endpoint;
 use milena_net::address::canonical_host_name;
 use milena_protocol::Uuid;
@@ -15,15 +16,6 @@ use crate::storage::Storage;
 
 /// The endpoint that a single voter without a controller listener advertises. Nothing connects to it.
 const CLOSED_CONTROLLER: (&str, &str, u16) = ("CONTROLLER", "localhost", 9093);
-
-/// Unsupported settings that control access or where records are stored, so the node must not start and ignore them. An
-/// empty value or `false` counts as unset.
-const NOT_TO_BE_IGNORED: [&str; 4] = [
-    "authorizer.class.name",
-    "alter.config.policy.class.name",
-    "create.topic.policy.class.name",
-    "remote.log.storage.system.enable",
-];
 
 /// Rejects a configuration that needs unsupported features. This is the first step of startup.
 ///
@@ -42,7 +34,7 @@ pub fn check_supported(config: &BrokerConfig) -> Result<(), BrokerError> {
         return Err(BrokerError::Protocol { listener: listener.name.clone() });
     }
     let asked_for = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
-    match NOT_TO_BE_IGNORED.into_iter().find(asked_for) {
+    match UNSUPPORTED_KEYS.into_iter().find(asked_for) {
         Some(name) => Err(BrokerError::NotServed { name }),
         None => Ok(()),
     }
