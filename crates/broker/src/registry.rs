@@ -1,4 +1,4 @@
-//! The single table of APIs. ApiVersions, dispatch and the README's table read it, so the advertised APIs are the
+//! The single table of APIs. ApiVersions, dispatch and docs/compatibility.md read it, so the advertised APIs are the
 //! served ones. Each API is implemented in its own file under `handlers/`.
 
 pub mod markdown;

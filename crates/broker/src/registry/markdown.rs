@@ -1,22 +1,22 @@
-//! The registry as the README shows it.
+//! Renders the registry as the API table of `docs/compatibility.md`.
 
 use milena_protocol::{ApiKey, apis};
 
 use super::{APIS, find};
 
-/// Stands before the table in the README.
+/// Marks the start of the table in the page.
 const BEGIN: &str = "<!-- apis:begin -->\n";
-/// Stands behind it.
+/// Marks its end.
 const END: &str = "<!-- apis:end -->";
 
-/// `page` with the table between its marks made anew; `None` when it has no marks.
+/// Returns `page` with the table regenerated, or `None` if the markers are missing.
 pub fn refresh(page: &str) -> Option<String> {
     let (before, rest) = page.split_once(BEGIN)?;
     let (_, after) = rest.split_once(END)?;
     Some(format!("{before}{BEGIN}{}{END}{after}", table()))
 }
 
-/// The APIs that are served, one a line, and those of Kafka's brokers that are not.
+/// One row per served API, followed by the broker APIs that are not served.
 fn table() -> String {
     let mut out = "| API | key | versions |\n|---|---|---|\n".to_owned();
     for api in APIS {

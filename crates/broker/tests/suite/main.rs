@@ -4,6 +4,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod api_table;
 mod cases;
 mod client_settings;
 mod compaction;
@@ -17,7 +18,6 @@ mod groups;
 mod live_settings;
 mod process;
 mod producers;
-mod readme;
 mod record_rules;
 mod restart;
 mod scale;
