@@ -31,7 +31,7 @@ use crate::failure;
 use crate::failure::{Missing, usage};
 use crate::output::{Output, Table, print_error};
 
-/// What became of the things that a command was given, one by one.
+/// The outcome for each item that a command operates on.
 struct Tally {
     done: &'static str,
     table: Table,
@@ -39,12 +39,12 @@ struct Tally {
 }
 
 impl Tally {
-    /// `done` says what becomes of a thing when all is well.
+    /// `done` is the word printed after an item that succeeded.
     fn new(done: &'static str) -> Self {
         Self { done, table: Table::new(["what", "done", "error"]), failed: None }
     }
 
-    /// One thing. A failure goes to standard error at once.
+    /// Records one outcome. An error is printed to standard error immediately.
     fn add(&mut self, output: Output, what: &str, outcome: Result<(), Error>) {
         let error = outcome.as_ref().err().map(ToString::to_string);
         match outcome {
@@ -57,12 +57,12 @@ impl Tally {
         self.table.row([json!(what), json!(error.is_none()), json!(error)]);
     }
 
-    /// The exit code.
+    /// The exit code of the first error, or success.
     fn code(&self) -> ExitCode {
         self.failed.as_ref().map_or(ExitCode::SUCCESS, |error| failure::code_of(error).into())
     }
 
-    /// The list for programs, and the exit code.
+    /// Prints the outcomes if the output is JSON or YAML, and returns the exit code.
     fn end(&self, output: Output) -> ExitCode {
         if !output.is_table() {
             output.table(&self.table);
@@ -71,7 +71,7 @@ impl Tally {
     }
 }
 
-/// Waits a moment for a topic, which may have been created only now. With `create`, the cluster may create it.
+/// Looks up a topic, retrying briefly in case it was just created. `create` allows auto-creation.
 async fn find_topic(client: &Client, topic: &str, create: bool) -> Result<Arc<Topic>, Error> {
     for wait in [50, 100, 200, 400] {
         match client.topic(topic, create).await {
@@ -82,7 +82,7 @@ async fn find_topic(client: &Client, topic: &str, create: bool) -> Result<Arc<To
     client.topic(topic, create).await
 }
 
-/// Refuses a partition that a topic does not have.
+/// Rejects a partition that the topic does not have.
 fn check_partition(topic: &Topic, partition: i32) -> Result<()> {
     match topic.partition(partition) {
         Some(_) => Ok(()),
@@ -93,14 +93,14 @@ fn check_partition(topic: &Topic, partition: i32) -> Result<()> {
     }
 }
 
-/// `topic:partition`.
+/// Parses `topic:partition`.
 fn partition(text: &str) -> Result<TopicPartition> {
     let parsed = text.rsplit_once(':').and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
     let (topic, number) = parsed.ok_or_else(|| usage!("`{text}`: is not topic:partition, such as orders:0"))?;
     Ok(TopicPartition::new(topic, number))
 }
 
-/// The settings of a producer: `--property`, and the flags that win over it.
+/// The producer configs from `--property`, overridden by the dedicated flags.
 fn producer_properties(given: &[String], compression: &Option<String>, acks: &Option<String>) -> Result<Properties> {
     let mut properties = assignments(given)?;
     let flags = [("compression.type", compression), ("acks", acks)];
@@ -108,8 +108,8 @@ fn producer_properties(given: &[String], compression: &Option<String>, acks: &Op
     Ok(properties)
 }
 
-/// Refuses those of `properties` that are neither a client's, nor a config provider's, nor what `set` takes. The values are
-/// taken from `connection`, where references are resolved.
+/// Rejects any of `properties` that is unknown to the client, the config providers and `set`. The values come from
+/// `connection`, which has resolved provider references.
 fn check_known(
     connection: &Connection,
     properties: &Properties,
@@ -126,7 +126,7 @@ fn check_known(
     Ok(())
 }
 
-/// `name=value`, each.
+/// Parses `name=value` pairs.
 fn assignments(texts: &[String]) -> Result<Vec<(String, String)>> {
     let parse = |text: &String| {
         let (name, value) =

@@ -1,4 +1,4 @@
-//! From flags, environment and file to a cluster.
+//! Connects to a cluster using flags, the environment and a properties file.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,69 +10,69 @@ use milena_config::{properties, providers};
 use crate::failure::usage;
 use crate::output::{Format, Output, print_error};
 
-/// Names the brokers when no flag does.
+/// The environment variable for the bootstrap servers, used if the flag is absent.
 pub const VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
-/// Where a broker is when nobody says otherwise.
+/// The default bootstrap server.
 const LOCAL: &str = "localhost:9092";
-/// How long an ending command waits for its connections to end.
+/// Timeout for closing connections when a command exits.
 const PARTING: Duration = Duration::from_millis(100);
 
-/// Where the cluster is, and how to print what it says. Flags win over the environment, the environment over the file.
+/// Connection and output flags. Flags override the environment, which overrides the file.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Arguments {
-    /// Brokers to begin with [default: $MILENA_BOOTSTRAP_SERVERS, or localhost:9092]
+    /// Bootstrap servers [default: $MILENA_BOOTSTRAP_SERVERS, or localhost:9092]
     #[arg(long, short = 'b', value_name = "HOST:PORT", global = true, alias = "bootstrap-servers")]
     bootstrap_server: Option<String>,
-    /// A properties file with a client's settings, by Kafka's names
+    /// A properties file with Kafka client configs
     #[arg(long, value_name = "FILE", global = true)]
     command_config: Option<PathBuf>,
-    /// How long to wait for the cluster, seconds
+    /// How long to wait for the cluster, in seconds
     #[arg(long, value_name = "SECONDS", global = true, default_value_t = 15.0)]
     timeout: f64,
-    /// How to print
+    /// Output format
     #[arg(long, short, value_enum, global = true, default_value_t)]
     output: Format,
 }
 
-/// Settings by Kafka's names; a later one wins.
+/// Kafka configs. A later entry overrides an earlier one.
 pub type Properties = Vec<(String, String)>;
 
-/// How to reach a cluster.
+/// The configuration for connecting to a cluster.
 #[derive(Debug)]
 pub struct Connection {
     builder: ClientBuilder,
-    /// What was set, the settings of producers and consumers among it.
+    /// All given configs, including producer and consumer configs.
     properties: Properties,
     /// How many of the first properties come from `--command-config` of one of Milena's own commands.
     from_file: usize,
-    /// Whether a cluster that is not there is waited for.
+    /// Whether to keep retrying an unreachable cluster instead of failing at once.
     waits: bool,
 }
 
 impl Connection {
-    /// As Kafka's tools connect: what the command line says of `bootstrap`, servers or controllers, wins over the file, and a
-    /// cluster that is not there is waited for.
+    /// Connects like Kafka's tools: `bootstrap` (servers or controllers) overrides the file, and an unreachable cluster
+    /// is retried.
     ///
     /// # Errors
-    /// What is wrong with the servers or the file.
+    /// The servers or the file are invalid.
     pub fn of_tool(bootstrap: (&str, &str), file: Option<&Path>) -> Result<Self> {
         let mut properties = file.map(properties_in).transpose()?.unwrap_or_default();
         properties.push((bootstrap.0.to_owned(), bootstrap.1.to_owned()));
         Self::of_properties("milena-tool", properties)
     }
 
-    /// As Kafka's tools connect that are given properties.
+    /// Connects like the Kafka tools that take client properties.
     ///
     /// # Errors
-    /// A value that a property can't have.
+    /// A property has an invalid value.
     pub fn of_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
         providers::resolve_all(&mut properties)?;
         let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
         Ok(Self { builder, properties, from_file: 0, waits: true })
     }
 
-    /// With this limit for each call, whatever the settings say.
+    /// Sets the timeout of each call, overriding the configs.
     #[must_use]
     pub fn within(self, timeout: Duration) -> Self {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
@@ -97,27 +97,27 @@ impl Connection {
         }
     }
 
-    /// What was set.
+    /// All given configs, in order.
     pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
         pairs(&self.properties)
     }
 }
 
 impl Arguments {
-    /// Where results go.
+    /// The printer for results.
     pub fn output(&self) -> Output {
         Output::new(self.output)
     }
 
-    /// How to print.
+    /// The `--output` format.
     pub fn format(&self) -> Format {
         self.output
     }
 
-    /// How long to wait for the cluster.
+    /// The `--timeout` value.
     ///
     /// # Errors
-    /// What is no time.
+    /// The value is not a valid duration.
     pub fn timeout(&self) -> Result<Duration> {
         let Ok(timeout) = Duration::try_from_secs_f64(self.timeout) else {
             return Err(usage!("--timeout {}: is no time that can be waited", self.timeout));
@@ -125,10 +125,10 @@ impl Arguments {
         Ok(timeout)
     }
 
-    /// How to reach the cluster, with `further` settings, which win over the file's.
+    /// Builds the connection config. `further` overrides the file.
     ///
     /// # Errors
-    /// What is wrong with a flag, the file or a setting.
+    /// A flag, the file or a config is invalid.
     pub fn connection(&self, further: Properties) -> Result<Connection> {
         let builder = Client::builder().bootstrap_servers(LOCAL).client_id("milena");
         let mut builder = builder.default_api_timeout(self.timeout()?);
@@ -149,10 +149,10 @@ impl Arguments {
         Ok(Connection { builder, properties, from_file, waits: false })
     }
 
-    /// Has `work` ask the cluster.
+    /// Runs `work` with an admin client.
     ///
     /// # Errors
-    /// Those of `work`; that the cluster is not there.
+    /// `work` fails, or the cluster is unreachable.
     pub fn ask<T>(&self, work: impl AsyncFnOnce(&Admin) -> Result<T>) -> Result<T> {
         run(&self.connection(Properties::new())?, work)
     }
@@ -174,25 +174,25 @@ fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
     properties.iter().map(|(key, value)| (&**key, &**value))
 }
 
-/// Says why nothing happens, as Kafka's tools do in their log.
+/// Warns that the cluster is unreachable, as Kafka's tools do in their log.
 async fn warn_if_away(client: Client) {
     if let Err(error @ Error::Connect { .. }) = client.connection(Target::Any).await {
         print_error(&format!("WARN {error}. Node may not be available; trying again.\n"));
     }
 }
 
-/// Has `work` ask a cluster, and ends the connections.
+/// Runs `work` with an admin client, then closes the connections.
 ///
 /// # Errors
-/// Those of `work`; that the cluster is not there.
+/// `work` fails, or the cluster is unreachable.
 pub fn run<T, E: From<Error>>(connection: &Connection, work: impl AsyncFnOnce(&Admin) -> Result<T, E>) -> Result<T, E> {
     run_client(connection, async |client| work(&client.admin()).await)
 }
 
-/// Has `work` use a client of a cluster, and ends its connections.
+/// Runs `work` with a client, then closes the connections.
 ///
 /// # Errors
-/// Those of `work`; that the cluster is not there.
+/// `work` fails, or the cluster is unreachable.
 pub fn run_client<T, E: From<Error>>(
     connection: &Connection,
     work: impl AsyncFnOnce(&Client) -> Result<T, E>,
@@ -205,14 +205,14 @@ pub fn run_client<T, E: From<Error>>(
         if connection.waits {
             tokio::spawn(warn_if_away(client.clone()));
         } else {
-            // Once: whoever sits there can try again.
+            // Fail fast: an interactive user can retry.
             client.connection(Target::Any).await?;
         }
         let outcome = work(&client).await;
         client.close(PARTING).await;
         outcome
     });
-    // Whoever reads standard input may do so for ever.
+    // A read of standard input may block forever, so do not wait for it.
     runtime.shutdown_background();
     outcome
 }

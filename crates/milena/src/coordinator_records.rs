@@ -1,4 +1,4 @@
-//! The records of the coordinators' topics as JSON, for whatever prints them.
+//! Decodes records of the coordinator topics to JSON for printing.
 
 use milena_protocol::coordinator_record::{self, Coordinator};
 use serde_json::Value;
@@ -17,18 +17,18 @@ const TRANSACTION_STATES: [&str; 8] = [
 /// A record as JSON.
 #[derive(Debug, PartialEq)]
 pub struct Decoded {
-    /// What kind of record it is.
+    /// The record type, from the first two bytes of the key.
     pub record_type: i16,
-    /// Its key.
+    /// The decoded key.
     pub key: Value,
-    /// Version and content of its value; a tombstone has none.
+    /// The version and the decoded value, or `None` for a tombstone.
     pub value: Option<(i16, Value)>,
 }
 
-/// Why a record has no JSON, in Kafka's words.
+/// Why a record cannot be decoded, with Kafka's error messages.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Undecodable {
-    /// There is no such kind.
+    /// The record type is unknown.
     Type(i16),
     /// The key can't be read.
     Key(String),
@@ -36,10 +36,10 @@ pub enum Undecodable {
     Value(String),
 }
 
-/// Reads a record of a coordinator's topic.
+/// Decodes a record of a coordinator topic.
 ///
 /// # Errors
-/// [`Undecodable`] where the key or the value is not what it should be.
+/// [`Undecodable`] if the key or the value is malformed.
 pub fn decode(coordinator: Coordinator, key: &[u8], value: Option<&[u8]>) -> Result<Decoded, Undecodable> {
     let cut = |field| format!("Could not read version from {field}'s buffer.");
     let unreadable = |version, field, why| {
@@ -60,13 +60,13 @@ pub fn decode(coordinator: Coordinator, key: &[u8], value: Option<&[u8]>) -> Res
     Ok(Decoded { record_type, key, value: value.map(read).transpose()? })
 }
 
-/// The int16 in front, and what follows it.
+/// Splits off the leading int16.
 fn prefixed(bytes: &[u8]) -> Option<(i16, &[u8])> {
     let (version, rest) = bytes.split_first_chunk()?;
     Some((i16::from_be_bytes(*version), rest))
 }
 
-/// Shows a transaction's state by its name; one that has none as text all the same.
+/// Replaces a transaction state id with its name. An unknown id becomes a string too.
 fn name_state(data: &mut Value) {
     let state = &mut data["transactionStatus"];
     let name = state.as_u64().and_then(|id| TRANSACTION_STATES.get(usize::try_from(id).ok()?));

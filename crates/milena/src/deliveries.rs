@@ -1,4 +1,4 @@
-//! Records that were sent and whose end is waited for.
+//! Tracks sent records until they are acknowledged or fail.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -8,25 +8,25 @@ use std::task::{Context, Poll};
 
 use milena_client::{Delivery, Error, Producer, RecordMetadata};
 
-/// What became of a record.
+/// The result of sending a record.
 pub type Outcome = Result<RecordMetadata, Error>;
 
-/// Records of one topic on their way, each with what its sender wants to know again when it has arrived. Those of a
-/// partition arrive in their order, so that only the first of each partition is looked at.
+/// The in-flight records of one topic, each with a context value from the caller. Records of a partition complete in
+/// order, so only the oldest of each partition is polled.
 #[derive(Debug)]
 pub struct Deliveries<T> {
     partitions: RefCell<Vec<VecDeque<(Delivery, T)>>>,
-    /// Some were added since the last look, and would wake nobody.
+    /// Records were added since the last poll, and have no waker registered yet.
     has_new: Cell<bool>,
 }
 
 impl<T> Deliveries<T> {
-    /// None yet.
+    /// Creates an empty tracker.
     pub fn new() -> Self {
         Self { partitions: RefCell::default(), has_new: Cell::new(false) }
     }
 
-    /// One more.
+    /// Tracks a record. `of` is passed back with its outcome.
     pub fn add(&self, delivery: Delivery, of: T) {
         let partition = usize::try_from(delivery.partition().1).expect("a record was put into a partition that exists");
         let mut partitions = self.partitions.borrow_mut();
@@ -37,7 +37,7 @@ impl<T> Deliveries<T> {
         self.has_new.set(true);
     }
 
-    /// Does `work`, which sends; what arrives meanwhile is handed to `arrived`.
+    /// Runs `work`, which sends records, and passes each outcome to `arrived` in the meantime.
     pub async fn during<R>(&self, work: impl Future<Output = R>, arrived: &mut impl FnMut(T, Outcome)) -> R {
         let mut work = pin!(work);
         poll_fn(|cx| {
@@ -51,13 +51,13 @@ impl<T> Deliveries<T> {
         .await
     }
 
-    /// Has the producer send what is there without waiting for more, and hands all that are left to `arrived`.
+    /// Flushes the producer and passes all remaining outcomes to `arrived`.
     pub async fn flush(&self, producer: &Producer, arrived: &mut impl FnMut(T, Outcome)) {
         self.during(producer.flush(), arrived).await;
         poll_fn(|cx| self.poll(cx, arrived)).await;
     }
 
-    /// Hands on those that have arrived; ready when none is left.
+    /// Passes completed records to `arrived`. Ready when none is in flight.
     fn poll(&self, cx: &mut Context<'_>, arrived: &mut impl FnMut(T, Outcome)) -> Poll<()> {
         let mut all = Poll::Ready(());
         for waiting in self.partitions.borrow_mut().iter_mut() {

@@ -1,12 +1,12 @@
-//! How commands fail: what was tried, what happened, what to do, and an exit code that says which kind of failure it was.
+//! Error reporting for commands: the operation, the cause, a suggested fix, and an exit code for the kind of failure.
 //!
 //! | code | meaning |
 //! |---|---|
-//! | 0 | done |
-//! | 1 | refused, or failed in another way |
-//! | 2 | the command line makes no sense |
-//! | 3 | the cluster is not there, or does not answer in time |
-//! | 4 | what was asked for does not exist |
+//! | 0 | success |
+//! | 1 | request rejected, or any other failure |
+//! | 2 | invalid command line |
+//! | 3 | cluster unreachable, or timeout |
+//! | 4 | the requested resource does not exist |
 
 use std::io;
 
@@ -20,12 +20,12 @@ use ErrorCode as E;
 use crate::holder;
 use crate::output::escape;
 
-/// A command line that makes no sense.
+/// An invalid command line.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Usage(pub String);
 
-/// Something that was asked for and does not exist.
+/// A requested resource that does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Missing(pub String);
@@ -41,7 +41,7 @@ macro_rules! usage {
 }
 pub(crate) use usage;
 
-/// The codes that say that something does not exist.
+/// The error codes for a resource that does not exist.
 const MISSING: [ErrorCode; 7] = [
     E::UNKNOWN_TOPIC_OR_PARTITION,
     E::GROUP_ID_NOT_FOUND,
@@ -75,7 +75,7 @@ fn has<E: std::error::Error + Send + Sync + 'static>(error: &anyhow::Error) -> b
     error.chain().any(|cause| cause.is::<E>())
 }
 
-/// Whether it is about a file that does not exist.
+/// Whether a cause is a file-not-found error.
 fn is_missing(error: &anyhow::Error) -> bool {
     let io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
     io_errors.map(io::Error::kind).any(|kind| kind == io::ErrorKind::NotFound)
@@ -85,7 +85,7 @@ fn client_error(error: &anyhow::Error) -> Option<&Error> {
     error.chain().find_map(|cause| cause.downcast_ref())
 }
 
-/// The error for people: the causes in one line, and what to do in the next.
+/// Formats an error for the user: the causes on one line, and a suggested fix on the next.
 pub fn text(error: &anyhow::Error) -> String {
     let line = |message: &String| format!("milena: {}\n", escape(message));
     let entry = |entry: &String| if entry.starts_with("  ") { format!("{}\n", escape(entry)) } else { line(entry) };
@@ -100,7 +100,7 @@ pub fn text(error: &anyhow::Error) -> String {
     text
 }
 
-/// What can be done about an error of a start, or of a tool that wants a log directory.
+/// A suggested fix for a startup error or a locked log directory.
 fn advice_on_this_machine(error: &anyhow::Error) -> Option<String> {
     let start = error.downcast_ref::<BrokerError>();
     if start.is_some_and(BrokerError::is_address_in_use) {
@@ -114,7 +114,7 @@ fn advice_on_this_machine(error: &anyhow::Error) -> Option<String> {
     Some(format!("{}, or take another directory (--data-dir).", holder::advice(dir)))
 }
 
-/// What can be done about an error.
+/// A suggested fix for a client error.
 fn advice(error: &Error) -> Option<&'static str> {
     let code = match error {
         Error::Connect { .. } => {
@@ -151,7 +151,7 @@ fn advice(error: &Error) -> Option<&'static str> {
     })
 }
 
-/// The error and its causes in one line. Many an error says its cause itself; it is not said twice.
+/// The error and its causes on one line. A cause that the message already includes is not repeated.
 pub fn message(error: &anyhow::Error) -> String {
     error.chain().map(ToString::to_string).fold(String::new(), |said, cause| match said.as_str() {
         "" => cause,

@@ -1,17 +1,19 @@
-//! Who has a log directory: the process that holds the lock on its `.lock`. Asking takes no lock, as a broker may start just now.
+//! Finds the process that holds the `.lock` of a log directory. The query takes no lock, because a broker may be
+//! starting.
 
 use std::path::Path;
 
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
-/// The id of the process that has the log directory; `None` where nobody has it. 0 is a process that can't be seen from here.
+/// The pid of the lock holder, or `None` if the directory is not locked. The pid is 0 if the process is not visible
+/// from here.
 pub fn holder(dir: &Path) -> Option<i32> {
     let lock = std::fs::File::open(dir.join(".lock")).ok()?;
     let held = fcntl_getlk(&lock, &Flock::from(FlockType::WriteLock)).ok()??;
     Some(held.pid.map_or(0, |pid| pid.as_raw_nonzero().get()))
 }
 
-/// What to do about a log directory that another process has; a sentence without its full stop.
+/// A suggested fix for a locked log directory, without a final full stop.
 pub fn advice(dir: &Path) -> String {
     match holder(dir) {
         Some(pid) if pid > 0 => format!("Process {pid} has it, most likely a broker: stop that one first"),

@@ -1,5 +1,5 @@
-//! Records as commands read them: from lines ([`lines`]) or from JSON ([`json`]). What is read borrows from the line, so that
-//! a record costs no allocation where nothing in it has to be rewritten.
+//! Parses input records from text lines ([`lines`]) or JSON ([`json`]). Records borrow from the line, so they need no
+//! allocation unless a field must be rewritten.
 
 pub mod json;
 pub mod lines;
@@ -13,18 +13,18 @@ use smallvec::SmallVec;
 /// A header: its key, and its value unless that is null.
 pub type DraftHeader<'l> = (Cow<'l, str>, Option<Cow<'l, [u8]>>);
 
-/// A record that was read.
+/// A parsed input record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Draft<'l> {
-    /// The key.
+    /// The key, unless it is null.
     pub key: Option<Cow<'l, [u8]>>,
-    /// The value.
+    /// The value, unless it is null.
     pub value: Option<Cow<'l, [u8]>>,
     /// The headers, in their order.
     pub headers: SmallVec<[DraftHeader<'l>; 4]>,
-    /// Where it shall go, if it says so.
+    /// The target partition, if given.
     pub partition: Option<i32>,
-    /// Its stamp, ms since 1970, if it has one.
+    /// The timestamp in ms since the epoch, if given.
     pub timestamp: Option<i64>,
 }
 
@@ -52,7 +52,7 @@ impl Draft<'_> {
         sink.send(&record).await
     }
 
-    /// Bytes of key, value and headers.
+    /// Total size of the key, value and headers in bytes.
     pub fn len(&self) -> usize {
         let length = |bytes: &Option<Cow<'_, [u8]>>| bytes.as_ref().map_or(0, |bytes| bytes.len());
         let headers = self.headers.iter().map(|(key, value)| key.len() + length(value));
@@ -60,12 +60,12 @@ impl Draft<'_> {
     }
 }
 
-/// Where records go.
+/// The destination of records.
 #[derive(Debug)]
 pub enum Sink {
-    /// To a producer.
+    /// A non-transactional producer.
     Producer(Producer),
-    /// Into a transaction.
+    /// An open transaction.
     Transaction(Transaction),
 }
 
@@ -88,8 +88,7 @@ pub fn max_request_size<'p>(properties: impl Iterator<Item = (&'p str, &'p str)>
     given.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(1 << 20)
 }
 
-/// Text in which `\t`, `\n`, `\r`, `\0`, `\\` and `\x1f` stand for the characters that they name. Any other backslash is
-/// itself.
+/// Expands the escapes `\t`, `\n`, `\r`, `\0`, `\\` and `\x1f`. Any other backslash is literal.
 pub fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -102,7 +101,7 @@ pub fn unescape(text: &str) -> String {
     out + rest
 }
 
-/// The character that a text, which begins with a backslash, begins with, and how many bytes it takes there.
+/// Decodes the escape at the start of `text`. Returns the character and the escape's length in bytes.
 fn escape(text: &str) -> (char, usize) {
     match text.as_bytes().get(1) {
         Some(b't') => ('\t', 2),

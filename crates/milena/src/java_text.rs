@@ -1,4 +1,4 @@
-//! Text as Java and its JSON library write it, for what prints as Kafka's tools do.
+//! Formats values like Java and Jackson, to match the output of Kafka's tools.
 
 use std::fmt::{Debug, LowerExp};
 use std::io::{self, Write};
@@ -8,23 +8,23 @@ use serde_json::ser::{CharEscape, Formatter, Serializer};
 
 use crate::output::escape;
 
-/// A number that may be missing.
+/// As Java's `OptionalLong.toString`.
 pub fn optional_long(value: Option<i64>) -> String {
     value.map_or_else(|| "OptionalLong.empty".to_owned(), |value| format!("OptionalLong[{value}]"))
 }
 
-/// JSON in one line, without characters that a terminal acts on.
+/// Single-line JSON with terminal control characters escaped.
 pub fn json(value: &Value) -> String {
     let mut out = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut out, Jackson);
-    // A value writes to memory without fail; what is left of a failure is an empty text.
+    // Serializing to memory cannot fail. If it did, the result would be empty.
     if serde::Serialize::serialize(value, &mut serializer).is_err() {
         out.clear();
     }
     escape(&String::from_utf8_lossy(&out)).into_owned()
 }
 
-/// How Jackson differs from others: capital letters in `\u001F`, and Java's text of floating point numbers.
+/// Jackson's formatting: upper-case hex in `\u001F`, and Java's notation for floating point numbers.
 struct Jackson;
 
 impl Formatter for Jackson {
@@ -67,7 +67,7 @@ fn decimal(value: f64, digits: &(impl Debug + LowerExp)) -> String {
         return format!("{digits:?}");
     }
     let shortest = format!("{digits:e}");
-    // Java takes two digits where one would do: the nearest ones.
+    // Java prints at least two significant digits, rounded to nearest.
     let text = if shortest.contains('.') { shortest } else { format!("{digits:.1e}") };
     text.replace('e', "E")
 }

@@ -1,8 +1,8 @@
-//! Kafka's own tools, by their names, with their options, output and exit codes, so that scripts go on working. A tool is asked
-//! for by the name that the binary is called by, with or without `.sh`, or as the first argument.
+//! Replacements for Kafka's tools with the same names, options, output and exit codes, so that existing scripts work.
+//! The tool is selected by the program name, with or without `.sh`, or by the first argument.
 //!
-//! One file for each tool. Here is what they share: which there are, how an error of the cluster is called in Java, and
-//! how a tool ends.
+//! Each tool has its own file. This module holds the tool list, the conversion of errors to Java exceptions, and exit
+//! handling.
 
 mod api_versions;
 mod argparse;
@@ -48,14 +48,14 @@ use crate::connect::{self, Connection, Properties, properties_in};
 use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
 
-/// The version of Kafka whose tools these are.
+/// The Kafka version whose tools are emulated.
 const VERSION: &str = "4.4.0";
 
-/// A tool of Kafka.
+/// A Kafka command-line tool.
 pub struct Tool {
-    /// As its script is called, without `.sh`.
+    /// The script name without `.sh`.
     pub name: &'static str,
-    /// Runs it with the arguments behind its name.
+    /// Runs the tool with the arguments after its name.
     pub run: fn(&[String]) -> ExitCode,
 }
 
@@ -85,7 +85,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-verifiable-producer", run: verifiable_producer::run },
 ];
 
-/// Runs the tool that a whole command line, program name and all, asks for; `None` when it asks for none.
+/// Runs the tool named in a full command line, program name included. Returns `None` if it names no tool.
 pub fn called(line: &[String]) -> Option<ExitCode> {
     let find = |name: &str| {
         let name = Path::new(name).file_name()?.to_str()?;
@@ -97,16 +97,16 @@ pub fn called(line: &[String]) -> Option<ExitCode> {
     Some((tool.run)(&line[skipped..]))
 }
 
-/// Why a tool ends before its work is done.
+/// Why a tool exits early.
 #[derive(Debug)]
 enum Ended {
-    /// Wrong usage: the message and the options are on standard error.
+    /// A usage error. The message and the option list are printed to standard error.
     Usage(String),
-    /// The version was asked for.
+    /// `--version` was given.
     Version,
     /// An exception in Java.
     Thrown(Thrown),
-    /// A signal asked for it, and the rest was done in order.
+    /// A signal arrived, and the tool shut down cleanly.
     Stopped(Signal),
 }
 
@@ -115,7 +115,7 @@ enum Ended {
 struct Thrown {
     class: Cow<'static, str>,
     message: String,
-    /// Whether it comes out of an admin client's future, within the future's own exception.
+    /// Whether an admin client future threw it, wrapped in an `ExecutionException`.
     of_future: bool,
     /// The input file and line that caused it.
     location: Option<String>,
@@ -127,7 +127,7 @@ impl Thrown {
         Self { class: class.into(), message: escape(&message.into()).into_owned(), of_future: false, location: None }
     }
 
-    /// With a message whose line feeds and tabs are meant.
+    /// Does not escape the message, so its line feeds and tabs are kept.
     fn with_layout(class: &'static str, message: String) -> Self {
         Self { message, ..Self::new(class, "") }
     }
@@ -136,12 +136,12 @@ impl Thrown {
         Self { location: Some(location), ..self }
     }
 
-    /// As the cause of a `RuntimeException`.
+    /// Wraps the exception in a `RuntimeException`.
     fn wrapped(self) -> Self {
         Self { message: self.text(), class: java::RUNTIME.into(), ..self }
     }
 
-    /// An argument that makes no sense.
+    /// An `IllegalArgumentException`.
     fn argument(message: impl Into<String>) -> Self {
         Self::new(java::ILLEGAL_ARGUMENT, message)
     }
@@ -151,7 +151,7 @@ impl Thrown {
         format!("{}: {}", self.class, self.message)
     }
 
-    /// The message, and the text, of what the tool catches.
+    /// The `getMessage` and `toString` of the exception that the tool catches.
     fn caught(&self) -> (String, String) {
         if self.of_future {
             (self.text(), format!("{}: {}", java::EXECUTION_EXCEPTION, self.text()))
@@ -179,7 +179,7 @@ impl From<Error> for Ended {
     }
 }
 
-/// Reads the options; without any, or with `--help` or `--version`, there is nothing to be done.
+/// Parses the options. No arguments, `--help` and `--version` end the tool early.
 fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, Ended> {
     let options = Options::parse(flags, arguments)?;
     if arguments.is_empty() || options.has("help") {
@@ -191,7 +191,7 @@ fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Opt
     Ok(options)
 }
 
-/// As [`read`], for a tool that has `required` options and prints the usage with whatever is wrong.
+/// Like [`read`], but also checks the `required` options and prints the usage with every error.
 fn read_with(required: &[&str], flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, Ended> {
     let options = match read(flags, about, arguments) {
         Err(Ended::Thrown(misuse)) => return Err(Ended::Usage(misuse.message)),
@@ -204,7 +204,7 @@ fn read_with(required: &[&str], flags: &'static [Flag], about: &str, arguments: 
     }
 }
 
-/// Refuses servers that are not host:port, as the tools do that send and receive records.
+/// Rejects servers that are not host:port, as Kafka's producer and consumer tools do.
 fn check_servers(servers: Option<&str>) -> Result<(), Ended> {
     let is_port = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_server = |text: &str| text.rsplit_once(':').is_some_and(|(_, port)| is_port(port));
@@ -215,7 +215,7 @@ fn check_servers(servers: Option<&str>) -> Result<(), Ended> {
     }
 }
 
-/// Settings from the files and values of options.
+/// Collects configs from the options that name properties files, then from the `key=value` options.
 fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Properties, Ended> {
     let mut properties = Properties::new();
     for name in files {
@@ -227,7 +227,7 @@ fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Prop
     Ok(properties)
 }
 
-/// The entries of a properties file that is not a client's, and whose references to config providers stay as they are.
+/// Reads a properties file that is not a client config, without resolving config provider references.
 fn literal_properties(path: &str) -> Result<Properties, Thrown> {
     let entries = milena_config::properties::read(Path::new(path)).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Thrown::new(java::NO_SUCH_FILE, path),
@@ -236,7 +236,7 @@ fn literal_properties(path: &str) -> Result<Properties, Thrown> {
     Ok(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
 }
 
-/// `key=value`, each; a value that is missing is empty.
+/// Parses `key=value` pairs. A missing value is empty.
 fn pairs(texts: &[&str]) -> Properties {
     let pair = |text: &&str| {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
@@ -245,7 +245,7 @@ fn pairs(texts: &[&str]) -> Properties {
     texts.iter().map(pair).collect()
 }
 
-/// Refuses options that are missing.
+/// Fails if any of these options is missing.
 fn need(options: &Options, names: &[&str]) -> Result<(), Ended> {
     match names.iter().find(|name| !options.has(name)) {
         Some(name) => Err(Ended::Usage(format!("Missing required argument \"[{name}]\""))),
@@ -253,7 +253,7 @@ fn need(options: &Options, names: &[&str]) -> Result<(), Ended> {
     }
 }
 
-/// Refuses all but exactly one of two options.
+/// Requires exactly one of two options.
 fn one_of(options: &Options, [one, other]: [&str; 2]) -> Result<(), Ended> {
     match options.has(one) == options.has(other) {
         true => Err(Ended::Usage(format!("Exactly one of the following arguments is required: [{one}], [{other}]"))),
@@ -261,7 +261,7 @@ fn one_of(options: &Options, [one, other]: [&str; 2]) -> Result<(), Ended> {
     }
 }
 
-/// Refuses options beside one that they do not go with.
+/// Rejects `used` in combination with any of `others`.
 fn refuse(options: &Options, used: &str, others: &[&str]) -> Result<(), Ended> {
     match others.iter().find(|other| options.has(used) && options.has(other)) {
         Some(other) => Err(Ended::Usage(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))),
@@ -269,7 +269,7 @@ fn refuse(options: &Options, used: &str, others: &[&str]) -> Result<(), Ended> {
     }
 }
 
-/// Ends a tool: `thrown` prints an exception as this tool does, and gives the exit code.
+/// Converts a tool's outcome to an exit code. `thrown` prints an exception in the tool's format and returns its code.
 fn end(outcome: Result<(), Ended>, flags: &[Flag], thrown: impl FnOnce(Thrown) -> u8) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -284,7 +284,7 @@ fn end(outcome: Result<(), Ended>, flags: &[Flag], thrown: impl FnOnce(Thrown) -
         Err(Ended::Thrown(mut exception)) => {
             let location = exception.location.take();
             let code = thrown(exception);
-            // In place of Java's stack trace, so that Kafka's message stays as scripts know it.
+            // Printed in place of Java's stack trace, so that the message stays identical to Kafka's for scripts.
             if let Some(location) = location {
                 print_error(&format!("\tat {}\n", escape(&location)));
             }
@@ -294,18 +294,19 @@ fn end(outcome: Result<(), Ended>, flags: &[Flag], thrown: impl FnOnce(Thrown) -
     }
 }
 
-/// The system's time, milliseconds since 1970.
+/// The system time in milliseconds since the epoch.
 fn now_ms() -> i64 {
     RealClock::new().now_ms()
 }
 
-/// Asks the cluster that `--bootstrap-server`, or `--bootstrap-controller`, and `--command-config` name.
+/// Runs `work` with an admin client configured by `--bootstrap-server` or `--bootstrap-controller`, and
+/// `--command-config`.
 fn ask<T>(options: &Options, work: impl AsyncFnOnce(&Admin) -> Result<T, Ended>) -> Result<T, Ended> {
     let file = options.value("command-config")?.or(options.value("admin.config")?);
     connect::run(&connection(options, file)?, work)
 }
 
-/// How to reach the cluster that the options name, with the settings in this file.
+/// Builds the connection config from the bootstrap options and `file`.
 fn connection(options: &Options, file: Option<&str>) -> Result<Connection, Ended> {
     let bootstrap = match options.value("bootstrap-controller")? {
         Some(controllers) => ("bootstrap.controllers", controllers),

@@ -23,20 +23,20 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Shows the cluster's id and its brokers; what `milena cluster` alone does.
+    /// Shows the cluster id and the brokers (the default command).
     Describe,
-    /// Shows log directories: their size, what lies in them, what is left.
+    /// Shows log directories with their size, partitions and free space.
     LogDirs,
     /// Shows features and their levels.
     Features,
-    /// Shows the APIs that a broker serves.
+    /// Shows the API versions that a broker supports.
     ApiVersions {
-        /// The broker; the first when not given.
+        /// Broker id; defaults to the first broker.
         broker: Option<i32>,
     },
-    /// Takes a broker that is gone off the list.
+    /// Unregisters a broker that was permanently removed.
     Unregister {
-        /// The broker.
+        /// Broker id.
         broker: i32,
     },
 }

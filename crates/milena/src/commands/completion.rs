@@ -11,11 +11,11 @@ use crate::output::print;
 /// Arguments of `milena completion`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The shell.
+    /// The shell to generate completions for.
     shell: Shell,
 }
 
-/// Prints what the shell is to read.
+/// Prints the completion script.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut crate::Arguments::command(), "milena", &mut script);

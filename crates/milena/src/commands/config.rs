@@ -24,46 +24,46 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Shows configurations that somebody has set.
+    /// Shows configs that are explicitly set.
     #[command(visible_alias = "get")]
     Describe {
         #[command(flatten)]
         of: Of,
-        /// Those too that nobody has set.
+        /// Also shows configs that have their default value.
         #[arg(long)]
         all: bool,
     },
-    /// Sets configurations.
+    /// Sets configs.
     Set {
         #[command(flatten)]
         of: Of,
         /// The new values.
         #[arg(required = true, value_name = "NAME=VALUE")]
         values: Vec<String>,
-        /// Only says whether that is possible.
+        /// Validates the change without applying it.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Takes configurations back to their defaults.
+    /// Resets configs to their defaults.
     Unset {
         #[command(flatten)]
         of: Of,
-        /// Names of configurations.
+        /// Config names.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Only says whether that is possible.
+        /// Validates the change without applying it.
         #[arg(long)]
         dry_run: bool,
     },
 }
 
-/// Whose configurations.
+/// The resource that the configs belong to.
 #[derive(clap::Args)]
 struct Of {
-    /// What it is.
+    /// Resource type.
     #[arg(value_enum, value_name = "TYPE")]
     kind: Kind,
-    /// Its name: a topic, a broker's id or `default` for all brokers, a group, a metrics subscription.
+    /// Resource name: a topic, a broker id (`default` for all brokers), a group or a metrics subscription.
     #[arg(value_name = "OF")]
     name: String,
 }
@@ -156,10 +156,10 @@ fn row(entry: &ConfigEntry) -> [Value; 6] {
     ]
 }
 
-/// Refuses a misspelt name where the cluster takes any: in what is unset, and in what is set for brokers.
+/// Rejects unknown config names that the cluster would accept: in any unset, and in a set on a broker.
 async fn check_names(admin: &Admin, of: &Of, changes: &[ConfigChange]) -> Result<()> {
     let is_broker = matches!(of.kind, Kind::Broker);
-    // What can't be described is left to the cluster.
+    // If the resource cannot be described, leave validation to the cluster.
     let Some((_, Ok(entries))) = admin.describe_configs(vec![of.resource()?], false).await?.pop() else {
         return Ok(());
     };

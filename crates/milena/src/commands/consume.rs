@@ -35,11 +35,11 @@ In the format, %t is the topic, %p the partition, %o the offset, %T the time in 
 headers, %K and %S the lengths of key and value (-1 for null), %R the value's length in 4 bytes, %% a percent sign; \\n, \\t, \\0
 and \\x1f stand for the characters that they name.";
 
-/// The setting that says where a consumer begins.
+/// The config for a consumer's start position.
 const RESET: &str = "auto.offset.reset";
-/// How long is waited before it is looked whether the end is reached.
+/// Poll timeout between checks of the end offsets.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long the consumer may take to commit and to leave its group.
+/// Timeout for committing offsets and leaving the group.
 const CLOSING: Duration = Duration::from_secs(10);
 
 /// Arguments of `milena consume`.
@@ -51,41 +51,41 @@ pub struct Arguments {
     /// Topics, or topic:partition
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// Where to begin: beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or so long ago: PT15M. Without it at the
-    /// end, or where auto.offset.reset says
+    /// Start position: beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or a duration ago such as PT15M.
+    /// Defaults to auto.offset.reset if set, otherwise to end
     #[arg(long, value_name = "WHERE", conflicts_with = "last")]
     from: Option<String>,
-    /// Begins so many offsets before the end of each partition. That may be fewer records: the end of a transaction takes an
-    /// offset, and compaction leaves gaps
+    /// Starts this many offsets before the end of each partition. There may be fewer records, because transaction
+    /// markers use offsets and compaction leaves gaps
     #[arg(long, short = 'n', value_name = "COUNT")]
     last: Option<i64>,
-    /// Shares the partitions with the other members of a group, goes on where it has committed, and commits; not with -e or -n
+    /// Joins this consumer group, resumes from its committed offsets, and commits offsets; not with -e or -n
     #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["exit", "last"])]
     group: Option<String>,
-    /// Ends where the partitions ended at the beginning; not with -g, where -c ends
+    /// Exits on reaching the end offsets seen at startup; not with -g (use -c there)
     #[arg(long, short)]
     exit: bool,
-    /// Ends after so many records
+    /// Exits after this many records
     #[arg(long, short, value_name = "COUNT")]
     count: Option<u64>,
-    /// How to print a record
+    /// Output format of each record
     #[arg(long, short, value_name = "FORMAT", default_value = "%s\\n", conflicts_with = "json")]
     format: String,
-    /// Prints records as JSON objects, one a line; so does -o json. There is no -o yaml
+    /// Prints one JSON object per record and line, like -o json; -o yaml is not supported
     #[arg(long, short = 'J')]
     json: bool,
-    /// Leaves out records of transactions that are open or aborted, which are printed without it
+    /// Skips records of open or aborted transactions, which are printed by default
     #[arg(long)]
     committed: bool,
-    /// A setting of the consumer by Kafka's name; can be given many times
+    /// A Kafka consumer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
 }
 
-/// Where to begin.
+/// The start position.
 enum From {
     Place(SeekTo),
-    /// So many offsets before the end.
+    /// This many offsets before the end.
     Last(i64),
 }
 
@@ -129,7 +129,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     };
     let connection = arguments.at.connection(properties.clone())?;
     run_client(&connection, async |client| {
-        // Who only reads brings no deleted topic back.
+        // Consuming must not recreate a deleted topic.
         let consumer = client.consumer().set("allow.auto.create.topics", "false")?;
         let consumer = consumer.properties(connection.properties())?;
         let mut known = client.consumer();
@@ -137,7 +137,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let mut consumer = consumer.build()?;
         let mut ends = Ends::default();
         if let Some(group) = &arguments.group {
-            // A member looks for its coordinator for ever; other errors it tells by itself.
+            // The consumer retries the coordinator lookup forever, so detect a timeout here. It reports other errors
+            // itself.
             if let Err(error @ Error::Timeout { .. }) = client.admin().committed_offsets(group).await {
                 return Err(error).context(format!("the coordinator of group {group}"));
             }
@@ -160,7 +161,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 impl Arguments {
-    /// Where to begin, where no offset is committed; `reset` is what the setting says.
+    /// The start position if no offset is committed. `reset` is the value of `auto.offset.reset`.
     fn from(&self, reset: Option<&str>) -> Result<From> {
         if let Some(last) = self.last {
             return if last < 0 { Err(usage!("--last {last}: is no number of offsets")) } else { Ok(From::Last(last)) };
@@ -184,7 +185,7 @@ impl Arguments {
     }
 }
 
-/// The partitions of what was asked for, each once.
+/// Expands topics and `topic:partition` arguments to partitions, without duplicates.
 pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec<TopicPartition>> {
     let mut partitions = Vec::new();
     for text in topics {
@@ -204,12 +205,12 @@ pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec
     Ok(partitions)
 }
 
-/// Goes where the reading begins.
+/// Seeks to the start position.
 async fn begin(client: &Client, consumer: &mut Consumer, from: &From, ends: &Ends) -> Result<()> {
     let partitions = ends.partitions();
     match from {
         From::Place(SeekTo::Offset(wanted)) => {
-            // Not `ends`: for a reader of committed records they stand before an open transaction, whose offsets exist.
+            // With `read_committed`, `ends` holds last stable offsets, and valid offsets exist beyond them.
             let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
             let latest = client.admin().list_offsets(latest).await;
             for ((partition, start), (_, end)) in consumer.beginning_offsets(&partitions).await.into_iter().zip(latest)
@@ -238,18 +239,18 @@ async fn begin(client: &Client, consumer: &mut Consumer, from: &From, ends: &End
     Ok(())
 }
 
-/// One run.
+/// The state of the consume loop.
 struct Reading {
     consumer: Consumer,
     printer: Printer,
-    /// Where it may end.
+    /// The end offsets for `--exit`.
     ends: Ends,
     exit: bool,
     count: Option<u64>,
 }
 
 impl Reading {
-    /// Reads and prints until it is enough.
+    /// Prints records until `--count` or `--exit` is satisfied, or standard output is closed.
     async fn read(&mut self) -> Result<()> {
         let mut printing = Printing::default();
         while self.count != Some(0) {
@@ -265,7 +266,7 @@ impl Reading {
             });
             match printed? {
                 Printed::Records(count) => self.count = self.count.map(|left| left.saturating_sub(count)),
-                // Nobody reads any more.
+                // The reader closed the pipe.
                 Printed::Nothing(error) if error.kind() == ErrorKind::BrokenPipe => break,
                 Printed::Nothing(error) => return Err(error).context("standard output"),
             }

@@ -1,5 +1,5 @@
-//! `milena doctor`: looks at a cluster, or with `--config` or `--data-dir` at a node of this machine, and says in plain words what is
-//! wrong and what to do about it.
+//! `milena doctor`: checks a cluster, or a local node with `--config` or `--data-dir`, and reports problems with
+//! suggested fixes.
 
 mod cluster;
 mod node;
@@ -19,15 +19,15 @@ use crate::output::{Output, Table};
 pub struct Arguments {
     #[command(flatten)]
     at: connect::Arguments,
-    /// Looks at the node that this properties file describes, instead of a cluster.
+    /// Checks the node configured by this properties file instead of a cluster.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Looks at this data directory, instead of a cluster.
+    /// Checks this data directory instead of a cluster.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }
 
-/// Looks, reports, and fails when something is wrong.
+/// Runs the checks and prints the findings. The exit code is 1 if any finding is an error.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut findings = Findings::default();
     if arguments.config.is_some() || arguments.data_dir.is_some() {
@@ -39,16 +39,16 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if findings.count(Level::Wrong) > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Level {
-    /// As it should be.
+    /// The check passed.
     Good,
-    /// Worth knowing.
+    /// Informational.
     Note,
-    /// It works, and may not do so for long.
+    /// Works now, but may fail soon.
     Warning,
-    /// It does not work.
+    /// Does not work.
     Wrong,
 }
 
@@ -63,7 +63,7 @@ impl Level {
     }
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, PartialEq, Eq)]
 struct Finding {
     level: Level,
@@ -72,7 +72,7 @@ struct Finding {
     advice: Option<String>,
 }
 
-/// What was found, in the order in which it was looked for.
+/// The findings in the order of their checks.
 #[derive(Debug, Default)]
 struct Findings {
     all: Vec<Finding>,
@@ -83,12 +83,12 @@ impl Findings {
         self.all.push(Finding { level: Level::Good, check, what: what.into(), advice: None });
     }
 
-    /// Something that a person should know of, and what can be done.
+    /// Adds a finding with a suggested fix.
     fn add(&mut self, level: Level, check: &'static str, what: impl Into<String>, advice: impl Into<String>) {
         self.all.push(Finding { level, check, what: what.into(), advice: Some(advice.into()) });
     }
 
-    /// What could not be looked at.
+    /// Adds a warning that a check could not be run.
     fn failed(&mut self, check: &'static str, error: &impl ToString) {
         let advice = "The rest was looked at all the same.";
         self.add(Level::Warning, check, format!("can't be told: {}", error.to_string()), advice);
@@ -110,7 +110,7 @@ impl Findings {
         output.table(&table);
     }
 
-    /// For people: each finding, what to do about it below, and at last how many there are.
+    /// The text report: each finding with its advice below it, then the error and warning counts.
     fn lines(&self) -> Vec<String> {
         let width = self.all.iter().map(|finding| finding.check.len()).max().unwrap_or(0);
         let mut lines = Vec::new();
@@ -127,7 +127,7 @@ impl Findings {
     }
 }
 
-/// The first names of many.
+/// Joins the first few names and counts the rest.
 fn names<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
     const SHOWN: usize = 5;
     let all: Vec<String> = things.into_iter().map(|thing| thing.to_string()).collect();
@@ -135,9 +135,9 @@ fn names<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
     if all.len() > SHOWN { format!("{shown} and {} more", all.len() - SHOWN) } else { shown }
 }
 
-/// How full a file system with a log directory is, if that is worth a word.
+/// Reports the free space on the file system of a log directory.
 fn fullness(findings: &mut Findings, place: &str, usable: u64, total: u64) {
-    /// Percent that are left, below which writing will soon fail, and below which it may fail at any time.
+    /// Free space in percent below which a warning (`LITTLE`) or an error (`NOTHING`) is reported.
     const LITTLE: u64 = 10;
     const NOTHING: u64 = 2;
     let left = usable.saturating_mul(100).checked_div(total).unwrap_or(100);

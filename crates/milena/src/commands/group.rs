@@ -30,36 +30,36 @@ enum Command {
     /// Lists groups.
     #[command(visible_alias = "ls")]
     List {
-        /// Only groups in this state, such as Stable or Empty; can be given many times.
+        /// Only groups in this state, such as Stable or Empty; can be repeated.
         #[arg(long)]
         state: Vec<String>,
-        /// Only groups of this type: classic, consumer; can be given many times.
+        /// Only groups of this type: classic, consumer; can be repeated.
         #[arg(long = "type", value_name = "TYPE")]
         kind: Vec<String>,
     },
-    /// Shows how far groups are, and how far behind.
+    /// Shows the committed offsets and the lag of groups.
     Describe {
-        /// The groups.
+        /// Group ids.
         #[arg(required = true)]
         groups: Vec<String>,
-        /// Their members instead.
+        /// Shows members instead of offsets.
         #[arg(long)]
         members: bool,
     },
-    /// Says where a group would read on after a reset; does it with --execute.
+    /// Previews an offset reset; --execute applies it.
     Reset(Reset),
-    /// Deletes groups with the offsets that they have committed.
+    /// Deletes groups and their committed offsets.
     #[command(visible_alias = "rm")]
     Delete {
         /// The groups, which must have no members.
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Forgets a group's offsets of topics that it does not read any more.
+    /// Deletes a group's committed offsets for topics that it no longer consumes.
     DeleteOffsets {
-        /// The group.
+        /// Group id.
         group: String,
-        /// A topic, or topic:partition; can be given many times.
+        /// A topic, or topic:partition; can be repeated.
         #[arg(long, required = true)]
         topic: Vec<String>,
     },
@@ -71,28 +71,28 @@ struct Reset {
     /// The groups, which must have no members.
     #[arg(required = true)]
     groups: Vec<String>,
-    /// A topic, or topic:partition; can be given many times. All that the group has committed for when not given.
+    /// A topic, or topic:partition; can be repeated. Defaults to all partitions with committed offsets.
     #[arg(long)]
     topic: Vec<String>,
-    /// To the first record.
+    /// Resets to the earliest offset.
     #[arg(long, group = "goal")]
     to_earliest: bool,
-    /// To the end.
+    /// Resets to the latest offset.
     #[arg(long, group = "goal")]
     to_latest: bool,
-    /// To this offset.
+    /// Resets to this offset.
     #[arg(long, group = "goal", value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// To the first record from this time on: 2026-12-01T10:15:30Z
+    /// Resets to the first record at or after this time: 2026-12-01T10:15:30Z
     #[arg(long, group = "goal", value_name = "TIME")]
     to_datetime: Option<String>,
-    /// To the first record that is no older: PT15M, P1D
+    /// Resets to the first record no older than this duration: PT15M, P1D
     #[arg(long, group = "goal", value_name = "DURATION")]
     by_duration: Option<String>,
-    /// So many records on, or back when negative.
+    /// Shifts by this many offsets, backwards if negative.
     #[arg(long, group = "goal", value_name = "RECORDS", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// Does it.
+    /// Applies the reset.
     #[arg(long)]
     execute: bool,
 }
@@ -132,7 +132,7 @@ async fn list(admin: &Admin, output: Output, states: &[String], kinds: &[String]
     Ok(ExitCode::SUCCESS)
 }
 
-/// The partitions of topics, where they are not named themselves.
+/// Expands topics and `topic:partition` arguments to partitions.
 async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartition>> {
     let mut partitions = BTreeSet::new();
     let mut whole = Vec::new();
@@ -197,7 +197,7 @@ fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) 
     output.note("");
 }
 
-/// What each partition that the group reads, or has read, is at.
+/// The offsets and lag of each partition that is assigned in the group or has a committed offset.
 async fn progress(admin: &Admin, group: &GroupDescription) -> Result<Table> {
     let tried = || format!("group {}", group.id);
     let committed: BTreeMap<TopicPartition, CommittedOffset> =
@@ -306,7 +306,7 @@ impl Reset {
         Ok(tally.code())
     }
 
-    /// A group may be new, but must not be in use.
+    /// The group must have no members. It may be nonexistent if topics are given.
     fn check(&self, group: &str, described: Result<GroupDescription, milena_client::Error>) -> Result<()> {
         match described {
             Ok(described) if ["Empty", "Dead"].contains(&described.state.as_str()) => Ok(()),

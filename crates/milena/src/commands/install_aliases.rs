@@ -1,4 +1,4 @@
-//! `milena install-aliases`: links by the names of Kafka's tools.
+//! `milena install-aliases`: creates symlinks named after Kafka's tools.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -13,14 +13,14 @@ use crate::output::print;
 /// Arguments of `milena install-aliases`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Where to put the links; it should be on the PATH.
+    /// Directory for the links; it should be on the PATH.
     dir: PathBuf,
-    /// Replaces what has these names already.
+    /// Replaces existing files with these names.
     #[arg(long)]
     force: bool,
 }
 
-/// Makes the links, each with and without `.sh`.
+/// Creates the links, each with and without `.sh`.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let binary = std::env::current_exe().context("finding this program")?;
     let dir = &arguments.dir;

@@ -1,4 +1,4 @@
-//! `milena log`: looking into the files of a log directory, and mending what can be mended.
+//! `milena log`: inspects and repairs the files of a log directory.
 
 mod dump;
 mod rebuild_index;
@@ -10,14 +10,14 @@ use std::process::ExitCode;
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// What to do.
+/// Subcommands of `milena log`.
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// Prints the content of segments, indexes and snapshots, exactly as kafka-dump-log does.
     Dump(dump::Arguments),
     /// Checks logs, indexes, snapshots and checkpoints; changes nothing
     Verify(verify::Arguments),
-    /// Makes index files anew; the broker must be stopped
+    /// Rebuilds index files; the broker must be stopped
     RebuildIndex(rebuild_index::Arguments),
 }
 
@@ -30,7 +30,7 @@ pub fn run(command: &Command) -> Result<ExitCode> {
     }
 }
 
-/// A bar for so many bytes on a terminal, nothing elsewhere.
+/// A progress bar for `total` bytes, hidden unless standard error is a terminal.
 fn bar(total: u64) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();

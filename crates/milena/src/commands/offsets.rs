@@ -1,4 +1,4 @@
-//! `milena offsets`: where partitions begin and end.
+//! `milena offsets`: the start and end offsets of partitions.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -19,10 +19,10 @@ use crate::reset;
 pub struct Arguments {
     #[command(flatten)]
     at: connect::Arguments,
-    /// Topics, or topic:partition; all topics when none is given.
+    /// Topics, or topic:partition; defaults to all topics.
     #[arg(value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// The offset of the first record from this time on instead: 2026-12-01T10:15:30Z, or a time ago: PT15M
+    /// Shows the first offset at or after this time (2026-12-01T10:15:30Z) or this long ago (PT15M) instead
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
 }
@@ -79,7 +79,7 @@ async fn listed(
 
 async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) -> Result<ExitCode> {
     let starts = listed(admin, &partitions, OffsetSpec::Earliest).await;
-    // A partition that has just timed out is not waited for a second time.
+    // Do not wait a second time for a partition that has just timed out.
     let available: Vec<_> =
         starts.iter().filter(|(_, start)| start.is_ok()).map(|(partition, _)| partition.clone()).collect();
     let mut ends = listed(admin, &available, OffsetSpec::Latest).await.into_iter();
@@ -90,7 +90,7 @@ async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) 
         match start.and_then(|start| Ok((start.offset, end()?.offset))) {
             Err(error) => tally.add(output, &format!("partition {partition}"), Err(error)),
             Ok((start, end)) => {
-                // Of records an upper bound: markers of transactions take offsets, and compaction leaves gaps.
+                // An upper bound on the record count: transaction markers use offsets, and compaction leaves gaps.
                 let offsets = start.zip(end).map(|(start, end)| end - start);
                 table.row([
                     json!(&*partition.topic),

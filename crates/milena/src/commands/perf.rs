@@ -1,4 +1,4 @@
-//! `milena perf`: measures what a cluster does.
+//! `milena perf`: measures throughput and latency.
 
 mod consume;
 mod e2e;
@@ -19,14 +19,14 @@ use crate::connect;
 use crate::output::{Output, Table, print_error};
 use crate::perf::{Latencies, Pace};
 
-/// How long there is nothing to read where no bar is shown.
+/// Interval between progress lines when there is no progress bar.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Bytes from which payloads are cut.
+/// Size of the random buffer that payloads are sliced from.
 const STOCK: usize = 1 << 20;
-/// How far the next payload begins behind the one before.
+/// Distance in bytes between the starts of consecutive payloads.
 const STRIDE: usize = 61;
-/// Most bytes of a payload, which is held in memory several times.
+/// Maximum payload size. Several copies of a payload are held in memory.
 const LARGEST: u64 = 1 << 30;
 
 /// Arguments of `milena perf`.
@@ -40,11 +40,11 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Writes records, as fast as possible or at a pace, and tells how long each took to be written.
+    /// Produces records at full speed or a fixed rate, and reports throughput and latency.
     Produce(produce::Arguments),
-    /// Reads the records that are there, as fast as possible, and tells how long each lot of them was waited for.
+    /// Consumes the existing records at full speed, and reports throughput and the wait for each poll.
     Consume(consume::Arguments),
-    /// Sends records one after the other, and tells how long each took to be written and to come back.
+    /// Produces and consumes one record at a time, and reports the end-to-end latency.
     E2e(e2e::Arguments),
 }
 
@@ -57,7 +57,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
 }
 
-/// Payloads of one size, no two of a batch alike.
+/// Generates payloads of a fixed size that differ within a batch.
 struct Stock {
     bytes: Vec<u8>,
     size: usize,
@@ -68,7 +68,7 @@ impl Stock {
     fn new(size: usize) -> Self {
         let mut bytes = vec![0; STOCK + size];
         RealRng.fill(&mut bytes);
-        // Letters, which compress as text does that says nothing.
+        // Letters, so that payloads compress like random text.
         bytes.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
         Self { bytes, size, at: 0 }
     }
@@ -80,7 +80,7 @@ impl Stock {
     }
 }
 
-/// Says how far a measurement is: a bar on a terminal, a line now and then elsewhere.
+/// Reports progress: a bar on a terminal, periodic lines otherwise.
 struct Progress {
     bar: ProgressBar,
     total: u64,
@@ -89,7 +89,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// For so many records.
+    /// `total` is the expected number of records.
     fn new(total: u64) -> Self {
         let bar = if stderr().is_terminal() {
             let style = ProgressStyle::with_template("{bar:40} {human_pos}/{human_len} {per_sec} {eta}");
@@ -102,7 +102,7 @@ impl Progress {
         Self { bar, total, done: 0, said: (0, Instant::now()) }
     }
 
-    /// So many more are done.
+    /// Counts `more` records as done.
     fn add(&mut self, more: u64) {
         self.done += more;
         self.bar.inc(more);
@@ -115,28 +115,28 @@ impl Progress {
         }
     }
 
-    /// Nothing more comes.
+    /// Clears the progress bar.
     fn end(&self) {
         self.bar.finish_and_clear();
     }
 }
 
-/// Reads `--size`.
+/// Parses `--size`.
 fn size_parser() -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::<usize>::new().range(0..=LARGEST)
 }
 
-/// Reads `--rate`, and refuses one at which nothing would ever be sent.
+/// Parses `--rate`, which must be positive.
 fn parse_rate(text: &str) -> Result<f64, &'static str> {
     text.parse::<f64>().ok().filter(|rate| *rate > 0.0).ok_or("must be a number above 0")
 }
 
-/// The pace of `--rate`, from now on; without one it is as fast as possible.
+/// Starts a throttle for `--rate`. Without a rate it is unlimited.
 fn pace(rate: Option<f64>) -> Pace {
     Pace::new(rate.unwrap_or(-1.0))
 }
 
-/// Prints how many records there were, their rates, and latencies.
+/// Prints the record count, throughput and latencies.
 fn report(output: Output, records: u64, bytes: u64, took: Duration, latencies: &Latencies) {
     let seconds = took.as_secs_f64();
     let rounded = |value: f64| (value * 1000.0).round() / 1000.0;

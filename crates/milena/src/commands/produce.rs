@@ -36,52 +36,53 @@ pub struct Arguments {
     at: connect::Arguments,
     /// The topic
     topic: String,
-    /// Has the cluster create the topic if it does not exist and the cluster does that
+    /// Auto-creates the topic if it does not exist and the cluster allows it
     #[arg(long)]
     create: bool,
-    /// How records stand in standard input
+    /// Format of standard input
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// What stands behind the key in each line; without it a line is a value
+    /// Separator after the key in each line; without it the line has no key
     #[arg(long, short, value_name = "TEXT", conflicts_with = "key")]
     key_separator: Option<String>,
-    /// What stands behind the headers in each line, name=value,name=value; without it there are none
+    /// Delimiter after the headers (name=value,name=value) in each line; without it the line has no headers
     #[arg(long, value_name = "TEXT")]
     headers_delimiter: Option<String>,
-    /// What stands for a key or a value that is null
+    /// Text that represents a null key or value
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
-    /// Makes the whole content of a file one record's value, byte for byte; - is standard input; can be given many times
+    /// Sends a whole file unchanged as the value of one record; - is standard input; can be repeated
     #[arg(long, short, value_name = "FILE")]
     file: Vec<PathBuf>,
-    /// The key of every record that does not have its own
+    /// Default key for records that have none
     #[arg(long, value_name = "TEXT")]
     key: Option<String>,
-    /// A header of every record, before its own; can be given many times
+    /// A header added to every record, before the record's own headers; can be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     header: Vec<String>,
-    /// The partition; without it the key decides, or chance
+    /// Target partition; by default it is chosen by key, or at random
     #[arg(long, short)]
     partition: Option<i32>,
     /// Compression: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', value_name = "CODEC")]
     compression: Option<String>,
-    /// Which answer counts as written: all, 1, 0
+    /// Required acknowledgements: all, 1, 0
     #[arg(long, short, allow_negative_numbers = true)]
     acks: Option<String>,
-    /// A setting of the producer by Kafka's name; can be given many times
+    /// A Kafka producer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 enum Format {
-    /// One record a line. A Windows text file loses its byte order mark and the CR of CRLF, and UTF-16 becomes UTF-8.
+    /// One record per line. For a Windows text file, drops the byte order mark and the CR of CRLF, and converts UTF-16
+    /// to UTF-8.
     #[default]
     Lines,
-    /// One record a line, byte for byte up to the line feed.
+    /// One record per line, byte for byte up to the line feed.
     Raw,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -114,7 +115,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
         let outcome = arguments.read(&job).await;
         let ended = job.close(arguments.at.output(), outcome).await;
-        // What was sent has its end already.
+        // Every record has already completed, so a short timeout is enough.
         producer.close(Duration::from_secs(1)).await;
         ended
     })

@@ -20,7 +20,7 @@ use crate::signal::{Signal, Signals};
 pub struct Arguments {
     #[command(flatten)]
     settings: settings::Arguments,
-    /// Where kafka-server-start takes its file.
+    /// Catches a positional file, as passed to kafka-server-start, to suggest `--config`.
     #[arg(hide = true)]
     file: Option<String>,
 }
@@ -43,7 +43,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     take_open_files();
     let broker = Broker::start(config, !settings.has_file())?;
     tell(&broker, &data_dirs, began);
-    // A broker that has failed is not stopped in order: the next start checks what was open.
+    // A failed broker skips the clean shutdown, so that the next start runs recovery.
     let signal = signals.wait_unless(broker.failed())?.name();
     say(format_args!("milena: {signal} received, stopping"));
     broker.stop()?;
@@ -51,7 +51,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Each partition and each connection holds a file open: raises the limit to what the system allows, as a JVM does.
+/// Raises the soft limit on open files to the hard limit, as the JVM does. Every partition and connection needs a
+/// descriptor.
 fn take_open_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current.is_some() && limit.current != limit.maximum {
@@ -62,7 +63,7 @@ fn take_open_files() {
     }
 }
 
-/// Says what the start found, and that it is over.
+/// Logs the recovery summary, the listeners and readiness.
 fn tell(broker: &Broker, data_dirs: &str, began: Instant) {
     let report = broker.report();
     if let Some(line) = report.formatted.last() {
@@ -80,7 +81,7 @@ fn tell(broker: &Broker, data_dirs: &str, began: Instant) {
         say(format_args!("milena: {name} listens on {address}"));
     }
     say(format_args!("milena: ready after {} ms, data in {data_dirs}", began.elapsed().as_millis()));
-    // Tools and test containers wait for these lines, as Kafka has them.
+    // Tools and test containers wait for these Kafka log lines.
     let id = broker.node_id();
     say(format_args!(
         "[BrokerLifecycleManager id={id}] The broker has been unfenced. Transitioning from RECOVERY to RUNNING."
@@ -88,7 +89,7 @@ fn tell(broker: &Broker, data_dirs: &str, began: Instant) {
     say(format_args!("[KafkaRaftServer nodeId={}] Kafka Server started", id));
 }
 
-/// A line on standard output. Where nobody reads it any more, or its disk is full, the broker goes on without.
+/// Writes a line to standard output. A closed pipe or a full disk does not stop the broker.
 fn say(line: fmt::Arguments<'_>) {
     let _ = logging::LogLine.write_all(format!("{line}\n").as_bytes());
 }

@@ -1,4 +1,4 @@
-//! `milena storage`: Kafka's kafka-storage, by the same names.
+//! `milena storage`: kafka-storage with the same commands and flags.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,24 +16,24 @@ use milena_raft::VoterEndpoint;
 use crate::output::print;
 use crate::settings;
 
-/// What to do.
+/// Subcommands of `milena storage`.
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// Formats the log directories of a configuration.
     Format(Format),
-    /// Tells what the log directories of a configuration hold.
+    /// Shows information about the log directories of a configuration.
     Info(settings::Arguments),
-    /// Prints a random id, such as a cluster's.
+    /// Prints a random UUID, such as a cluster id.
     RandomUuid,
-    /// Tells which features' levels a Kafka release begins with.
+    /// Shows the default feature levels of a Kafka release.
     VersionMapping {
-        /// Kafka release or metadata version; the newest stable one when not given.
+        /// Kafka release or metadata version; defaults to the latest stable one.
         #[arg(long, short = 'r', value_name = "VERSION")]
         release_version: Option<String>,
     },
-    /// Tells what levels of features depend on.
+    /// Shows the dependencies of feature levels.
     FeatureDependencies {
-        /// A feature's level; can be given many times.
+        /// A feature level; can be repeated.
         #[arg(long, short = 'f', value_name = "FEATURE=LEVEL", required = true)]
         feature: Vec<String>,
     },
@@ -44,28 +44,28 @@ pub enum Command {
 pub struct Format {
     #[command(flatten)]
     settings: settings::Arguments,
-    /// The cluster's id; a random one when not given.
+    /// Cluster id; random by default.
     #[arg(long, short = 't', value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Leaves formatted directories alone instead of failing.
+    /// Skips formatted directories instead of failing.
     #[arg(long, short = 'g')]
     ignore_formatted: bool,
-    /// Kafka release or metadata version to begin with.
+    /// Initial Kafka release or metadata version.
     #[arg(long, short = 'r', value_name = "VERSION")]
     release_version: Option<String>,
-    /// A feature's level; can be given many times.
+    /// A feature level; can be repeated.
     #[arg(long, short = 'f', value_name = "FEATURE=LEVEL")]
     feature: Vec<String>,
-    /// A SCRAM credential to begin with: SCRAM-SHA-256=[name=alice,password=secret]; can be given many times.
+    /// An initial SCRAM credential: SCRAM-SHA-256=[name=alice,password=secret]; can be repeated.
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
-    /// A quorum of which this node is the only voter.
+    /// Makes this node the only voter of the quorum.
     #[arg(long, short = 's')]
     standalone: bool,
-    /// The voters: id@host:port:directory, separated by commas.
+    /// Initial voters: id@host:port:directory, separated by commas.
     #[arg(long, short = 'I', value_name = "VOTERS")]
     initial_controllers: Option<String>,
-    /// The voters are learnt from the quorum.
+    /// Formats without initial voters; the node learns them from the quorum.
     #[arg(long, short = 'N')]
     no_initial_controllers: bool,
 }

@@ -30,13 +30,13 @@ enum Command {
     /// Lists topics.
     #[command(visible_alias = "ls")]
     List {
-        /// The cluster's own topics too.
+        /// Includes internal topics.
         #[arg(long)]
         internal: bool,
     },
     /// Shows partitions, leaders, replicas and configurations.
     Describe {
-        /// Topics; all when none is given.
+        /// Topic names; defaults to all topics.
         topics: Vec<String>,
     },
     /// Creates topics.
@@ -45,29 +45,29 @@ enum Command {
     Alter {
         /// The topic.
         topic: String,
-        /// How many partitions it shall have in all.
+        /// New total number of partitions.
         #[arg(long, short)]
         partitions: i32,
-        /// Only says whether that is possible.
+        /// Validates the change without applying it.
         #[arg(long)]
         dry_run: bool,
     },
     /// Deletes topics with all their records.
     #[command(visible_alias = "rm")]
     Delete {
-        /// The topics.
+        /// Topic names.
         #[arg(required = true)]
         topics: Vec<String>,
-        /// Topics that do not exist are no error.
+        /// Ignores topics that do not exist.
         #[arg(long)]
         if_exists: bool,
-        /// Allows the cluster's own topics, with which all groups or transactions are lost.
+        /// Allows deleting internal topics, which loses all groups or transactions.
         #[arg(long)]
         internal: bool,
     },
     /// Deletes the records at the beginning of partitions.
     DeleteRecords {
-        /// What to delete: topic:partition:offset, where the records before the offset go; -1 stands for all.
+        /// Deletes the records before the offset in topic:partition:offset; -1 deletes all.
         #[arg(required = true, value_name = "TOPIC:PARTITION:OFFSET")]
         before: Vec<String>,
     },
@@ -75,22 +75,22 @@ enum Command {
 
 #[derive(clap::Args)]
 struct Create {
-    /// The topics.
+    /// Topic names.
     #[arg(required = true)]
     topics: Vec<String>,
-    /// How many partitions each; the cluster's default when not given.
+    /// Partitions per topic; uses the cluster's default if omitted.
     #[arg(long, short)]
     partitions: Option<i32>,
-    /// How many replicas of each partition; the cluster's default when not given.
+    /// Replicas per partition; uses the cluster's default if omitted.
     #[arg(long, short)]
     replication_factor: Option<i16>,
-    /// A configuration of the topics; can be given many times.
+    /// A topic config; can be repeated.
     #[arg(long, short, value_name = "NAME=VALUE")]
     config: Vec<String>,
-    /// Topics that exist are no error.
+    /// Ignores topics that already exist.
     #[arg(long)]
     if_not_exists: bool,
-    /// Only says whether that is possible.
+    /// Validates the request without creating topics.
     #[arg(long)]
     dry_run: bool,
 }

@@ -26,34 +26,34 @@ enum Command {
     /// Lists transactional ids.
     #[command(visible_alias = "ls")]
     List {
-        /// Only those in this state, such as Ongoing; can be given many times.
+        /// Only transactions in this state, such as Ongoing; can be repeated.
         #[arg(long)]
         state: Vec<String>,
-        /// Only transactions that have been going on for longer, milliseconds.
+        /// Only transactions running for longer than this many milliseconds.
         #[arg(long, value_name = "MS")]
         longer_than: Option<i64>,
-        /// Only ids that this regular expression matches as a whole.
+        /// Only ids that fully match this regular expression.
         #[arg(long, value_name = "REGEX")]
         matching: Option<String>,
     },
-    /// Shows transactions and what they have written to.
+    /// Shows transactions and their partitions.
     Describe {
         /// Transactional ids.
         #[arg(required = true)]
         ids: Vec<String>,
     },
-    /// Shows who writes to a partition, and whose transaction is open there.
+    /// Shows the producers of a partition and their open transactions.
     Producers {
         /// The partition.
         #[arg(value_name = "TOPIC:PARTITION")]
         partition: String,
     },
-    /// Ends a transaction that hangs on a partition.
+    /// Aborts a hanging transaction on a partition.
     Abort {
         /// The partition.
         #[arg(value_name = "TOPIC:PARTITION")]
         partition: String,
-        /// Where the transaction begins; `milena txn producers` shows it.
+        /// First offset of the transaction; `milena txn producers` shows it.
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
     },

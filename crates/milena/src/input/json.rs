@@ -1,10 +1,10 @@
 //! Records as JSON objects, one a line:
 //! `{"key": "k", "value": {"any": "JSON"}, "headers": {"trace": "abc"}, "partition": 0, "timestamp": 1796119200000}`.
 //!
-//! Text stands for its bytes, `null` for nothing, any other JSON for itself as it is written. Bytes that are no text are
-//! base64 in `key_base64` and `value_base64`. Headers are an object, or a list of `{"key": …, "value": …}` where a key comes
-//! more than once; a header value that is not text is written as compact JSON. What `milena consume -J` prints can be read
-//! again: topic and offset are passed over.
+//! A string becomes its bytes, `null` becomes null, and any other JSON value is kept verbatim. Binary data is base64 in
+//! `key_base64` and `value_base64`. Headers are an object, or a list of `{"key": …, "value": …}` if a key repeats; a
+//! non-string header value is written as compact JSON. The output of `milena consume -J` is valid input: topic and
+//! offset are ignored.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -70,12 +70,12 @@ pub fn describe(error: &serde_json::Error) -> String {
     format!("column {}: {cause}", error.column())
 }
 
-/// Reads a line.
+/// Parses a line.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message that describes the invalid input.
 pub fn read(line: &[u8]) -> Result<Draft<'_>, String> {
-    // Serde would take a list for the fields in their order.
+    // Serde would accept an array as positional fields.
     if !line.trim_ascii_start().starts_with(b"{") {
         return Err(
             r#"not a JSON object such as {"value": "text"}; `jq -c '.[]'` splits an array into lines"#.to_owned()
@@ -98,14 +98,14 @@ pub fn read(line: &[u8]) -> Result<Draft<'_>, String> {
     })
 }
 
-/// The bytes that a field stands for.
+/// Decodes a field from its JSON or base64 form.
 fn bytes<'l>(name: &str, json: Option<&'l RawValue>, base64: Option<&str>) -> Result<Option<Cow<'l, [u8]>>, String> {
     match (json.map(RawValue::get), base64) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are both there")),
         (None, Some(text)) => decoded(text).map(Some).map_err(|why| format!("{name}_base64: {why}")),
         (Some(text), None) if text.starts_with('"') => Ok(Some(match serde_json::from_str::<&str>(text) {
             Ok(plain) => Cow::Borrowed(plain.as_bytes()),
-            // There are escapes in it.
+            // The string contains escapes, so it cannot be borrowed.
             Err(_) => {
                 let whole: String = serde_json::from_str(text).map_err(|why| format!("{name}: {why}"))?;
                 Cow::Owned(whole.into_bytes())

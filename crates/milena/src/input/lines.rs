@@ -1,4 +1,4 @@
-//! Lines of text as records: value, key and headers with separators between them.
+//! Parses text lines into headers, key and value.
 
 use std::borrow::Cow;
 
@@ -8,43 +8,43 @@ use smallvec::SmallVec;
 
 use super::{Draft, DraftHeader};
 
-/// What a line is made of: the headers and their delimiter, the key and its separator, the value.
+/// The layout of a line: headers, delimiter, key, separator, value.
 #[derive(Debug, Clone)]
 pub struct Layout {
-    /// What stands behind the headers; `None` when there are none.
+    /// The delimiter after the headers, or `None` if lines have no headers.
     pub headers_delimiter: Option<String>,
-    /// What stands between two headers.
+    /// The separator between two headers.
     pub headers_separator: Regex,
-    /// What stands between a header's key and its value.
+    /// The separator between a header's key and its value.
     pub header_key_separator: String,
-    /// What stands behind the key; `None` when there is none.
+    /// The separator after the key, or `None` if lines have no key.
     pub key_separator: Option<String>,
-    /// What stands for no key, no value, no headers and no value of a header.
+    /// The text that represents a null key, value, header list or header value.
     pub null_marker: Option<String>,
-    /// Whether a part whose separator is missing is taken not to be there.
+    /// Whether a missing separator means that the part is absent, instead of being an error.
     pub forgiving: bool,
 }
 
-/// What is wrong with a line.
+/// Why a line is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Flaw {
-    /// The delimiter behind the headers is missing.
+    /// The delimiter after the headers is missing.
     NoHeadersDelimiter,
-    /// The separator behind the key is missing.
+    /// The separator after the key is missing.
     NoKeySeparator,
-    /// There is nothing between key and value of this header.
+    /// This header has no separator between its key and value.
     NoHeaderKeySeparator(String),
-    /// The key of a header is what stands for nothing.
+    /// A header key equals the null marker.
     NullHeaderKey,
     /// Headers that are not UTF-8.
     NotText,
 }
 
 impl Layout {
-    /// Reads a line, without its end.
+    /// Parses a line, given without its line ending.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The line does not match the layout.
     pub fn read<'l>(&self, line: &'l [u8]) -> Result<Draft<'l>, Flaw> {
         let (headers, rest) = self.part(line, self.headers_delimiter.as_deref(), Flaw::NoHeadersDelimiter)?;
         let (key, value) = self.part(rest, self.key_separator.as_deref(), Flaw::NoKeySeparator)?;
@@ -61,7 +61,7 @@ impl Layout {
         })
     }
 
-    /// What stands before the separator, and what stands behind it.
+    /// Splits the line at the first `separator`.
     fn part<'l>(
         &self,
         line: &'l [u8],
@@ -82,7 +82,7 @@ impl Layout {
 
     fn headers<'l>(&self, text: &'l str) -> Result<SmallVec<[DraftHeader<'l>; 4]>, Flaw> {
         let mut pairs: SmallVec<[&str; 4]> = self.headers_separator.split(text).collect();
-        // As Java splits: what is empty at the end is left away, unless nothing was split.
+        // Like Java's `split`, drop trailing empty strings unless the separator never matched.
         let split = pairs.len() > 1;
         while split && pairs.last().is_some_and(|pair| pair.is_empty()) {
             pairs.pop();
@@ -118,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Key, value and headers as text; `null` for what is not there.
+    /// Formats the key, value and headers, with `null` for absent parts.
     fn read(layout: &Layout, line: &str) -> Result<String, Flaw> {
         let text = |bytes: &Option<Cow<'_, [u8]>>| {
             bytes.as_ref().map_or("null".to_owned(), |bytes| String::from_utf8_lossy(bytes).into_owned())

@@ -11,11 +11,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The byte order mark in UTF-8.
 pub const BOM: &[u8] = "\u{feff}".as_bytes();
-/// Most bytes of a file that is read whole, and of a line.
+/// Maximum size in bytes of a line, and of a file that is read whole.
 pub const MAX_BYTES: usize = 128 << 20;
 /// Bytes that are read at once from a stream.
 const CHUNK: usize = 256 << 10;
-/// Bytes that decide the encoding.
+/// Number of leading bytes used to detect the encoding.
 const SAMPLE: usize = 512;
 
 /// Whether the path is `-`, which stands for standard input.
@@ -133,7 +133,7 @@ pub enum Mode {
     Detect,
 }
 
-/// The mode that [`Mode::Detect`] stands for, or `None` while `head` has no complete line. Its first `searched` bytes had none.
+/// Resolves [`Mode::Detect`], or returns `None` while `head` has no complete line. Its first `searched` bytes had none.
 fn detect_mode(head: &[u8], searched: usize) -> Option<Mode> {
     // Until the sample is complete, the encoding may change.
     let from = if searched < SAMPLE { 0 } else { searched - searched % 2 };

@@ -33,7 +33,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     ask(&options, print_all)
 }
 
-/// What each broker serves.
+/// Prints the API versions of each broker.
 pub async fn print_all(admin: &Admin) -> Result<(), Ended> {
     for broker in admin.describe_cluster().await?.brokers {
         let told = match admin.api_versions(broker.id).await {

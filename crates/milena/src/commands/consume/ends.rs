@@ -1,16 +1,16 @@
-//! Where partitions ended when the reading began, and whether it has come so far.
+//! Tracks whether a consumer has reached the end offsets that it saw at startup.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use milena_client::{Consumer, TopicPartition};
 
-/// The partitions that have not been read to where they ended.
+/// The end offsets of the partitions that have not been read to the end yet.
 #[derive(Debug, Default)]
 pub struct Ends(BTreeMap<TopicPartition, i64>);
 
 impl Ends {
-    /// Where each partition ends.
+    /// Fetches the end offset of each partition.
     pub async fn of(consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<Self> {
         let mut ends = BTreeMap::new();
         for (partition, end) in consumer.end_offsets(partitions).await {
@@ -20,18 +20,18 @@ impl Ends {
         Ok(Self(ends))
     }
 
-    /// The partitions.
+    /// The remaining partitions.
     pub fn partitions(&self) -> Vec<TopicPartition> {
         self.0.keys().cloned().collect()
     }
 
-    /// Where one of the partitions ended.
+    /// The end offset of a remaining partition.
     pub fn of_partition(&self, partition: &TopicPartition) -> i64 {
         self.0[partition]
     }
 
-    /// Whether all partitions were read to where they ended. Behind the last record there may be others that nobody gets, such
-    /// as the end of a transaction.
+    /// Whether every partition was read to its end offset. Compares positions, because the last offsets may belong to
+    /// records that are never delivered, such as transaction markers.
     pub async fn reached(&mut self, consumer: &mut Consumer) -> Result<bool> {
         while let Some((partition, end)) = self.0.first_key_value() {
             if consumer.position(partition).await? < *end {

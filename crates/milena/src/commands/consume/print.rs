@@ -1,4 +1,4 @@
-//! How `milena consume` prints a record: by a format as kcat's, or as JSON.
+//! Record output of `milena consume`: a kcat-style format string, or JSON.
 
 use std::io::Write as _;
 
@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 use crate::failure::usage;
 use crate::input::unescape;
 
-/// How to print.
+/// The output format of records.
 pub enum Printer {
     /// JSON objects, one a line.
     Json,
-    /// Piece by piece.
+    /// A parsed format string.
     Format(Vec<Piece>),
 }
 
-/// A piece of a format.
+/// A literal or a placeholder of a format string.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Piece {
     Text(String),
@@ -31,21 +31,21 @@ pub enum Piece {
     KeyLength,
     Value,
     ValueLength,
-    /// In 4 bytes, the highest first.
+    /// As 4 big-endian bytes.
     ValueLengthBytes,
     Headers,
 }
 
 impl Printer {
-    /// As JSON.
+    /// Creates a JSON printer.
     pub fn json() -> Self {
         Self::Json
     }
 
-    /// By a format.
+    /// Parses a format string.
     ///
     /// # Errors
-    /// A percent sign with nothing that is known behind it.
+    /// A percent sign is not followed by a known placeholder.
     pub fn new(format: &str) -> Result<Self> {
         let mut pieces = Vec::new();
         let mut parts = format.split('%');
@@ -65,7 +65,7 @@ impl Printer {
                 Some('R') => Piece::ValueLengthBytes,
                 Some('h') => Piece::Headers,
                 Some(other) => return Err(usage!("--format: %{other} stands for nothing; --help tells what there is")),
-                // Behind the second of two percent signs there is text again.
+                // `%%` is a literal percent sign, and the next part is plain text.
                 None => {
                     pieces.push(Piece::Text("%".to_owned()));
                     match parts.next() {
@@ -94,7 +94,7 @@ impl Piece {
     fn print(&self, records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) {
         let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
         let mut number = |number: i64| {
-            // There is always room in memory.
+            // Writing to a `Vec` cannot fail.
             let _ = write!(out, "{number}");
         };
         match self {
@@ -143,7 +143,7 @@ fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut 
     let _ = writeln!(out, "{object}");
 }
 
-/// Bytes as text where they are text, as base64 under another name where they are not.
+/// Stores valid UTF-8 as a string under `name`, and other bytes as base64 under `{name}_base64`.
 fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(std::str::from_utf8) {
         None => object[name] = Value::Null,

@@ -1,4 +1,4 @@
-//! A cluster as its clients see it: brokers and their addresses, clocks, partitions, disks, groups, transactions.
+//! Checks a cluster through the client APIs: broker addresses, clocks, partitions, disks, groups and transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,21 +16,21 @@ use tokio::time::timeout;
 
 use super::{Findings, Level, fullness, names, writes};
 
-/// How long a broker may take to accept a connection.
+/// Connect timeout per broker.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Clocks that differ by more are worth a word; by much more, timestamps and time-outs go wrong.
+/// Clock skew above which a warning and an error are reported. Large skew breaks timestamps and timeouts.
 const SKEW_MS: (i64, i64) = (1000, 60_000);
-/// Transactions that last longer than the longest time-out that brokers allow by default.
+/// Age above which a transaction is reported: the default of `transaction.max.timeout.ms`.
 const LONG_MS: i64 = 900_000;
-/// Records behind, from which on a group that reads is told of.
+/// Lag in records at which an active group is reported.
 const FAR_BEHIND: i64 = 100_000;
-/// Partitions that are asked for open transactions, one by one.
+/// Maximum number of partitions checked for open transactions, with one request each.
 const MOST_PARTITIONS: usize = 1000;
 
-/// Looks at everything.
+/// Runs all cluster checks.
 ///
 /// # Errors
-/// When the cluster can't be described at all.
+/// The cluster cannot be described.
 pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
     let cluster = match admin.describe_endpoints(Endpoints::WithFenced).await {
         Err(Error::Request(_)) => admin.describe_cluster().await?,
@@ -64,7 +64,7 @@ pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
     Ok(())
 }
 
-/// Whether the addresses that brokers tell their clients can be resolved and connected to from here; the brokers where they can.
+/// Resolves and connects to each broker's advertised address. Returns the ids of the reachable brokers.
 async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Vec<i32> {
     let mut reachable = Vec::new();
     for broker in brokers {
@@ -132,7 +132,7 @@ async fn features(admin: &Admin, findings: &mut Findings) {
     }
 }
 
-/// The leader of the quorum has all records at the moment that it answers, and says when that is.
+/// Measures clock skew. The quorum leader is always caught up, so its last-caught-up timestamp is its current time.
 async fn clock(admin: &Admin, findings: &mut Findings) {
     let local = RealClock::new();
     let before = local.now_ms();
@@ -143,7 +143,7 @@ async fn clock(admin: &Admin, findings: &mut Findings) {
     let after = local.now_ms();
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
     let Some(there) = leader.and_then(|leader| leader.last_caught_up) else { return };
-    // It may have answered at any moment in between: a slow answer is no wrong clock.
+    // The response was built at some point between `before` and `after`, so latency does not count as skew.
     let skew = there.saturating_sub(there.max(before).min(after));
     let what = format!("controller {} is {skew} ms away from this machine", quorum.leader);
     let advice = "Have both follow the same time servers: retention and timestamps go by these clocks.";
@@ -184,7 +184,7 @@ async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    // One that was deleted in between is not missed.
+    // Skip topics that were deleted since the listing.
     Ok(admin.describe_topics(&names).await?.into_iter().filter_map(|(_, topic)| topic.ok()).collect())
 }
 
@@ -217,13 +217,13 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
     }
 }
 
-/// The internal topics: by whose use they are made, what does not work without them, and what says how many replicas they get.
+/// For each internal topic: its name, what creates it, what fails without it, and its replication factor config.
 const INTERNAL: [(&str, &str, &str, &str); 2] = [
     ("__consumer_offsets", "a group commits", "no group", "offsets.topic.replication.factor"),
     ("__transaction_state", "a transaction begins", "no transaction", "transaction.state.log.replication.factor"),
 ];
 
-/// What the first broker that answers has for the replication factors of internal topics, in their order.
+/// The configured replication factors in the order of `INTERNAL`, from the first broker that responds.
 async fn replication_factors(admin: &Admin, brokers: &[i32]) -> Vec<usize> {
     for broker in brokers {
         let resource = ConfigResource { kind: ResourceType::Broker, name: broker.to_string() };
@@ -310,7 +310,7 @@ async fn groups(admin: &Admin, topics: &[TopicDescription], findings: &mut Findi
     };
     let (mut left, mut slow) = (Vec::new(), Vec::new());
     let led: BTreeSet<TopicPartition> = topics.iter().flat_map(led_partitions).collect();
-    // What a share group has acknowledged is not committed as offsets are.
+    // Share groups do not commit offsets.
     for group in groups.iter().filter(|group| group.kind != "share") {
         match lag(admin, group, &led).await {
             Err(error) => findings.failed("groups", &format!("{}: {error}", group.id)),
@@ -339,13 +339,13 @@ fn led_partitions(topic: &TopicDescription) -> impl Iterator<Item = TopicPartiti
     led.map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition))
 }
 
-/// Whether a producer's transaction has been open for too long; one whose records have no time is not suspected.
+/// Whether a producer's transaction has been open for too long. False if its records have no timestamp.
 fn hangs(producer: &ProducerState, now: i64) -> bool {
     let since = producer.last_timestamp;
     producer.transaction_start.is_some() && since >= 0 && now.saturating_sub(since) > LONG_MS
 }
 
-/// Records between what a group has committed and the ends of its partitions, where these can be had at once.
+/// The total lag of a group, over the partitions that have a leader and return an end offset.
 async fn lag(admin: &Admin, group: &GroupListing, led: &BTreeSet<TopicPartition>) -> Result<i64, Error> {
     let mut committed: BTreeMap<TopicPartition, i64> =
         admin.committed_offsets(&group.id).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect();

@@ -1,4 +1,4 @@
-//! A node of this machine, whether it runs or not: its settings, its directories, and the limits that the system sets it.
+//! Checks a local node, running or not: its configs, its directories and the OS limits.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::{Findings, Level, fullness, names};
 use crate::holder::holder;
 use crate::settings;
 
-/// Files that a node may have open; each partition needs some.
+/// Open file limit below which a warning is reported. Each partition needs several files.
 const ENOUGH_FILES: u64 = 65_536;
-/// What Apache Kafka's own documentation asks for.
+/// The `vm.max_map_count` that Apache Kafka's documentation recommends.
 const ENOUGH_MAPS: u64 = 262_144;
 
-/// Looks at everything.
+/// Runs all node checks.
 ///
 /// # Errors
-/// When the file can't be read.
+/// The properties file cannot be read.
 pub(super) fn look(config: Option<PathBuf>, data_dir: Option<String>, findings: &mut Findings) -> Result<()> {
-    // Without a file nobody asks for the settings, only for the directory.
+    // Without a file, the user asked about the directory and not about the configs.
     let has_file = config.is_some();
     let arguments = settings::Arguments { config, overrides: Vec::new(), data_dir, listen: None };
     let settings = arguments.settings()?;
@@ -91,7 +91,7 @@ fn directories(dirs: &[PathBuf], has_file: bool, findings: &mut Findings) {
     }
 }
 
-/// Whether a broker runs on the directory, and how the last one has left it.
+/// Reports whether a broker is running on the directory, or else whether the last shutdown was clean.
 fn last_stop(dir: &Path, place: &str, findings: &mut Findings) {
     match holder(dir) {
         Some(pid) if pid > 0 => findings.good("running", format!("process {pid} has {place}")),
@@ -99,7 +99,7 @@ fn last_stop(dir: &Path, place: &str, findings: &mut Findings) {
         None if dir.join(".kafka_cleanshutdown").exists() => {
             findings.good("last stop", format!("{place} was left in order"));
         }
-        // Formatted, and never used: a broker makes checkpoints and a lock.
+        // Formatted but never used: a broker would have created the lock file.
         None if !dir.join(".lock").exists() => findings.good("last stop", format!("{place} has never been used")),
         None => {
             let advice = "Its broker was killed, or the machine was: the next start checks what was open.";
@@ -108,7 +108,7 @@ fn last_stop(dir: &Path, place: &str, findings: &mut Findings) {
     }
 }
 
-/// Reports partitions that are links to nothing: their log directory fails at the start.
+/// Reports partition directories that are dangling symlinks. They make the log directory fail at startup.
 fn dangling_links(dir: &Path, findings: &mut Findings) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let is_partition = |name: &str| PartitionDirName::parse(name).is_some_and(|name| name.kind == DirKind::Current);
@@ -121,7 +121,7 @@ fn dangling_links(dir: &Path, findings: &mut Findings) {
     }
 }
 
-/// What recovery has set aside in the partitions of a log directory.
+/// The `.cut` files, in which recovery saves truncated data, in all partitions of a log directory.
 fn cut_files(dir: &Path) -> Vec<String> {
     let entries = |dir: &Path| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let partitions = entries(dir).filter(|path| path.is_dir());

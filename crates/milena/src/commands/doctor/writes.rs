@@ -1,4 +1,4 @@
-//! Partitions that have a leader and reject writes all the same.
+//! Finds partitions that have a leader but reject writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub(super) async fn check(
     rejecting.into_iter().map(|(partition, _)| partition).collect()
 }
 
-/// Asks a leader for the producers of its partitions, which changes nothing and fails where the log is missing or cannot be written.
+/// Sends DescribeProducers to a leader. The request is read-only, and fails if a log is missing or cannot be written.
 async fn failed_on(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> Result<Rejecting, Error> {
     let all = topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition)));
     let led: Vec<_> = all.filter(|(_, partition)| partition.leader == Some(broker)).collect();

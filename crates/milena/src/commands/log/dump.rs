@@ -1,5 +1,5 @@
-//! `milena log dump`: Kafka's kafka-dump-log, by the same flags and with the same output. Here is which file is read by whom; one file
-//! below for each kind.
+//! `milena log dump`: kafka-dump-log with the same flags and output. This module dispatches on the file suffix to a
+//! submodule.
 
 mod batches;
 mod decoders;
@@ -35,28 +35,28 @@ pub struct Arguments {
     /// Files to print: .log, .index, .timeindex, .txnindex, .snapshot, .checkpoint
     #[arg(value_name = "FILE", required_unless_present = "files")]
     paths: Vec<String>,
-    /// Files to print, with commas between them
+    /// Comma-separated files to print
     #[arg(long, value_name = "FILE,FILE")]
     files: Option<String>,
-    /// Prints the records' keys and values; any decoder does so too
+    /// Prints record keys and values; implied by any decoder
     #[arg(long)]
     print_data_log: bool,
-    /// Reads the records, not only the batches; --print-data-log does so too
+    /// Reads the records, not only the batches; implied by --print-data-log
     #[arg(long)]
     deep_iteration: bool,
     /// Compares indexes with their log, without printing their entries
     #[arg(long)]
     verify_index_only: bool,
-    /// Checks of an index only what a start checks
+    /// Runs only the index sanity check that a broker runs at startup
     #[arg(long)]
     index_sanity_check: bool,
-    /// Largest batch that an index entry may point to, bytes
+    /// Size of the largest batch that an index entry may point to, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 5 << 20)]
     max_message_size: i32,
-    /// Reads no more of a log than this, bytes
+    /// Maximum number of bytes to read from each log file
     #[arg(long, value_name = "BYTES", default_value_t = i32::MAX)]
     max_bytes: i32,
-    /// Prints records without offset, time and sizes, and no control records
+    /// Omits each record's offset, timestamp and sizes, and the content of control records
     #[arg(long)]
     skip_record_metadata: bool,
     #[command(flatten)]
@@ -68,7 +68,7 @@ impl Arguments {
         self.print_data_log || self.decoder.is_any()
     }
 
-    /// As Java splits: empty names at the end do not count.
+    /// Drops trailing empty names, like Java's `String.split`.
     fn all_files(&self) -> Vec<&str> {
         let mut files: Vec<&str> = self.files.as_deref().map_or(Vec::new(), |list| list.split(',').collect());
         while files.last() == Some(&"") {
@@ -79,14 +79,14 @@ impl Arguments {
     }
 }
 
-/// Prints the files, and behind them what does not fit together.
+/// Prints the files, then the inconsistencies found in them.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let mut findings = Findings::default();
     let dumped = arguments.all_files().into_iter().try_for_each(|file| dump(file, arguments, &mut out, &mut findings));
     let flushed = out.flush().map_err(anyhow::Error::from);
     match dumped.and(flushed) {
-        // Whoever reads the output has seen enough.
+        // The reader closed the pipe.
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::BrokenPipe) => {
             Ok(ExitCode::SUCCESS)
         }
@@ -141,7 +141,7 @@ fn base_offset(path: &Path) -> Result<i64> {
     digits.parse().with_context(|| format!("{}: the name does not begin with an offset", path.display()))
 }
 
-/// What does not fit together, by file; in the order in which files were read.
+/// Inconsistencies by file, in the order in which the files were read.
 #[derive(Default)]
 struct Findings {
     mismatches: Vec<(PathBuf, BTreeMap<i64, i64>)>,
@@ -151,7 +151,7 @@ struct Findings {
     gaps: Vec<(PathBuf, BTreeMap<i64, i64>)>,
 }
 
-/// The entry of `path`, which is the last one if there is one.
+/// The entry for `path`, which is appended if it is missing.
 fn of<'l, T: Default>(list: &'l mut Vec<(PathBuf, T)>, path: &Path) -> &'l mut T {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let at = list.iter().position(|(known, _)| *known == path).unwrap_or_else(|| {

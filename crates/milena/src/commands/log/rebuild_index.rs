@@ -1,4 +1,4 @@
-//! `milena log rebuild-index`: makes index files anew that were lost or damaged.
+//! `milena log rebuild-index`: rebuilds missing or corrupt index files.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -27,15 +27,15 @@ such directory.";
 #[command(after_help = EXAMPLES)]
 #[group(skip)]
 pub struct Arguments {
-    /// A log directory, or a partition's
+    /// A log directory or a partition directory
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Bytes between two entries (index.interval.bytes of the topic)
+    /// Log bytes between two index entries (the topic's index.interval.bytes)
     #[arg(long, value_name = "BYTES", default_value_t = 4096)]
     index_interval_bytes: u64,
 }
 
-/// Makes the indexes of what the arguments name anew.
+/// Rebuilds the indexes in the given directory.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let dir = std::path::absolute(&arguments.dir)?;
     dir.metadata().with_context(|| dir.display().to_string())?;
@@ -51,7 +51,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         (Some(dir.as_path()), partitions)
     } else if dir.is_dir() && PartitionDirName::parse(name).is_some() {
-        // A partition that was copied out of its directory has no broker.
+        // A partition copied out of its log directory needs no lock.
         (dir.parent().filter(|parent| is_home(parent)), vec![dir.clone()])
     } else {
         bail!("{}: is neither a log directory (there is no meta.properties) nor a partition's", dir.display());
@@ -72,7 +72,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if unreadable == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Says what was done, as it is done.
+/// Prints progress and results during the rebuild.
 struct Teller {
     bar: indicatif::ProgressBar,
     files: u64,

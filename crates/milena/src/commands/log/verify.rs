@@ -1,4 +1,4 @@
-//! `milena log verify`: reads everything and changes nothing.
+//! `milena log verify`: a read-only check of log files.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -32,24 +32,24 @@ it does not exist.";
 #[command(after_help = EXAMPLES)]
 #[group(skip)]
 pub struct Arguments {
-    /// Log directories, partitions' directories, or single files
+    /// Log directories, partition directories or single files
     #[arg(value_name = "DIR|FILE", required = true)]
     paths: Vec<PathBuf>,
-    /// How to say what was found
+    /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
     output: Format,
 }
 
-/// How findings are said.
+/// The output format of findings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
-    /// A line each
+    /// One line per finding
     Text,
     /// One JSON object
     Json,
 }
 
-/// Checks what the arguments name.
+/// Verifies the given paths.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let began = Instant::now();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
@@ -69,7 +69,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if teller.problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What is to be looked at.
+/// A directory or file to verify.
 struct Place {
     path: PathBuf,
     kind: Kind,
@@ -120,7 +120,7 @@ impl Place {
         self.path.ancestors().nth(above).unwrap_or(&self.path)
     }
 
-    /// Bytes that will be read; as much as can be told.
+    /// Estimates the bytes that will be read.
     fn bytes(&self, disk: &dyn Disk) -> u64 {
         let of = |dir: &Path| milena_log::log_bytes(disk, dir).unwrap_or(0);
         match self.kind {
@@ -150,17 +150,17 @@ impl Place {
     }
 }
 
-/// How the broker of a log directory has left it.
+/// Whether the broker of a log directory is running, crashed or shut down cleanly.
 fn condition(dir: &Path) -> Condition {
     if holder::holder(dir).is_some() {
         return Condition::Running;
     }
-    // A partition that was copied out of its directory has no broker.
+    // A partition copied out of its log directory counts as stopped.
     let is_home = dir.join("meta.properties").exists();
     if is_home && !dir.join(".kafka_cleanshutdown").exists() { Condition::Crashed } else { Condition::Stopped }
 }
 
-/// Tells findings as they come, or all at the end as JSON.
+/// Prints each finding immediately, or collects them for one JSON object at the end.
 struct Teller {
     format: Format,
     bar: ProgressBar,
@@ -191,7 +191,7 @@ impl Report for Teller {
 }
 
 impl Teller {
-    /// A line above the bar. Where nobody reads it the exit code still tells.
+    /// Prints a line above the progress bar. Write errors are ignored, because the exit code still reports the result.
     fn line(&self, text: std::fmt::Arguments<'_>) {
         self.bar.suspend(|| {
             let _ = writeln!(io::stdout(), "{text}");

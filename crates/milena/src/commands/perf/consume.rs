@@ -13,9 +13,9 @@ use crate::connect::{self, run_client};
 use crate::perf::Latencies;
 use crate::signal::Signal;
 
-/// How long is waited before it is looked whether the end is reached.
+/// Poll timeout between checks of the end offsets.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long the end of the consumer is waited for.
+/// Timeout for closing the consumer.
 const CLOSING: Duration = Duration::from_secs(1);
 
 /// Arguments of `milena perf consume`.
@@ -24,18 +24,18 @@ pub struct Arguments {
     /// Topics, or topic:partition
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// At most so many records; without it all that are there
+    /// Maximum number of records; defaults to all existing records
     #[arg(long, short = 'n', value_name = "COUNT")]
     records: Option<u64>,
-    /// Leaves out records of transactions that are not committed
+    /// Skips records of open or aborted transactions
     #[arg(long)]
     committed: bool,
-    /// A setting of the consumer by Kafka's name; can be given many times
+    /// A Kafka consumer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
 }
 
-/// What was measured.
+/// The measurements.
 struct Figures {
     records: u64,
     bytes: u64,
@@ -43,7 +43,7 @@ struct Figures {
     progress: Progress,
 }
 
-/// Measures.
+/// Runs the consumer benchmark.
 pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let mut properties = super::super::assignments(&arguments.property)?;
     if arguments.committed {

@@ -12,7 +12,7 @@ use crate::connect::{self, run_client};
 use crate::perf::{Latencies, Pace, RoundTrips};
 use crate::signal::Signal;
 
-/// How long the end of the producer and of the consumer is waited for.
+/// Timeout for closing the producer and the consumer.
 const CLOSING: Duration = Duration::from_secs(1);
 
 /// Arguments of `milena perf e2e`.
@@ -20,30 +20,30 @@ const CLOSING: Duration = Duration::from_secs(1);
 pub struct Arguments {
     /// The topic
     topic: String,
-    /// How many records
+    /// Number of records
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 10_000)]
     records: u64,
-    /// Bytes of each value
+    /// Size of each value in bytes
     #[arg(long, short, value_name = "BYTES", default_value_t = 100, value_parser = size_parser())]
     size: usize,
-    /// At most so many records a second; without it the next one is sent when the last has come back
+    /// Maximum records per second; by default each record is sent as soon as the previous one is received
     #[arg(long, short, value_name = "PER SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
-    /// Which answer counts as written: all, 1, 0
+    /// Required acknowledgements: all, 1, 0
     #[arg(long, short, allow_negative_numbers = true)]
     acks: Option<String>,
-    /// A setting of the producer or of the consumer by Kafka's name; can be given many times
+    /// A Kafka producer or consumer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
 }
 
-/// What was measured.
+/// The measurements.
 struct Figures {
     latencies: Latencies,
     progress: Progress,
 }
 
-/// Measures.
+/// Runs the end-to-end latency benchmark.
 pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let (pace, patience) = (pace(arguments.rate), at.timeout()?);
     let mut properties = vec![("linger.ms".to_owned(), "0".to_owned())];
@@ -85,7 +85,7 @@ async fn measure(
 ) -> Result<()> {
     let mut stock = Stock::new(arguments.size);
     for number in 0..arguments.records {
-        // No two records have the same key, so that those of others are not taken for it.
+        // Each record has a unique key, so that no other record is mistaken for it.
         let (key, value) = (number.to_be_bytes(), stock.next());
         let record = Record::to(&arguments.topic).key(&key).value(value);
         let sent = trips.send(&record, patience, |records| {

@@ -14,7 +14,7 @@ use crate::deliveries::{Deliveries, Outcome};
 use crate::perf::Latencies;
 use crate::signal::Signal;
 
-/// How long the end of a producer is waited for whose records have theirs.
+/// Timeout for closing the producer, whose records have all completed by then.
 const CLOSING: Duration = Duration::from_secs(1);
 
 /// Arguments of `milena perf produce`.
@@ -22,30 +22,30 @@ const CLOSING: Duration = Duration::from_secs(1);
 pub struct Arguments {
     /// The topic
     topic: String,
-    /// How many records
+    /// Number of records
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 1_000_000)]
     records: u64,
-    /// Bytes of each value
+    /// Size of each value in bytes
     #[arg(long, short, value_name = "BYTES", default_value_t = 100, value_parser = size_parser())]
     size: usize,
-    /// At most so many records a second; without it as many as possible
+    /// Maximum records per second; unlimited by default
     #[arg(long, short, value_name = "PER SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
-    /// Gives records keys, of which there are so many
+    /// Adds keys to the records, cycling through this many distinct keys
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     keys: Option<u64>,
     /// Compression: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', value_name = "CODEC")]
     compression: Option<String>,
-    /// Which answer counts as written: all, 1, 0
+    /// Required acknowledgements: all, 1, 0
     #[arg(long, short, allow_negative_numbers = true)]
     acks: Option<String>,
-    /// A setting of the producer by Kafka's name; can be given many times
+    /// A Kafka producer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
 }
 
-/// Measures.
+/// Runs the producer benchmark.
 pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     let properties = super::super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
     let connection = at.connection(properties.clone())?;
@@ -53,7 +53,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         let mut known = client.producer();
         super::super::check_known(&connection, &properties, "a producer", |key, value| known.property(key, value))?;
         let producer = client.producer().max_block(at.timeout()?).properties(connection.properties())?.build()?;
-        // What it takes to get to know the cluster is not measured.
+        // Fetch metadata before the measurement starts.
         producer.partitions(&arguments.topic).await.with_context(|| format!("topic {}", arguments.topic))?;
         let run = Run::new(arguments, &producer);
         let took = run.send_all().await?;
@@ -73,16 +73,16 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
     })
 }
 
-/// What was measured.
+/// The measurements.
 struct Figures {
     latencies: Latencies,
     bytes: u64,
     progress: Progress,
-    /// What went wrong first, and how often anything did.
+    /// The first error and the number of failed records.
     failed: Option<(Error, u64)>,
 }
 
-/// One run.
+/// The state of one benchmark run.
 struct Run<'r> {
     arguments: &'r Arguments,
     producer: &'r Producer,
@@ -96,7 +96,7 @@ impl<'r> Run<'r> {
         Self { arguments, producer, figures: RefCell::new(figures) }
     }
 
-    /// Sends all records, until a signal says to stop, and waits for their ends; gives how long that took.
+    /// Sends all records, or stops early on a signal, and waits for their outcomes. Returns the elapsed time.
     async fn send_all(&self) -> Result<Duration> {
         let start = Instant::now();
         let deliveries = Deliveries::new();

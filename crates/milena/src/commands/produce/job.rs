@@ -1,4 +1,4 @@
-//! The work of one `milena produce`: reads, sends, counts, and tells.
+//! One run of `milena produce`: reads the input, sends the records and reports the totals.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -26,16 +26,17 @@ use crate::output::{Output, print_error};
 use crate::settings::warn;
 use crate::signal::Signal;
 
-/// How many records there are between two looks at the progress bar.
+/// Records between updates of the progress bar.
 const STEP: u64 = 256;
-/// How long a transaction waits for a signal after its input: Ctrl-C ends the writer of a pipe too, which may be noticed first.
+/// How long a transaction waits for a signal after its input ends. Ctrl-C also kills the writer of a pipe, and the EOF
+/// may arrive before the signal.
 const LATE_SIGNAL: Duration = Duration::from_millis(100);
 
-/// How records stand in lines.
+/// The format of input lines.
 pub enum Reading {
-    /// As text.
+    /// Text with separators.
     Lines(Layout, Mode),
-    /// As JSON objects.
+    /// JSON objects.
     Json,
 }
 
@@ -70,18 +71,18 @@ impl Reading {
     }
 }
 
-/// What is known of the records so far.
+/// Running totals of the records.
 #[derive(Debug, Default)]
 struct Tally {
     sent: u64,
     written: u64,
     bytes: u64,
     partitions: BTreeMap<i32, Place>,
-    /// The first that went wrong, and how many did.
+    /// The first error and the number of failed records.
     failed: Option<(Error, u64)>,
 }
 
-/// What is known of the records in a partition: the offsets as far as the broker tells them.
+/// The totals for one partition, with offsets if the broker returned them.
 #[derive(Debug, Default)]
 struct Place {
     first: Option<i64>,
@@ -89,18 +90,18 @@ struct Place {
     records: u64,
 }
 
-/// What records have that do not have their own.
+/// Defaults applied to every record.
 #[derive(Clone, Copy)]
 pub struct Defaults<'j> {
-    /// The key.
+    /// The key of records that have none.
     pub key: Option<&'j str>,
-    /// Headers, before those of the record.
+    /// Headers inserted before the record's own.
     pub headers: &'j [(String, String)],
-    /// The partition.
+    /// The partition of records that name none.
     pub partition: Option<i32>,
 }
 
-/// One run.
+/// The state of one `milena produce` run.
 pub struct Job<'j> {
     topic: &'j Topic,
     defaults: Defaults<'j>,
@@ -113,10 +114,10 @@ pub struct Job<'j> {
 }
 
 impl<'j> Job<'j> {
-    /// Records go to a topic.
+    /// Creates a job that produces to `topic`.
     ///
     /// # Errors
-    /// A partition that the topic does not have.
+    /// The default partition does not exist.
     pub fn new(
         topic: &'j Topic,
         defaults: Defaults<'j>,
@@ -174,8 +175,8 @@ impl<'j> Job<'j> {
         .await
     }
 
-    /// Sends, until a signal says to stop, and waits until all that was sent is written or has failed. For a transaction the
-    /// signal is an error: a part of the input must not be committed.
+    /// Runs `work` until it finishes or a signal arrives, then waits for the outcome of every sent record. In a
+    /// transaction a signal is an error, because partial input must not be committed.
     async fn to_the_end(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
         let mut arrived = |(), outcome| self.arrived(outcome);
         let work = async {
@@ -258,7 +259,7 @@ impl<'j> Job<'j> {
         block.lines().try_for_each(|(number, line)| self.draft(reading, number, line).map(drop))
     }
 
-    /// The record of a line, if the topic and the producer can take it.
+    /// Parses a line, and validates the record's partition and size.
     fn draft<'l>(&self, reading: &Reading, number: u64, line: &'l [u8]) -> Result<Option<Draft<'l>>> {
         let checked = || {
             let Some(draft) = reading.read(line).map_err(anyhow::Error::msg)? else { return Ok(None) };
@@ -300,10 +301,10 @@ impl<'j> Job<'j> {
         }
     }
 
-    /// Ends what was begun and says what became of the records. Those of a transaction are committed together, or not at all.
+    /// Commits or aborts the transaction, if there is one, and reports the totals.
     ///
     /// # Errors
-    /// `outcome`'s, or that of the first record that was not written.
+    /// The error in `outcome`, or that of the first failed record.
     pub async fn close(self, output: Output, outcome: Result<()>) -> Result<ExitCode> {
         self.bar.finish_and_clear();
         let tally = self.tally.into_inner();
@@ -316,7 +317,7 @@ impl<'j> Job<'j> {
         match ended {
             Ok(true) => tally.report(output, &self.topic.name),
             Ok(false) => output.note("nothing was committed: the transaction was aborted"),
-            // How it has ended is not known.
+            // The outcome of the transaction is unknown.
             Err(_) => {}
         }
         outcome?;
@@ -348,7 +349,7 @@ impl Tally {
     }
 }
 
-/// Says how far it is, where that is not in the way of what is typed.
+/// A progress spinner, hidden if standard input is a terminal so that it does not disturb typing.
 fn bar() -> ProgressBar {
     if stdin().is_terminal() || !stderr().is_terminal() {
         return ProgressBar::hidden();

@@ -25,7 +25,7 @@ pub(super) fn init(directives: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// The names that select no log line. The filter takes them for modules, so a misspelt level would turn the log off.
+/// The names that match no log line. The filter treats them as modules, so a misspelt level would turn the log off.
 fn unknown_names(directives: &str) -> impl Iterator<Item = &str> {
     let names = directives.split(',').filter_map(|directive| directive.split('=').next()).map(str::trim);
     names.filter(|name| {

@@ -1,5 +1,5 @@
-//! The batches of a log file, one after another, with no more belief in their headers than Kafka's tool has: what is damaged is
-//! shown as it is.
+//! Reads the batches of a log file. Headers are validated no more than in Kafka's tool, so corrupt values are printed
+//! as they are.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,29 +12,29 @@ use milena_records::{BATCH_OVERHEAD, Batch};
 const UP_TO_MAGIC: u64 = 17;
 /// Base offset and length.
 const LOG_OVERHEAD: i64 = 12;
-/// Least length of the oldest format.
+/// Minimum length of a message in format 0.
 const MIN_LENGTH: i32 = 14;
 
-/// A log file; its size as it was when it was opened.
+/// A log file and its size when it was opened.
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
     size: u64,
 }
 
-/// Where a batch is, and what the bytes common to all formats say.
+/// The position of a batch and the header fields common to all formats.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry {
     pub(super) position: u64,
-    /// Bytes of the whole batch.
+    /// Size of the whole batch in bytes.
     pub(super) size: u64,
-    /// The first eight bytes: base offset, in old formats the last one.
+    /// The first eight bytes: the base offset, or the last offset in formats 0 and 1.
     pub(super) offset: i64,
     pub(super) magic: i8,
 }
 
 impl LogFile {
-    /// Opens a file, which must not be larger than a segment can be.
+    /// Opens a file, which must not exceed the maximum segment size.
     pub(super) fn open(path: &Path) -> Result<LogFile> {
         let file = File::open(path).with_context(|| path.display().to_string())?;
         let size = file.metadata().with_context(|| path.display().to_string())?.len();
@@ -53,7 +53,7 @@ impl LogFile {
         Ok(self.size.min(start + most))
     }
 
-    /// The batch at `position`; `None` where no further one fits before `end`.
+    /// The batch at `position`, or `None` if no complete batch fits before `end`.
     pub(super) fn entry(&self, position: u64, end: u64) -> Result<Option<Entry>> {
         if position + UP_TO_MAGIC > end {
             return Ok(None);
@@ -76,19 +76,19 @@ impl LogFile {
         Ok(Some(Entry { position, size, offset, magic: magic.cast_signed() }))
     }
 
-    /// Reads exactly these bytes.
+    /// Fills `bytes` from `position`.
     pub(super) fn read(&self, bytes: &mut [u8], position: u64) -> Result<()> {
         self.file.read_exact_at(bytes, position).with_context(|| format!("{} at {position}", self.path.display()))
     }
 
-    /// The bytes of a whole batch, at most those of the file.
+    /// Reads a whole batch. The file size bounds the allocation.
     pub(super) fn bytes(&self, entry: &Entry) -> Result<Vec<u8>> {
         let mut bytes = vec![0; entry.size as usize];
         self.read(&mut bytes, entry.position)?;
         Ok(bytes)
     }
 
-    /// The header of a batch, even where its length says that it has none.
+    /// Reads a batch header, even if the batch's length is too short to hold one.
     pub(super) fn header(&self, entry: &Entry) -> Result<[u8; BATCH_OVERHEAD]> {
         let mut bytes = [0; BATCH_OVERHEAD];
         self.read(&mut bytes, entry.position)?;
@@ -104,7 +104,7 @@ impl LogFile {
     }
 }
 
-/// The header as a batch without records, whatever its length and magic are.
+/// Parses the header as an empty batch, overwriting its length and magic.
 pub(super) fn view(header: &mut [u8; BATCH_OVERHEAD]) -> Result<Batch<'_>> {
     header[8..12].copy_from_slice(&(BATCH_OVERHEAD as i32 - LOG_OVERHEAD as i32).to_be_bytes());
     header[16] = milena_records::MAGIC.cast_unsigned();

@@ -1,4 +1,4 @@
-//! Keys and values as text: by the decoders that Kafka brings, or as the records of its own topics.
+//! Formats keys and values with Kafka's built-in decoders, or as records of its internal topics.
 
 use anyhow::{Context, Result, bail};
 use base64::Engine;
@@ -14,40 +14,40 @@ use super::remote;
 use crate::coordinator_records::{Decoded, Undecodable, decode};
 use crate::java_text;
 
-/// Type of the records that hold a classic group.
+/// Record type of a classic group's metadata.
 const GROUP_METADATA: i16 = 2;
-/// Where Kafka's decoders live.
+/// The Java package of Kafka's decoders.
 const PACKAGE: &str = "org.apache.kafka.tools.api.";
 
 /// The flags that choose a decoder.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(super) struct Arguments {
-    /// Reads records as those of __cluster_metadata
+    /// Decodes records of __cluster_metadata
     #[arg(long)]
     cluster_metadata_decoder: bool,
-    /// Reads records as those of __consumer_offsets
+    /// Decodes records of __consumer_offsets
     #[arg(long)]
     offsets_decoder: bool,
-    /// Reads records as those of __transaction_state
+    /// Decodes records of __transaction_state
     #[arg(long)]
     transaction_log_decoder: bool,
-    /// Reads records as those of __share_group_state
+    /// Decodes records of __share_group_state
     #[arg(long)]
     share_group_state_decoder: bool,
-    /// Reads records as those of __remote_log_metadata
+    /// Decodes records of __remote_log_metadata
     #[arg(long)]
     remote_log_metadata_decoder: bool,
-    /// How keys are shown: StringDecoder, IntegerDecoder, LongDecoder, DefaultDecoder (hex), with or without package
+    /// Key decoder: StringDecoder, IntegerDecoder, LongDecoder or DefaultDecoder (hex); the package is optional
     #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = "StringDecoder")]
     key_decoder_class: Option<String>,
-    /// How values are shown, as --key-decoder-class
+    /// Value decoder; same choices as --key-decoder-class
     #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = "StringDecoder")]
     value_decoder_class: Option<String>,
 }
 
 impl Arguments {
-    /// Whether any is given.
+    /// Whether any decoder flag is set.
     pub(super) fn is_any(&self) -> bool {
         self.topic().is_some() || self.key_decoder_class.is_some() || self.value_decoder_class.is_some()
     }
@@ -63,7 +63,7 @@ impl Arguments {
         flags.into_iter().find_map(|(given, parser)| given.then_some(parser))
     }
 
-    /// What the flags ask for.
+    /// The parser that the flags select.
     pub(super) fn parser(&self) -> Result<Parser> {
         if let Some(parser) = self.topic() {
             return Ok(parser);
@@ -73,7 +73,7 @@ impl Arguments {
     }
 }
 
-/// How one field is read.
+/// Decodes a key or a value.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Decoder {
     Text,
@@ -104,7 +104,7 @@ impl Decoder {
     }
 }
 
-/// What makes text of keys and values.
+/// Formats the key and value of a record.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Parser {
     Plain { key: Decoder, value: Decoder },
@@ -114,10 +114,10 @@ pub(super) enum Parser {
 }
 
 impl Parser {
-    /// Key and value of the record at `offset`.
+    /// Formats the key and value of the record at `offset`.
     ///
     /// # Errors
-    /// Where Kafka's tool stops: too few bytes for a number, a coordinator's record without key.
+    /// As in Kafka's tool: too few bytes for a number, or a coordinator record without a key.
     pub(super) fn parse(&self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Shown> {
         match self {
             Parser::Plain { key: k, value: v } => {
@@ -179,7 +179,8 @@ fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Op
     (Some(key), Some(java_text::json(&json!({"version": version.to_string(), "data": data}))))
 }
 
-/// Shows what members of a classic group of consumers have sent as messages instead of bytes, where it can be read.
+/// Replaces each member's subscription and assignment bytes in a classic consumer group with the decoded message, if
+/// they can be decoded.
 fn open_members(data: &mut Value) {
     if data["protocolType"] != "consumer" {
         return;

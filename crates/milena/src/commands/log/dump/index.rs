@@ -1,4 +1,4 @@
-//! `.index` and `.timeindex` files, compared with the log beside them.
+//! Dumps `.index` and `.timeindex` files and checks them against their `.log` file.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -10,16 +10,16 @@ use milena_records::{Batch, Decompressor, MAGIC};
 use super::batches::{Entry, LogFile};
 use super::{Findings, base_offset, legacy, of};
 
-/// Entries at the end in which Kafka looks first, bytes.
+/// Size in bytes of the warm section at the end of an index, which Kafka searches first.
 const HOT: usize = 8192;
 
 /// What is checked and printed.
 pub(super) struct Options {
-    /// Only what a start checks.
+    /// Run only the startup sanity check.
     pub(super) sanity_only: bool,
-    /// Findings only.
+    /// Print findings but no entries.
     pub(super) quiet: bool,
-    /// Bytes that may be read for one entry.
+    /// Maximum bytes read from the log for one entry.
     pub(super) max_message_size: i32,
 }
 
@@ -53,8 +53,8 @@ impl OffsetIndex {
         (self.base.wrapping_add(i64::from(relative)), i64::from(position))
     }
 
-    /// Position of the last entry at or before `offset`, found by the very steps of Kafka's search: behind the entries of a file that
-    /// was reserved stand zeros, and a search in what is not sorted finds what its steps lead to.
+    /// Position of the last entry at or before `offset`. Follows Kafka's binary search step by step: a preallocated
+    /// file ends in zeros, so it is not sorted and the result depends on the exact steps.
     fn lookup(&self, offset: i64) -> i64 {
         let Some(last) = self.len().checked_sub(1) else { return 0 };
         let hot = last.saturating_sub(HOT / Self::ENTRY);
@@ -109,7 +109,7 @@ pub(super) fn offsets(path: &Path, options: &Options, out: &mut dyn Write, findi
     }
     for number in 0..index.len() {
         let (offset, position) = index.entry(number);
-        // Behind the entries of a file that was reserved, or not cut after a crash, stand zeros.
+        // A file that is preallocated, or was not trimmed after a crash, ends in zeros.
         if offset == base && number > 0 {
             return Ok(());
         }
@@ -128,7 +128,7 @@ pub(super) fn offsets(path: &Path, options: &Options, out: &mut dyn Write, findi
     Ok(())
 }
 
-/// The file of another kind with the same offset.
+/// The file of the same segment with another suffix.
 fn beside(path: &Path, suffix: &str) -> std::path::PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let stem = name.split('.').next().unwrap_or_default();
@@ -143,12 +143,12 @@ fn time_entry(base: i64, bytes: &[u8], number: usize) -> (i64, i64) {
 
 const TIME_ENTRY: usize = 12;
 
-/// Prints a time index; the batch that ends with an entry's offset must have its timestamp as the largest one.
+/// Prints a time index; each entry's timestamp must be the max timestamp of the batch that ends with its offset.
 pub(super) fn times(path: &Path, options: &Options, out: &mut dyn Write, findings: &mut Findings) -> Result<()> {
     let base = base_offset(path)?;
     let log = LogFile::open(&beside(path, ".log"))?;
     let bytes = match read(&beside(path, ".index")) {
-        // Kafka's tool makes the file. Reading changes nothing here.
+        // Kafka's tool creates the missing file. This one never writes.
         Err(_) if !beside(path, ".index").exists() => Vec::new(),
         read => read?,
     };
@@ -205,16 +205,16 @@ fn sanity_check(path: &Path, base: i64, bytes: &[u8]) -> Result<()> {
     whole_entries(path, bytes.len(), TIME_ENTRY)
 }
 
-/// Batches of a log, each looked at once although every entry asks for all from its position to the end.
+/// Caches batch headers, because every index entry scans from its position to the end of the log.
 struct Walk<'l> {
     log: &'l LogFile,
     end: u64,
-    /// By position: the batch and its last offset. From each of them on the log can be walked to its end.
+    /// Each batch and its last offset, by position. The log is readable from each of them to its end.
     known: BTreeMap<u64, (Entry, i64)>,
 }
 
 impl Walk<'_> {
-    /// The first batch from `position` on that ends at or after `offset`. An error where the log can't be walked to its end.
+    /// The first batch from `position` on that ends at or after `offset`. Fails if the log is not readable to its end.
     fn ending_at_or_after(&mut self, offset: i64, position: u64) -> Result<Option<(Entry, i64)>> {
         let mut at = position;
         while !self.known.contains_key(&at) {
@@ -233,7 +233,7 @@ impl Walk<'_> {
     }
 }
 
-/// The largest timestamp of a batch's records; -1 without any.
+/// The largest record timestamp in a batch, or -1 if it is empty.
 fn newest(log: &LogFile, entry: &Entry, decompressor: &mut Decompressor) -> Result<i64> {
     let mut bytes = log.bytes(entry)?;
     if entry.magic < MAGIC {

@@ -1,4 +1,4 @@
-//! The lines of messages in formats 0 and 1. A record batch whose magic is damaged looks like one.
+//! Dumps messages in formats 0 and 1. A record batch with a corrupt magic byte may also be read as one.
 
 use std::io::Write;
 
@@ -8,7 +8,7 @@ use milena_records::legacy::{LegacyMessage, LegacyRecord};
 use super::batches::Entry;
 use super::records::{codec_name, time_name};
 
-/// The bytes of an entry as a message.
+/// Parses the bytes of an entry as a message.
 pub(super) fn view<'b>(bytes: &'b [u8], entry: &Entry) -> Result<LegacyMessage<'b>> {
     LegacyMessage::unchecked(bytes)
         .with_context(|| format!("a message of {} bytes at position {}", entry.size, entry.position))
@@ -18,7 +18,7 @@ fn type_name(message: &LegacyMessage<'_>) -> &'static str {
     message.header().timestamp_type().map_or("NoTimestampType", time_name)
 }
 
-/// The line of a message or a wrapper.
+/// Prints the line for a plain or wrapper message.
 pub(super) fn batch_line(message: &LegacyMessage<'_>, entry: &Entry, out: &mut dyn Write) -> Result<()> {
     let header = message.header();
     write!(out, "offset: {}", header.offset)?;
@@ -37,7 +37,7 @@ pub(super) fn batch_line(message: &LegacyMessage<'_>, entry: &Entry, out: &mut d
     Ok(())
 }
 
-/// Offset, time and sizes of a record of `message`.
+/// Prints the offset, timestamp and sizes of a record in `message`.
 pub(super) fn metadata(message: &LegacyMessage<'_>, record: &LegacyRecord<'_>, out: &mut dyn Write) -> Result<()> {
     let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
     write!(

@@ -1,4 +1,4 @@
-//! `.log` and `.checkpoint` files: one line a batch, and one a record where records are wanted.
+//! Dumps `.log` and `.checkpoint` files: one line per batch, and optionally one per record.
 
 use std::io::Write;
 use std::path::Path;
@@ -25,9 +25,9 @@ pub(super) struct Options {
     pub(super) deep: bool,
     /// Keys and values.
     pub(super) contents: bool,
-    /// Offset, time, sizes; control records.
+    /// Offset, timestamp, sizes and the content of control records.
     pub(super) metadata: bool,
-    /// How much of a file is read, bytes.
+    /// Maximum bytes read from a file.
     pub(super) max_bytes: i32,
 }
 
@@ -95,7 +95,7 @@ impl Dumper<'_> {
         if !self.options.deep {
             return Ok(());
         }
-        // Kafka reads every magic from 2 on alike.
+        // Kafka treats every magic from 2 up the same.
         if let Some(magic) = bytes.get_mut(16) {
             *magic = MAGIC.cast_unsigned();
         }
@@ -106,7 +106,7 @@ impl Dumper<'_> {
         let mut decompressor = std::mem::replace(&mut self.decompressor, Decompressor::new(0));
         let mut records = batch.records(&mut decompressor)?.peekable();
         while let Some(record) = records.next() {
-            // The last record of a batch that has bytes behind it is not shown either.
+            // If a batch has trailing bytes, its last record is not printed.
             if let Some(Err(error @ RecordError::LeftOver { .. })) = records.peek() {
                 bail!("{}: {error}", self.path.display());
             }
@@ -147,7 +147,7 @@ impl Dumper<'_> {
         contents(&self.parser.parse(offset, key, value)?, prefix, out)
     }
 
-    /// Notes a gap in front of this record.
+    /// Records an offset gap before this record.
     fn follow(&mut self, offset: i64, findings: &mut Findings) {
         if offset != self.last.wrapping_add(1) {
             of(&mut findings.gaps, self.path).insert(self.last, offset);
@@ -189,7 +189,7 @@ fn contents((key, value): &Shown, mut prefix: &str, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
-/// The batch's line; the batch's bytes, which its checksum needed.
+/// Prints the line for a batch. Returns the batch's bytes, which were read for the CRC check.
 fn batch_line(batch: Batch<'_>, entry: &Entry, file: &LogFile, out: &mut dyn Write) -> Result<Vec<u8>> {
     write!(
         out,
@@ -242,7 +242,7 @@ fn last_sequence(batch: &Batch<'_>) -> i32 {
     }
 }
 
-/// A sequence advanced as Kafka does it, in 32 bits: the same for the numbers of a damaged header too.
+/// Advances a sequence with Kafka's 32-bit arithmetic, so that corrupt headers give the same result too.
 fn advanced(sequence: i32, by: i32) -> i32 {
     let room = i32::MAX.wrapping_sub(by);
     if sequence > room {
@@ -308,7 +308,7 @@ fn control(record: &Record<'_>, out: &mut dyn Write) -> Result<()> {
     Ok(())
 }
 
-/// Control records are written in version 0, whatever they say of themselves.
+/// Control records are encoded in version 0, regardless of their own version field.
 fn decoded<'a, M: Message<'a>>(value: &'a [u8]) -> Result<M> {
     M::decode(&mut Reader::new(value), 0).context(M::NAME)
 }

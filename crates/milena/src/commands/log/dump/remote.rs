@@ -1,4 +1,4 @@
-//! Records of the remote log metadata topic, in the text that Kafka's objects of them have.
+//! Formats records of the remote log metadata topic like the `toString` of Kafka's classes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,10 +14,10 @@ const SEGMENT_STATES: [&str; 4] =
 const PARTITION_STATES: [&str; 3] =
     ["DELETE_PARTITION_MARKED", "DELETE_PARTITION_STARTED", "DELETE_PARTITION_FINISHED"];
 
-/// The text of a record.
+/// Formats a record.
 ///
 /// # Errors
-/// What is no such record, and what Kafka makes no object of.
+/// The value cannot be decoded, or Kafka's classes would reject its fields.
 pub(super) fn text(value: &[u8]) -> Result<String> {
     Ok(match RemoteLogRecord::decode_framed(value)?.0 {
         RemoteLogRecord::RemoteLogSegmentMetadata(r) => {
@@ -76,7 +76,7 @@ pub(super) fn text(value: &[u8]) -> Result<String> {
     })
 }
 
-/// What two kinds of records say of a segment.
+/// The fields shared by segment metadata and segment metadata snapshot records.
 struct Segment<'r> {
     offsets: (i64, i64),
     max_timestamp: i64,
@@ -88,7 +88,7 @@ struct Segment<'r> {
 }
 
 impl Segment<'_> {
-    /// The fields; `event` is the broker and the time, which a snapshot's record does not show.
+    /// Formats the fields. `event` is the broker id and event timestamp, which snapshot records do not print.
     fn text(&self, event: Option<(i32, i64)>) -> Result<String> {
         let (start, end) = self.offsets;
         ensure!(start >= 0, "Unexpected start offset = {start}. StartOffset for a remote segment cannot be negative");

@@ -1,4 +1,4 @@
-//! `.snapshot` files, the state of producers, and `.txnindex` files, the aborted transactions of a segment.
+//! Dumps `.snapshot` files (producer state) and `.txnindex` files (aborted transactions).
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
@@ -9,12 +9,12 @@ use milena_protocol::{Message, Reader};
 
 use crate::java_text::optional_long;
 
-/// Where the range of a snapshot's checksum begins.
+/// Position of the first byte that a snapshot's CRC covers.
 const CRC_FROM: usize = 6;
-/// Bytes of an aborted transaction.
+/// Size in bytes of an aborted transaction entry.
 const ABORTED: usize = 34;
 
-/// Prints the producers of a snapshot. A damaged one is a finding, not an error.
+/// Prints the producers in a snapshot. A corrupt snapshot is reported on standard error and does not fail the command.
 pub(super) fn producers(path: &Path, out: &mut dyn Write) -> Result<()> {
     let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
     let snapshot = match parse(&bytes) {
@@ -67,7 +67,7 @@ fn parse(bytes: &[u8]) -> Result<ProducerSnapshot, String> {
     Ok(snapshot)
 }
 
-/// Sequences go from 2^31-1 to 0.
+/// Sequences wrap from 2^31-1 to 0.
 fn first_sequence(last: i32, delta: i32) -> i32 {
     if last < delta {
         i32::MAX.wrapping_sub(delta.wrapping_sub(last)).wrapping_add(1)
@@ -76,7 +76,7 @@ fn first_sequence(last: i32, delta: i32) -> i32 {
     }
 }
 
-/// Prints the aborted transactions of a segment; without a file there are none. A cut entry at the end does not count.
+/// Prints the aborted transactions of a segment. A missing file counts as empty, and a partial last entry is ignored.
 pub(super) fn transactions(path: &Path, out: &mut dyn Write) -> Result<()> {
     super::base_offset(path)?;
     let bytes = match std::fs::read(path) {
