@@ -1,10 +1,11 @@
-//! Reading records: [`Consumer`].
+//! The [`Consumer`], which reads records.
 //!
-//! A consumer has no task of its own, but one while it is a member of a group (`group`, which `subscription` follows). Whoever
-//! waits for records drives it: `fetcher` keeps a fetch under way at each broker and takes apart what comes, `session` is what
-//! a broker remembers of the fetches (KIP-227), `range` finds the records in the bytes, `lookup` asks where to begin, and
-//! `commit` keeps a group's offsets. While nobody waits, the connections' tasks receive what was asked for. Records are never
-//! copied one by one: they are views of the bytes that came, or of those that were decompressed.
+//! The caller drives the consumer by polling for records. A background task runs only for group membership (`group`,
+//! whose changes `subscription` applies) and while commits are queued. `fetcher` keeps one fetch in flight per broker
+//! and decodes the responses, `session` tracks fetch sessions (KIP-227), `range` parses record batches, `lookup`
+//! resolves start offsets, and `commit` commits and fetches group offsets. Between polls, the connection tasks receive
+//! the outstanding responses. Records are never copied individually: they borrow from the response or from the
+//! decompressed buffer.
 
 mod commit;
 mod config;
@@ -44,7 +45,7 @@ use offsets::GroupOffsets;
 use partitions::{NOWHERE, Position, Reset, Slot, State};
 use subscription::Subscribed;
 
-/// Where to read on; see [`Consumer::seek`].
+/// The target of [`Consumer::seek`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeekTo {
     /// At this offset.
@@ -53,13 +54,13 @@ pub enum SeekTo {
     Beginning,
     /// After the last record.
     End,
-    /// Where the group has committed; as `auto.offset.reset` says without that.
+    /// At the group's committed offset. Without one, `auto.offset.reset` applies.
     Committed,
-    /// At the first record with this time or a later one, ms since 1970; after the last record if there is none.
+    /// At the first record with this timestamp (Unix ms) or a later one, or after the last record if there is none.
     Time(i64),
 }
 
-/// Reads records of the partitions that are [assigned](Self::assign) to it, or that its group gives it after it has
+/// Reads records from partitions that are [assigned](Self::assign) manually, or by its group after it has
 /// [subscribed](Self::subscribe).
 ///
 /// ```no_run
@@ -81,11 +82,12 @@ pub enum SeekTo {
 /// # }
 /// ```
 ///
-/// With a `group.id` it begins where the group has committed, and commits by itself every `auto.commit.interval.ms` what was
-/// received before the last call of [`recv`](Self::recv) or [`poll`](Self::poll), unless `enable.auto.commit` is off. A consumer
-/// that is dropped leaves nothing behind; [`close`](Self::close) also commits and tells the brokers.
+/// With a `group.id`, the consumer starts at the group's committed offsets. Unless `enable.auto.commit` is off, every
+/// `auto.commit.interval.ms` it commits the records returned before the latest call to [`recv`](Self::recv) or
+/// [`poll`](Self::poll). Dropping a consumer frees its resources. [`close`](Self::close) also commits and notifies the
+/// brokers.
 ///
-/// Every future of a consumer may be dropped at any time: what was received by then is not lost, and comes with the next call.
+/// Every future of a consumer is cancel safe: records that were already fetched are returned by the next call.
 pub struct Consumer {
     client: Client,
     config: Arc<ConsumerConfig>,
@@ -109,8 +111,8 @@ impl Consumer {
         Self { client, config, fetcher, group, subscribed: None, listener: None }
     }
 
-    /// Reads these partitions from now on, and no others. Those that were read before are read on where they are. A
-    /// subscription ends by that, without a word to the group; [`unsubscribe`](Self::unsubscribe) is kinder.
+    /// Replaces the assignment. Partitions that stay assigned keep their positions. This ends any subscription without
+    /// notifying the group; use [`unsubscribe`](Self::unsubscribe) to leave cleanly.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) {
         self.forget_subscription();
         let partitions: std::collections::HashSet<TopicPartition> = partitions.into_iter().collect();
@@ -130,7 +132,7 @@ impl Consumer {
         self.fetcher.partitions.assigned().map(|(_, partition)| partition.name.clone()).collect()
     }
 
-    /// Reads a partition on from elsewhere. What was fetched of it and not received is forgotten.
+    /// Moves a partition's position, and discards its buffered records.
     ///
     /// # Errors
     /// When the partition is not assigned, or the offset is negative.
@@ -150,7 +152,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Receives nothing of these partitions until they are resumed.
+    /// Stops returning records from these partitions until they are resumed.
     ///
     /// # Errors
     /// When one of them is not assigned; the others are paused.
@@ -158,7 +160,7 @@ impl Consumer {
         self.each(partitions, |fetcher, slot| fetcher.partitions.change(slot).paused = true)
     }
 
-    /// Receives again what was paused.
+    /// Resumes paused partitions.
     ///
     /// # Errors
     /// When one of them is not assigned; the others are resumed.
@@ -172,19 +174,19 @@ impl Consumer {
         assigned.filter(|(_, partition)| partition.paused).map(|(_, partition)| partition.name.clone()).collect()
     }
 
-    /// The next records, of any of the partitions; waits until there are some. What was received before counts as dealt with,
-    /// and is committed if the consumer commits by itself.
+    /// Waits for the next records from any partition. Records returned by earlier calls count as processed, so
+    /// auto-commit may commit them.
     ///
     /// # Errors
-    /// What keeps a partition from being read, in an [`Error::Partition`]. The others go on with the next call, and this one
-    /// is tried again; it need not be the last try. Of who has subscribed, also what keeps it from being a member, and which
-    /// topics it may not read; with the next call, that is tried again too.
+    /// [`Error::Partition`] if a partition cannot be read. The next call continues with the other partitions and
+    /// retries this one, which may fail again. A subscribed consumer also returns membership errors and topic
+    /// authorization errors, and retries on the next call.
     pub async fn recv(&mut self) -> Result<ConsumerRecords, Error> {
         let _polling = self.polling();
         poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// As [`recv`](Self::recv), but waits only so long; `None` when nothing came.
+    /// Like [`recv`](Self::recv), with a timeout. Returns `None` if no records arrive in time.
     ///
     /// # Errors
     /// As [`recv`](Self::recv).
@@ -204,10 +206,10 @@ impl Consumer {
         self.fetcher.poll_records(cx)
     }
 
-    /// The offset of the next record of a partition that will be received. Where it is not known yet, it is found out.
+    /// Returns the offset of the next record to be returned from a partition, and looks it up if necessary.
     ///
     /// # Errors
-    /// When the partition is not assigned, or its position can't be had, within `default.api.timeout.ms` at the most.
+    /// When the partition is not assigned, or the lookup fails or takes longer than `default.api.timeout.ms`.
     pub async fn position(&mut self, partition: &TopicPartition) -> Result<i64, Error> {
         let slot = self.slot(partition)?;
         let within = self.client.config().api_timeout;
@@ -216,8 +218,8 @@ impl Consumer {
         Ok(position.map_err(late)??.offset)
     }
 
-    /// How many offsets there are from the next record to be received to the end, as the last fetch knew it; `None` before that.
-    /// The end is that of committed records where only those are read.
+    /// The distance from the position to the high watermark in the last fetch response, or `None` before the first
+    /// response. With `read_committed`, the last stable offset is used instead.
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         self.fetcher.lag(self.fetcher.partitions.slot(partition)?)
     }
@@ -243,11 +245,11 @@ impl Consumer {
         result
     }
 
-    /// Commits what was received if the consumer commits by itself, leaves its group, ends the fetch sessions, and closes the consumer's
-    /// connections, all within `patience`; then nothing of the consumer is left.
+    /// Commits the positions if auto-commit is on, leaves the group, and closes the fetch sessions and the consumer's
+    /// connections, all within `patience`.
     ///
     /// # Errors
-    /// When what was received could not be committed.
+    /// When the final commit fails.
     pub async fn close(mut self, patience: Duration) -> Result<(), Error> {
         let until = Instant::now() + patience;
         let left = self.leave(until).await;

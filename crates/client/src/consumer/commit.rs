@@ -1,4 +1,4 @@
-//! The offsets of a group: one request each to commit some, and to ask for them.
+//! Sends single OffsetCommit and OffsetFetch requests for a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::error::{Error, check};
 use crate::producer::GroupMetadata;
 use crate::topic_partition::TopicPartition;
 
-/// Last version of both requests that names topics rather than giving their ids.
+/// Last version of both requests that uses topic names instead of topic ids.
 const WITH_NAMES: i16 = 9;
 
-/// The topics of a request by name and id; ids only where all are known.
+/// The topics of a request. Topic ids are sent only if all of them are known.
 struct Topics {
     ids: BTreeMap<Arc<str>, Uuid>,
     last_version: i16,
@@ -48,14 +48,14 @@ impl Topics {
         self.ids.get(name).copied().unwrap_or(Uuid::ZERO)
     }
 
-    /// The topic that a response names.
+    /// Resolves a topic in a response to its name.
     fn name(&self, name: &str, id: Uuid) -> Arc<str> {
         let by_id = || self.ids.iter().find(|(_, known)| **known == id).map(|(name, _)| Arc::clone(name));
         if name.is_empty() { by_id().unwrap_or_default() } else { name.into() }
     }
 }
 
-/// Commits offsets, once.
+/// Commits offsets without retrying.
 pub(super) async fn commit(
     client: &Client,
     group: &GroupMetadata,
@@ -94,7 +94,7 @@ pub(super) async fn commit(
         let mut refused = None;
         for (topic, found) in all {
             let Err(error) = check(found.error_code, None) else { continue };
-            // Who is no coordinator has decided nothing, about any partition.
+            // A coordinator error applies to the whole request, not to one partition.
             if is_of_coordinator(&error) {
                 return Err(error);
             }
@@ -115,8 +115,7 @@ fn is_of_coordinator(error: &Error) -> bool {
     error.code().is_some_and(|code| codes.contains(&code))
 }
 
-/// What a group has committed for partitions, asked once. Offsets of transactions that are about to end are waited for by an
-/// error that is worth another try.
+/// Fetches a group's committed offsets without retrying. Pending transactional offsets cause a retriable error.
 pub(super) async fn fetch(
     client: &Client,
     group: &GroupMetadata,

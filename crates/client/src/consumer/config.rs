@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::settings::{boolean, millis, number, set_by_name};
 
-/// Where a consumer begins in a partition that has no committed offset, or whose committed offset is not there any more.
+/// Where to start in a partition whose committed offset is missing or out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetReset {
     /// At the first record.
@@ -18,12 +18,12 @@ pub enum OffsetReset {
     Latest,
     /// At the first record that is not older than this.
     ByDuration(Duration),
-    /// Nowhere: it is an error.
+    /// Do not reset; return an error.
     None,
 }
 
 impl OffsetReset {
-    /// The offset to ask for, seen from `now_ms`; `None` where it is an error.
+    /// The offset to look up, relative to `now_ms`. Returns `None` if resets are disabled.
     pub(super) fn reset(self, now_ms: i64) -> Option<Reset> {
         match self {
             Self::Earliest => Some(Reset::Earliest),
@@ -37,12 +37,12 @@ impl OffsetReset {
     }
 }
 
-/// Which records of transactions a consumer gets.
+/// Controls which transactional records a consumer returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// All.
+    /// All records, including those of open and aborted transactions.
     ReadUncommitted,
-    /// Those of committed transactions, and all that are of none, up to the first transaction that has no end yet.
+    /// Committed and non-transactional records, up to the first open transaction.
     ReadCommitted,
 }
 
@@ -55,7 +55,7 @@ impl IsolationLevel {
     }
 }
 
-/// What a consumer was built with.
+/// The consumer's configuration.
 #[derive(Debug, Clone)]
 pub(super) struct ConsumerConfig {
     pub(super) group: Option<String>,
@@ -76,33 +76,34 @@ pub(super) struct ConsumerConfig {
     pub(super) membership: GroupConfig,
 }
 
-/// Builds a [`Consumer`]. Each common setting has a method; all have Kafka's name for [`set`](Self::set) and
-/// [`properties`](Self::properties), and Kafka's default where Kafka has the setting.
+/// Builds a [`Consumer`]. Common settings have their own methods. [`set`](Self::set) and
+/// [`properties`](Self::properties) accept every setting by name. Settings that exist in Kafka use Kafka's names and
+/// defaults.
 ///
 /// | setting | default | meaning |
 /// |---|---|---|
 /// | `group.id` | | the group that offsets are committed for |
-/// | `enable.auto.commit` | `true` | whether what was received is committed by itself, if there is a group |
-/// | `auto.commit.interval.ms` | 5000 | how often |
+/// | `enable.auto.commit` | `true` | whether positions are committed automatically, if there is a group |
+/// | `auto.commit.interval.ms` | 5000 | time between automatic commits |
 /// | `auto.offset.reset` | `latest` | where to begin without a committed offset: `earliest`, `latest`, `by_duration:PT1H`, `none` |
-/// | `group.protocol` | `classic` | or `consumer` (KIP-848): how members of the group agree on who reads what |
-/// | `partition.assignment.strategy` | `range,cooperative-sticky` | of a classic group, with `roundrobin` and `sticky` |
+/// | `group.protocol` | `classic` | the rebalance protocol: `classic` or `consumer` (KIP-848) |
+/// | `partition.assignment.strategy` | `range,cooperative-sticky` | assignors of a classic group; `roundrobin` and `sticky` are also available |
 /// | `group.remote.assignor` | | the coordinator's assignor, such as `range`, with `group.protocol=consumer` |
-/// | `group.instance.id` | | a name that a member keeps over restarts, so that it keeps its partitions too |
-/// | `session.timeout.ms`, `heartbeat.interval.ms` | 45000, 3000 | of a classic group: when a silent member is given up |
-/// | `max.poll.interval.ms` | 300000 | when a member that receives nothing any more is given up |
-/// | `exclude.internal.topics` | `true` | whether a pattern does not match the servers' own topics |
-/// | `isolation.level` | `read_uncommitted` | or `read_committed`: no records of transactions that are open or aborted |
-/// | `fetch.min.bytes` | 1 | bytes that a broker waits for |
-/// | `fetch.max.wait.ms` | 500 | how long it waits |
-/// | `fetch.max.bytes` | 52428800 | the largest response, if a batch is not larger |
-/// | `max.partition.fetch.bytes` | 1048576 | the same for a partition |
-/// | `max.poll.records` | 2147483647 | records that are received at once |
-/// | `check.crcs` | `true` | whether the checksum of each batch is compared |
-/// | `client.rack` | | where the consumer is, for fetching from a close replica |
-/// | `allow.auto.create.topics` | `true` | whether topics are created by being read, where the cluster allows that |
-/// | `milena.prefetch.max.bytes` | 8388608 | bytes that wait to be received, beyond which nothing more is fetched |
-/// | `milena.decompressed.max.bytes` | 268435456 | the largest batch, decompressed |
+/// | `group.instance.id` | | static member id, which lets a member keep its partitions across restarts |
+/// | `session.timeout.ms`, `heartbeat.interval.ms` | 45000, 3000 | failure detection in a classic group |
+/// | `max.poll.interval.ms` | 300000 | longest time between polls before the member leaves the group |
+/// | `exclude.internal.topics` | `true` | whether patterns skip internal topics |
+/// | `isolation.level` | `read_uncommitted` | or `read_committed`, which hides open and aborted transactions |
+/// | `fetch.min.bytes` | 1 | bytes that a broker waits for before it responds |
+/// | `fetch.max.wait.ms` | 500 | longest wait for `fetch.min.bytes` |
+/// | `fetch.max.bytes` | 52428800 | response size limit, which a single batch may exceed |
+/// | `max.partition.fetch.bytes` | 1048576 | the same limit per partition |
+/// | `max.poll.records` | 2147483647 | maximum records returned per call |
+/// | `check.crcs` | `true` | whether to verify each batch's checksum |
+/// | `client.rack` | | the consumer's rack, for fetching from the closest replica |
+/// | `allow.auto.create.topics` | `true` | whether reading a missing topic creates it, if the cluster allows that |
+/// | `milena.prefetch.max.bytes` | 8388608 | buffered bytes at which fetching pauses |
+/// | `milena.decompressed.max.bytes` | 268435456 | size limit of a decompressed batch |
 #[derive(Debug, Clone)]
 pub struct ConsumerBuilder {
     client: Client,
@@ -140,7 +141,7 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Whether what was received is committed by itself.
+    /// Whether positions are committed automatically.
     #[must_use]
     pub fn auto_commit(mut self, enabled: bool) -> Self {
         (self.config.auto_commit, self.auto_commit_set) = (enabled, true);
@@ -154,21 +155,21 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Which records of transactions are wanted.
+    /// Whether records of open and aborted transactions are returned.
     #[must_use]
     pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
         self.config.isolation = level;
         self
     }
 
-    /// Where the consumer is, for fetching from a close replica.
+    /// The consumer's rack, for fetching from the closest replica.
     #[must_use]
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
         self.config.rack = rack.into();
         self
     }
 
-    /// How long a broker waits for records that are not there.
+    /// How long a broker may hold a fetch while it waits for records.
     #[must_use]
     pub fn max_wait(mut self, time: Duration) -> Self {
         self.config.max_wait = time;
@@ -177,10 +178,10 @@ impl ConsumerBuilder {
 
     set_by_name!("consumer", "the client's");
 
-    /// The consumer. It reads nothing before partitions are assigned.
+    /// Builds the consumer. It reads nothing until partitions are assigned.
     ///
     /// # Errors
-    /// [`Error::Config`] for settings that exclude each other.
+    /// [`Error::Config`] for conflicting settings.
     pub fn build(mut self) -> Result<Consumer, Error> {
         if self.config.group.is_none() {
             if self.config.auto_commit && self.auto_commit_set {
@@ -199,10 +200,10 @@ impl ConsumerBuilder {
         Ok(Consumer::new(self.client, self.config))
     }
 
-    /// Sets one property by Kafka's name, if it is a consumer's; says whether it is.
+    /// Sets one property by its Kafka name. Returns `false` if it is not a consumer property.
     ///
     /// # Errors
-    /// [`Error::Config`] for a value that the property can't have.
+    /// [`Error::Config`] for an invalid value.
     pub fn property(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         let (config, value) = (&mut self.config, value.trim_ascii());
         match key {
@@ -253,7 +254,7 @@ fn offset_reset(key: &str, value: &str) -> Result<OffsetReset, Error> {
     }
 }
 
-/// A duration of ISO 8601 in days, hours, minutes and seconds, in lower case: `p1dt2h3m4.5s`.
+/// Parses a lowercase ISO 8601 duration of days, hours, minutes and seconds, such as `p1dt2h3m4.5s`.
 fn duration(text: &str) -> Option<Duration> {
     let text = text.strip_prefix('p')?;
     let (days, time) = match text.split_once('t') {

@@ -1,5 +1,5 @@
-//! What reads: it puts partitions into the fetch sessions of their brokers, keeps one fetch under way at each, and takes what
-//! comes apart in its turn. It is polled by whoever waits for records and has no task; what it waits for it waits for at once.
+//! The fetcher adds partitions to their brokers' fetch sessions, keeps one fetch in flight per broker, and decodes the
+//! responses in order. It has no task: the caller polls it, and all its pending operations run concurrently.
 
 use std::collections::{HashSet, VecDeque};
 use std::future::Future;
@@ -32,10 +32,10 @@ use crate::producer::GroupMetadata;
 /// Last version of Fetch with topic names.
 const TOPIC_NAMES: i16 = 12;
 
-/// Topics, each as it was learnt or with the reason why not.
+/// The metadata or the error for each refreshed topic.
 type Learnt = Vec<(Arc<str>, Result<Arc<Topic>, Error>)>;
 
-/// Something of a partition that waits for its turn.
+/// Fetched data or an error, queued for delivery to the caller.
 #[derive(Debug)]
 pub(super) struct Queued {
     slot: Slot,
@@ -47,7 +47,7 @@ pub(super) struct Fetcher {
     pub(super) client: Client,
     pub(super) config: Arc<ConsumerConfig>,
     pub(super) partitions: Partitions,
-    /// Who reads, while the consumer is a member of its group.
+    /// The member's identity, while the consumer is in a group.
     pub(super) member: Option<Identity>,
     connections: Connections,
     pub(super) links: FxHashMap<i32, Link>,
@@ -56,17 +56,17 @@ pub(super) struct Fetcher {
     queued: usize,
     decoder: Decoder,
     pub(super) metrics: ConsumerMetrics,
-    /// Partitions whose position has to be asked for, and the questions under way.
+    /// Partitions that need a position lookup, and the lookups in flight.
     unasked: Vec<Slot>,
     lookups: Vec<Waiting<Vec<Answer>>>,
-    /// Topics to be learnt anew, and the try to do so.
+    /// Topics that need a metadata refresh, and the refresh in flight.
     pub(super) stale: HashSet<Arc<str>>,
     learning: Option<Waiting<Learnt>>,
     learn_failures: u32,
     learn_not_before: Option<Instant>,
-    /// When topics may have grown old.
+    /// When the next periodic metadata refresh is due.
     learn_at: Instant,
-    /// Partitions that are not read for a while.
+    /// Partitions in retry backoff.
     backing_off: HashSet<Slot>,
     timer: Pin<Box<Sleep>>,
 }
@@ -99,18 +99,18 @@ impl Fetcher {
         }
     }
 
-    /// In whose name the group's offsets are asked for. A classic group gives them to everybody.
+    /// The identity to send in OffsetFetch. A classic group needs no member identity for it.
     fn name(&self) -> GroupMetadata {
         let member = self.member.as_ref().filter(|_| self.config.membership.protocol == GroupProtocol::Consumer);
         let nobody = || GroupMetadata::of(self.config.group.as_deref().unwrap_or_default());
         member.map_or_else(nobody, Identity::metadata)
     }
 
-    /// The next records, or what has gone wrong. Nothing is lost when it is not asked again for a while.
+    /// Polls for the next records or error. Nothing is lost if the caller stops polling.
     pub(super) fn poll_records(&mut self, cx: &mut Context<'_>) -> Poll<Result<ConsumerRecords, Error>> {
         loop {
             if let Some(records) = self.take() {
-                // There may be room for more now.
+                // The prefetch buffer may have space for another fetch now.
                 self.drive(cx);
                 return Poll::Ready(records);
             }
@@ -120,7 +120,7 @@ impl Fetcher {
         }
     }
 
-    /// Settles what has come and begins what can be begun; whether anything came.
+    /// Handles completed requests and starts new ones. Returns whether any completed.
     pub(super) fn drive(&mut self, cx: &mut Context<'_>) -> bool {
         let mut any = false;
         loop {
@@ -131,7 +131,7 @@ impl Fetcher {
             self.look_at_time(now);
             self.place_all(now);
             any |= came;
-            // Who looks up may find that a topic has to be learnt.
+            // A lookup may mark a topic as stale, so it runs before the refresh.
             let began = self.look_up(now) | self.learn(now) | self.send(now);
             let settled = !came && !began && !self.partitions.has_dirty();
             if settled && self.set_timer(cx, now) {
@@ -140,7 +140,7 @@ impl Fetcher {
         }
     }
 
-    /// What is next in the queue.
+    /// Takes the next records or error from the queue.
     fn take(&mut self) -> Option<Result<ConsumerRecords, Error>> {
         loop {
             let Queued { slot, reading, item } = self.queue.front_mut()?;
@@ -186,7 +186,7 @@ impl Fetcher {
         }
     }
 
-    /// How far a partition's reader is from the end that the last fetch knew.
+    /// The distance from a partition's position to the end offset in the last fetch response.
     pub(super) fn lag(&self, slot: Slot) -> Option<i64> {
         let partition = self.partitions.get(slot);
         let ends = partition.ends.filter(|_| partition.is_positioned())?;
@@ -210,7 +210,7 @@ impl Fetcher {
         Some(item)
     }
 
-    /// It is the turn of what has gone wrong with a partition.
+    /// Handles a partition error that has reached the front of the queue.
     fn halted(&mut self, slot: Slot, item: Item) -> Option<Error> {
         match item {
             Item::Range(_) => None,
@@ -229,7 +229,7 @@ impl Fetcher {
         }
     }
 
-    /// The error that a partition's reader gets. The partition is tried again after a while.
+    /// Builds the error for the caller, and retries the partition after a backoff.
     fn fail_now(&mut self, slot: Slot, error: Error, then: State) -> Error {
         let position = self.partitions.get(slot).position;
         self.partitions.seek(slot, then, position);
@@ -239,13 +239,13 @@ impl Fetcher {
         Error::Partition { partition, offset, cause: Box::new(error) }
     }
 
-    /// Something has gone wrong that can't be mended; its reader hears of it in its turn.
+    /// Queues a non-retriable error behind the partition's buffered records.
     pub(super) fn fail(&mut self, slot: Slot, error: Error) {
         let then = self.partitions.get(slot).state;
         self.halt(slot, Item::Failed(error, then));
     }
 
-    /// Nothing more is asked about a partition until its reader has taken this.
+    /// Queues `item`, and stops requests for the partition until it is dequeued.
     pub(super) fn halt(&mut self, slot: Slot, item: Item) {
         self.partitions.change(slot).state = State::Halted;
         self.push(slot, item);
@@ -257,7 +257,7 @@ impl Fetcher {
         self.queue.push_back(Queued { slot, reading, item });
     }
 
-    /// A partition is read again; what came before it was paused comes first.
+    /// Resumes a partition, and puts its held items at the front of the queue.
     pub(super) fn resume(&mut self, slot: Slot) {
         let partition = self.partitions.change(slot);
         partition.paused = false;
@@ -268,7 +268,7 @@ impl Fetcher {
         }
     }
 
-    /// A partition is not read for a while.
+    /// Delays the partition's next request by the retry backoff.
     pub(super) fn back_off(&mut self, slot: Slot, now: Instant) {
         let backoff = self.client.config().retry_backoff;
         let partition = self.partitions.change(slot);
@@ -324,7 +324,7 @@ impl Fetcher {
         true
     }
 
-    /// Begins to learn what is not known; whether it did.
+    /// Starts a metadata refresh for stale topics. Returns whether it started one.
     fn learn(&mut self, now: Instant) -> bool {
         let may_try = self.learn_not_before.is_none_or(|not_before| not_before <= now);
         if self.stale.is_empty() || self.learning.is_some() || !may_try {
@@ -361,7 +361,7 @@ impl Fetcher {
         any
     }
 
-    /// Begins to ask for positions that are not known; whether it did.
+    /// Starts lookups for unknown positions. Returns whether it started any.
     fn look_up(&mut self, now: Instant) -> bool {
         let mut questions = Vec::new();
         for slot in std::mem::take(&mut self.unasked) {
@@ -375,7 +375,7 @@ impl Fetcher {
         any
     }
 
-    /// What has to be asked about a partition, if anybody can be asked.
+    /// The lookup that a partition needs, or `None` if it cannot be sent now.
     fn question(&mut self, slot: Slot, now: Instant) -> Option<Question> {
         let partition = self.partitions.get(slot);
         let (state, name, reading) = (partition.state, partition.name.clone(), partition.reading);
@@ -400,7 +400,7 @@ impl Fetcher {
         Some(question)
     }
 
-    /// The leader of a partition and its epoch. Without one, it is learnt anew.
+    /// Returns a partition's topic, leader and leader epoch. Schedules a metadata refresh if the leader is unknown.
     fn leader(&mut self, slot: Slot, now: Instant) -> Option<(Arc<Topic>, i32, i32)> {
         let name = self.partitions.get(slot).name.clone();
         let Some(topic) = self.client.known().topic(&name.topic).cloned() else {
@@ -420,7 +420,7 @@ impl Fetcher {
         Some((topic, leader, leader_epoch))
     }
 
-    /// Puts partitions that something has changed for into the sessions where they belong.
+    /// Moves dirty partitions into the right fetch sessions.
     fn place_all(&mut self, now: Instant) {
         for slot in self.partitions.take_dirty() {
             let place = self.place(slot, now);
@@ -438,7 +438,7 @@ impl Fetcher {
         }
     }
 
-    /// Whose session a partition belongs into, and how.
+    /// The broker to fetch a partition from, and the fetch parameters.
     fn place(&mut self, slot: Slot, now: Instant) -> Option<(i32, Wanted)> {
         let partition = self.partitions.get(slot);
         if !partition.assigned || partition.state == State::Halted {
@@ -472,7 +472,7 @@ impl Fetcher {
         Some((replica.map_or(leader, |(id, _)| id), wanted))
     }
 
-    /// Sends a fetch to every broker that has none to answer, unless enough is there; whether it sent any.
+    /// Sends a fetch to each idle broker, unless the prefetch buffer is full. Returns whether it started any.
     fn send(&mut self, now: Instant) -> bool {
         if self.queued >= self.config.prefetch_bytes {
             return false;
@@ -503,7 +503,7 @@ impl Fetcher {
         began
     }
 
-    /// Partitions whose time has come are looked at again, and topics that may be old.
+    /// Marks partitions dirty when their backoff ends, and topics stale after the metadata max age.
     fn look_at_time(&mut self, now: Instant) {
         let partitions = &mut self.partitions;
         self.backing_off.retain(|slot| {
@@ -519,7 +519,7 @@ impl Fetcher {
         }
     }
 
-    /// Sees to being polled again when anything is due; `false` when something is due now.
+    /// Arms the timer for the next deadline. Returns `false` if that has already passed.
     fn set_timer(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let partitions = self.backing_off.iter().filter_map(|slot| self.partitions.get(*slot).not_before);
         let links = self.links.values().filter_map(|link| link.not_before.filter(|at| *at > now));
@@ -531,7 +531,7 @@ impl Fetcher {
         self.timer.as_mut().poll(cx).is_pending()
     }
 
-    /// What went wrong with a partition before it had a position.
+    /// Takes the queued error of a partition that has no position yet.
     fn failure(&mut self, slot: Slot) -> Option<Error> {
         let partition = self.partitions.get(slot);
         let reading = partition.reading;
@@ -541,7 +541,7 @@ impl Fetcher {
         let queued = self.queue.iter().position(|queued| {
             queued.slot == slot && queued.reading == reading && matches!(queued.item, Item::Failed(..))
         });
-        // What had its turn while the partition was paused is held.
+        // An error that was dequeued while the partition was paused is in `held`.
         let held = partition.held.iter().position(|item| matches!(item, Item::Failed(..)));
         let item = match queued {
             Some(place) => self.queue.remove(place).map(|queued| queued.item),
@@ -553,7 +553,7 @@ impl Fetcher {
         }
     }
 
-    /// Waits until the position of a partition that is assigned is known.
+    /// Polls until the position of an assigned partition is known.
     pub(super) fn poll_position(&mut self, slot: Slot, cx: &mut Context<'_>) -> Poll<Result<Position, Error>> {
         loop {
             let partition = self.partitions.get(slot);
@@ -570,7 +570,7 @@ impl Fetcher {
         }
     }
 
-    /// Ends the sessions, as far as the brokers can be told in time, and the connections.
+    /// Closes the fetch sessions (best effort, until the deadline) and then the connections.
     pub(super) async fn close(mut self, until: Instant) {
         let timeout = until.saturating_duration_since(Instant::now());
         let mut ends = Vec::new();
@@ -582,7 +582,7 @@ impl Fetcher {
                 ends.push(async move { connection.send(&request, version, timeout).await?.await });
             }
         }
-        // Fetches that are under way are not waited for, but the broker answers them first.
+        // In-flight fetches are not awaited, but the broker responds to them first.
         for end in ends {
             let _ = timeout_at(until, end).await;
         }
@@ -592,7 +592,7 @@ impl Fetcher {
     }
 }
 
-/// The frame of the next fetch, and its correlation id.
+/// Encodes the next fetch request. Returns its frame and correlation id.
 fn encode(
     link: &mut Link,
     connection: &crate::connection::Connection,

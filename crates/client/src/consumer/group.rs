@@ -1,15 +1,15 @@
-//! Membership in a group: who reads which partition.
+//! Consumer group membership and partition assignment.
 //!
-//! A [`Member`] keeps one task, which asks the coordinator; what it asks and what follows from the answers is decided by a
-//! state machine without I/O, one for each protocol.
+//! A [`Member`] runs one task that talks to the coordinator. A sans-IO state machine, one per protocol, chooses the
+//! requests and handles the responses.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | `membership` | what both machines have in common |
+//! | `membership` | types shared by both state machines |
 //! | `classic` | the classic protocol, eager and cooperative |
 //! | `reconciling` | the consumer protocol (KIP-848) |
-//! | `assignor` | how a leader divides partitions |
-//! | `wire` | bytes of subscriptions and assignments |
+//! | `assignor` | the assignors that the group leader runs |
+//! | `wire` | encoding of subscriptions and assignments |
 //! | `driver` | the task: requests, metadata, time |
 //! | `config` | the settings of a member |
 
@@ -50,19 +50,19 @@ pub(crate) struct Member {
     task: JoinHandle<()>,
 }
 
-/// What the member's holder and its task share.
+/// State shared between the consumer and the member's task.
 #[derive(Debug)]
 struct Shared {
     machine: Mutex<Box<dyn Membership>>,
-    /// What the holder wants last, for the task to see.
+    /// The latest subscription, read by the task.
     wanted: Mutex<Wanted>,
-    /// The holder has done something.
+    /// Wakes the task after the consumer changes the state.
     woken: Notify,
-    /// The holder waits for something to see.
+    /// Wakes the consumer when there is a change or an error.
     holder: Mutex<Option<Waker>>,
 }
 
-/// A consumer that asks for records.
+/// Guard that is held while the consumer polls for records.
 #[derive(Debug)]
 pub(crate) struct Polling(Arc<Shared>);
 
@@ -86,22 +86,22 @@ impl Shared {
     }
 }
 
-/// Who a member is; that changes from generation to generation.
+/// A handle to the member's identity, which changes between generations.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity(Arc<Shared>);
 
 impl Identity {
-    /// Group, member, and generation or epoch, as they are now.
+    /// The current group id, member id, and generation or member epoch.
     pub(crate) fn metadata(&self) -> GroupMetadata {
         self.0.machine.lock().identity()
     }
 
-    /// How often the member has lost what it had: others may have that since.
+    /// How many times the member has lost its partitions, which other members may own by now.
     pub(crate) fn losses(&self) -> u64 {
         self.0.machine.lock().duties().losses()
     }
 
-    /// What was asked in this name, such as a commit, was refused with this code.
+    /// Reports that a request sent as `name`, such as a commit, was rejected with `code`.
     pub(crate) fn refused(&self, code: ErrorCode, name: &GroupMetadata) {
         self.0.machine.lock().refused(code, name);
         self.0.wake_holder();
@@ -116,7 +116,7 @@ impl Drop for Member {
 }
 
 impl Member {
-    /// Begins to join. It needs to be inside a tokio runtime, where it starts its task. What is wanted was
+    /// Spawns the task that joins the group, so it needs a tokio runtime. `wanted` must have been
     /// [checked](Wanted::check).
     pub(crate) fn join(client: Client, config: Arc<GroupConfig>, wanted: Wanted) -> Self {
         let now = Instant::now();
@@ -128,7 +128,7 @@ impl Member {
             (GroupProtocol::Classic, Wanted::Topics(topics)) => {
                 Box::new(classic::Classic::new(Arc::clone(&config), duties, topics.clone(), now))
             }
-            // What matches is found out before it joins.
+            // The driver resolves the pattern before the member joins.
             (GroupProtocol::Classic, Wanted::Pattern(_)) => {
                 Box::new(classic::Classic::new(Arc::clone(&config), duties, std::collections::BTreeSet::new(), now))
             }
@@ -140,18 +140,17 @@ impl Member {
         Self { shared, task: tokio::spawn(driver.run().instrument(span)) }
     }
 
-    /// Subscribes to something else, which was [checked](Wanted::check).
+    /// Replaces the subscription. `wanted` must have been [checked](Wanted::check).
     pub(crate) fn subscribe(&self, wanted: Wanted) {
         *self.shared.wanted.lock() = wanted;
         self.shared.woken.notify_one();
     }
 
-    /// The next change that is to be followed. It is told again until it is [acknowledged](Self::acknowledge), so that who
-    /// waits may stop waiting at any time. Only the last one that has waited is woken.
+    /// Polls for the next assignment change. The change is returned again until it is
+    /// [acknowledged](Self::acknowledge), which makes waiting cancel safe. Only the most recent waker is woken.
     ///
     /// # Errors
-    /// What the consumer has to hear, each time once: which topics it can't read, or why it can't be a member, which is
-    /// tried again after that.
+    /// Unreadable topics and membership failures. Each error is returned once, and the member then retries.
     pub(crate) fn poll_change(&self, cx: &mut Context<'_>) -> Poll<Result<Change, Error>> {
         *self.shared.holder.lock() = Some(cx.waker().clone());
         let mut machine = self.shared.machine.lock();
@@ -164,28 +163,28 @@ impl Member {
         Poll::Ready(Err(error))
     }
 
-    /// The last change was followed: what was revoked was committed, and is not read any more.
+    /// Confirms that the last change was applied: revoked partitions are committed and no longer read.
     pub(crate) fn acknowledge(&self) {
         self.shared.machine.lock().duties().acknowledge();
         self.shared.woken.notify_one();
     }
 
-    /// The consumer asks for records, until what this gives is dropped; it must do so each `max.poll.interval.ms`.
+    /// Marks the consumer as polling until the guard is dropped. It must poll at least every `max.poll.interval.ms`.
     pub(crate) fn polling(&self) -> Polling {
         self.shared.polls(true);
         Polling(Arc::clone(&self.shared))
     }
 
-    /// Who it is, to whoever asks in its name.
+    /// The identity for requests sent on behalf of this member.
     pub(crate) fn identity(&self) -> Identity {
         Identity(Arc::clone(&self.shared))
     }
 
-    /// Leaves the group, and waits so long for the coordinator to hear it.
+    /// Leaves the group, and waits up to `patience` for the coordinator's response.
     pub(crate) async fn leave(mut self, patience: Duration) {
         self.shared.machine.lock().leave();
         self.shared.woken.notify_one();
-        // Dropping it ends the task if it has not ended.
+        // Dropping `self` aborts the task if it is still running.
         let _ = timeout(patience, &mut self.task).await;
     }
 }

@@ -1,5 +1,5 @@
-//! A broker as a consumer sees it: a connection of the consumer's own, on which no other request has to wait behind a fetch, the
-//! fetch session on it, and the one fetch that is under way.
+//! The consumer's state for one broker: a dedicated connection, its fetch session, and the fetch in flight. The
+//! connection is dedicated so that no other request waits behind a fetch.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use crate::connection::{Connection, KeptConnection};
 use crate::connections::Connections;
 use crate::error::Error;
 
-/// Something that is waited for.
+/// A boxed future for a pending operation.
 pub(super) type Waiting<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 #[derive(Default)]
@@ -22,26 +22,26 @@ pub(super) struct Link {
     connection: KeptConnection,
     in_flight: Option<(Waiting<Result<Bytes, Error>>, i16)>,
     pub(super) session: Session,
-    /// The broker wants no request before this, or there was no connection.
+    /// The end of a throttle or retry backoff.
     pub(super) not_before: Option<Instant>,
     pub(super) failures: u32,
 }
 
-/// What came of something that was waited for.
+/// The result of a connection attempt or a fetch.
 pub(super) enum Event {
     Connected,
     NotConnected(Error),
-    /// The answer to a fetch, and the version that it was sent in.
+    /// A fetch response, and the version of its request.
     Answered(Result<Bytes, Error>, i16),
 }
 
 impl Link {
-    /// Whether a fetch can be sent, or would be as soon as there is a connection.
+    /// Whether a fetch or a connection attempt can start now.
     pub(super) fn is_idle(&self, now: Instant) -> bool {
         self.in_flight.is_none() && !self.connection.is_connecting() && self.not_before.is_none_or(|until| until <= now)
     }
 
-    /// The connection, if it is open; if not, one begins to be made.
+    /// Returns the connection if it is open, or else starts connecting.
     pub(super) fn connection(&mut self, client: &Client, own: &Connections, broker: i32) -> Option<Connection> {
         let connect = || {
             let (client, own) = (client.clone(), own.clone());
@@ -59,7 +59,7 @@ impl Link {
         self.in_flight = Some((Box::pin(answer), version));
     }
 
-    /// The next thing that happened.
+    /// Polls for the next event.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         if let Poll::Ready(connected) = self.connection.poll(cx) {
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));

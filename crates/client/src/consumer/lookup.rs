@@ -1,5 +1,5 @@
-//! Questions about where to read: what a group has committed, which offset a time has, how far a new leader agrees with what
-//! was read. One request for each broker that is asked; whoever asked tries again.
+//! Position lookups: committed offsets (OffsetFetch), offset resets (ListOffsets) and validation after a leader change
+//! (OffsetForLeaderEpoch). Lookups are batched per broker, and the caller retries them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,26 +19,26 @@ use crate::error::{Error, check};
 use crate::producer::GroupMetadata;
 use crate::topic_partition::TopicPartition;
 
-/// First version of OffsetForLeaderEpoch in which consumers need no rights of a broker.
+/// First version of OffsetForLeaderEpoch that does not require broker permissions.
 const FOR_CONSUMERS: i16 = 3;
-/// How ListOffsets asks for the first offset, and for the last.
+/// ListOffsets timestamps that select the earliest and the latest offset.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-/// What is asked about a partition.
+/// A lookup for one partition.
 #[derive(Debug, Clone)]
 pub(super) struct Question {
     pub(super) slot: Slot,
     pub(super) reading: u32,
     pub(super) name: TopicPartition,
-    /// The state that the answer ends.
+    /// The partition state that this lookup resolves.
     pub(super) ask: State,
     pub(super) position: Position,
-    /// The leader and its epoch, where it is asked.
+    /// The leader and its epoch, if the request goes to the leader.
     pub(super) leader: Option<(i32, i32)>,
 }
 
-/// What was answered.
+/// The result of a lookup.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) slot: Slot,
@@ -48,15 +48,16 @@ pub(super) struct Answer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
-    /// The group's offset, if there is one.
+    /// The group's committed offset, if any.
     Committed(Option<Position>),
-    /// The offset that was asked for, if there is one.
+    /// The listed offset, if any.
     Offset(Option<Position>),
-    /// The leader of this epoch has records of the epoch asked for, or of an earlier one, up to an offset.
+    /// The response of the leader in `leader_epoch`. `end` is the requested epoch, or an earlier one, and its end
+    /// offset.
     EpochEnd { leader_epoch: i32, end: Option<(i32, i64)> },
 }
 
-/// Begins to ask.
+/// Returns one future per request needed for these lookups.
 pub(super) fn begin(
     client: &Client,
     config: &Arc<ConsumerConfig>,
@@ -101,7 +102,7 @@ type FoundOf = BTreeMap<TopicPartition, Result<Found, Error>>;
 fn answers(questions: Vec<Question>, found: Result<FoundOf, Error>) -> Vec<Answer> {
     let answer = |question: Question| {
         let found = match &found {
-            // What a server leaves out it does not know.
+            // A partition that is missing from the response counts as unknown.
             Ok(found) => {
                 found.get(&question.name).cloned().unwrap_or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()))
             }
@@ -125,7 +126,7 @@ async fn committed(client: &Client, group: &GroupMetadata, questions: &[Question
     Ok(fetched.into_iter().map(found).collect())
 }
 
-/// Questions by topic, as requests name them.
+/// Groups lookups by topic.
 fn by_topic(questions: &[Question]) -> BTreeMap<&str, Vec<&Question>> {
     let mut topics = BTreeMap::<&str, Vec<&Question>>::new();
     for question in questions {
@@ -163,7 +164,7 @@ async fn list_offsets(
         let topics = response.topics.iter();
         let all = topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&topic.name, partition)));
         let found = all.map(|(topic, partition)| {
-            // Without an epoch: there is nothing that a later leader could have lost.
+            // No leader epoch: no record has been read that a later leader could have truncated.
             let position = Position { offset: partition.offset, leader_epoch: None };
             let position = (partition.offset >= 0).then_some(position);
             let found = check(partition.error_code, None).map(|()| Found::Offset(position));

@@ -1,7 +1,7 @@
-//! Offsets, as a consumer's user asks for them and commits them.
+//! The consumer's API for committing and querying offsets.
 //!
-//! Commits are carried out one after the other, in the order in which they were asked for, by a task that is there only while
-//! there is something to commit, and no longer than the consumer.
+//! Commits run one at a time, in submission order. Their task exists only while commits are queued, and never outlives
+//! the consumer.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
@@ -29,13 +29,13 @@ use crate::topic_partition::TopicPartition;
 
 pub(super) type Offsets = Vec<(TopicPartition, CommittedOffset)>;
 
-/// How often a member tries to commit while its generation or epoch changes.
+/// Maximum commit attempts while the member's generation or epoch is changing.
 const NAME_TRIES: u32 = 10;
-/// What a member is told whose generation or epoch is that of a moment ago, or of the next moment.
+/// Errors that mean the member's generation or epoch has just changed or is about to.
 const NOT_IN_THIS_NAME: [ErrorCode; 3] =
     [ErrorCode::STALE_MEMBER_EPOCH, ErrorCode::ILLEGAL_GENERATION, ErrorCode::REBALANCE_IN_PROGRESS];
 
-/// Waits for the end of a commit, which does not depend on it.
+/// A future for the result of a commit. Dropping it does not cancel the commit.
 #[derive(Debug)]
 pub struct Commit(oneshot::Receiver<Result<(), Error>>);
 
@@ -47,7 +47,7 @@ impl Future for Commit {
     }
 }
 
-/// In whose name offsets are committed.
+/// The group and member that offsets are committed for.
 #[derive(Debug, Clone)]
 pub(super) struct Name {
     group: Arc<str>,
@@ -64,10 +64,10 @@ impl Name {
     }
 }
 
-/// A commit that was asked for.
+/// A queued commit.
 struct Job {
     name: Name,
-    /// Who that was then, and how often it had lost its partitions: what it had may be another's when the commit's turn comes.
+    /// The member's identity and loss count at submission. Its partitions may have moved by the time the commit runs.
     group: GroupMetadata,
     losses: u64,
     offsets: Offsets,
@@ -77,7 +77,7 @@ struct Job {
 #[derive(Default)]
 struct Jobs {
     waiting: VecDeque<Job>,
-    /// There is a task that carries them out.
+    /// Whether a task is draining the queue.
     is_running: bool,
 }
 
@@ -85,18 +85,18 @@ struct Jobs {
 pub(super) struct GroupOffsets {
     client: Client,
     group: Arc<str>,
-    /// Who commits, while the consumer is a member.
+    /// The member's identity, while the consumer is in a group.
     pub(super) member: Option<Identity>,
     jobs: Arc<Mutex<Jobs>>,
     task: Mutex<Option<JoinHandle<()>>>,
     auto: Option<AutoCommit>,
 }
 
-/// Commits that nobody asks for.
+/// Auto-commit state.
 struct AutoCommit {
     interval: Duration,
     due: Pin<Box<Sleep>>,
-    /// What the last of them committed, and its end if that is not known yet.
+    /// The offsets last auto-committed, and the commit in flight.
     committed: HashMap<TopicPartition, i64>,
     under_way: Option<Commit>,
 }
@@ -126,12 +126,12 @@ impl GroupOffsets {
         Name { group: Arc::clone(&self.group), member: self.member.clone() }
     }
 
-    /// Begins to commit, after all that was asked for before.
+    /// Queues a commit behind all earlier ones.
     pub(super) fn begin(&self, offsets: Offsets) -> Commit {
         self.begin_as(self.name(), offsets)
     }
 
-    /// Begins to commit in this name.
+    /// Queues a commit on behalf of `name`.
     pub(super) fn begin_as(&self, name: Name, offsets: Offsets) -> Commit {
         let (ended, commit) = oneshot::channel();
         let (losses, group) = (name.losses(), name.metadata());
@@ -146,12 +146,12 @@ impl GroupOffsets {
         Commit(commit)
     }
 
-    /// Commits, and tries again as long as that can help and time allows.
+    /// Commits, retrying retriable errors until the timeout.
     async fn commit(&self, offsets: &Offsets, within: Duration) -> Result<(), Error> {
         self.client.patiently("a commit", within, || self.begin(offsets.clone())).await
     }
 
-    /// Commits what was received, if it is time to.
+    /// Starts an auto-commit if one is due.
     pub(super) fn poll(&mut self, partitions: &Partitions, cx: &mut Context<'_>) {
         let Some(mut auto) = self.auto.take() else { return };
         if let Some(commit) = &mut auto.under_way
@@ -179,7 +179,7 @@ impl GroupOffsets {
         self.auto = Some(auto);
     }
 
-    /// Commits what was received, if that is not left to the consumer's user, and waits for all that is under way.
+    /// Commits the positions if auto-commit is on, and waits for all queued commits.
     pub(super) async fn close(&self, partitions: &Partitions, until: Instant) -> Result<(), Error> {
         let offsets = if self.auto.is_some() { received(partitions) } else { Vec::new() };
         let within = until.saturating_duration_since(Instant::now());
@@ -188,7 +188,7 @@ impl GroupOffsets {
     }
 }
 
-/// Carries out all commits that wait.
+/// Runs commits until the queue is empty.
 async fn carry_out(client: Client, jobs: Arc<Mutex<Jobs>>) {
     loop {
         let next = {
@@ -200,18 +200,19 @@ async fn carry_out(client: Client, jobs: Arc<Mutex<Jobs>>) {
         let Some(job) = next else { return };
         let committed = job.carry_out(&client).await;
         tracing::debug!(partitions = job.offsets.len(), ok = committed.is_ok(), "committed");
-        // Who does not wait for it any more does not hear of it.
+        // The caller may have dropped the receiver.
         let _ = job.ended.send(committed);
     }
 }
 
 impl Job {
-    /// Commits once. A member learns what its group thinks of it; where the group is only being divided anew, and the member
-    /// has lost nothing, it tries as who it is by then. What it was to give up in between waits for this commit.
+    /// Runs the commit, and reports error codes to the member. If the group is only rebalancing and the member has lost
+    /// no partitions, retries with the current generation or epoch. Any revocation in the meantime waits for this
+    /// commit.
     async fn carry_out(&self, client: &Client) -> Result<(), Error> {
         let mut group = self.group.clone();
         for tries in 1.. {
-            // A group that is empty by now would take it from who is no member.
+            // If the group is empty by now, it would accept this commit from a non-member.
             if self.name.member.is_some() && group.generation < 0 && !self.offsets.is_empty() {
                 return Err(ErrorCode::UNKNOWN_MEMBER_ID.into());
             }
@@ -232,7 +233,7 @@ impl Job {
     }
 }
 
-/// Where the consumer is in each partition, unless that has to be found out.
+/// The positions of all assigned partitions that have one.
 fn received(partitions: &Partitions) -> Offsets {
     let positioned = partitions.assigned().filter(|(_, partition)| partition.position.offset >= 0);
     let offset = |(_, partition): (_, &super::partitions::Partition)| {
@@ -248,7 +249,7 @@ impl Consumer {
         self.group.as_ref().ok_or_else(none)
     }
 
-    /// The group that offsets are committed for, and who in it asks; for [`Transaction::send_offsets`](crate::Transaction::send_offsets).
+    /// The group id and member identity, for [`Transaction::send_offsets`](crate::Transaction::send_offsets).
     ///
     /// # Errors
     /// [`Error::Config`] without a `group.id`.
@@ -256,22 +257,22 @@ impl Consumer {
         Ok(self.group()?.name().metadata())
     }
 
-    /// Where the consumer is in each partition that it has a position in: what [`commit_sync`](Self::commit_sync) commits.
+    /// The position of each partition that has one. [`commit_sync`](Self::commit_sync) commits these offsets.
     pub fn positions(&self) -> Vec<(TopicPartition, CommittedOffset)> {
         received(&self.fetcher.partitions)
     }
 
-    /// Commits all that was received, and waits until that is done. It is tried again as long as that can help, within
+    /// Commits the current positions and waits for the result. Retriable errors are retried for up to
     /// `default.api.timeout.ms`.
     ///
     /// # Errors
-    /// When the group's coordinator does not answer, or refuses.
+    /// When the coordinator does not respond or rejects the commit.
     pub async fn commit_sync(&mut self) -> Result<(), Error> {
         let offsets = self.positions();
         self.commit_offsets(&offsets).await
     }
 
-    /// Commits these offsets, each that of the next record to be read, as [`commit_sync`](Self::commit_sync) does.
+    /// Commits these offsets like [`commit_sync`](Self::commit_sync). Each is the offset of the next record to read.
     ///
     /// # Errors
     /// As [`commit_sync`](Self::commit_sync).
@@ -279,8 +280,8 @@ impl Consumer {
         self.group()?.commit(&offsets.to_vec(), self.client.config().api_timeout).await
     }
 
-    /// Begins to commit all that was received, and tells how it ended to whoever waits for it. It is tried once: a later commit
-    /// will have it too.
+    /// Starts committing the current positions, and returns a future for the result. A failed commit is not retried,
+    /// because a later commit supersedes it.
     ///
     /// # Errors
     /// [`Error::Config`] without a `group.id`.
@@ -288,10 +289,10 @@ impl Consumer {
         Ok(self.group()?.begin(self.positions()))
     }
 
-    /// What the group has committed for partitions; `None` where there is nothing.
+    /// Returns the group's committed offset for each partition, or `None` if it has none.
     ///
     /// # Errors
-    /// When the group's coordinator does not answer, or refuses.
+    /// When the coordinator does not respond or rejects the request.
     pub async fn committed(
         &mut self,
         partitions: &[TopicPartition],
@@ -310,12 +311,12 @@ impl Consumer {
         self.offsets_at(partitions, OffsetSpec::Earliest).await
     }
 
-    /// The offset that follows the last record of each partition that this consumer could receive.
+    /// The end offset of each partition, under this consumer's isolation level.
     pub async fn end_offsets(&mut self, partitions: &[TopicPartition]) -> Outcomes<TopicPartition, i64> {
         self.offsets_at(partitions, OffsetSpec::Latest).await
     }
 
-    /// The first record of each partition whose time is this or later, ms since 1970.
+    /// Finds the first record in each partition with the given timestamp (Unix ms) or a later one.
     pub async fn offsets_for_times(
         &mut self,
         times: &[(TopicPartition, i64)],

@@ -1,5 +1,4 @@
-//! The partitions of a consumer: which are assigned, where it is in each of them, and what keeps it from reading on. Knows
-//! nothing of requests and waits for nothing.
+//! The consumer's per-partition state: assignment, position and errors. This module does no I/O.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -11,64 +10,64 @@ use crate::error::Error;
 use crate::metrics::Lag;
 use crate::topic_partition::TopicPartition;
 
-/// A partition that is or was assigned; it keeps its place as long as the consumer lives.
+/// The index of a partition that is or was assigned. It is stable for the consumer's lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Slot(u32);
 
-/// A place in a partition.
+/// A position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Position {
-    /// Of the next record.
+    /// Offset of the next record.
     pub(super) offset: i64,
-    /// Leader epoch of the record before it, if that is known.
+    /// Leader epoch of the previous record, if known.
     pub(super) leader_epoch: Option<i32>,
 }
 
-/// The position of who has none.
+/// Placeholder for an unknown position.
 pub(super) const NOWHERE: Position = Position { offset: -1, leader_epoch: None };
 
-/// Which offset to begin at, where it is not known as a number.
+/// A start offset that must be looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reset {
     Earliest,
     Latest,
-    /// The first record that is not older, ms since 1970; the end without one.
+    /// The first record at or after this timestamp (Unix ms), or the log end if there is none.
     Time(i64),
 }
 
-/// What is known of the place to read from.
+/// The state of a partition's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Nothing: what the group has committed is asked for, if there is a group.
+    /// Unknown. The committed offset is fetched if there is a group.
     New,
-    /// The leader is to be asked.
+    /// Needs a ListOffsets request to the leader.
     Reset(Reset),
-    /// It has to be compared with what a new leader has.
+    /// Needs validation against a new leader's log.
     Validate,
-    /// It is good to read on.
+    /// Ready to fetch.
     Ready,
-    /// Something has gone wrong that its reader will hear of when all before it was given.
+    /// Stopped by an error that is queued behind the buffered records.
     Halted,
 }
 
-/// What a partition's reader gets in its turn.
+/// An entry in the delivery queue.
 #[derive(Debug)]
 pub(super) enum Item {
     Range(Range),
-    /// The offset that follows is not in the log.
+    /// The fetch offset is out of range.
     OutOfRange,
-    /// Something went wrong; what its state is afterwards.
+    /// An error, and the partition's state after it is delivered.
     Failed(Error, State),
 }
 
 impl Item {
-    /// Bytes that wait in it.
+    /// Buffered bytes in this item.
     pub(super) fn len(&self) -> usize {
         if let Self::Range(range) = self { range.len() } else { 0 }
     }
 }
 
-/// What the last response said of a partition's log.
+/// The end offsets in the last fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogEnds {
     pub(super) high_watermark: i64,
@@ -80,29 +79,29 @@ pub(super) struct Partition {
     pub(super) name: TopicPartition,
     pub(super) assigned: bool,
     pub(super) paused: bool,
-    /// Changes when what is under way is of no more use.
+    /// Incremented to invalidate in-flight requests and buffered data.
     pub(super) reading: u32,
     pub(super) state: State,
-    /// Of the next record to give.
+    /// Position of the next record to return.
     pub(super) position: Position,
-    /// Of the next record to fetch.
+    /// Position of the next record to fetch.
     pub(super) fetch: Position,
-    /// The topic's id when it was last looked at: one with this name that is created anew has another.
+    /// The last known topic id. It changes if the topic is recreated.
     pub(super) topic_id: Uuid,
-    /// Newest epoch of a leader that the position is known to be good with; -1 with none.
+    /// The latest leader epoch in which the position is known to be valid, or -1.
     pub(super) leader_epoch: i32,
-    /// A replica that is closer than the leader, and until when it is used.
+    /// The preferred read replica, and when it expires.
     pub(super) replica: Option<(i32, Instant)>,
-    /// The broker in whose session it is.
+    /// The broker whose fetch session contains the partition.
     pub(super) at: Option<i32>,
-    /// A question about its position is under way.
+    /// A position lookup is in flight.
     pub(super) asking: bool,
     pub(super) failures: u32,
     pub(super) not_before: Option<Instant>,
     pub(super) ends: Option<LogEnds>,
-    /// Where the lag is shown.
+    /// The lag metric.
     pub(super) lag: Option<Lag>,
-    /// What came before it was paused, or while it is.
+    /// Items held back while the partition is paused.
     pub(super) held: VecDeque<Item>,
     dirty: bool,
 }
@@ -131,7 +130,7 @@ impl Partition {
         }
     }
 
-    /// What is under way, and what is there and was not given, is forgotten.
+    /// Discards in-flight requests and buffered records.
     fn restart(&mut self) {
         self.reading = self.reading.wrapping_add(1);
         self.asking = false;
@@ -141,7 +140,7 @@ impl Partition {
         self.fetch = self.position;
     }
 
-    /// The topic as it is now. The epochs of one that was there before say nothing of this one.
+    /// Records the topic id. If the topic was recreated, its old leader epochs are discarded.
     pub(super) fn note_topic(&mut self, id: Uuid) {
         if self.topic_id != id && self.topic_id != Uuid::ZERO {
             (self.position.leader_epoch, self.fetch.leader_epoch, self.leader_epoch) = (None, None, -1);
@@ -155,12 +154,12 @@ impl Partition {
     }
 }
 
-/// All of them.
+/// All partitions that are or were assigned.
 #[derive(Debug, Default)]
 pub(super) struct Partitions {
     slots: Vec<Partition>,
     by_name: HashMap<TopicPartition, Slot>,
-    /// Those that something has changed for.
+    /// Partitions whose fetch state must be re-evaluated.
     dirty: Vec<Slot>,
     assigned: usize,
 }
@@ -170,7 +169,7 @@ impl Partitions {
         &self.slots[slot.0 as usize]
     }
 
-    /// It is looked at again before the next requests.
+    /// Borrows the partition and marks it dirty, so that it is re-evaluated before the next requests.
     pub(super) fn change(&mut self, slot: Slot) -> &mut Partition {
         let partition = &mut self.slots[slot.0 as usize];
         if !partition.dirty {
@@ -180,12 +179,12 @@ impl Partitions {
         partition
     }
 
-    /// As [`change`](Self::change), for what does not concern requests.
+    /// Like [`change`](Self::change), but does not mark the partition dirty.
     pub(super) fn note(&mut self, slot: Slot) -> &mut Partition {
         &mut self.slots[slot.0 as usize]
     }
 
-    /// The records before this were given.
+    /// Advances the position past records that were returned.
     pub(super) fn advance(&mut self, slot: Slot, end: End) {
         let leader_epoch = (end.leader_epoch >= 0).then_some(end.leader_epoch);
         self.note(slot).position = Position { offset: end.offset, leader_epoch };
@@ -196,7 +195,7 @@ impl Partitions {
         self.by_name.get(name).copied().filter(|slot| self.get(*slot).assigned)
     }
 
-    /// A partition that is assigned, and is still read as it was when something was begun.
+    /// Whether the partition is still assigned and has not been restarted since `reading`.
     pub(super) fn current(&self, slot: Slot, reading: u32) -> bool {
         let partition = self.get(slot);
         partition.assigned && partition.reading == reading
@@ -211,7 +210,7 @@ impl Partitions {
         self.assigned == 0
     }
 
-    /// One more partition is read; nothing changes for one that is read already.
+    /// Assigns a partition, unless it is already assigned.
     pub(super) fn add(&mut self, name: TopicPartition) -> Slot {
         let slot = match self.by_name.get(&name) {
             Some(slot) => *slot,
@@ -233,7 +232,7 @@ impl Partitions {
         slot
     }
 
-    /// A partition is not read any more.
+    /// Unassigns a partition.
     pub(super) fn remove(&mut self, slot: Slot) {
         if self.get(slot).assigned {
             self.assigned -= 1;
@@ -244,7 +243,7 @@ impl Partitions {
         }
     }
 
-    /// The next record to read is elsewhere.
+    /// Moves the position, and discards buffered records.
     pub(super) fn seek(&mut self, slot: Slot, state: State, position: Position) {
         let partition = self.change(slot);
         (partition.state, partition.position) = (state, position);
@@ -252,12 +251,12 @@ impl Partitions {
         partition.restart();
     }
 
-    /// The next record to read is to be found out; until then there is none.
+    /// Clears the position, and schedules an offset reset.
     pub(super) fn reset(&mut self, slot: Slot, to: Reset) {
         self.seek(slot, State::Reset(to), NOWHERE);
     }
 
-    /// Those that something has changed for since this was last asked.
+    /// Takes the dirty partitions, and marks them clean.
     pub(super) fn take_dirty(&mut self) -> Vec<Slot> {
         let dirty = std::mem::take(&mut self.dirty);
         for slot in &dirty {
@@ -266,12 +265,12 @@ impl Partitions {
         dirty
     }
 
-    /// Whether anything has changed since then.
+    /// Whether any partition is dirty.
     pub(super) fn has_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
-    /// Everything is looked at again, such as after new metadata.
+    /// Marks all assigned partitions dirty, for example after a metadata refresh.
     pub(super) fn change_all(&mut self) {
         let all: Vec<Slot> = self.assigned().map(|(slot, _)| slot).collect();
         for slot in all {

@@ -1,5 +1,5 @@
-//! Batches of a partition that came in one response, and the records in them: checksums, codecs, control batches and
-//! transactions that were aborted. Knows nothing of brokers and requests.
+//! Decodes one partition's batches from a fetch response: checksums, decompression, control batches and aborted
+//! transactions. This module does no I/O.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,32 +13,32 @@ use super::records::{ConsumerRecords, Data, Entry, Field, Pool, place};
 use crate::error::Corruption;
 use crate::topic_partition::TopicPartition;
 
-/// Bytes of records that are given at once, if a batch is not longer. So what is decompressed or looked at for its checksum
-/// is still in the processor's cache when the records are read.
+/// Target size in bytes of the records returned at once; a single batch may exceed it. Small enough that decompressed
+/// or checksummed data is still in the CPU cache when the caller reads it.
 const PORTION: usize = 256 << 10;
 
-/// Whole batches of a partition, as they came.
+/// Complete batches of one partition, as fetched.
 #[derive(Debug)]
 pub(super) struct Range {
     bytes: Bytes,
     /// Where the next batch begins.
     at: usize,
-    /// `None` where uncommitted records are wanted too.
+    /// `None` with `read_uncommitted`.
     aborted: Option<Aborted>,
-    /// What was taken out and is too much to be given at once.
+    /// Decoded records beyond `max.poll.records`, kept for later calls.
     rest: Option<Rest>,
 }
 
 /// Where a range ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct End {
-    /// The offset that follows.
+    /// The next offset after the range.
     pub(super) offset: i64,
     /// Leader epoch of the last batch.
     pub(super) leader_epoch: i32,
 }
 
-/// What a range holds in one piece.
+/// The records of a range that are returned in one call.
 #[derive(Debug)]
 pub(super) struct Portion {
     pub(super) data: Data,
@@ -48,12 +48,12 @@ pub(super) struct Portion {
     pub(super) end: End,
 }
 
-/// Records of a large batch, which are given piece by piece.
+/// The records of a large batch, which are returned over several calls.
 #[derive(Debug)]
 struct Rest {
     data: Data,
     index: Vec<Entry>,
-    /// How many were given.
+    /// Number of records already returned.
     given: usize,
     end: End,
 }
@@ -68,7 +68,7 @@ impl Rest {
         self.given == self.index.len()
     }
 
-    /// The next of them, so many at most.
+    /// Takes up to `most` records.
     fn next(&mut self, most: usize, pool: &Pool) -> Portion {
         let piece = &self.index[self.given..];
         let piece = &piece[..piece.len().min(most)];
@@ -84,8 +84,8 @@ impl Rest {
 }
 
 impl Range {
-    /// The whole batches that `bytes` begin with, and where they end; a batch that is cut off will be fetched again. `None`
-    /// when there is not a byte.
+    /// Takes the complete batches at the start of `bytes`, and returns them with their end. A truncated batch is
+    /// fetched again later. Returns `None` if `bytes` is empty.
     ///
     /// # Errors
     /// When there are bytes, but no whole batch.
@@ -97,7 +97,7 @@ impl Range {
                 Ok(batch) => {
                     end = Some(End { offset: batch.next_offset(), leader_epoch: batch.partition_leader_epoch() });
                 }
-                // What is wrong behind whole batches will be seen at the beginning of a later range.
+                // An error after complete batches is reported when a later range starts with it.
                 Err(_) if end.is_some() => break,
                 Err(error) => return Err(error.into()),
             }
@@ -113,10 +113,11 @@ impl Range {
         self.bytes.len() - self.at
     }
 
-    /// The next records with offsets from `from` on; none where all that follows is not for a consumer. `None` at the end.
+    /// Decodes the next records at or after offset `from`, or returns `None` at the end. The portion is empty if all
+    /// its records were skipped.
     ///
     /// # Errors
-    /// When the next batch can't be read. It stays the next one.
+    /// When the next batch cannot be decoded. The range does not advance past it.
     pub(super) fn next(&mut self, from: i64, decoder: &mut Decoder) -> Result<Option<Portion>, Corruption> {
         if self.rest.is_some() {
             return Ok(self.next_of_rest(decoder));
@@ -129,7 +130,7 @@ impl Range {
             }
             match decoder.read(&batch, self.aborted.as_mut(), from, filling) {
                 Ok(()) => self.at += batch.size(),
-                // What came before is good; the error comes next.
+                // Return the valid records first. The next call returns the error.
                 Err(_) if !filling.index.is_empty() => break,
                 Err(error) => {
                     decoder.give_back(portion);
@@ -157,7 +158,7 @@ impl Range {
     }
 }
 
-/// How records are taken out of ranges; one for a consumer.
+/// Decodes ranges into records. Each consumer has one.
 #[derive(Debug)]
 pub(super) struct Decoder {
     decompressor: Decompressor,
@@ -167,18 +168,18 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    /// `limit` is of the bytes that a batch may have when it is decompressed.
+    /// `limit` is the maximum size of a decompressed batch, in bytes.
     pub(super) fn new(check_crcs: bool, max_records: usize, limit: usize) -> Self {
         Self { decompressor: Decompressor::new(limit), check_crcs, max_records, pool: Arc::default() }
     }
 
-    /// A portion as its reader gets it.
+    /// Converts a portion into the records returned to the caller.
     pub(super) fn finish(&self, portion: Portion, partition: TopicPartition) -> ConsumerRecords {
         let Portion { data, index, end, .. } = portion;
         ConsumerRecords { partition, data, index, next_offset: end.offset, pool: Arc::clone(&self.pool) }
     }
 
-    /// The memory of a portion that nobody gets.
+    /// Returns an unused portion's buffers to the pool.
     pub(super) fn give_back(&self, portion: Option<Portion>) {
         let Some(portion) = portion else { return };
         self.pool.put_index(portion.index);
@@ -199,7 +200,7 @@ impl Decoder {
         !is_control(batch) && (other_kind || (enough && !portion.index.is_empty()))
     }
 
-    /// Adds a batch's records to a portion, or nothing of it.
+    /// Adds a batch's records to a portion. On error, adds none of them.
     fn read(
         &mut self,
         batch: &AnyBatch<'_>,
@@ -258,7 +259,7 @@ impl Decoder {
         }
     }
 
-    /// Adds the records of a batch's body, which is a part of `data`, to an index.
+    /// Indexes the records in `body`, which is a subslice of `data`.
     fn index(
         &self,
         batch: &AnyBatch<'_>,
@@ -344,10 +345,10 @@ fn index_batch(
     Ok(())
 }
 
-/// Transactions that were aborted, as they begin and end along the batches of a range.
+/// Tracks which aborted transactions are open while scanning a range.
 #[derive(Debug)]
 struct Aborted {
-    /// Producer and first offset, the last to come first.
+    /// Producer id and first offset of the transactions not reached yet, by descending offset.
     to_come: Vec<(i64, i64)>,
     /// Producers whose batches are skipped.
     producers: HashSet<i64>,
@@ -360,7 +361,7 @@ impl Aborted {
         Self { to_come, producers: HashSet::new() }
     }
 
-    /// Whether the next batch is of a transaction that was aborted.
+    /// Whether the batch belongs to an aborted transaction. Batches must be passed in order.
     fn has(&mut self, batch: &Batch<'_>) -> bool {
         if !batch.has_producer_id() {
             return false;

@@ -1,4 +1,4 @@
-//! What a consumer gives: [`ConsumerRecords`], and a view of each of them.
+//! [`ConsumerRecords`] and the borrowed view of a single record.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,30 +9,30 @@ use parking_lot::Mutex;
 
 use crate::topic_partition::TopicPartition;
 
-/// A record as it was written, borrowed from the bytes that came.
+/// A record, borrowed from the fetched bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerRecord<'a> {
     /// Its offset in the partition.
     pub offset: i64,
-    /// Its stamp, ms since 1970.
+    /// Its timestamp, in Unix ms.
     pub timestamp: i64,
-    /// Whose stamp that is.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
     /// False for message format 0 (Kafka before 0.10), which has no timestamps: `timestamp` is then -1, and `timestamp_type` is
     /// `CreateTime` in place of Java's `NO_TIMESTAMP_TYPE`.
     pub has_timestamp_type: bool,
-    /// Epoch of the leader that wrote it; `None` where the server does not tell.
+    /// Epoch of the leader that wrote it, or `None` if the broker does not provide it.
     pub leader_epoch: Option<i32>,
     /// Its key.
     pub key: Option<&'a [u8]>,
     /// Its value; `None` in a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers, which are decoded as they are looked at.
+    /// Its headers, which are decoded lazily.
     pub headers: Headers<'a>,
 }
 
-/// Where a record lies in the bytes, and what its batch says of it.
+/// A record's location in the buffer, and metadata from its batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry {
     pub(super) offset: i64,
@@ -45,7 +45,7 @@ pub(super) struct Entry {
     pub(super) timestamp_type: Option<TimestampType>,
 }
 
-/// A part of the bytes; null when its length is negative.
+/// A range of the buffer. A negative length means null.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Field {
     at: u32,
@@ -53,7 +53,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    /// The place of `part` in `data`, of which it is a part. No data is as long as 4 GiB.
+    /// Locates `part`, a subslice of `data`. `data` is always smaller than 4 GiB.
     pub(super) fn of(part: Option<&[u8]>, data: &[u8]) -> Self {
         part.map_or(Self { at: 0, len: -1 }, |part| Self { at: place(part, data), len: part.len() as i32 })
     }
@@ -64,7 +64,7 @@ impl Field {
     }
 }
 
-/// Where `part` begins in `data`, of which it is a part.
+/// The byte offset of `part`, a subslice of `data`.
 pub(super) fn place(part: &[u8], data: &[u8]) -> u32 {
     (part.as_ptr().addr() - data.as_ptr().addr()) as u32
 }
@@ -72,14 +72,14 @@ pub(super) fn place(part: &[u8], data: &[u8]) -> u32 {
 /// The bytes of records.
 #[derive(Debug)]
 pub(super) enum Data {
-    /// As they came.
+    /// Borrowed from the fetch response.
     Fetched(Bytes),
-    /// Decompressed; there may be several who have a part of the records each.
+    /// Decompressed bytes, which several portions may share.
     Decompressed(Arc<Output>),
 }
 
 impl Data {
-    /// The same bytes once more.
+    /// Returns another handle to the same bytes.
     pub(super) fn share(&self) -> Self {
         match self {
             Self::Fetched(bytes) => Self::Fetched(bytes.clone()),
@@ -95,10 +95,10 @@ impl Data {
     }
 }
 
-/// Records of one partition, in their order. There is at least one.
+/// One or more records of one partition, in offset order.
 ///
-/// The records are views: nothing was copied or allocated for any of them. As long as this is kept, so is the response
-/// that they came in.
+/// The records are borrowed views, with no per-record copy or allocation. Holding this value keeps the fetch response
+/// in memory.
 ///
 /// ```no_run
 /// # async fn example(mut consumer: milena_client::Consumer) -> Result<(), milena_client::Error> {
@@ -119,39 +119,39 @@ pub struct ConsumerRecords {
 }
 
 impl ConsumerRecords {
-    /// The partition that the records are of.
+    /// The topic and partition of the records.
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.partition
     }
 
-    /// Its topic.
+    /// The topic name.
     pub fn topic(&self) -> &str {
         &self.partition.topic
     }
 
-    /// Its number.
+    /// The partition number.
     pub fn partition(&self) -> i32 {
         self.partition.partition
     }
 
-    /// The offset to go on at after these records. It may be larger than the last one's plus one, where records were
-    /// compacted away, or are those of an aborted transaction.
+    /// The offset to resume from after these records. It can exceed the last offset plus one if records were compacted
+    /// or belong to an aborted transaction.
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
-    /// How many there are.
+    /// The number of records.
     #[expect(clippy::len_without_is_empty, reason = "there is at least one")]
     pub fn len(&self) -> usize {
         self.index.len()
     }
 
-    /// One of them, counted from 0.
+    /// The record at a zero-based index.
     pub fn get(&self, place: usize) -> Option<ConsumerRecord<'_>> {
         Some(view(self.index.get(place)?, self.data.bytes()))
     }
 
-    /// All of them.
+    /// Iterates over the records.
     pub fn iter(&self) -> ConsumerRecordIter<'_> {
         ConsumerRecordIter { entries: self.index.iter(), data: self.data.bytes() }
     }
@@ -228,16 +228,16 @@ fn view<'a>(entry: &Entry, data: &'a [u8]) -> ConsumerRecord<'a> {
     }
 }
 
-/// Memory of records that are gone, for those to come.
+/// Buffers from dropped records, kept for reuse.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     indexes: Mutex<Vec<Vec<Entry>>>,
     outputs: Mutex<Vec<Arc<Output>>>,
 }
 
-/// Pieces of memory of a kind that are kept.
+/// Maximum pooled buffers of each kind.
 const KEPT: usize = 4;
-/// A larger piece is given back to the system.
+/// Buffers larger than this many bytes are freed instead of pooled.
 const MOST_KEPT: usize = 4 << 20;
 
 impl Pool {
@@ -246,7 +246,7 @@ impl Pool {
         self.indexes.lock().pop().unwrap_or_default()
     }
 
-    /// An empty output.
+    /// An empty decompression buffer.
     pub(super) fn output(&self) -> Arc<Output> {
         self.outputs.lock().pop().unwrap_or_default()
     }
@@ -257,7 +257,7 @@ impl Pool {
         put(&self.indexes, index, size);
     }
 
-    /// Takes the memory of what was decompressed back, if nobody else has a part of it.
+    /// Returns a decompression buffer to the pool, unless it is still shared.
     pub(super) fn put_data(&self, data: Data) {
         let Data::Decompressed(mut output) = data else { return };
         if let Some(of_nobody) = Arc::get_mut(&mut output) {

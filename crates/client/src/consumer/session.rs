@@ -1,5 +1,5 @@
-//! A fetch session (KIP-227), as a consumer sees it: the broker remembers which partitions are fetched and from where, and a
-//! request tells it what has changed. Knows nothing of connections.
+//! The client side of a fetch session (KIP-227). The broker caches the partitions and fetch offsets, so a request
+//! carries only changes. This module does no I/O.
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ const LAST_EPOCH: i32 = -1;
 /// First version of Fetch with topic ids instead of names.
 const TOPIC_IDS: i16 = 13;
 
-/// What is fetched of a partition.
+/// The fetch parameters of a partition.
 #[derive(Debug, Clone)]
 pub(super) struct Wanted {
     pub(super) topic: Arc<Topic>,
     pub(super) partition: i32,
     pub(super) offset: i64,
     pub(super) leader_epoch: i32,
-    /// Which reading of the partition it is for.
+    /// The partition's `reading` counter when these were set.
     pub(super) reading: u32,
 }
 
@@ -38,48 +38,48 @@ struct Forgotten {
 
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    /// 0 without one.
+    /// 0 if there is no session.
     id: i32,
     epoch: i32,
-    /// As the broker was told.
+    /// The partitions as sent to the broker.
     told: FxHashMap<Slot, Wanted>,
-    /// What the next request will tell.
+    /// Changes for the next request. `None` removes a partition.
     changes: FxHashMap<Slot, Option<Wanted>>,
     forgotten: Vec<Forgotten>,
-    /// Partitions that were told of, by topic.
+    /// The slots in `told`, by topic and partition.
     places: FxHashMap<Arc<str>, FxHashMap<i32, Slot>>,
     names: FxHashMap<Uuid, Arc<str>>,
 }
 
 impl Session {
-    /// From the next request on, a partition is fetched like this.
+    /// Adds or updates a partition in the next request.
     pub(super) fn set(&mut self, slot: Slot, wanted: Wanted) {
         self.changes.insert(slot, Some(wanted));
     }
 
-    /// From the next request on, a partition is not fetched.
+    /// Removes a partition in the next request.
     pub(super) fn remove(&mut self, slot: Slot) {
         self.changes.insert(slot, None);
     }
 
-    /// What the request that is under way, or the last one, asked for.
+    /// The partition's fetch parameters as of the latest request.
     pub(super) fn told(&self, slot: Slot) -> Option<&Wanted> {
         self.told.get(&slot)
     }
 
-    /// Whether topics may be named by their ids.
+    /// Whether all topic ids are known.
     pub(super) fn has_ids(&self) -> bool {
         let all = self.told.values().chain(self.changes.values().flatten());
         all.into_iter().all(|wanted| wanted.topic.id != Uuid::ZERO)
     }
 
-    /// Whether there will be anything to fetch with the next request.
+    /// Whether the next request would fetch any partition.
     pub(super) fn is_wanted(&self) -> bool {
         let added = self.changes.values().any(Option::is_some);
         added || self.told.keys().any(|slot| !self.changes.contains_key(slot))
     }
 
-    /// Takes the changes over, and gives `build` a request that tells of them.
+    /// Applies the pending changes, and passes the resulting request to `build`.
     pub(super) fn request<T>(&mut self, version: i16, max_bytes: i32, build: impl FnOnce(FetchRequest<'_>) -> T) -> T {
         let mut updated: Vec<Slot> = Vec::with_capacity(self.changes.len());
         for (slot, change) in std::mem::take(&mut self.changes) {
@@ -111,7 +111,7 @@ impl Session {
         let replaced = self.told.get(&slot).filter(|told| told.topic.id != wanted.topic.id);
         if let Some(old) = replaced {
             self.names.remove(&old.topic.id);
-            // By its name, the broker would forget the one that takes its place.
+            // Forgetting the old topic by name would also remove its replacement.
             if version >= TOPIC_IDS {
                 self.forgotten.push(Forgotten { topic: Arc::clone(&old.topic), partition: old.partition });
             }
@@ -139,13 +139,14 @@ impl Session {
         self.forgotten.push(Forgotten { topic, partition });
     }
 
-    /// The partition of this number of a topic that a response names.
+    /// Finds the slot of a partition in a response.
     pub(super) fn slot(&self, topic: &str, id: Uuid, partition: i32) -> Option<Slot> {
         let name = if topic.is_empty() { self.names.get(&id)? } else { topic };
         self.places.get(name)?.get(&partition).copied()
     }
 
-    /// The broker has answered. An error is the session's: no partition was looked at, and the next request begins anew.
+    /// Updates the session from a response. After a top-level error, no partition was processed and the next request is
+    /// a full fetch.
     pub(super) fn answered(&mut self, response: &FetchResponse<'_>) -> Result<(), ErrorCode> {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
@@ -164,7 +165,7 @@ impl Session {
         }
     }
 
-    /// Whether the broker got the last request is not known: the next one ends this session and begins another.
+    /// Handles a request that the broker may not have received. The next request replaces the session.
     pub(super) fn failed(&mut self) {
         self.epoch = FIRST_EPOCH;
     }
@@ -177,7 +178,7 @@ impl Session {
     }
 }
 
-/// How a version names a topic.
+/// The topic name and id fields for this request version.
 fn named(topic: &Topic, version: i16) -> (&str, Uuid) {
     if version < TOPIC_IDS { (&topic.name, Uuid::ZERO) } else { ("", topic.id) }
 }
@@ -213,7 +214,7 @@ mod tests {
     use crate::consumer::partitions::Partitions;
     use crate::topic_partition::TopicPartition;
 
-    /// What a request of this version tells after a topic has got another id: topics to fetch, and those to forget.
+    /// The topic ids that a request of this version fetches and forgets after a topic's id changes.
     fn told_of_a_new_id(version: i16) -> (Vec<Uuid>, Vec<Uuid>) {
         let (before, after) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
         let slot = Partitions::default().add(TopicPartition::new("t", 0));

@@ -1,4 +1,4 @@
-//! What the answers of brokers mean for the partitions of a consumer.
+//! Applies fetch and lookup responses to the consumer's partitions.
 
 use bytes::Bytes;
 use milena_protocol::messages::fetch_response::PartitionData;
@@ -18,12 +18,12 @@ use crate::error::Error;
 use crate::metadata::{Broker, LeaderHint};
 use crate::metrics::ms;
 
-/// What is said of the member that asks rather than of what it asks for.
+/// Errors about the group member rather than the partition.
 const OF_MEMBERS: [ErrorCode; 3] =
     [ErrorCode::STALE_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::ILLEGAL_GENERATION];
 
 impl Fetcher {
-    /// A broker can't be reached, or its connection was lost.
+    /// Handles an unreachable broker or a lost connection.
     pub(super) fn lost(&mut self, broker: i32, error: &Error, now: Instant) {
         tracing::debug!(broker, %error, "no fetch");
         self.client.note_error(Target::Broker(broker), error);
@@ -32,7 +32,7 @@ impl Fetcher {
         link.failures += 1;
         link.not_before = Some(now + self.client.config().retry_backoff.after(link.failures));
         let fatal = !error.is_retriable_at_new_leader();
-        // Not only those of the session: a broker that was never reached has none.
+        // Scan all partitions, because a broker that was never reached has no session.
         let at_broker = self.partitions.assigned().filter(|(_, partition)| partition.at == Some(broker));
         let slots: Vec<Slot> = at_broker.map(|(slot, _)| slot).collect();
         for slot in slots {
@@ -44,7 +44,7 @@ impl Fetcher {
         }
     }
 
-    /// The broker of a partition may be another by now.
+    /// Clears the preferred replica and refreshes metadata, because the partition may have moved.
     fn look_elsewhere(&mut self, slot: Slot) {
         let partition = self.partitions.change(slot);
         partition.replica = None;
@@ -55,7 +55,7 @@ impl Fetcher {
         self.stale.insert(topic);
     }
 
-    /// A fetch was answered.
+    /// Handles a fetch response.
     pub(super) fn answered(&mut self, broker: i32, frame: &Bytes, version: i16, now: Instant) {
         let response = match decode::<FetchRequest<'_>>(frame, version) {
             Ok(response) => response,
@@ -115,7 +115,7 @@ impl Fetcher {
         }
     }
 
-    /// The broker does not go on with the session; the next fetch begins another.
+    /// Handles a top-level fetch error. The next fetch starts a new session.
     fn session_lost(&mut self, broker: i32, code: ErrorCode, now: Instant) {
         tracing::debug!(broker, code = code.name(), "the fetch session is over");
         let Some(link) = self.links.get_mut(&broker) else { return };
@@ -130,7 +130,7 @@ impl Fetcher {
         link.not_before = Some(now + self.client.config().retry_backoff.after(link.failures));
     }
 
-    /// A partition's part of a response.
+    /// Handles one partition's data in a fetch response.
     fn came(&mut self, slot: Slot, broker: i32, frame: &Bytes, data: &PartitionData<'_>, now: Instant) {
         if data.preferred_read_replica >= 0 && data.preferred_read_replica != broker {
             let until = now + self.client.config().metadata_max_age;
@@ -149,23 +149,24 @@ impl Fetcher {
                 self.partitions.change(slot).fetch = Position { offset: end.offset, leader_epoch };
                 self.push(slot, Item::Range(range));
             }
-            // Nothing that was asked for.
+            // The response has no records at or after the fetch offset.
             Ok(_) => self.back_off(slot, now),
             Err(corruption) => self.fail(slot, corruption.into()),
         }
     }
 
-    /// A partition was not fetched.
+    /// Handles a partition error in a fetch response.
     fn refused(&mut self, slot: Slot, offset: i64, code: ErrorCode, now: Instant) {
         let partition = self.partitions.note(slot);
         tracing::debug!(partition = %partition.name, offset, code = code.name(), "not fetched");
         match code {
-            // The replica may be behind; the leader knows. It may send the consumer back, which is given time to.
+            // The replica may be lagging, so ask the leader. Back off first, because the leader may redirect to the
+            // same replica.
             ErrorCode::OFFSET_OUT_OF_RANGE if partition.replica.take().is_some() => self.back_off(slot, now),
             ErrorCode::OFFSET_OUT_OF_RANGE if partition.fetch.offset == offset => self.halt(slot, Item::OutOfRange),
             ErrorCode::OFFSET_OUT_OF_RANGE => {}
             ErrorCode::CORRUPT_MESSAGE => self.fail(slot, code.into()),
-            // The broker will learn of it; others know no more.
+            // The broker's metadata will catch up, so a refresh would not help.
             ErrorCode::UNKNOWN_LEADER_EPOCH | ErrorCode::UNKNOWN_SERVER_ERROR => self.back_off(slot, now),
             code if code.is_retriable() => {
                 self.look_elsewhere(slot);
@@ -175,7 +176,7 @@ impl Fetcher {
         }
     }
 
-    /// A question about a partition's position was answered.
+    /// Handles the result of a position lookup.
     pub(super) fn looked_up(&mut self, answer: Answer, now: Instant) {
         let Answer { slot, found, .. } = answer;
         let partition = self.partitions.change(slot);
@@ -183,7 +184,7 @@ impl Fetcher {
         let state = partition.state;
         let found = match found {
             Ok(found) => found,
-            // As Kafka's client does, what a server can't name is asked again.
+            // Like Kafka's client, retry `UNKNOWN_SERVER_ERROR` too.
             Err(error)
                 if error.is_retriable_at_new_leader() || error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR) =>
             {
@@ -191,7 +192,7 @@ impl Fetcher {
                 self.look_elsewhere(slot);
                 return self.back_off(slot, now);
             }
-            // The member has another epoch by now, or is none, and will hear of it.
+            // The member's epoch has changed or it has left the group. The member's task handles that.
             Err(error) if error.code().is_some_and(|code| OF_MEMBERS.contains(&code)) => {
                 return self.back_off(slot, now);
             }
@@ -204,7 +205,7 @@ impl Fetcher {
                 Some(reset) => partition.state = State::Reset(reset),
                 None => self.fail(slot, Error::NoOffset),
             },
-            // No record is as young as that.
+            // No record has this timestamp or a later one.
             Found::Offset(None) => partition.state = State::Reset(super::partitions::Reset::Latest),
             Found::EpochEnd { leader_epoch, end } if state == State::Validate => {
                 self.validated(slot, leader_epoch, end)
@@ -219,7 +220,7 @@ impl Fetcher {
         (partition.position, partition.fetch, partition.state) = (position, position, State::Ready);
     }
 
-    /// The leader of an epoch says how far its log agrees with what was read; `end` is the epoch and the offset after it.
+    /// Checks an OffsetForLeaderEpoch result for log truncation. `end` is an epoch and its end offset.
     fn validated(&mut self, slot: Slot, leader_epoch: i32, end: Option<(i32, i64)>) {
         let partition = self.partitions.change(slot);
         partition.leader_epoch = leader_epoch;
@@ -235,7 +236,7 @@ impl Fetcher {
         let position = partition.position;
         let to_go_on = to.map(|to| Position { offset: to, leader_epoch: epoch });
         match (to_go_on, self.config.offset_reset.reset(now_ms())) {
-            // Only what was fetched and not given is concerned.
+            // Only buffered records that were not returned yet are affected.
             (Some(to), _) if to.offset >= position.offset => self.partitions.seek(slot, State::Ready, position),
             (Some(to), Some(_)) => self.partitions.seek(slot, State::Ready, to),
             (None, Some(reset)) => self.partitions.reset(slot, reset),

@@ -1,4 +1,4 @@
-//! A consumer that is subscribed: it follows its group, and gives up nothing before it has committed it.
+//! Applies the group's assignment changes to a subscribed consumer, which commits offsets before it revokes partitions.
 
 use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
@@ -15,44 +15,45 @@ use crate::admin::CommittedOffset;
 use crate::error::Error;
 use crate::topic_partition::TopicPartition;
 
-/// Hears which partitions a consumer gets and gives up while it is a member of a group; see [`Consumer::on_rebalance`].
+/// Callbacks for changes in a group member's assignment; see [`Consumer::on_rebalance`].
 ///
-/// It is called by the consumer's own futures, [`recv`](Consumer::recv) and [`poll`](Consumer::poll) above all, between two
-/// lots of records. What has to be done with the consumer itself is what its methods give back.
+/// They run inside the consumer's futures, mainly [`recv`](Consumer::recv) and [`poll`](Consumer::poll), between
+/// deliveries of records. They act on the consumer through their return values.
 pub trait RebalanceListener: Send {
-    /// These are read from now on, beside those that were read before. Each begins at the offset that the group has committed,
-    /// or where this says.
+    /// Called when partitions are added to the assignment. Each starts at the group's committed offset, unless this
+    /// returns a position for it.
     fn assigned(&mut self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, SeekTo)> {
         let _ = partitions;
         Vec::new()
     }
 
-    /// These are given up, so that another member can read on. The offsets that this gives are committed before; a consumer
-    /// that commits by itself has its own beside them.
+    /// Called before partitions are revoked. The returned offsets are committed first. With auto-commit, so are the
+    /// positions of the other revoked partitions.
     fn revoked(&mut self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, CommittedOffset)> {
         let _ = partitions;
         Vec::new()
     }
 
-    /// Others may read these already: the group has gone on without this member. Nothing can be committed for them.
+    /// Called when the group has rebalanced without this member. Other members may already own these partitions, so
+    /// their offsets cannot be committed.
     fn lost(&mut self, partitions: &[TopicPartition]) {
         let _ = partitions;
     }
 }
 
-/// A membership, as the consumer sees it.
+/// The consumer's side of a group membership.
 pub(super) struct Subscribed {
     member: Member,
     wanted: Wanted,
-    /// The partitions that are being given up.
+    /// The revocation in progress.
     farewell: Option<Farewell>,
 }
 
-/// Partitions that are given up as soon as a commit is done, or was tried long enough.
+/// Partitions that are revoked once their commit completes or times out.
 struct Farewell {
     partitions: Vec<TopicPartition>,
     offsets: Offsets,
-    /// In whose name: the consumer may be another's member by then, or none.
+    /// The identity to commit as. The consumer's membership may have changed or ended by then.
     name: Option<Name>,
     commit: Option<Commit>,
     again: Option<Pin<Box<Sleep>>>,
@@ -61,9 +62,9 @@ struct Farewell {
 }
 
 impl Consumer {
-    /// Joins the group, to read those partitions of these topics that it gives to this member, from now on and in place of
-    /// what was read before. The first [`recv`](Self::recv) or [`poll`](Self::poll) with partitions comes when the group has
-    /// agreed. Topics that do not exist yet are read when they do.
+    /// Joins the group and reads the partitions of these topics that it assigns, replacing any previous subscription or
+    /// assignment. [`recv`](Self::recv) and [`poll`](Self::poll) return records once the rebalance completes. Missing
+    /// topics are read once they exist.
     ///
     /// ```no_run
     /// use milena_client::{Client, OffsetReset};
@@ -81,9 +82,9 @@ impl Consumer {
     /// # }
     /// ```
     ///
-    /// A member must call [`recv`](Self::recv) or [`poll`](Self::poll) at least each `max.poll.interval.ms`; until then its
-    /// partitions stay with it, and after that they go to others. What keeps it from being a member at all, and which topics it
-    /// may not read, is told there too, and tried again after that.
+    /// A member must call [`recv`](Self::recv) or [`poll`](Self::poll) at least every `max.poll.interval.ms`, or its
+    /// partitions are reassigned. These calls also return membership errors and topic authorization errors, after which
+    /// the member retries.
     ///
     /// # Errors
     /// [`Error::Config`] without a `group.id` or a topic.
@@ -95,12 +96,12 @@ impl Consumer {
         self.follow(Wanted::Topics(topics))
     }
 
-    /// As [`subscribe`](Self::subscribe), to all topics whose whole name matches a regular expression, those of the future
-    /// too. With `group.protocol=consumer` it is the coordinator that matches, in RE2's syntax.
+    /// Like [`subscribe`](Self::subscribe), for all current and future topics whose whole name matches a regular
+    /// expression. With `group.protocol=consumer`, the coordinator evaluates it in RE2 syntax.
     ///
     /// # Errors
-    /// [`Error::Config`] without a `group.id` or an expression. One that the coordinator can't understand is told by
-    /// [`recv`](Self::recv).
+    /// [`Error::Config`] without a `group.id` or a pattern. If the coordinator rejects the pattern,
+    /// [`recv`](Self::recv) returns the error.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
         if pattern.is_empty() {
             return Err(Error::config("subscription", "has no expression"));
@@ -125,7 +126,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Commits and asks as this member from now on, or as none.
+    /// Sets or clears the member identity used to commit and fetch offsets.
     fn be(&mut self, member: Option<&Member>) {
         let identity = member.map(Member::identity);
         self.fetcher.member.clone_from(&identity);
@@ -142,19 +143,19 @@ impl Consumer {
         }
     }
 
-    /// Has this hear which partitions come and go, in place of the one before.
+    /// Sets the rebalance listener, replacing any previous one.
     pub fn on_rebalance(&mut self, listener: impl RebalanceListener + 'static) {
         self.listener = Some(Box::new(listener));
     }
 
-    /// Leaves the group: commits what was received if the consumer commits by itself, gives up all partitions, and tells the
-    /// coordinator, so that others get them at once; those of a static member stay with it for a while. All within
-    /// `default.api.timeout.ms`. When this future is dropped, the rest is left undone: it is subscribed as before,
-    /// or reads nothing any more.
+    /// Leaves the group within `default.api.timeout.ms`. Commits the positions if auto-commit is on, revokes all
+    /// partitions, and notifies the coordinator so that it reassigns them immediately. A static member's partitions
+    /// stay reserved for a while. If this future is dropped, the remaining steps are skipped: the consumer is either
+    /// still subscribed or reads nothing.
     ///
     /// # Errors
-    /// When what was received could not be committed. If that took all the time, the others may get its partitions only when
-    /// its session has expired.
+    /// When the commit fails. If it used up the timeout, the partitions may not be reassigned until the member's
+    /// session expires.
     pub async fn unsubscribe(&mut self) -> Result<(), Error> {
         self.leave(Instant::now() + self.client.config().api_timeout).await
     }
@@ -165,17 +166,17 @@ impl Consumer {
         }
     }
 
-    /// Leaves the group, if it is a member. What is not committed by `until` is not waited for.
+    /// Leaves the group, if subscribed. Waits for commits no longer than `until`.
     pub(super) async fn leave(&mut self, until: Instant) -> Result<(), Error> {
         let within = until.saturating_duration_since(Instant::now());
         let late = |_| Err(Error::timeout("leaving the group", within, None));
-        // What is being given up already comes first.
+        // Finish any revocation in progress first.
         let revoked = timeout_at(until, poll_fn(|cx| self.poll_revoked(until, cx))).await.unwrap_or_else(late);
         let Some(Subscribed { member, farewell: unfinished, .. }) = self.subscribed.take() else { return Ok(()) };
         if let Some(unfinished) = unfinished {
             self.drop_partitions(&unfinished.partitions);
         }
-        // From here on nothing is read, also when this is dropped.
+        // From here on nothing is read, even if this future is dropped.
         let mut farewell = self.farewell(self.assignment(), until);
         self.drop_partitions(&farewell.partitions);
         self.be(None);
@@ -184,7 +185,7 @@ impl Consumer {
         revoked.and(committed.unwrap_or_else(late))
     }
 
-    /// Ready when nothing is being given up.
+    /// Ready when no revocation is in progress.
     fn poll_revoked(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         let Some(mut farewell) = self.subscribed.as_mut().and_then(|subscribed| subscribed.farewell.take()) else {
             return Poll::Ready(Ok(()));
@@ -199,7 +200,7 @@ impl Consumer {
         committed
     }
 
-    /// Follows the group as far as that can be done at once; ready when all is done that it wants now.
+    /// Applies pending assignment changes. Ready when none are left.
     pub(super) fn poll_group(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         let Some(mut subscribed) = self.subscribed.take() else { return Poll::Ready(Ok(())) };
         let followed = self.poll_changes(&mut subscribed, cx);
@@ -259,7 +260,7 @@ impl Consumer {
         }
     }
 
-    /// What has to be done before these partitions are given up.
+    /// Collects the offsets to commit before these partitions are revoked.
     fn farewell(&mut self, partitions: Vec<TopicPartition>, until: Instant) -> Farewell {
         tracing::info!(partitions = partitions.len(), "revoked");
         let mut offsets = Offsets::new();
@@ -278,7 +279,7 @@ impl Consumer {
         Farewell { partitions, offsets, name, commit: None, again: None, failures: 0, until }
     }
 
-    /// Ready when the offsets are committed, or can't be.
+    /// Ready when the commit has succeeded or will not be retried.
     fn poll_farewell(&mut self, farewell: &mut Farewell, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         let (Some(group), Some(name)) = (&self.group, &farewell.name) else { return Poll::Ready(Ok(())) };
         loop {
@@ -299,12 +300,12 @@ impl Consumer {
         }
     }
 
-    /// It asks for records, until what this gives is dropped.
+    /// Marks the consumer as polling until the guard is dropped.
     pub(super) fn polling(&self) -> Option<Polling> {
         self.subscribed.as_ref().map(|subscribed| subscribed.member.polling())
     }
 
-    /// Whether it reads what a group gives it.
+    /// Whether the consumer has a subscription.
     pub(super) fn is_subscribed(&self) -> bool {
         self.subscribed.is_some()
     }

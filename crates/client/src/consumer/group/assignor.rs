@@ -1,7 +1,7 @@
-//! Who gets which partition, decided by a classic group's leader: [`assign`] and the assignors behind it, as pure functions.
+//! The partition assignors that a classic group's leader runs, as pure functions behind [`assign`].
 //!
-//! They give what Kafka's classes give for the same input. Where Kafka walks over a hash map and the order decides, so does
-//! `java_order`.
+//! They produce the same result as Kafka's classes for the same input. Where that depends on hash map iteration order,
+//! `java_order` reproduces the order.
 
 mod java_order;
 mod range;
@@ -15,24 +15,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::admin::TopicPartition;
 use crate::error::Error;
 
-/// How partitions of a classic group are divided among its members.
+/// The strategy for assigning partitions to the members of a classic group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Assignor {
-    /// Of each topic, a run of neighbouring partitions for each member.
+    /// Each member gets a contiguous range of each topic's partitions.
     Range,
-    /// Partition by partition in turn.
+    /// Partitions are assigned to the members in turn.
     RoundRobin,
-    /// As even as possible, and of what members had, as much as possible; all give up everything first.
+    /// Balances partitions while moving as few as possible. Eager: members revoke all partitions first.
     Sticky,
-    /// The same, but members give up only what others get.
+    /// Like `Sticky`, but members revoke only the partitions that move.
     CooperativeSticky,
 }
 
 impl Assignor {
-    /// All there are.
+    /// All assignors.
     pub const ALL: [Self; 4] = [Self::Range, Self::RoundRobin, Self::Sticky, Self::CooperativeSticky];
 
-    /// Kafka's name of it, by which members agree.
+    /// The protocol name that members send in JoinGroup.
     pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -42,7 +42,7 @@ impl Assignor {
         }
     }
 
-    /// The assignor with this name, which may be that of Kafka's class.
+    /// Finds an assignor by its protocol name or its Kafka class name.
     pub fn from_name(name: &str) -> Option<Self> {
         let name = name.strip_prefix("org.apache.kafka.clients.consumer.").unwrap_or(name);
         let class = |assignor: Self| match assignor {
@@ -55,7 +55,7 @@ impl Assignor {
     }
 }
 
-/// Takes the names of assignors with commas.
+/// Parses a comma-separated list of assignor names.
 pub(super) fn parse(key: &str, text: &str) -> Result<Vec<Assignor>, Error> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let unknown = |name| Error::config(key, format!("`{name}` is no assignor"));
@@ -64,19 +64,19 @@ pub(super) fn parse(key: &str, text: &str) -> Result<Vec<Assignor>, Error> {
     if assignors.is_empty() { Err(Error::config(key, "names no assignor")) } else { Ok(assignors) }
 }
 
-/// What a leader knows of a member.
+/// A member's subscription, as sent to the group leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub(super) topics: Vec<String>,
     pub(super) user_data: Option<Vec<u8>>,
-    /// What the member has, as far as it tells.
+    /// The partitions that the member reports as owned.
     pub(super) owned: Vec<TopicPartition>,
-    /// The generation in which it got that.
+    /// The generation in which `owned` was assigned.
     pub(super) generation: Option<i32>,
     pub(super) rack: Option<String>,
 }
 
-/// A member that takes part.
+/// A member in a rebalance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Participant {
     pub(super) id: String,
@@ -84,13 +84,13 @@ pub(super) struct Participant {
     pub(super) subscription: Subscription,
 }
 
-/// Of each topic, by partition, the racks that have a replica.
+/// The racks that have a replica, by topic and partition.
 pub(super) type Topics = BTreeMap<String, Vec<BTreeSet<String>>>;
 
-/// Of each member, by its id, what it gets.
+/// The assigned partitions, by member id.
 pub(super) type Assignment = BTreeMap<String, Vec<TopicPartition>>;
 
-/// Divides the partitions of those topics that somebody is subscribed to and that are there.
+/// Assigns the partitions of all existing topics that have a subscriber.
 pub(super) fn assign(assignor: Assignor, topics: &Topics, members: &[Participant]) -> Assignment {
     let subscribed: BTreeSet<&str> =
         members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect();
@@ -113,14 +113,14 @@ pub(super) fn assign(assignor: Assignor, topics: &Topics, members: &[Participant
     assignment
 }
 
-/// Which member gets which partition of which topic, all by their places.
+/// Assignments as (member, topic, partition) indexes.
 type Placed = Vec<(usize, usize, usize)>;
 
 fn partition_number(place: usize) -> i32 {
     i32::try_from(place).expect("partitions are numbered by i32")
 }
 
-/// Members in the order in which Kafka gives: those with an instance id first, by it; others by member id.
+/// Member indexes in Kafka's order: static members by instance id, then the others by member id.
 fn by_instance(members: &[Participant]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|place| {
@@ -130,12 +130,12 @@ fn by_instance(members: &[Participant]) -> Vec<usize> {
     order
 }
 
-/// Of each member, the topics that it is subscribed to.
+/// The subscribed topics of each member.
 fn topics_of(members: &[Participant]) -> Vec<BTreeSet<&str>> {
     members.iter().map(|member| member.subscription.topics.iter().map(String::as_str).collect()).collect()
 }
 
-/// The racks that matter: whether members with racks and replicas have some in common, and not every partition is everywhere.
+/// Whether assignment is rack-aware: members and replicas share a rack, and some partition is not in every rack.
 fn racks_decide<'a>(
     of_members: &BTreeSet<&str>,
     of_partitions: impl Iterator<Item = &'a BTreeSet<String>> + Clone,
@@ -144,7 +144,7 @@ fn racks_decide<'a>(
     !of_members.is_disjoint(&all) && of_partitions.into_iter().any(|racks| racks.len() != all.len())
 }
 
-/// A member's rack, if it has told one.
+/// A member's rack, if it sent one.
 fn rack(member: &Participant) -> Option<&str> {
     member.subscription.rack.as_deref().filter(|rack| !rack.is_empty())
 }

@@ -1,8 +1,8 @@
-//! A member of the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup. One member, the leader, divides the
-//! partitions for all. `lead` is what only the leader does.
+//! The state machine of the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup. One member, the leader,
+//! computes the assignment for the group; see `lead`.
 //!
-//! With an eager assignor, members give up everything before they join again. With a cooperative one they keep what they
-//! have, give up what the new assignment takes from them, and join once more, so that others can get it (KIP-429).
+//! With an eager assignor, members revoke all partitions before they rejoin. With a cooperative one, they keep their
+//! partitions, revoke those that the new assignment removes, and rejoin so that other members can get them (KIP-429).
 
 mod lead;
 #[cfg(test)]
@@ -28,27 +28,27 @@ use crate::admin::TopicPartition;
 use crate::error::{Error, check};
 use crate::producer::GroupMetadata;
 
-/// The protocol type of groups of consumers.
+/// The protocol type of consumer groups.
 const CONSUMER: &str = "consumer";
-/// A generation of who is no member.
+/// The generation of a consumer that is not in the group.
 const NO_GENERATION: i32 = -1;
 
-/// Where a member stands.
+/// The membership state.
 #[derive(Debug)]
 enum State {
-    /// It is to join, and rejoin after that.
+    /// Needs to join or rejoin.
     Out,
-    /// It has asked to join.
+    /// JoinGroup is in flight.
     Joining,
-    /// It leads, and divides the partitions among these as soon as it knows the topics.
+    /// The leader is waiting for topic metadata to compute the assignment for these members.
     Assigning(Vec<Participant>),
-    /// It waits for its assignment; the leader with what each member gets.
+    /// In the SyncGroup phase. The leader holds every member's assignment.
     Syncing(Vec<SyncGroupRequestAssignment<'static>>),
-    /// It has an assignment.
+    /// Has an assignment.
     Stable,
-    /// It is to leave; and then to end, or to wait for its consumer.
+    /// Needs to leave. The task then stops if `end` is set, or else waits for the next poll.
     Leaving { end: bool },
-    /// It has left.
+    /// Has left the group.
     Left,
 }
 
@@ -57,21 +57,21 @@ pub(super) struct Classic {
     config: Arc<GroupConfig>,
     duties: Duties,
     state: State,
-    /// Whether the assignor lets members keep what they have.
+    /// Whether the rebalance protocol is cooperative.
     cooperative: bool,
     topics: BTreeSet<String>,
-    /// What the group was told.
+    /// The topics sent in the last JoinGroup.
     joined: BTreeSet<String>,
     member: String,
     generation: i32,
     assignor: Assignor,
-    /// What the consumer has when it has followed all changes.
+    /// The partitions that the consumer owns once it has applied all changes.
     owned: BTreeSet<TopicPartition>,
-    /// The last assignment, and its generation, for assignors that want to know.
+    /// The last assignment and its generation, for the sticky assignors.
     last: Option<(Vec<TopicPartition>, i32)>,
-    /// Why the member is to join again.
+    /// The reason to rejoin, if a rejoin is needed.
     rejoin: Option<&'static str>,
-    /// Whether it has given up what it must before it joins again.
+    /// Whether the revocation before the rejoin has been queued.
     prepared: bool,
     heartbeat_at: Instant,
     lead: lead::Lead,
@@ -105,7 +105,7 @@ impl Classic {
         self.rejoin.get_or_insert(reason);
     }
 
-    /// It is not known to the group any more, or not in this generation.
+    /// Resets the membership after the coordinator rejects the member id or generation.
     fn forget(&mut self, member_too: bool) {
         if member_too {
             self.member.clear();
@@ -124,7 +124,7 @@ impl Classic {
         }
     }
 
-    /// Gives up what must not be had while the group is divided anew.
+    /// Revokes the partitions that the member must not own during a rebalance.
     fn prepare(&mut self) {
         if std::mem::replace(&mut self.prepared, true) {
             return;
@@ -198,7 +198,7 @@ impl Classic {
         }))
     }
 
-    /// The request to leave. A static member stays: its session ends, or it comes back before.
+    /// Builds the LeaveGroup request. A static member sends none, so it can return before its session expires.
     fn farewell(&self) -> Option<Request> {
         (self.config.instance.is_none() && !self.member.is_empty()).then(|| {
             let member = MemberIdentity {
@@ -211,7 +211,7 @@ impl Classic {
         })
     }
 
-    /// The consumer did not ask for records in time: it may hang, and others get what it has.
+    /// Leaves the group because the consumer missed `max.poll.interval.ms` and may be stuck.
     fn expel(&mut self) {
         tracing::warn!(group = self.config.group, "leaves the group: max.poll.interval.ms is over");
         self.duties.expired = true;
@@ -219,7 +219,7 @@ impl Classic {
         self.state = State::Leaving { end: false };
     }
 
-    /// What to do while nothing is under way.
+    /// Chooses the next step when no request is in flight.
     fn idle(&mut self, now: Instant) -> Step {
         let stable = matches!(self.state, State::Stable);
         if self.duties.expired {
@@ -306,7 +306,7 @@ impl Classic {
         }
     }
 
-    /// The coordinator has refused what was asked in this state.
+    /// Handles an error code from the coordinator.
     fn on_refused(&mut self, code: ErrorCode, now: Instant) {
         let heartbeat = self.has_joined();
         match code {
@@ -333,12 +333,12 @@ impl Classic {
         }
     }
 
-    /// Whether what is under way is a heartbeat, if anything is.
+    /// Whether the member is in a state where it sends only heartbeats.
     fn has_joined(&self) -> bool {
         matches!(self.state, State::Stable | State::Assigning(_))
     }
 
-    /// What was under way is begun anew: who wanted an assignment joins again.
+    /// Retries after a failed request. A failed JoinGroup or SyncGroup restarts the join.
     fn try_again(&mut self) {
         if !self.has_joined() {
             self.join_again();
@@ -392,7 +392,7 @@ impl Membership for Classic {
             if let Answer::Join(response) = answer
                 && self.member.is_empty()
             {
-                // It is by this name that it leaves.
+                // LeaveGroup needs this member id.
                 self.member = response.member_id.to_string();
             }
             return;

@@ -7,16 +7,18 @@ use super::assignor::{self, Assignor};
 use crate::error::Error;
 use crate::settings::{boolean, millis};
 
-/// How members of a group agree on who reads what.
+/// The rebalance protocol of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupProtocol {
-    /// A member divides the partitions for all, and all stop meanwhile or take turns: JoinGroup and SyncGroup.
+    /// One member computes the assignment, and the group rebalances eagerly or cooperatively with JoinGroup and
+    /// SyncGroup.
     Classic,
-    /// The coordinator divides, and members follow one by one: ConsumerGroupHeartbeat (KIP-848).
+    /// The coordinator computes the assignment, and members reconcile individually with ConsumerGroupHeartbeat
+    /// (KIP-848).
     Consumer,
 }
 
-/// What a member was built with.
+/// The member's configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupConfig {
     /// `group.id`.
@@ -31,7 +33,7 @@ pub(crate) struct GroupConfig {
     pub(crate) rack: Option<String>,
     pub(crate) exclude_internal: bool,
     pub(crate) create_topics: bool,
-    /// What was set rather than left at its default.
+    /// The keys that were set explicitly.
     set: BTreeSet<String>,
 }
 
@@ -56,7 +58,7 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
-    /// Sets one property by Kafka's name; whether there is such a property.
+    /// Sets one property by its Kafka name. Returns `false` for an unknown name.
     pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         let text = || (!value.is_empty()).then(|| value.to_owned());
         match key {
@@ -77,7 +79,7 @@ impl GroupConfig {
         Ok(true)
     }
 
-    /// Refuses settings that contradict each other, as Kafka's consumer does.
+    /// Rejects conflicting settings, as Kafka's consumer does.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let (excluded, reason): (&[&str], _) = match self.protocol {
             GroupProtocol::Classic => (&["group.remote.assignor"], "has no meaning with group.protocol=classic"),
@@ -104,7 +106,7 @@ fn protocol(key: &str, value: &str) -> Result<GroupProtocol, Error> {
     }
 }
 
-/// Milliseconds as requests have them.
+/// Converts to the protocol's `i32` milliseconds, saturating.
 pub(super) fn wire_millis(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }

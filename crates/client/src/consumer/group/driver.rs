@@ -1,5 +1,5 @@
-//! The task of a member: it does what the state machine says, one step after the other. What has to be known of topics is
-//! found out beside that, so that heartbeats go out when it can't be had.
+//! The member's task, which executes the state machine's steps in order. Topic metadata is fetched concurrently, so
+//! heartbeats continue when it is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -27,54 +27,54 @@ use crate::error::{Error, check};
 use crate::metadata::{Metadata, Topic};
 use crate::unless_dropped::UnlessDropped;
 
-/// Beyond its rebalance timeout, how long the coordinator may take for a JoinGroup.
+/// Time allowed for a JoinGroup response beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 /// All versions that a broker may have.
 const ANY: RangeInclusive<i16> = 0..=i16::MAX;
 /// Versions of JoinGroup that have `group.instance.id` (KIP-345).
 const STATIC_JOIN: RangeInclusive<i16> = 5..=i16::MAX;
-/// Versions of ConsumerGroupHeartbeat in which the member makes its id.
+/// Versions of ConsumerGroupHeartbeat in which the member generates its own id.
 const CONSUMER_HEARTBEAT: RangeInclusive<i16> = 1..=i16::MAX;
-/// First version of Metadata that answers for topic ids without names.
+/// First version of Metadata that can look up topics by id.
 const METADATA_BY_ID: i16 = 12;
 
-/// Why a topic is refused rather than not there, with Java's words for it.
+/// Topic errors that are reported to the caller, with the Java client's messages.
 const REFUSALS: [(ErrorCode, &str); 2] = [
     (ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Not authorized to access topics"),
     (ErrorCode::INVALID_TOPIC_EXCEPTION, "Invalid topics"),
 ];
 
-/// Topics that are refused, and why.
+/// Rejected topics and their error codes.
 type Refused = BTreeMap<String, ErrorCode>;
 
-/// What was found out of topics.
+/// The result of a metadata lookup.
 enum Seen {
-    /// All that match the pattern.
+    /// All topics that match the pattern.
     Matching(BTreeSet<String>),
-    /// What there is of those that were asked for.
+    /// The metadata of the requested topics that exist.
     Known { asked: BTreeSet<String>, topics: Topics, refused: Refused },
 }
 
 pub(super) struct Driver {
     client: Client,
-    /// The member's own: nothing else has to wait behind a JoinGroup, which is answered when all members have come.
+    /// Dedicated connections, because JoinGroup blocks a connection until all members have joined.
     connections: Connections,
     config: Arc<GroupConfig>,
     shared: Arc<Shared>,
-    /// What the machine was told of the subscription.
+    /// The subscription that the driver last applied.
     wanted: Wanted,
-    /// What topics have to match, where the member itself looks for them.
+    /// The subscription pattern, if it is matched on the client.
     pattern: Option<Regex>,
-    /// Whether it has to find such topics before it can join.
+    /// Whether the pattern must be resolved before joining.
     unresolved: bool,
-    /// When to look at topics again, and when at all there are.
+    /// When to check the watched topics next, and when to list all topics for the pattern.
     watch_at: Instant,
     search_at: Instant,
     failures: u32,
-    /// The look that is under way, and the question for names.
+    /// The metadata lookup and the topic name lookup in flight.
     looking: Option<UnlessDropped<Seen>>,
     naming: Option<UnlessDropped<Vec<(Uuid, String)>>>,
-    /// What the consumer was told of topics that are refused, and when to tell it again.
+    /// The rejected topics last reported to the consumer, and when to report them again.
     refused: Refused,
     refuse_at: Instant,
 }
@@ -108,7 +108,7 @@ impl Driver {
         self.connections.close(Duration::ZERO).await;
     }
 
-    /// Does what is to be done until the member has left.
+    /// Runs the state machine until the member has left.
     async fn follow_group(&mut self) {
         loop {
             let wanted = self.shared.wanted.lock().clone();
@@ -146,7 +146,7 @@ impl Driver {
         with(&mut **self.shared.machine.lock())
     }
 
-    /// Nothing until then, or until the holder does something, or something was found out.
+    /// Waits for the deadline, a notification from the consumer, or a lookup result.
     async fn rest(&mut self, until: Option<Instant>) {
         let watch_at = self.looking.is_none().then_some(self.watch_at);
         let until = until.into_iter().chain(watch_at).min();
@@ -167,7 +167,7 @@ impl Driver {
         }
     }
 
-    /// What `work` gives, unless the member is to leave meanwhile.
+    /// Awaits `work`, or returns `None` if the member starts leaving first.
     async fn unless_leaving<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let leaving = async {
             while !self.machine(|machine| machine.is_leaving()) {
@@ -180,7 +180,7 @@ impl Driver {
         }
     }
 
-    /// The holder has subscribed to something else.
+    /// Applies a new subscription.
     fn follow(&mut self, wanted: Wanted) {
         self.wanted = wanted.clone();
         self.looking = None;
@@ -194,7 +194,7 @@ impl Driver {
         }
     }
 
-    /// Begins to look at the topics that matter, unless that is being done.
+    /// Starts a metadata lookup, unless one is in flight.
     fn look(&mut self) {
         if self.looking.is_some() {
             return;
@@ -208,13 +208,13 @@ impl Driver {
         }
         let asked = self.machine(|machine| machine.watched());
         if !asked.is_empty() {
-            // What a pattern matched and is gone is not created anew.
+            // Do not recreate a deleted topic that matched the pattern.
             let create = self.config.create_topics && self.pattern.is_none();
             self.looking = Some(UnlessDropped::spawn(learn(client, asked, create)));
         }
     }
 
-    /// Takes what was found out.
+    /// Handles the result of a metadata lookup.
     fn saw(&mut self, seen: Result<Seen, Error>) {
         let now = Instant::now();
         match seen {
@@ -224,7 +224,7 @@ impl Driver {
                 self.unresolved = false;
                 (self.search_at, self.watch_at) = (now + self.client.config().metadata_max_age, now);
             }
-            // Others matter by now.
+            // The watched topics changed during the lookup.
             Ok(Seen::Known { asked, .. }) if asked != self.machine(|machine| machine.watched()) => self.watch_at = now,
             Ok(Seen::Known { asked, topics, refused }) => {
                 if topics.len() < asked.len() {
@@ -237,7 +237,7 @@ impl Driver {
         self.failures = 0;
     }
 
-    /// Metadata can't be had: it is asked for again a little later.
+    /// Handles a failed metadata lookup, which is retried after a backoff.
     fn trouble(&mut self, error: Error) {
         tracing::debug!(%error, "no metadata");
         self.failures = self.failures.saturating_add(1);
@@ -247,7 +247,7 @@ impl Driver {
         }
     }
 
-    /// Has the consumer hear which topics are refused: when there are others, and from time to time.
+    /// Reports rejected topics to the consumer, periodically and whenever they change.
     fn tell_refused(&mut self, refused: Refused, now: Instant) {
         if self.refused == refused && now < self.refuse_at {
             return;
@@ -277,7 +277,8 @@ impl Driver {
                 reply.map(|reply| self.hear(read(&reply).map(Answer::Heartbeat)))
             }
             Request::Leave(request) => {
-                // Never given up: a member that was expelled has forgotten its name, and could not say it again.
+                // Never cancelled: a member that missed its poll deadline has cleared its member id and could not
+                // resend this.
                 let reply = async { self.send(request, ANY, downgrade::leave_group, patience).await?.await }.await;
                 return self.hear(read(&reply).map(Answer::Leave));
             }
@@ -287,13 +288,14 @@ impl Driver {
             }
         };
         if heard.is_none() && matches!(request, Request::Join(_) | Request::Sync(_)) {
-            // A broker answers a connection in order: LeaveGroup would wait there for the others of the group.
+            // A broker responds in order, so LeaveGroup would wait on this connection until the rebalance ends.
             let given_up = std::mem::replace(&mut self.connections, self.client.own_connections());
             given_up.close(Duration::ZERO).await;
         }
     }
 
-    /// Sends a request to the coordinator, once, and waits for the answer unless the member is to leave meanwhile.
+    /// Sends a request to the coordinator once. Returns `None` if the member starts leaving before the response
+    /// arrives.
     async fn exchange<R: milena_protocol::Request>(
         &self,
         request: &R,
@@ -306,13 +308,14 @@ impl Driver {
         };
         let who = self.machine(|machine| machine.identity());
         if who.member.is_empty() && who.instance.is_none() {
-            // The coordinator names it at once, and keeps a place for that name, which only who knows the name gives back.
+            // The coordinator immediately assigns and reserves a member id. Wait for it, because LeaveGroup needs it to
+            // free the reservation.
             return Some(sent.await);
         }
         self.unless_leaving(sent).await
     }
 
-    /// Sends a request to the coordinator. Where that is it says itself: no metadata is needed.
+    /// Sends a request to the coordinator. FindCoordinator gives its address, so no metadata is needed.
     async fn send<R: milena_protocol::Request>(
         &self,
         request: &R,
@@ -329,7 +332,7 @@ impl Driver {
         Ok(async move { self.client.unless_gone(&coordinator, pending).await })
     }
 
-    /// Gives the machine what has come of a request.
+    /// Passes a request's result to the state machine.
     fn hear(&self, answer: Result<Answer<'_>, Error>) {
         let answer = answer.unwrap_or_else(Answer::Failed);
         let error = match &answer {
@@ -352,7 +355,7 @@ fn read<R: milena_protocol::Request>(reply: &Result<Reply<R>, Error>) -> Result<
     reply.as_ref().map_err(Error::clone)?.decode()
 }
 
-/// Waits for this, or for ever without it.
+/// Awaits the future, or stays pending if there is none.
 async fn unless_none<F: Future>(future: Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,
@@ -360,23 +363,23 @@ async fn unless_none<F: Future>(future: Option<F>) -> F::Output {
     }
 }
 
-/// The expression for whole names, as Java's `matches` has it.
+/// Compiles a pattern that must match the whole name, like Java's `matches`.
 ///
 /// # Errors
-/// [`Error::Config`] when it can't be understood.
+/// [`Error::Config`] for an invalid pattern.
 pub(super) fn whole(pattern: &str) -> Result<Regex, Error> {
     let wrong = |error| Error::config("subscription", format!("`{pattern}` is no regular expression: {error}"));
     Regex::new(&format!("^(?:{pattern})$")).map_err(wrong)
 }
 
-/// All topics that match.
+/// Lists the topics that match the pattern.
 async fn search(client: Client, pattern: Regex, exclude_internal: bool) -> Result<Seen, Error> {
     let metadata = client.all_topics().await?;
     let matches = |topic: &&Arc<Topic>| pattern.is_match(&topic.name) && !(topic.is_internal && exclude_internal);
     Ok(Seen::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect()))
 }
 
-/// What is known of topics, learnt anew where it is old; those that do not exist are missing.
+/// Returns topic metadata, refreshing stale entries. Topics that do not exist are omitted.
 async fn learn(client: Client, asked: BTreeSet<String>, create: bool) -> Result<Seen, Error> {
     let (mut topics, mut refused) = (Topics::new(), Refused::new());
     for name in &asked {
@@ -398,7 +401,7 @@ async fn learn(client: Client, asked: BTreeSet<String>, create: bool) -> Result<
     Ok(Seen::Known { asked, topics, refused })
 }
 
-/// What the consumer hears of topics that are refused; the worse of two reasons.
+/// The error to report for rejected topics. Authorization failures take precedence.
 fn refusal(refused: &Refused) -> Option<Error> {
     REFUSALS.iter().find_map(|(code, text)| {
         let names: Vec<&str> = refused.iter().filter(|(_, of)| *of == code).map(|(name, _)| name.as_str()).collect();
@@ -407,7 +410,7 @@ fn refusal(refused: &Refused) -> Option<Error> {
     })
 }
 
-/// Names of topics.
+/// Resolves topic ids to names.
 async fn names(client: Client, ids: Vec<Uuid>) -> Result<Vec<(Uuid, String)>, Error> {
     let topic = |id: &Uuid| MetadataRequestTopic { topic_id: *id, name: None };
     let request = MetadataRequest { topics: Some(ids.iter().map(topic).collect()), ..Default::default() };
@@ -422,7 +425,7 @@ async fn names(client: Client, ids: Vec<Uuid>) -> Result<Vec<(Uuid, String)>, Er
     Ok(named.collect())
 }
 
-/// Of each partition of a topic, where its replicas are.
+/// The racks of each partition's replicas.
 fn racks(metadata: &Metadata, topic: &Topic) -> Vec<BTreeSet<String>> {
     let rack = |broker: &i32| metadata.broker(*broker)?.rack.clone();
     topic.partitions.iter().map(|partition| partition.replicas.iter().filter_map(rack).collect()).collect()

@@ -1,5 +1,5 @@
-//! What the two protocols have in common: a member is a state machine without I/O that says what to do next, hears what came
-//! of it, and tells the consumer what changes.
+//! Types shared by both group protocols. A member is a sans-IO state machine that emits steps, receives their results,
+//! and queues assignment changes for the consumer.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
@@ -20,18 +20,18 @@ use crate::backoff::Backoff;
 use crate::error::Error;
 use crate::producer::GroupMetadata;
 
-/// A change of what the member reads. The next one, and what others wait for, comes when it was acknowledged.
+/// An assignment change. The next change, and any rebalance that depends on this one, waits until it is acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// These are the member's from now on. There may be none: then it only has heard that it is a member.
+    /// Newly assigned partitions. An empty list only confirms membership.
     Assign(Vec<TopicPartition>),
-    /// These go to others, who begin where this member has committed.
+    /// Revoked partitions. Their new owners start at this member's committed offsets.
     Revoke(Vec<TopicPartition>),
-    /// Others may read these already; nothing can be committed for them.
+    /// Partitions that other members may already own. Their offsets cannot be committed.
     Lost(Vec<TopicPartition>),
 }
 
-/// What a member is subscribed to.
+/// A member's subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// These topics.
@@ -42,8 +42,8 @@ pub(crate) enum Wanted {
 
 impl Wanted {
     /// # Errors
-    /// [`Error::Config`] for a regular expression that the member can't understand. With the consumer protocol, that is the
-    /// coordinator's to do.
+    /// [`Error::Config`] for an invalid regular expression. With the consumer protocol, the coordinator validates it
+    /// instead.
     pub(crate) fn check(&self, protocol: GroupProtocol) -> Result<(), Error> {
         match self {
             Self::Pattern(pattern) if protocol == GroupProtocol::Classic => driver::whole(pattern).map(drop),
@@ -52,22 +52,22 @@ impl Wanted {
     }
 }
 
-/// What a member does next.
+/// The next action for the driver.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// It asks the coordinator; [`Membership::received`] hears the answer.
+    /// Send a request to the coordinator, and pass the result to [`Membership::received`].
     Send(Request),
-    /// It needs to know the topics that it watches; [`Membership::learnt`]. Nothing else until then.
+    /// Fetch the watched topics' metadata for [`Membership::learnt`], waiting no longer than the deadline.
     Learn(Instant),
-    /// It needs to know the names of these topics; [`Membership::named`]. Nothing else until then.
+    /// Resolve these topic ids for [`Membership::named`], waiting no longer than the deadline.
     Name(Vec<Uuid>, Instant),
-    /// Nothing until then, or until something happens.
+    /// Wait for the deadline or the next event.
     Wait(Option<Instant>),
-    /// It is no member any more, and will not be again.
+    /// The member has left for good.
     End,
 }
 
-/// A question to the coordinator.
+/// A request to the coordinator.
 #[derive(Debug)]
 pub(super) enum Request {
     Join(JoinGroupRequest<'static>),
@@ -77,7 +77,7 @@ pub(super) enum Request {
     ConsumerHeartbeat(ConsumerGroupHeartbeatRequest<'static>),
 }
 
-/// What came of it.
+/// The result of a request.
 #[derive(Debug)]
 pub(super) enum Answer<'a> {
     Join(JoinGroupResponse<'a>),
@@ -85,12 +85,12 @@ pub(super) enum Answer<'a> {
     Heartbeat(HeartbeatResponse),
     Leave(LeaveGroupResponse<'a>),
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse<'a>),
-    /// None, and why.
+    /// The request failed without a usable response.
     Failed(Error),
 }
 
 impl Answer<'_> {
-    /// The code of the whole answer.
+    /// The response's top-level error code.
     pub(super) fn code(&self) -> ErrorCode {
         ErrorCode(match self {
             Self::Join(response) => response.error_code,
@@ -103,46 +103,46 @@ impl Answer<'_> {
     }
 }
 
-/// A member of a group. At most one [`Request`] is under way at any time.
+/// A group member's state machine. At most one [`Request`] is in flight at a time.
 pub(super) trait Membership: Debug + Send {
-    /// What to do now.
+    /// Returns the next step.
     fn next(&mut self, now: Instant) -> Step;
-    /// The answer to the request of the last step.
+    /// Handles the result of the last step's request.
     fn received(&mut self, answer: &Answer<'_>, now: Instant);
-    /// What is known of topics; those that are missing do not exist.
+    /// Handles topic metadata. Omitted topics do not exist.
     fn learnt(&mut self, topics: &Topics);
-    /// Names of topics; those that are missing do not exist, or are not known yet.
+    /// Handles resolved topic names. Omitted topics do not exist or are not known yet.
     fn named(&mut self, topics: Vec<(Uuid, String)>, now: Instant);
-    /// Topics whose partitions matter to this member.
+    /// Topics whose metadata the member needs.
     fn watched(&self) -> BTreeSet<String>;
-    /// It is subscribed to something else.
+    /// Replaces the subscription.
     fn subscribe(&mut self, wanted: Wanted);
-    /// A request of the member, such as a commit, was refused with this code by who knows it as `identity`.
+    /// Handles the rejection of a request sent as `identity`, such as a commit.
     fn refused(&mut self, code: ErrorCode, identity: &GroupMetadata);
-    /// It is to leave. What is under way is given up.
+    /// Starts leaving the group, and abandons any request in flight.
     fn leave(&mut self);
     fn is_leaving(&self) -> bool;
-    /// Who it is in the group.
+    /// The member's current identity.
     fn identity(&self) -> GroupMetadata;
     fn duties(&mut self) -> &mut Duties;
 }
 
-/// What a member owes to its consumer, and its consumer to it.
+/// State between the member and its consumer: pending changes and errors, the poll deadline, and the retry backoff.
 #[derive(Debug)]
 pub(super) struct Duties {
     changes: VecDeque<Change>,
-    /// When the consumer must have asked for records again.
+    /// The deadline for the consumer's next poll.
     poll_until: Instant,
     max_poll: Duration,
-    /// The consumer asks for them right now.
+    /// The consumer is polling now.
     polling: bool,
-    /// The consumer did not ask in time: it is no member until it asks again.
+    /// The consumer missed the poll deadline, and stays out of the group until it polls again.
     pub(super) expired: bool,
-    /// What the consumer is to hear.
+    /// The error to return to the consumer.
     error: Option<Error>,
-    /// It can't be a member, and tries again when the consumer has heard why.
+    /// Membership failed. The member retries after the consumer has taken the error.
     halted: bool,
-    /// How often it has lost what it had.
+    /// How many times the member has lost its partitions.
     losses: u64,
     backoff: Backoff,
     failures: u32,
@@ -166,19 +166,19 @@ impl Duties {
         }
     }
 
-    /// The consumer asks for records, or does so no longer. Whether it was given up before.
+    /// Records the start or end of a poll. Returns whether the membership had expired.
     pub(super) fn polls(&mut self, polling: bool, now: Instant) -> bool {
         self.polling = polling;
         self.poll_until = now + self.max_poll;
         std::mem::take(&mut self.expired)
     }
 
-    /// Whether the consumer should have asked by now.
+    /// Whether the poll deadline has passed.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
         now >= self.poll_until(now)
     }
 
-    /// When it must have asked again, as far as is known now.
+    /// The current poll deadline.
     pub(super) fn poll_until(&self, now: Instant) -> Instant {
         if self.polling { now + self.max_poll } else { self.poll_until }
     }
@@ -188,12 +188,12 @@ impl Duties {
         self.changes.push_back(change);
     }
 
-    /// The change that the consumer has to follow now.
+    /// The next change for the consumer to apply.
     pub(super) fn change(&self) -> Option<&Change> {
         self.changes.front()
     }
 
-    /// Whether the consumer has something to hear.
+    /// Whether a change or an error is pending.
     pub(super) fn has_news(&self) -> bool {
         !self.changes.is_empty() || self.error.is_some()
     }
@@ -202,14 +202,15 @@ impl Duties {
         self.losses
     }
 
-    /// The consumer is to hear this. It is a member as before.
+    /// Reports an error to the consumer without affecting membership.
     pub(super) fn report(&mut self, error: Error) {
         if !self.halted {
             self.error = Some(error);
         }
     }
 
-    /// It can't be a member. Nothing is asked until the consumer has heard why, and has waited a little.
+    /// Reports a membership failure. No request is sent until the consumer has taken the error and a backoff has
+    /// passed.
     pub(super) fn halt(&mut self, error: Error) {
         (self.error, self.halted) = (Some(error), true);
     }
@@ -218,7 +219,7 @@ impl Duties {
         self.halted
     }
 
-    /// What the consumer hears now.
+    /// Takes the pending error. If the member was halted, it resumes after a backoff.
     pub(super) fn take_error(&mut self, now: Instant) -> Option<Error> {
         if std::mem::take(&mut self.halted) {
             self.failed(now);
@@ -226,17 +227,17 @@ impl Duties {
         self.error.take()
     }
 
-    /// The consumer has followed it.
+    /// Removes the change that the consumer has applied.
     pub(super) fn acknowledge(&mut self) {
         self.changes.pop_front();
     }
 
-    /// Whether the consumer has followed all changes.
+    /// Whether the consumer has applied all changes.
     pub(super) fn is_settled(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// Nothing is asked for a while, a longer one from failure to failure.
+    /// Starts a backoff that grows with consecutive failures.
     pub(super) fn failed(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);
         self.not_before = Some(now + self.backoff.after(self.failures));
@@ -247,7 +248,7 @@ impl Duties {
         self.not_before = None;
     }
 
-    /// Until when nothing is asked.
+    /// The end of the current backoff, if any.
     pub(super) fn pause(&self, now: Instant) -> Option<Instant> {
         self.not_before.filter(|until| *until > now)
     }

@@ -1,5 +1,6 @@
-//! A member of the consumer protocol (KIP-848): one request, ConsumerGroupHeartbeat. The coordinator says what the member
-//! shall have; the member gives up what is not in it, tells so, takes what is new, and tells that too.
+//! The state machine of the consumer protocol (KIP-848), which uses only ConsumerGroupHeartbeat. The coordinator sends
+//! a target assignment. The member revokes the partitions outside it, adds the new ones, and reports the partitions it
+//! owns.
 
 #[cfg(test)]
 mod tests;
@@ -20,26 +21,26 @@ use crate::admin::TopicPartition;
 use crate::error::{Error, check};
 use crate::producer::GroupMetadata;
 
-/// Epoch of who wants to join.
+/// Member epoch sent to join.
 const JOIN: i32 = 0;
-/// Epoch of who leaves.
+/// Member epoch sent to leave.
 const LEAVE: i32 = -1;
-/// Epoch of a static member that leaves and may come back.
+/// Member epoch sent by a static member that leaves and may return.
 const LEAVE_FOR_A_WHILE: i32 = -2;
 
-/// A partition as the coordinator names it.
+/// A topic id and partition number.
 type Partition = (Uuid, i32);
 
-/// Where a member stands.
+/// The membership state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// It is to join.
+    /// Needs to join.
     Joining,
-    /// It is a member.
+    /// Is in the group.
     Member,
-    /// It is to leave; and then to end, or to wait for its consumer.
+    /// Needs to leave. The task then stops if `end` is set, or else waits for the next poll.
     Leaving { end: bool },
-    /// It has left.
+    /// Has left the group.
     Left,
 }
 
@@ -51,21 +52,21 @@ pub(super) struct Reconciling {
     member: String,
     epoch: i32,
     wanted: Wanted,
-    /// What the coordinator knows of the subscription; nothing after a failure.
+    /// The subscription last sent to the coordinator. `None` after a failure, which forces a full heartbeat.
     told: Option<Wanted>,
-    /// What the member shall have.
+    /// The target assignment.
     target: BTreeSet<Partition>,
-    /// Names of all topics that were seen.
+    /// Names of all topic ids resolved so far.
     names: BTreeMap<Uuid, String>,
-    /// What the consumer has when it has followed all changes.
+    /// The partitions that the consumer owns once it has applied all changes.
     owned: BTreeSet<Partition>,
-    /// What it had when it had followed all changes last.
+    /// The value of `owned` when the consumer last had no pending changes.
     held: BTreeSet<Partition>,
-    /// Whether the coordinator is to hear what the consumer has.
+    /// Whether the owned partitions need to be reported to the coordinator.
     tell_owned: bool,
     interval: Duration,
     heartbeat_at: Instant,
-    /// When to ask again for names that are not known yet.
+    /// When to retry unresolved topic ids.
     name_at: Instant,
 }
 
@@ -95,7 +96,7 @@ impl Reconciling {
         partitions.filter_map(named).collect()
     }
 
-    /// Others may have what the consumer has.
+    /// Marks all owned partitions as lost.
     fn lose(&mut self) {
         let lost = self.partitions(self.owned.iter());
         self.owned.clear();
@@ -106,7 +107,7 @@ impl Reconciling {
         }
     }
 
-    /// The coordinator does not know this member, or not in this epoch.
+    /// Rejoins after the coordinator rejects the member id or epoch.
     fn rejoin(&mut self) {
         tracing::debug!(group = self.config.group, member = self.member, epoch = self.epoch, "is to join again");
         self.lose();
@@ -119,7 +120,7 @@ impl Reconciling {
         self.duties.halt(error);
     }
 
-    /// The consumer did not ask for records in time: it may hang, and others get what it has.
+    /// Leaves the group because the consumer missed `max.poll.interval.ms` and may be stuck.
     fn expel(&mut self) {
         tracing::warn!(group = self.config.group, "leaves the group: max.poll.interval.ms is over");
         self.duties.expired = true;
@@ -127,7 +128,7 @@ impl Reconciling {
         self.state = State::Leaving { end: false };
     }
 
-    /// Has the consumer follow the coordinator, once it has followed everything before.
+    /// Queues the changes that lead to the target assignment, once the consumer has applied all earlier ones.
     fn reconcile(&mut self) {
         if !self.duties.is_settled() {
             return;
@@ -147,7 +148,7 @@ impl Reconciling {
         self.tell_owned = true;
     }
 
-    /// Topics of the target whose names are not known.
+    /// Unresolved topic ids in the target assignment.
     fn unnamed(&self) -> Vec<Uuid> {
         let ids: BTreeSet<Uuid> = self.target.iter().map(|(id, _)| *id).collect();
         ids.into_iter().filter(|id| !self.names.contains_key(id)).collect()
@@ -179,7 +180,7 @@ impl Reconciling {
         Step::Send(Request::ConsumerHeartbeat(request))
     }
 
-    /// A request with what is in all of them.
+    /// Builds a request with the fields that every heartbeat carries.
     fn request(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
         ConsumerGroupHeartbeatRequest {
             group_id: self.config.group.clone().into(),
@@ -196,7 +197,7 @@ impl Reconciling {
     }
 
     fn on_heartbeat(&mut self, response: &ConsumerGroupHeartbeatResponse<'_>) {
-        // The coordinator has heard that it left; it is to join again since.
+        // This responds to a leave request, and the member has since started to rejoin.
         if response.member_epoch < 0 {
             return;
         }
@@ -213,12 +214,12 @@ impl Reconciling {
                 .iter()
                 .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
             self.target = partitions.collect();
-            // Heard, even if nothing is to change.
+            // Acknowledge the assignment even if it is unchanged.
             self.tell_owned = true;
         }
     }
 
-    /// The coordinator has refused a heartbeat.
+    /// Handles an error code in a heartbeat response.
     fn on_refused(&mut self, code: ErrorCode, message: Option<&str>, now: Instant) {
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
@@ -227,7 +228,7 @@ impl Reconciling {
                 self.told = None;
                 self.duties.failed(now);
             }
-            // It recovers when it may describe the topics.
+            // The member recovers once it is authorized to describe the topics.
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
                 self.told = None;
                 self.duties.failed(now);
@@ -291,7 +292,7 @@ impl Membership for Reconciling {
         }
         match answer {
             Answer::Failed(error) if error.is_retriable() => {
-                // Whether it was heard is not known.
+                // The coordinator may not have received the request, so resend all fields.
                 self.told = None;
                 self.duties.failed(now);
             }
@@ -312,7 +313,7 @@ impl Membership for Reconciling {
     }
 
     fn watched(&self) -> BTreeSet<String> {
-        // They are created by being looked at, where the cluster allows that.
+        // Requesting their metadata auto-creates the topics, if the cluster allows that.
         if let Wanted::Topics(topics) = &self.wanted { topics.clone() } else { BTreeSet::new() }
     }
 
@@ -326,7 +327,7 @@ impl Membership for Reconciling {
         }
         match code {
             ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH => self.rejoin(),
-            // The next heartbeat tells the new epoch.
+            // The next heartbeat response carries the new epoch.
             ErrorCode::STALE_MEMBER_EPOCH => self.heartbeat_at = Instant::now(),
             _ => {}
         }

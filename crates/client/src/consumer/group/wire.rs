@@ -1,5 +1,5 @@
-//! What members of a classic group say to each other inside of JoinGroup and SyncGroup: a version, and behind it a
-//! subscription or an assignment; and what the sticky assignors keep in a subscription's user data.
+//! The consumer protocol payloads in JoinGroup and SyncGroup: a version followed by a subscription or an assignment.
+//! Also encodes the sticky assignors' user data.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use milena_protocol::{DecodeError, EncodeError, Message, Reader, Writer};
 use super::assignor::Subscription;
 use crate::admin::TopicPartition;
 
-/// Highest version of both; what is newer is read as this one.
+/// Highest version of both payloads. Newer versions are decoded as this one.
 const HIGHEST_VERSION: i16 = 3;
 
-/// A subscription's bytes. Topics and partitions are sorted, as Java's are.
+/// Encodes a subscription. Topics and partitions are sorted, as in the Java client.
 pub(super) fn write_subscription(subscription: &Subscription) -> Result<Vec<u8>, EncodeError> {
     let mut topics: Vec<&str> = subscription.topics.iter().map(String::as_str).collect();
     topics.sort_unstable();
@@ -33,7 +33,7 @@ pub(super) fn write_subscription(subscription: &Subscription) -> Result<Vec<u8>,
     write(&value)
 }
 
-/// The subscription that these bytes are; `None` when they are none.
+/// Decodes a subscription. Returns `None` if it is malformed.
 pub(super) fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
     let value: ConsumerProtocolSubscription<'_> = read(bytes)?;
     let owned = value.owned_partitions.iter().flat_map(|topic| {
@@ -48,7 +48,7 @@ pub(super) fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
     })
 }
 
-/// An assignment's bytes.
+/// Encodes an assignment.
 pub(super) fn write_assignment(partitions: &[TopicPartition]) -> Result<Vec<u8>, EncodeError> {
     let assigned = |(topic, partitions): (&str, Vec<i32>)| consumer_protocol_assignment::TopicPartition {
         topic: topic.to_owned().into(),
@@ -58,7 +58,7 @@ pub(super) fn write_assignment(partitions: &[TopicPartition]) -> Result<Vec<u8>,
     write(&ConsumerProtocolAssignment { assigned_partitions, user_data: None })
 }
 
-/// The assignment that these bytes are; `None` when they are none. No bytes are an assignment of nothing.
+/// Decodes an assignment. Returns `None` if it is malformed. Empty input is an empty assignment.
 pub(super) fn read_assignment(bytes: &[u8]) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
@@ -70,7 +70,7 @@ pub(super) fn read_assignment(bytes: &[u8]) -> Option<Vec<TopicPartition>> {
     Some(assigned.collect())
 }
 
-/// The sticky assignor's user data: what the member had, and since which generation.
+/// Encodes the sticky assignor's user data: the previous assignment and its generation.
 pub(super) fn write_previous_assignment(
     partitions: &[TopicPartition],
     generation: i32,
@@ -87,19 +87,19 @@ pub(super) fn write_previous_assignment(
     Ok(writer.into_bytes())
 }
 
-/// What the sticky assignor's user data says; members of long ago do not tell their generation.
+/// Decodes the sticky assignor's user data. Old clients omit the generation.
 pub(super) fn previous_assignment(bytes: &[u8]) -> Option<(Vec<TopicPartition>, Option<i32>)> {
     let mut reader = Reader::new(bytes);
     let partitions = read_partitions(&mut reader).ok()?;
     Some((partitions, reader.i32().ok()))
 }
 
-/// The cooperative sticky assignor's user data.
+/// Encodes the cooperative sticky assignor's user data.
 pub(super) fn write_generation(generation: i32) -> Vec<u8> {
     generation.to_be_bytes().to_vec()
 }
 
-/// What the cooperative sticky assignor's user data says.
+/// Decodes the cooperative sticky assignor's user data.
 pub(super) fn generation(bytes: &[u8]) -> Option<i32> {
     Reader::new(bytes).i32().ok()
 }

@@ -1,6 +1,6 @@
-//! The order in which Java walks over a hash map or hash set.
+//! The iteration order of Java's `HashMap` and `HashSet`.
 
-/// Places of a table that was not grown yet.
+/// Initial number of buckets.
 const FIRST_CAPACITY: usize = 16;
 
 /// `String.hashCode`.
@@ -13,13 +13,13 @@ pub(super) fn hash_partition(topic: &str, partition: i32) -> i32 {
     31i32.wrapping_mul(31i32.wrapping_add(partition)).wrapping_add(hash_text(topic))
 }
 
-/// Where an element with this hash is put in a table of so many places, a power of two.
+/// The bucket for `hash` in a table of `capacity` buckets, a power of two.
 pub(super) fn place(hash: i32, capacity: usize) -> usize {
     let hash = hash.cast_unsigned();
     (hash ^ (hash >> 16)) as usize & (capacity - 1)
 }
 
-/// Places of a table into which so many elements were put one by one.
+/// The number of buckets after inserting `elements` entries one by one.
 pub(super) fn capacity(elements: usize) -> usize {
     let mut capacity = FIRST_CAPACITY;
     while elements * 4 > capacity * 3 {
@@ -28,7 +28,7 @@ pub(super) fn capacity(elements: usize) -> usize {
     capacity
 }
 
-/// Texts that were put into a table in the order given, in the order in which they come out: their places in the input.
+/// Returns the indexes of `texts` in the iteration order of a table into which they were inserted in the given order.
 pub(super) fn of_texts<'a>(texts: impl ExactSizeIterator<Item = &'a str>) -> Vec<usize> {
     let capacity = capacity(texts.len());
     let mut order: Vec<_> = texts.map(|text| place(hash_text(text), capacity)).enumerate().collect();

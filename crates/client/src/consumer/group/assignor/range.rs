@@ -1,23 +1,23 @@
-//! Range: of each topic, neighbouring partitions for each member, the first members one more if it does not come out even.
-//! Topics with the same members and as many partitions are divided alike, so that what belongs together stays together.
-//! With racks, first to those whose rack has a replica.
+//! Range assignor: each member gets a contiguous range of each topic, and the first members get one extra partition if
+//! there is a remainder. Topics with the same subscribers and partition count are assigned alike, which preserves
+//! co-partitioning. With racks, members whose rack has a replica are served first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Participant, Placed, by_instance, rack, racks_decide, topics_of};
 
-/// One topic while its partitions are divided.
+/// The assignment state of one topic.
 struct Topic<'a> {
     index: usize,
     racks: &'a [BTreeSet<String>],
-    /// Who is subscribed, in Kafka's order, with rack.
+    /// The subscribers and their racks, in Kafka's order.
     members: Vec<(usize, Option<&'a str>)>,
-    /// How many each of them has so far.
+    /// Partitions assigned to each subscriber so far.
     counts: Vec<usize>,
     free: Vec<bool>,
-    /// How many each gets at least.
+    /// Minimum partitions per subscriber.
     quota: usize,
-    /// How many get one more.
+    /// Subscribers that still get one extra partition.
     extra: usize,
     racks_decide: bool,
 }
@@ -38,12 +38,12 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// How many more the member at this place may get.
+    /// How many more partitions the subscriber at index `place` may get.
     fn room(&self, place: usize) -> usize {
         (self.quota + usize::from(self.extra > 0)).saturating_sub(self.counts[place])
     }
 
-    /// Whether reading this partition stays in the member's rack, if it has one.
+    /// Whether the member has no rack, or its rack has a replica of the partition.
     fn matches(&self, place: usize, partition: usize) -> bool {
         self.members[place].1.is_none_or(|rack| self.racks[partition].contains(rack))
     }
@@ -59,7 +59,8 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// Gives each member as many of the free partitions as it may get; with `matching`, only those of its rack.
+    /// Fills each member's quota from the unassigned partitions. With `matching`, uses only partitions that match its
+    /// rack.
     fn give_ranges(&mut self, matching: bool, placed: &mut Placed) {
         for place in 0..self.members.len() {
             let free = (0..self.free.len()).filter(|partition| self.free[*partition]);
@@ -91,7 +92,7 @@ pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Particip
 }
 
 fn give_within_racks(states: &mut [Topic<'_>], placed: &mut Placed) {
-    // Topics that are divided alike. Where no member has a rack, Kafka does not count the partitions.
+    // Group co-partitioned topics. If no member has a rack, Kafka ignores the partition count.
     let mut alike = BTreeMap::<_, Vec<&mut Topic<'_>>>::new();
     for topic in states {
         let counted = topic.members.iter().any(|(_, rack)| rack.is_some());

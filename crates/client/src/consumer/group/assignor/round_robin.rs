@@ -11,7 +11,7 @@ pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Particip
     for (index, (name, racks)) in topics.iter().enumerate() {
         for partition in 0..racks.len() {
             let subscribed = |turn: &usize| topics_of[order[turn % order.len()]].contains(name);
-            // Somebody is, or the topic would not be here.
+            // Always found, because topics without subscribers were filtered out.
             let Some(next) = (turn..turn + order.len()).find(subscribed) else { continue };
             placed.push((order[next % order.len()], index, partition));
             turn = next % order.len() + 1;

@@ -1,8 +1,8 @@
-//! Sticky: as even as possible, and as much as possible stays where it was. `constrained` is for members with equal
-//! subscriptions, `general` for all others.
+//! Sticky assignor: balances partitions while moving as few as possible. `constrained` handles groups with identical
+//! subscriptions, and `general` handles the rest.
 //!
-//! Members, topics and partitions are numbers here: members by the order of their ids, topics by that of their names, and
-//! partitions through all topics, so that comparing numbers compares names.
+//! Members, topics and partitions are indexes here. Members are sorted by id, topics by name, and partitions are
+//! numbered across all topics, so comparing indexes is the same as comparing names.
 
 mod constrained;
 mod general;
@@ -14,19 +14,19 @@ use super::{Participant, Placed, Subscription, java_order, rack};
 use crate::admin::TopicPartition;
 use crate::consumer::group::wire;
 
-/// How members go from one assignment to the next.
+/// The rebalance protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// All give up everything.
+    /// All members revoke all partitions.
     Eager,
-    /// They give up what others get, and those get it a generation later.
+    /// Members revoke only the partitions that move. The new owners get them in the next generation.
     Cooperative,
 }
 
-/// A generation that no member had.
+/// Placeholder for an unknown generation.
 const NO_GENERATION: i32 = -1;
 
-/// What members say that they have.
+/// The partitions that a member claims to own.
 #[derive(Debug, Default)]
 struct Claim {
     partitions: Vec<TopicPartition>,
@@ -37,7 +37,7 @@ impl Claim {
     fn of(subscription: &Subscription, kind: Kind) -> Self {
         let user_data = subscription.user_data.as_deref();
         match kind {
-            // Who joins has given up everything; what it had stands in its user data.
+            // An eager member revokes everything before it joins, so its previous assignment is in the user data.
             Kind::Eager => match user_data.filter(|data| !data.is_empty()) {
                 None => Self::default(),
                 Some(data) => wire::previous_assignment(data).map_or_else(
@@ -53,18 +53,18 @@ impl Claim {
     }
 }
 
-/// What is to be divided, and among whom.
+/// The topics and members of an assignment.
 struct Input<'a> {
     topics: &'a [(&'a str, &'a [BTreeSet<String>])],
-    /// By id.
+    /// Sorted by member id.
     members: Vec<&'a Participant>,
-    /// Places in `members`, as Kafka walks over them.
+    /// Indexes into `members`, in Kafka's iteration order.
     order: Vec<usize>,
-    /// By member.
+    /// Indexed by member.
     claims: Vec<Claim>,
-    /// By topic, its first partition.
+    /// The index of each topic's first partition.
     first: Vec<usize>,
-    /// By partition, its topic.
+    /// The topic of each partition.
     topic_of: Vec<usize>,
     highest_generation: i32,
 }
@@ -92,14 +92,14 @@ impl<'a> Input<'a> {
         self.topics.binary_search_by(|(topic, _)| (*topic).cmp(name)).ok()
     }
 
-    /// The partition, if it is there.
+    /// The partition's index, if it exists.
     fn partition(&self, wanted: &TopicPartition) -> Option<usize> {
         let topic = self.topic(&wanted.topic)?;
         let number = usize::try_from(wanted.partition).ok()?;
         (number < self.topics[topic].1.len()).then(|| self.first[topic] + number)
     }
 
-    /// Its number in its topic.
+    /// The partition's number within its topic.
     fn number(&self, partition: usize) -> usize {
         partition - self.first[self.topic_of[partition]]
     }
@@ -117,11 +117,11 @@ impl<'a> Input<'a> {
     }
 }
 
-/// What members had, as far as they agree on it.
+/// The previous assignment, after resolving conflicting claims.
 struct Owned {
-    /// By member.
+    /// Indexed by member.
     partitions: Vec<Vec<usize>>,
-    /// What two members claim of the same generation; neither has it.
+    /// Partitions that two members claim in the same generation. Neither keeps them.
     disputed: BTreeSet<usize>,
 }
 
@@ -154,11 +154,11 @@ impl Owned {
     }
 }
 
-/// Which members and partitions are to come together by rack.
+/// Rack information for rack-aware assignment.
 struct Racks<'a> {
-    /// By member; all `None` where racks do not decide.
+    /// Each member's rack. All `None` if assignment is not rack-aware.
     of_members: Vec<Option<&'a str>>,
-    /// By partition, how many members are in racks that have a replica; `None` when no member has told its rack.
+    /// For each partition, the number of members in racks that have a replica. `None` if no member has a rack.
     consumers: Option<Vec<usize>>,
     decide: bool,
 }
@@ -190,10 +190,10 @@ impl<'a> Racks<'a> {
     }
 }
 
-/// What each member gets, and what of it another one has to give up first.
+/// The new assignment, and the partitions that another member must revoke first.
 struct Outcome {
     assignment: Vec<Vec<usize>>,
-    /// By partition, who gets it; `None` where that was not followed.
+    /// The new owner of each moving partition, or `None` if the algorithm does not track moves.
     moving: Option<BTreeMap<usize, usize>>,
 }
 
@@ -224,7 +224,7 @@ pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Particip
     placed
 }
 
-/// Whether all members are subscribed to the same topics; those that are subscribed to none before others do not count.
+/// Whether all members subscribe to the same topics. Empty subscriptions before the first non-empty one are ignored.
 fn are_equal(input: &Input<'_>) -> bool {
     let mut all = BTreeSet::<&str>::new();
     for &member in &input.order {
@@ -238,7 +238,7 @@ fn are_equal(input: &Input<'_>) -> bool {
     true
 }
 
-/// What goes from one member that says it has it to another that does not.
+/// Maps each partition that moves away from a member that reports it as owned to its new owner.
 fn changing_hands(input: &Input<'_>, assignment: &[Vec<usize>]) -> BTreeMap<usize, usize> {
     let mut added = BTreeMap::new();
     let mut given_up = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! What the leader of a classic group does: it knows the topics of all members, divides their partitions, and has the group
-//! divided anew when there are others.
+//! The leader of a classic group tracks the metadata of all subscribed topics, assigns their partitions, and triggers a
+//! rebalance when the metadata changes.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,18 @@ use crate::consumer::group::assignor::{self, Assignor, Participant, Topics};
 use crate::consumer::group::wire;
 use crate::error::Error;
 
-/// What a leader keeps from one generation to the next; of who does not lead, all of it is empty.
+/// The leader's state until the next generation. Empty for other members.
 #[derive(Debug, Default)]
 pub(super) struct Lead {
-    /// What the members are subscribed to.
+    /// The topics that any member subscribes to.
     topics: BTreeSet<String>,
-    /// What is known of it; nothing when it was not looked at since the generation has begun.
+    /// The metadata of `topics`, or `None` if it has not been fetched in this generation.
     known: Option<Topics>,
-    /// What the assignment was made of.
+    /// The metadata that the assignment was computed from.
     assigned: Option<Topics>,
 }
 
-/// The members as they have described themselves. Who can't be understood is subscribed to nothing.
+/// Decodes the members of a JoinGroup response. An undecodable subscription counts as empty.
 pub(super) fn participants(response: &JoinGroupResponse<'_>) -> Vec<Participant> {
     let participant =
         |member: &milena_protocol::messages::join_group_response::JoinGroupResponseMember<'_>| Participant {
@@ -50,7 +50,7 @@ impl Lead {
         self.known.is_some()
     }
 
-    /// Takes what is known of topics; whether the assignment is out of date by that.
+    /// Stores new topic metadata. Returns whether the assignment is now out of date.
     pub(super) fn learn(&mut self, topics: &Topics) -> bool {
         let of_group = topics.iter().filter(|(name, _)| self.topics.contains(*name));
         let known: Topics = of_group.map(|(name, racks)| (name.clone(), racks.clone())).collect();

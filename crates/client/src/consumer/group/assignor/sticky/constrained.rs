@@ -1,5 +1,5 @@
-//! Members with equal subscriptions: each gets `quota` partitions, and as many as are needed get one more. They keep what
-//! they had up to that; with racks, only where a replica is near.
+//! Sticky assignment for identical subscriptions. Each member gets `quota` partitions, and some get one more to cover
+//! the remainder. Members keep their partitions up to that limit; with racks, only those with a replica in their rack.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ struct Builder<'a> {
     disputed: BTreeSet<usize>,
     assignment: Vec<Vec<usize>>,
     assigned: Vec<bool>,
-    /// By partition, who had it and may have to give it up.
+    /// The previous owner of each partition that may be revoked.
     given_up: BTreeMap<usize, usize>,
     moving: BTreeMap<usize, usize>,
     /// Members with less than the quota.
@@ -20,7 +20,7 @@ struct Builder<'a> {
     at_quota: VecDeque<usize>,
     quota: usize,
     most: usize,
-    /// How many members get more than the quota, and how many have it already.
+    /// How many members get more than the quota, and how many already have.
     above: usize,
     above_now: usize,
 }
@@ -59,7 +59,7 @@ pub(super) fn assign(input: &Input<'_>, racks: &Racks<'_>, owned: Owned) -> Outc
 }
 
 impl Builder<'_> {
-    /// Leaves the member what it had, up to what it may have.
+    /// Lets the member keep its partitions, up to its limit.
     fn keep(&mut self, member: usize, owned: &[usize]) {
         let mut kept = Vec::new();
         for &partition in owned {
@@ -94,7 +94,7 @@ impl Builder<'_> {
         }
     }
 
-    /// Gives free partitions to members near a replica, in turn.
+    /// Assigns free partitions round-robin to members whose rack has a replica.
     fn fill_within_racks(&mut self, free: &mut Vec<usize>) {
         let mut turn = 0;
         free.retain(|&partition| {
@@ -112,7 +112,7 @@ impl Builder<'_> {
         });
     }
 
-    /// The member at a place of those below the quota gets one more.
+    /// Reserves one more partition for the member at index `at` of `below`.
     fn take_below(&mut self, at: usize, turn: &mut usize) -> usize {
         let member = self.below[at];
         let count = self.assignment[member].len() + 1;
@@ -129,7 +129,7 @@ impl Builder<'_> {
         member
     }
 
-    /// The member at a place of those with the quota gets one more.
+    /// Reserves one more partition for the member at index `at` of `at_quota`.
     fn take_at_quota(&mut self, at: usize) -> Option<usize> {
         let member = *self.at_quota.get(at)?;
         if self.assignment[member].len() + 1 == self.most {
@@ -142,14 +142,14 @@ impl Builder<'_> {
         Some(member)
     }
 
-    /// The place of the first member from `turn` on, around the list, that is near a replica.
+    /// The index of the first member whose rack has a replica, starting at `turn` and wrapping around.
     fn next_near(&self, partition: usize, list: impl ExactSizeIterator<Item = usize>, turn: usize) -> Option<usize> {
         let list: Vec<usize> = list.collect();
         let places = (0..list.len()).map(|step| (turn + step) % list.len());
         places.into_iter().find(|place| self.racks.match_(self.input, list[*place], partition))
     }
 
-    /// Gives the rest in turn, to those below the quota first.
+    /// Assigns the remaining partitions round-robin, to members below the quota first.
     fn fill(&mut self, free: &[usize]) {
         let mut turn = 0;
         for &partition in free {
@@ -157,7 +157,7 @@ impl Builder<'_> {
                 turn = 0;
             }
             let below = self.below.get(turn).copied();
-            // The quotas add up to all partitions; if they did not, whoever has least would get the rest.
+            // The quotas cover all partitions. The least loaded member is only a fallback.
             let least = || (0..self.assignment.len()).min_by_key(|member| self.assignment[*member].len());
             let Some(member) = below.or_else(|| self.at_quota.pop_front()).or_else(least) else { return };
             self.give(partition, member);

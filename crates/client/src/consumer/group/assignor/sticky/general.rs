@@ -1,5 +1,6 @@
-//! Members with different subscriptions: they keep what they may keep, what is free goes to who has least, and then
-//! partitions move from who has more to who has less as long as that makes the assignment more even.
+//! Sticky assignment for different subscriptions. Members keep the partitions they are still eligible for, and free
+//! partitions go to the least loaded members. Partitions then move to less loaded members for as long as that improves
+//! the balance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +10,16 @@ use super::{Input, NO_GENERATION, Outcome, Owned, Racks, remove};
 struct Builder<'a> {
     input: &'a Input<'a>,
     racks: &'a Racks<'a>,
-    /// By topic, who may get its partitions.
+    /// The subscribers of each topic.
     takers: Vec<Vec<usize>>,
-    /// By member, what it may get.
+    /// The subscribed topics of each member.
     topics: Vec<Vec<usize>>,
     assignment: Vec<Vec<usize>>,
-    /// By partition, who has it.
+    /// The owner of each partition.
     owner: Vec<Option<usize>>,
-    /// Members that may still change, by how much they have.
+    /// Members whose assignment may still change, as (partition count, member).
     sorted: BTreeSet<(usize, usize)>,
-    /// By partition, who had it in an earlier generation.
+    /// Each partition's owner in an earlier generation, with that generation.
     earlier: BTreeMap<usize, (usize, i32)>,
     movements: Movements,
 }
@@ -26,7 +27,7 @@ struct Builder<'a> {
 pub(super) fn assign(input: &Input<'_>, racks: &Racks<'_>, owned: Owned) -> Outcome {
     let mut builder = Builder::new(input, racks, owned);
     let gave_up = builder.keep();
-    // Topics with the fewest takers first.
+    // Topics with the fewest subscribers first.
     let mut topics: Vec<usize> = (0..input.topics.len()).collect();
     topics.sort_by_key(|topic| builder.takers[*topic].len());
     let all =
@@ -59,7 +60,7 @@ impl<'a> Builder<'a> {
         Self { input, racks, takers, topics, assignment, owner, sorted, earlier: earlier(input), movements }
     }
 
-    /// Leaves members what they may keep; whether one had to give something up.
+    /// Revokes partitions that their owners are no longer eligible for. Returns whether there were any.
     fn keep(&mut self) -> bool {
         let mut gave_up = false;
         for member in 0..self.assignment.len() {
@@ -97,7 +98,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// How uneven it is: the differences between all pairs of members.
+    /// The imbalance: the sum of the differences in partition count over all pairs of members.
     fn score(&self) -> usize {
         let counts: Vec<usize> = self.sorted.iter().map(|(_, member)| self.assignment[*member].len()).collect();
         let against =
@@ -105,7 +106,7 @@ impl<'a> Builder<'a> {
         counts.iter().enumerate().map(against).sum()
     }
 
-    /// Gives a partition to the member that has least of those that may get it; with `near`, that are near a replica.
+    /// Assigns a partition to its least loaded subscriber. With `near`, skips members whose rack has no replica.
     fn give(&mut self, partition: usize, near: bool) -> bool {
         let topic = self.input.topic_of[partition];
         let may = |member: usize| {
@@ -128,14 +129,14 @@ impl<'a> Builder<'a> {
         topics.iter().map(|topic| self.input.topics[*topic].1.len()).sum()
     }
 
-    /// Whether the member could get something, or has something that another could get.
+    /// Whether the member could gain a partition, or owns one that could move.
     fn may_change(&self, member: usize) -> bool {
         let assigned = &self.assignment[member];
         let movable = |partition: &usize| self.takers[self.input.topic_of[*partition]].len() >= 2;
         assigned.len() < self.most(member) || assigned.iter().any(movable)
     }
 
-    /// Whether no partition could move to a member that would still have less than the one it comes from.
+    /// Whether no partition could move to a member that has at least two fewer partitions than its owner.
     fn is_balanced(&self) -> bool {
         let (Some((least, _)), Some((most, _))) = (self.sorted.first(), self.sorted.last()) else { return true };
         if least + 1 >= *most {
@@ -154,7 +155,7 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Moves what makes the assignment more even until nothing does; whether anything did.
+    /// Moves partitions until no move improves the balance. Returns whether any moved.
     fn reassign_all(&mut self, partitions: &[usize]) -> bool {
         let mut reassigned = false;
         loop {
@@ -211,7 +212,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// What members had in generations before the highest.
+/// The latest owner of each partition in generations before the highest.
 fn earlier(input: &Input<'_>) -> BTreeMap<usize, (usize, i32)> {
     let mut earlier = BTreeMap::new();
     for &member in &input.order {

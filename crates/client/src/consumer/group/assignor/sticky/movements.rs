@@ -1,5 +1,4 @@
-//! Which partitions went from whom to whom while an assignment was balanced, so that no two partitions of a topic are
-//! exchanged for each other.
+//! Tracks partition moves during balancing, so that two members never swap partitions of the same topic.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +6,14 @@ use super::Input;
 use crate::consumer::group::assignor::java_order;
 use crate::consumer::group::assignor::partition_number;
 
-/// From whom, and to whom.
+/// The source and destination members.
 type Pair = (usize, usize);
 
-/// Partitions in the order in which Java's hash set has them.
+/// A set of partitions with the iteration order of Java's `HashSet`.
 #[derive(Debug, Default)]
 struct HashSet {
     partitions: Vec<usize>,
-    /// The most there ever were: Java's tables do not shrink.
+    /// The peak size, because Java's tables do not shrink.
     most: usize,
 }
 
@@ -43,7 +42,7 @@ pub(super) struct Movements {
 }
 
 impl Movements {
-    /// A partition goes from one member to another.
+    /// Records a partition's move between two members.
     pub(super) fn record(&mut self, topic: usize, partition: usize, from: usize, to: usize) {
         let mut pair = (from, to);
         if let Some(before) = self.by_partition.remove(&partition) {
@@ -62,7 +61,7 @@ impl Movements {
         self.by_pair.entry((topic, pair)).or_default().insert(partition);
     }
 
-    /// The partition of the same topic that should go instead: one that came the other way.
+    /// The partition to move: one of the same topic that moved in the opposite direction, or else `partition`.
     pub(super) fn actual(&self, input: &Input<'_>, partition: usize, from: usize, to: usize) -> usize {
         let from = self.by_partition.get(&partition).map_or(from, |(source, _)| *source);
         let reverse = self.by_pair.get(&(input.topic_of[partition], (to, from)));
