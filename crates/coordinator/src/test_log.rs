@@ -1,4 +1,4 @@
-//! A partition in memory, for tests: appends, a high watermark that may lag, failures, a clock, answers by ticket.
+//! An in-memory partition for tests: appends, a high watermark that may lag, failures, a clock, and replies by ticket.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use crate::engine::{Engine, Input, Now, Ticket};
 use crate::load::Loader;
 use crate::runtime::Runtime;
 
-/// What of a partition survives a crash, and the clock.
+/// The partition state that survives a crash, and the clock.
 pub(crate) struct TestLog {
     pub(crate) batches: Vec<Vec<u8>>,
     pub(crate) now: Now,
-    /// What every append answers, when it is to fail.
+    /// If set, every append fails with this error.
     pub(crate) failure: Option<ErrorCode>,
-    /// Appends are committed at once.
+    /// Whether appends are committed immediately.
     pub(crate) commits: bool,
     pub(crate) rng: fastrand::Rng,
 }
@@ -45,13 +45,13 @@ impl TestLog {
     }
 }
 
-/// An engine at work on a [`TestLog`].
+/// An engine running on a [`TestLog`].
 pub(crate) struct Bench<E: Engine> {
     pub(crate) log: TestLog,
     pub(crate) runtime: Runtime<E>,
     pub(crate) settings: E::Settings,
     pub(crate) replies: BTreeMap<Ticket, E::Reply>,
-    /// What is to be done.
+    /// Effects that the engine has requested.
     pub(crate) effects: Vec<E::Effect>,
     next_ticket: u64,
 }
@@ -84,12 +84,12 @@ impl<E: Engine + Default> Bench<E> {
         bench
     }
 
-    /// The process dies and another one loads the log.
+    /// Simulates a restart by reloading the log.
     pub(crate) fn restart(self) -> Self {
         Self::load(self.log, self.settings)
     }
 
-    /// Gives a request to the engine.
+    /// Sends a request to the engine.
     pub(crate) fn send(&mut self, request: E::Request<'_>) -> Ticket {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
@@ -100,7 +100,7 @@ impl<E: Engine + Default> Bench<E> {
         ticket
     }
 
-    /// A request that is answered at once.
+    /// Sends a request and expects an immediate reply.
     pub(crate) fn ask(&mut self, request: E::Request<'_>) -> E::Reply {
         let ticket = self.send(request);
         self.reply(ticket).expect("an answer at once")
@@ -110,14 +110,14 @@ impl<E: Engine + Default> Bench<E> {
         self.replies.remove(&ticket)
     }
 
-    /// Lets time pass, timer by timer.
+    /// Advances the clock, firing timers in order.
     pub(crate) fn advance(&mut self, ms: i64) {
         let end = self.log.now.ticks_ms + ms;
         while let Some(at) = self.runtime.next_deadline().filter(|at| *at <= end) {
             let step = (at - self.log.now.ticks_ms).max(0);
             self.log.now.ticks_ms += step;
             self.log.now.wall_ms += step;
-            // As a driver does it: what one timer writes is there for the next one.
+            // Like a real driver, append one timer's writes before firing the next.
             while self.fire() {
                 self.drive();
             }
@@ -132,7 +132,7 @@ impl<E: Engine + Default> Bench<E> {
         self.runtime.fire(&mut input!(self.settings, self.log, random))
     }
 
-    /// Makes the writes and takes the answers.
+    /// Appends the pending writes and collects replies and effects.
     pub(crate) fn drive(&mut self) {
         let mut rng = self.log.rng.fork();
         let mut random = |bytes: &mut [u8]| rng.fill(bytes);
@@ -145,7 +145,7 @@ impl<E: Engine + Default> Bench<E> {
                 let end = self.log.end_offset();
                 self.runtime.committed(&mut input!(self.settings, self.log, random), end);
             }
-            // What follows a commit may write again.
+            // A commit's continuation may write again.
             if self.runtime.next_write().is_none() {
                 break;
             }

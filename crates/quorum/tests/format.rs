@@ -1,4 +1,4 @@
-//! Formatting: the bytes, the lines, the refusals, and a crash at every step.
+//! Formatting: written bytes, output lines, errors, and a crash at every step.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! A metadata log that Apache Kafka wrote is read, continued, and means what it means to Kafka.
+//! A metadata log that Apache Kafka wrote can be read and continued, and yields the same state as in Kafka.
 
 mod common;
 
@@ -77,7 +77,7 @@ fn kafkas_snapshot_says_what_kafkas_log_says() {
     assert_eq!(**with.image(), rebuilt(without.image(), with.image().provenance()));
 }
 
-/// An image made from an image's own records.
+/// Rebuilds an image from its own records.
 fn rebuilt(image: &Image, provenance: Provenance) -> Image {
     let mut builder = ImageBuilder::new(&Image::default());
     image.records().for_each(|r| builder.replay(&r.record).unwrap());
@@ -108,7 +108,7 @@ fn a_lost_quorum_state_and_epoch_checkpoint_are_made_again() {
     assert_eq!(log.epoch(), 5);
 }
 
-/// Whatever happens to the files, opening them ends: with a log, or with an error.
+/// Opening corrupted files always returns, with a log or with an error.
 #[test]
 fn damaged_files_never_panic() {
     let names = ["00000000000000000000.log", SNAPSHOT, "00000000000000000000-0000000000.checkpoint", "quorum-state"];
@@ -127,7 +127,7 @@ fn damaged_files_never_panic() {
                 _ => bytes[at] = 0xff,
             }
         }
-        // Batches whose checksums agree with their damage reach the record decoders.
+        // With repaired checksums, the corrupt batches reach the record decoders.
         if round % 3 == 0 {
             repair_checksums(&mut bytes);
         }

@@ -1,4 +1,4 @@
-//! A broker's registrations and what they do to its partitions, in the sequences that Kafka's controller writes.
+//! Broker registrations and their effect on partitions, in the record sequences that Kafka's controller writes.
 
 mod common;
 
@@ -142,7 +142,7 @@ fn with_three_directories(disk: &Arc<dyn Disk>) -> MetadataLog {
     log
 }
 
-/// Partition 0 of a topic was found in a directory.
+/// An assignment of a topic's partition 0 to a directory.
 fn found(topic: u64, directory: u64) -> Assignment {
     Assignment { topic_id: uuid(topic), partition_id: 0, directory: uuid(directory), may_lead: true }
 }

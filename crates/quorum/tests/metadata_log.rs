@@ -1,4 +1,4 @@
-//! The metadata log over a simulated disk: what a fresh one holds, what survives a restart and a crash at every step.
+//! The metadata log over a simulated disk: its initial content, restarts, and a crash at every step.
 
 mod common;
 
@@ -71,7 +71,7 @@ fn a_fresh_dynamic_quorum_logs_its_version_and_voters_after_the_leader() {
             .ends_with(r#""leaderEpoch":1,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#)
     );
     log.close().unwrap();
-    // The second leader repeats neither the voters nor the first records.
+    // The second leader repeats neither the voters nor the bootstrap records.
     let log = reopen(&disk);
     assert_eq!(log_batches(&disk)[2..], [(12, 1, 2, true)]);
     assert_eq!((log.kraft_version(), log.epoch()), (1, 2));
@@ -153,13 +153,13 @@ fn a_start_that_fails_leaves_every_file_as_it_was() {
             QuorumMode::StaticVoters => {
                 options.static_voters = milena_quorum::MetadataLogOptions::static_voter_ids([1, 2, 3]);
             }
-            // Another directory than the one that votes.
+            // A directory id other than the voter's.
             _ => options.directory_id = uuid(99),
         }
         let error = MetadataLog::open(disk.clone(), options, NOW).unwrap_err();
         assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: 1, .. }), "{error}");
         assert!(files(&disk, Path::new(DIR)) == before, "a file was changed");
-        // The right node starts, and cuts and clears away what a kill has left.
+        // The correct node starts, truncates the torn tail and removes the leftover files.
         assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 3)]);
         let names = files(&disk, Path::new(DIR)).into_keys().map(|path| path.display().to_string());
         assert_eq!(names.filter(|name| name.ends_with(".part") || name.ends_with(".deleted")).count(), 0);
@@ -209,7 +209,7 @@ fn a_start_without_a_log_that_fails_makes_none() {
 fn the_layout_of_older_releases_is_read() {
     let (_, disk) = sim(QuorumMode::StaticVoters);
     let log_dir = Path::new(DIR).join("__cluster_metadata-0");
-    // They put the first records beside the log's directory, which they made at the first start.
+    // Older releases put the bootstrap records next to the log's directory, which they created at the first start.
     disk.rename(
         &log_dir.join("00000000000000000000-0000000000.checkpoint"),
         &Path::new(DIR).join("bootstrap.checkpoint"),
@@ -308,7 +308,7 @@ fn snapshots_come_by_size_and_by_age() {
     assert!(log.maybe_snapshot(NOW + 3_600_000).unwrap().is_some());
 }
 
-/// End offsets of the snapshots in the directory, that of formatting left out.
+/// End offsets of the snapshots in the directory, except the bootstrap snapshot.
 fn snapshots(disk: &Arc<dyn Disk>) -> Vec<i64> {
     let entries = disk.list(&Path::new(DIR).join("__cluster_metadata-0")).unwrap();
     let end = |name: &str| name.strip_suffix(".checkpoint").map(|name| name[..20].parse().unwrap());
@@ -443,7 +443,7 @@ fn a_flipped_bit_in_the_middle_stops_the_start_and_changes_nothing() {
     let sizes: Vec<u64> = batches(&before).map(|b| b.unwrap().size() as u64).collect();
     let path = Path::new(DIR).join("__cluster_metadata-0/00000000000000000000.log");
     let third = sizes[0] + sizes[1];
-    // A record's byte, the length, the base offset: each makes another kind of bad batch.
+    // Corrupt a record byte, the length and the base offset: each gives a different kind of bad batch.
     for byte in [70, 11, 1] {
         sim.flip_bit(&path, third + byte, 4);
         let damaged = file(&disk, "00000000000000000000.log");
@@ -454,7 +454,7 @@ fn a_flipped_bit_in_the_middle_stops_the_start_and_changes_nothing() {
         assert_eq!(file(&disk, "00000000000000000000.log"), damaged);
         sim.flip_bit(&path, third + byte, 4);
     }
-    // In the last batch it cannot be told from an interrupted write.
+    // Corruption in the last batch is indistinguishable from a torn write.
     sim.flip_bit(&path, third + sizes[2] + 70, 4);
     assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 3)]);
 }
@@ -473,7 +473,7 @@ fn thousands_of_records_are_split_into_batches() {
     assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 25_000)]);
 }
 
-/// One run: open, make topics, snapshot, stop. Returns how many topics were acknowledged.
+/// One run: open, create topics, snapshot, shut down. Counts the acknowledged topics in `acknowledged`.
 fn run(disk: &Arc<dyn Disk>, acknowledged: &mut usize) -> Result<(), QuorumError> {
     let mut log = open(disk, Path::new(DIR))?;
     log.register_controller(&controller(), NOW)?;
@@ -491,7 +491,7 @@ fn run(disk: &Arc<dyn Disk>, acknowledged: &mut usize) -> Result<(), QuorumError
     log.close()
 }
 
-/// Whatever step the power fails at, the log opens again and has every acknowledged topic, whole.
+/// After a power failure at any step, the log reopens with every acknowledged topic intact.
 #[test]
 fn nothing_acknowledged_is_lost_by_a_crash_at_any_step() {
     for step in 1.. {
@@ -499,7 +499,7 @@ fn nothing_acknowledged_is_lost_by_a_crash_at_any_step() {
         let disk: Arc<dyn Disk> = Arc::new(sim.clone());
         formatted(&disk, Path::new(DIR), QuorumMode::StaticVoters);
         let mut acknowledged = 0;
-        // The second run begins on what the first one left.
+        // The second run starts from the files that the first one left.
         sim.crash_at(Some(sim.steps() + step));
         let mut finished = run(&disk, &mut acknowledged).is_ok();
         if !sim.has_crashed() {

@@ -1,4 +1,4 @@
-//! Scenarios of groups over a log in memory and a clock that stands still until it is moved.
+//! Group scenarios over an in-memory log and a manually advanced clock.
 
 mod classic;
 mod consumers;
@@ -29,7 +29,7 @@ use crate::test_log::{Bench, TestLog};
 
 pub(crate) type Group = Bench<Groups>;
 
-/// Topics by name, with a number for an id and how many partitions they have.
+/// Topics by name, each with the byte that fills its id and its partition count.
 #[derive(Debug, Clone, Default)]
 struct Cluster {
     version: i64,
@@ -57,7 +57,7 @@ impl Metadata for Cluster {
         self.topics.iter().find(|(_, (known, _))| id == Uuid::from_bytes([*known; 16])).map(|(name, _)| name.clone())
     }
 
-    /// The topic of [`commit_request`] is always there.
+    /// The topic of [`commit_request`] always exists.
     fn has(&self, id: Uuid) -> bool {
         id == Uuid::ONE || self.name(id).is_some()
     }
@@ -99,7 +99,7 @@ fn bench() -> Group {
     Bench::load(TestLog::new(), settings())
 }
 
-/// A JoinGroup with what most tests want.
+/// A JoinGroup request with the defaults that most tests use.
 fn join_request<'r>(member: &'r str, protocols: &[&'r str]) -> JoinGroupRequest<'r> {
     let protocol = |name: &&'r str| JoinGroupRequestProtocol { name: (*name).into(), metadata: b"m"[..].into() };
     JoinGroupRequest {
@@ -177,7 +177,7 @@ fn state(bench: &mut Group) -> String {
     describe(bench).0
 }
 
-/// A group that is stable with one member, which is returned.
+/// Creates a stable group with one member and returns the member id.
 fn stable(bench: &mut Group) -> String {
     let ticket = join(bench, "");
     bench.advance(3_000);

@@ -5,7 +5,7 @@ use super::coordinator_error;
 use crate::engine::{Cx, Engine, Replayed, Ticket};
 use crate::test_log::{Bench, TestLog};
 
-/// Counts its records; answers with the count.
+/// Counts its records and replies with the count.
 #[derive(Default)]
 struct Counter {
     replayed: usize,
@@ -13,7 +13,7 @@ struct Counter {
 }
 
 enum Request {
-    /// Writes so many records, of 100 bytes each.
+    /// Writes this many records of 100 bytes each.
     Write(usize),
     Read,
     Remind,

@@ -1,4 +1,4 @@
-//! Scenarios of transactions over a log in memory and a clock that stands still until it is moved.
+//! Transaction scenarios over an in-memory log and a manually advanced clock.
 
 mod ends;
 mod producers;
@@ -14,7 +14,7 @@ use crate::test_log::{Bench, TestLog};
 type Partition = Bench<Transactions>;
 
 const TIMEOUT_MS: i32 = 1_000;
-/// How often transactions that take too long are looked for.
+/// Interval between scans for timed-out transactions.
 const TIMEOUTS_INTERVAL_MS: i64 = 10_000;
 const RETRY_MS: i64 = 500;
 
@@ -46,7 +46,7 @@ fn init(bench: &mut Partition, expected: Option<Producer>, fresh_id: Option<i64>
     bench.ask(Request::Init(Init { id: "x", timeout_ms: TIMEOUT_MS, expected, fresh_id }))
 }
 
-/// A producer with a new transactional id: 7, in epoch 0.
+/// Initializes a new transactional id, which gets producer id 7 and epoch 0.
 fn new_producer(bench: &mut Partition) -> Producer {
     let producer = producer_of(init(bench, None, Some(7)));
     assert_eq!(producer, Ok(at(7, 0)));
@@ -77,7 +77,7 @@ fn end(bench: &mut Partition, producer: Producer, committed: bool) -> Result<Pro
     producer_of(bench.ask(end_of(producer, committed, 2)))
 }
 
-/// The only effect, which is to write markers.
+/// Takes the only effect, which must be `WriteMarkers`.
 fn markers(bench: &mut Partition) -> Ended {
     assert_eq!(bench.effects.len(), 1, "{:?}", bench.effects);
     match bench.effects.remove(0) {
@@ -86,13 +86,13 @@ fn markers(bench: &mut Partition) -> Ended {
     }
 }
 
-/// Says that all markers of a transaction are written.
+/// Reports all markers of a transaction as written.
 fn write(bench: &mut Partition, ended: &Ended) {
     let partitions: Vec<_> = ended.partitions.iter().map(|(topic, at)| (topic.as_str().into(), *at)).collect();
     bench.ask(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &partitions });
 }
 
-/// State, epoch and partitions, as DescribeTransactions tells them.
+/// State, epoch and partitions from DescribeTransactions.
 fn describe(bench: &mut Partition) -> (String, i16, Vec<i32>) {
     let Reply::Described(told) = bench.ask(Request::Describe("x")) else { panic!("another answer") };
     let partitions = told.topics.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
@@ -103,7 +103,7 @@ fn state(bench: &mut Partition) -> String {
     describe(bench).0
 }
 
-/// The ids that ListTransactions names.
+/// The ids that ListTransactions returns.
 fn list(bench: &mut Partition, states: &[&str], producer_ids: &[i64], longer_than_ms: i64) -> Vec<String> {
     let (states, producer_ids) = (states.iter().copied().collect(), producer_ids.iter().copied().collect());
     let filter = ListFilter { states: &states, producer_ids: &producer_ids, longer_than_ms, admits: &|_| true };

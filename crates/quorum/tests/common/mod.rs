@@ -1,4 +1,4 @@
-//! A formatted directory and its metadata log, in one line each.
+//! Test helpers that format a directory and open its metadata log.
 
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part")]
 

@@ -8,7 +8,7 @@ use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use super::*;
 use crate::group::ConsumerHeartbeat;
 
-/// A consumer as its client sees it.
+/// The client-side state of a consumer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Consumer {
     pub(super) id: String,
@@ -24,7 +24,7 @@ impl Consumer {
         Self { id: id.to_owned(), ..Self::default() }
     }
 
-    /// A heartbeat that says everything.
+    /// A full heartbeat request.
     pub(super) fn request(&self) -> ConsumerGroupHeartbeatRequest<'_> {
         let owned = TopicPartitions {
             topic_id: Uuid::from_bytes([1; 16]),
@@ -44,7 +44,7 @@ impl Consumer {
         }
     }
 
-    /// Does what the coordinator says: gives up and takes at once.
+    /// Applies a response, revoking and taking partitions immediately.
     pub(super) fn follow(&mut self, response: &ConsumerGroupHeartbeatResponse<'_>) {
         self.epoch = response.member_epoch;
         if let Some(assignment) = &response.assignment {
@@ -53,7 +53,7 @@ impl Consumer {
         }
     }
 
-    /// One heartbeat, obeyed.
+    /// Sends one heartbeat and applies the response.
     pub(super) fn beat(&mut self, bench: &mut Group) -> ErrorCode {
         let response = send(bench, self.request());
         if response.error_code == 0 {
@@ -81,7 +81,7 @@ pub(super) fn send(
     }
 }
 
-/// A group over one topic.
+/// A coordinator whose cluster has one topic.
 pub(super) fn over(partitions: usize) -> Group {
     let mut settings = settings();
     settings.metadata = Cluster::of(1, &[("t", 1, partitions)]);
@@ -94,7 +94,7 @@ pub(super) fn described(bench: &mut Group) -> (String, i32, i32) {
     (group.group_state.into(), group.group_epoch, group.assignment_epoch)
 }
 
-/// Types of the records of each batch, those of tombstones negative.
+/// The record types in each batch, negated for tombstones.
 pub(super) fn kinds(bench: &Group) -> Vec<Vec<i16>> {
     let kind = |record: milena_records::Record<'_>| {
         let kind = i16::from_be_bytes([record.key.unwrap()[0], record.key.unwrap()[1]]);
@@ -142,7 +142,7 @@ fn partitions_move_only_when_they_were_given_up() {
     let mut bench = over(4);
     let (mut a, mut b) = (Consumer::new("a"), Consumer::new("b"));
     a.beat(&mut bench);
-    // The next assignment waits for its interval.
+    // The next assignment is delayed by the assignment interval.
     b.beat(&mut bench);
     assert_eq!((b.epoch, b.owned.len()), (2, 0));
     bench.advance(1_000);
@@ -215,7 +215,7 @@ fn silent_members_are_dropped_and_those_who_give_nothing_up() {
     bench.advance(1_000);
     b.beat(&mut bench);
     send(&mut bench, a.request());
-    // It is heard of, but still owns what it should not.
+    // The member keeps sending heartbeats but does not revoke its partitions.
     for _ in 0..4 {
         bench.advance(5_000);
         send(&mut bench, ConsumerGroupHeartbeatRequest { topic_partitions: None, ..a.request() });
@@ -242,7 +242,7 @@ fn epochs_fence() {
     assert_eq!(with(-3).error_code, ErrorCode::INVALID_REQUEST.0);
     let other = Consumer { epoch: 2, ..Consumer::new("other") };
     assert_eq!(send(&mut bench, other.request()).error_code, ErrorCode::UNKNOWN_MEMBER_ID.0);
-    // The answer with the new epoch was lost.
+    // The response with the new epoch is lost.
     bench.advance(1_000);
     bench.settings.metadata = Cluster::of(2, &[("t", 1, 2)]);
     assert_eq!(send(&mut bench, one.request()).member_epoch, 3);
@@ -358,7 +358,7 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
     bench.advance(1_000);
     bench.settings.metadata = Cluster::of(2, &[("t", 1, 3)]);
     one.beat(&mut bench);
-    // It has had partition 0 since epoch 2, and partition 2 since epoch 3.
+    // The member has owned partition 0 since epoch 2, and partition 2 since epoch 3.
     let mut request = commit_request("m", 2, "t", &[(0, 8, ""), (2, 8, "")]);
     request.topics[0].topic_id = Uuid::from_bytes([1; 16]);
     assert_eq!(commit(&mut bench, request, 10), [ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH]);

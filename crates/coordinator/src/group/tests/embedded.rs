@@ -1,4 +1,4 @@
-//! What consumers of the classic protocol say to each other about the topic `t`: in version 1, which knows what they own.
+//! Embedded consumer protocol messages for the topic `t`, in version 1, which includes owned partitions.
 
 use std::collections::BTreeSet;
 

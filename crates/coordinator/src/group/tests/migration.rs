@@ -1,4 +1,4 @@
-//! Groups that go from one protocol to the other while members live, and members of both in one group.
+//! Online migration between the protocols, and groups with members of both.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +14,14 @@ fn set(partitions: &[i32]) -> BTreeSet<i32> {
     partitions.iter().copied().collect()
 }
 
-/// JoinGroup of a consumer of `t` that says what it owns.
+/// Sends JoinGroup for a consumer of `t` with its owned partitions.
 fn consumer_join(bench: &mut Group, member: &str, instance: Option<&str>, owned: &[i32]) -> Ticket {
     let protocol = JoinGroupRequestProtocol { name: "range".into(), metadata: subscription(&set(owned)).into() };
     let request = JoinGroupRequest { protocols: vec![protocol], ..join_request(member, &[]) };
     send_join(bench, JoinGroupRequest { group_instance_id: instance.map(Into::into), ..request })
 }
 
-/// A stable classic group with one member, which owns all of two partitions.
+/// Creates a stable classic group whose only member owns both partitions.
 fn classic(bench: &mut Group, instance: Option<&str>) -> String {
     let ticket = consumer_join(bench, "", instance, &[]);
     bench.advance(3_000);
@@ -31,7 +31,7 @@ fn classic(bench: &mut Group, instance: Option<&str>) -> String {
     member
 }
 
-/// JoinGroup and SyncGroup of a member of a consumer group; what it is assigned then, and in which generation.
+/// Sends JoinGroup and SyncGroup for a member of a consumer group. Returns its generation and assignment.
 fn rejoin(bench: &mut Group, member: &str, owned: &[i32]) -> (i32, BTreeSet<i32>) {
     let ticket = consumer_join(bench, member, None, owned);
     let response = joined(bench, ticket).unwrap();
@@ -83,7 +83,7 @@ fn the_first_member_of_the_consumer_protocol_makes_a_classic_group_a_consumer_gr
     assert_eq!(kinds(&bench)[before..], [vec![-2, 5, 3, 7, 6, 8, 5, 3, 7, 7, 6, 8]]);
     let mut bench = bench.restart();
     assert_eq!(heartbeat(&mut bench, &member, 1), ErrorCode::REBALANCE_IN_PROGRESS);
-    // It keeps one partition, and gives the other one up before it joins again.
+    // The member keeps one partition and revokes the other before it rejoins.
     let (generation, kept) = rejoin(&mut bench, &member, &[0, 1]);
     assert_eq!((generation, kept.len()), (1, 1));
     assert_eq!(heartbeat(&mut bench, &member, 1), ErrorCode::REBALANCE_IN_PROGRESS);
@@ -122,7 +122,7 @@ fn who_waits_in_a_classic_group_is_told_to_join_the_consumer_group() {
 fn what_members_own_in_a_rebalance_is_theirs_after_it() {
     let mut bench = over(2);
     let member = classic(&mut bench, None);
-    // The next generation is assigned by nobody, and the one after it is on its way.
+    // The next generation never gets an assignment, and another rebalance starts.
     let ticket = consumer_join(&mut bench, &member, None, &[0, 1]);
     assert_eq!(joined(&mut bench, ticket).unwrap().generation_id, 2);
     consumer_join(&mut bench, "", None, &[]);
@@ -229,7 +229,7 @@ fn a_static_member_that_comes_back_with_the_classic_protocol_makes_the_group_cla
     let ticket = send_sync(&mut bench, &response.member_id, 2, &[]);
     assert_eq!(assigned_in(&synced(&mut bench, ticket).unwrap().assignment), set(&[0, 1]));
     assert_eq!(heartbeat(&mut bench, &response.member_id, 2), ErrorCode::NONE);
-    // And back: a classic one need not have left first.
+    // The reverse replacement: a classic-protocol member need not leave first.
     let mut back = Consumer { instance: Some("i".to_owned()), ..Consumer::new("n") };
     assert_eq!((back.beat(&mut bench), back.owned.len()), (ErrorCode::NONE, 2));
     assert_eq!(described(&mut bench).0, "Stable");
@@ -292,7 +292,7 @@ fn a_member_that_does_not_join_or_sync_in_time_is_dropped() {
     bench.settings.metadata = Cluster::of(2, &[("t", 1, 3)]);
     bench.advance(1_000);
     one.beat(&mut bench);
-    // It is heard of, and does not join.
+    // The member sends heartbeats but no JoinGroup.
     for _ in 0..12 {
         bench.advance(5_000);
         one.beat(&mut bench);
@@ -302,7 +302,7 @@ fn a_member_that_does_not_join_or_sync_in_time_is_dropped() {
     assert_eq!(heartbeat(&mut bench, &member, 2), ErrorCode::UNKNOWN_MEMBER_ID);
     let ticket = consumer_join(&mut bench, "", None, &[]);
     let response = joined(&mut bench, ticket).unwrap();
-    // It is heard of, and does not sync.
+    // The member sends heartbeats but no SyncGroup.
     for _ in 0..12 {
         bench.advance(5_000);
         one.beat(&mut bench);

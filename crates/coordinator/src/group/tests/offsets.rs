@@ -35,7 +35,7 @@ fn a_commit_is_one_batch_with_a_record_for_each_partition() {
     assert_eq!([0, 2, 3].map(|partition| fetch(&mut bench, partition)), [5, -1, 7]);
 }
 
-/// The end that is recorded of an offset whose client wants it kept for so long.
+/// The expiry timestamp recorded for a commit with this retention time.
 fn expire_timestamp(retention_time_ms: i64) -> i64 {
     let mut bench = bench();
     let request = OffsetCommitRequest { retention_time_ms, ..simple(5) };
@@ -170,14 +170,14 @@ fn the_offsets_of_a_deleted_topic_go() {
     assert_eq!(left(&mut bench.restart()), ["u"]);
 }
 
-/// A commit for the topic `t` that has this number for an id.
+/// A commit for the topic `t`, with a topic id filled with the byte `id`.
 fn of_topic(id: u8, partition: i32, offset: i64) -> OffsetCommitRequest<'static> {
     let mut request = commit_request("", -1, "t", &[(partition, offset, "")]);
     request.topics[0].topic_id = Uuid::from_bytes([id; 16]);
     request
 }
 
-/// `t` was made anew with the id 2, and the offset of the old one's partition 0 has no tombstone.
+/// `t` was recreated with id 2, and the old topic's offset for partition 0 has no tombstone.
 fn recreated() -> Group {
     let mut bench = bench();
     bench.settings.metadata = Cluster::of(1, &[("t", 1, 3)]);
@@ -221,7 +221,7 @@ fn no_late_tombstone_takes_what_a_transaction_commits_for_the_new_topic() {
     assert_eq!(fetch(&mut bench.restart(), 0), 8);
 }
 
-/// A batch of one offset as a transaction's.
+/// A transactional batch with one offset commit.
 fn pending(log: &TestLog, offset: i64) -> Vec<u8> {
     let mut records = Records::new(0, 1000).transactional(9, 0);
     let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
@@ -338,7 +338,7 @@ fn offsets_are_deleted_of_topics_that_nobody_reads() {
     commit(&mut bench, simple(5), 8);
     assert_eq!(delete_offsets(&mut bench, "t"), (ErrorCode::NONE, vec![0]));
     assert_eq!(fetch(&mut bench, 0), -1);
-    // The metadata of this member is no subscription, so it may read anything.
+    // This member's metadata is not a valid subscription, so it counts as subscribed to all topics.
     stable(&mut bench);
     assert_eq!(delete_offsets(&mut bench, "t"), (ErrorCode::NONE, vec![ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC.0]));
 }

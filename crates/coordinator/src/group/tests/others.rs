@@ -1,4 +1,5 @@
-//! Names that share groups and Streams groups hold. Record sequences and error codes were observed on Apache Kafka 4.4.0.
+//! Group ids held by share groups and Streams groups. Record sequences and error codes were observed on Apache Kafka
+//! 4.4.0.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Two members of a stable group: the leader and the other one.
+/// Creates a stable group of two members. Returns the ids of the leader and the follower.
 fn two(bench: &mut Group) -> (String, String) {
     let tickets = [join(bench, ""), join(bench, "")];
     bench.advance(6_000);
@@ -92,7 +92,7 @@ fn members_that_wait_are_not_dropped_for_their_silence() {
     let second = join(&mut bench, &other);
     let generation = joined(&mut bench, waits).unwrap().generation_id;
     assert_eq!(joined(&mut bench, second).unwrap().generation_id, generation);
-    // The other waits for the leader's assignment longer than its session.
+    // The follower waits for the leader's assignment for longer than its session timeout.
     let waits = send_sync(&mut bench, &other, generation, &[]);
     for _ in 0..2 {
         bench.advance(9_000);
@@ -203,7 +203,7 @@ fn with_client(request: JoinGroupRequest<'_>) -> Join<'_> {
     Join { request, client_id: "c", client_host: "/127.0.0.1", requires_member_id: false, skips_assignment: true }
 }
 
-/// The answer to a JoinGroup of the member, if there is one at once.
+/// Sends JoinGroup and returns the response if it is immediate.
 fn join_waits(bench: &mut Group, member: &str) -> Option<JoinGroupResponse<'static>> {
     let ticket = join(bench, member);
     joined(bench, ticket)

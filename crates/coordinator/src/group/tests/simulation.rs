@@ -1,6 +1,7 @@
-//! Members of both protocols that come, go, crash and change their protocol, requests and answers that are lost and late, a
-//! coordinator that dies with what was not committed, and a wall clock that jumps. No partition has two owners, no commit is
-//! lost or comes back, and when the trouble is over every member has its share.
+//! Random simulation of groups. Members of both protocols join, leave, crash and switch protocol. Requests and
+//! responses are lost or delayed, the coordinator crashes and loses uncommitted writes, and the wall clock jumps. No
+//! partition may have two owners, and no commit may be lost or reappear. After the faults end, every member must have
+//! its share.
 
 mod client;
 
@@ -18,14 +19,14 @@ const MEMBERS: usize = 3;
 const PARTITIONS: usize = 7;
 const SESSION_MS: i64 = 45_000;
 const RUNS: u64 = 12;
-/// Steps of a run that is repeated for each of them.
+/// Length of a run that is repeated once per step.
 const SHORT: usize = 60;
 
-/// A request on its way.
+/// A request in flight.
 struct Flight {
     sent: i64,
     arrives: i64,
-    /// When the client waits no longer.
+    /// When the client times out.
     gives_up: i64,
     loses_reply: bool,
     call: Option<Call>,
@@ -33,11 +34,11 @@ struct Flight {
     commits: Option<(i32, i64)>,
 }
 
-/// What is known of the commits of one partition: the offset of each is its place in the order in which they came.
+/// The commits of one partition. Each commit's offset is its position in arrival order.
 #[derive(Debug, Default)]
 struct Commits {
     came: i64,
-    /// Everything before this one is past: it was acknowledged, or read.
+    /// Lower bound on the committed offset: this commit was acknowledged or read.
     floor: i64,
     refused: BTreeSet<i64>,
 }
@@ -46,16 +47,16 @@ struct World {
     seed: u64,
     rng: fastrand::Rng,
     bench: Group,
-    /// Batches that are committed, while the high watermark stands still.
+    /// Number of committed batches while the high watermark is stalled.
     committed: Option<usize>,
     clients: Vec<Client>,
     flights: Vec<Option<Flight>>,
-    /// Requests whose clients wait no longer.
+    /// Requests whose clients have timed out.
     late: Vec<(i64, Call)>,
     commits: Vec<Commits>,
     /// Which protocols clients start with.
     kinds: Vec<Kind>,
-    /// Requests and answers get lost, and take their time.
+    /// Whether requests and responses are lost and delayed.
     trouble: bool,
 }
 
@@ -101,7 +102,7 @@ impl World {
         self.check();
     }
 
-    /// The coordinator dies, with what was not committed, and another one takes its place.
+    /// Crashes the coordinator, losing uncommitted writes, and starts a new one.
     fn restart(&mut self) {
         let mut bench = std::mem::replace(&mut self.bench, over(1));
         if let Some(committed) = self.committed.take() {
@@ -148,12 +149,12 @@ impl World {
         }
     }
 
-    /// A process ends, with or without a word.
+    /// Stops a client, with or without a leave request.
     fn end(&mut self, at: usize, says_so: bool) {
         let word = self.clients[at].leave().filter(|_| says_so);
         self.drop_flight(at);
         if let Some(call) = word {
-            // What it owned it has given up before.
+            // The client has already revoked its partitions.
             call.send(&mut self.bench);
         }
         self.clients[at].stop();
@@ -186,7 +187,7 @@ impl World {
         }
     }
 
-    /// Gives a request to the coordinator; a commit gets the offset that is its turn.
+    /// Sends a request to the coordinator. A commit gets the next offset in arrival order.
     fn send(&mut self, call: Call) -> (Ticket, Option<(i32, i64)>) {
         let Call::Commit(partition, mut request) = call else { return (call.send(&mut self.bench), None) };
         let commits = &mut self.commits[partition as usize];
@@ -238,7 +239,7 @@ impl World {
         }
     }
 
-    /// Everybody is there, nothing is lost, for long enough that whoever died is dropped.
+    /// Runs all clients without faults until the sessions of dead members have expired.
     fn settle(&mut self) {
         self.trouble = false;
         self.commit_all();

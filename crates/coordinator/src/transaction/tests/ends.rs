@@ -12,7 +12,7 @@ fn open(version: i16) -> (Partition, Producer) {
     (bench, producer)
 }
 
-/// A transaction that was ended that way.
+/// A transaction that has been committed or aborted.
 fn ended(committed: bool) -> Partition {
     let (mut bench, producer) = open(2);
     assert_eq!(end(&mut bench, producer, committed), Ok(at(7, 1)));
@@ -76,7 +76,7 @@ fn what_is_said_of_the_markers_of_another_transaction_is_not_heard() {
 #[test]
 fn repetitions_and_contradictions_are_told_apart_by_the_epoch() {
     let cases = [
-        // How it ended, the epoch that is named, the end that is asked for.
+        // Whether the transaction committed, the request's epoch, and whether the request commits.
         ((true, 0, true), Ok(at(7, 1))),
         ((true, 0, false), Err(ErrorCode::INVALID_TXN_STATE)),
         ((true, 1, true), Err(ErrorCode::INVALID_TXN_STATE)),

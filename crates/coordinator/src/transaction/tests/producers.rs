@@ -1,4 +1,4 @@
-//! Who is the producer of a transactional id.
+//! Producer ids, epochs and fencing of a transactional id.
 
 use milena_protocol::messages::{TransactionLogKey, TransactionLogValue};
 use milena_protocol::{ErrorCode, Message, Reader};
@@ -7,7 +7,7 @@ use milena_records::Batch;
 use super::*;
 use crate::transaction::state::{LAST_EPOCH, State, Transaction};
 
-/// A bench whose log says that the producer 7 has the epoch given.
+/// A bench whose log records producer 7 with the given epoch.
 fn bench_at(epoch: i16, state: State, version: i16) -> Partition {
     let mut bench = bench(version);
     let known = Transaction {

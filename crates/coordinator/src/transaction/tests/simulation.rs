@@ -1,11 +1,11 @@
-//! Random lives of transactions. Producers follow the protocol, are killed, fence each other, and speak old and new
-//! versions. Requests and answers are lost, late and doubled, writes fail or are not committed, clocks jump, markers can't be
-//! written, and the process dies at any moment. Whatever happens:
+//! Random simulation of transactions. Producers follow the protocol, are killed, fence each other, and use old and new
+//! versions. Requests and responses are lost, delayed and duplicated. Writes fail or stay uncommitted, clocks jump,
+//! marker writes fail, and the process crashes at any moment. The invariants are:
 //!
-//! - no transaction is committed here and aborted there, and none has records of another;
-//! - how it ended is what its producer was told, in every partition that acknowledged a record of it;
-//! - in the end no transaction is open anywhere;
-//! - a group's offsets are those of the last transaction that was committed.
+//! - no transaction is committed in one partition and aborted in another, and none contains another's records;
+//! - every partition that acknowledged a transaction's record has the outcome that its producer was given;
+//! - at the end no transaction is open in any partition;
+//! - a group's offsets are those of the last committed transaction.
 
 mod client;
 mod partition;
@@ -23,9 +23,9 @@ use super::*;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 10_000;
 const RUNS: u64 = 40;
-/// Steps of a run that is repeated for each of them.
+/// Length of a run that is repeated once per step.
 const SHORT: usize = 300;
-/// Of a hundred requests or answers, so many are lost, and so many doubled.
+/// Percentages of requests and responses that are lost and duplicated.
 const LOST: u32 = 8;
 const DOUBLED: u32 = 8;
 
@@ -35,7 +35,7 @@ struct World {
     clients: Vec<Client>,
     requests: Vec<Request>,
     answers: Vec<Answer>,
-    /// How transactions ended, as their producers were told, by number.
+    /// The outcomes reported to producers, by transaction number.
     promised: BTreeMap<u64, bool>,
     /// Partitions that have acknowledged records of a transaction.
     acknowledged: BTreeSet<(u64, usize)>,
@@ -77,7 +77,7 @@ impl World {
         self.collect_answers();
     }
 
-    /// A new client takes an id over; the one before may not be dead.
+    /// A new client takes over a transactional id. The previous one may still be alive.
     fn succeed(&mut self, id: &'static str) {
         let dies = self.rng.bool();
         self.clients.iter_mut().filter(|client| client.id == id && dies).for_each(|client| client.is_dead = true);
@@ -85,20 +85,20 @@ impl World {
         self.clients.push(Client::new(id, version));
     }
 
-    /// A client sends something: what it does next, or again what was not answered.
+    /// A client sends its next request, or retries an unanswered one.
     fn act(&mut self, id: &'static str) {
         let living = self.clients.iter().enumerate().filter(|(_, client)| client.id == id && !client.is_dead);
         let Some(at) = self.rng.choice(living.map(|(at, _)| at).collect::<Vec<_>>()) else { return self.succeed(id) };
         let client = &mut self.clients[at];
         let ask = match client.waiting.clone() {
-            // It is patient.
+            // Usually keep waiting for the response.
             Some((number, _)) if number > 0 && self.rng.u32(..32) > 0 => return,
             Some((_, ask)) => ask,
             None => client.next(&mut self.rng, &mut self.next_transaction),
         };
         self.next_request += 1;
         client.waiting = Some((self.next_request, ask.clone()));
-        // Before version 2 nothing tells what comes late from what belongs to the next transaction.
+        // Before version 2, a delayed request cannot be distinguished from one of the next transaction.
         if client.version < 2 {
             self.requests.retain(|request| request.client != at);
             self.server.forget(at);
@@ -158,14 +158,14 @@ impl World {
         client.learn(&ask, answer.outcome);
     }
 
-    /// The process dies and another one begins. What was on its way to and from it is lost.
+    /// Crashes and restarts the server. Requests and responses in flight are lost.
     fn restart(&mut self) {
         self.requests.clear();
         self.answers.clear();
         self.server.restart(&mut self.rng);
     }
 
-    /// All faults end, nobody sends any more, and enough time passes for everything to end.
+    /// Stops all faults and requests, and advances time until all transactions have ended.
     fn heal(&mut self) {
         self.requests.clear();
         self.server.heal(&mut self.rng);
@@ -217,7 +217,7 @@ fn the_process_may_die_at_every_step() {
             let mut world = World::new(seed);
             (0..step).for_each(|_| world.step());
             world.restart();
-            // Producers are slow to ask again for what was lost, so the run goes on beyond its end.
+            // Producers are slow to retry lost requests, so the run is extended.
             (step..2 * SHORT).for_each(|_| world.step());
             world.heal();
             world.check();

@@ -1,4 +1,4 @@
-//! One consumer, of either protocol, as its client library behaves: it asks one thing at a time, and acts on the answers.
+//! A model of a consumer of either protocol. It sends one request at a time and acts on the responses.
 
 use std::collections::BTreeSet;
 
@@ -12,18 +12,18 @@ use super::super::*;
 use super::{PARTITIONS, SESSION_MS};
 use crate::group::ConsumerHeartbeat;
 
-/// Longer than a session, so that only silence drops a member: what it believes to own is its own until then.
+/// Longer than the session timeout, so that only session expiry removes a member. Until then it keeps its partitions.
 const REBALANCE_MS: i32 = 500_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The classic protocol; an eager one gives everything up before it joins.
+    /// The classic protocol. An eager member revokes all partitions before it joins.
     Classic { eager: bool },
     /// The consumer protocol.
     Consumer,
 }
 
-/// Where a member of the classic protocol stands.
+/// The request that a classic-protocol member sends next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Joins,
@@ -31,7 +31,7 @@ enum Phase {
     Beats,
 }
 
-/// What a client asks.
+/// A client's request.
 #[derive(Debug, Clone)]
 pub(super) enum Call {
     ConsumerBeat(ConsumerGroupHeartbeatRequest<'static>),
@@ -39,12 +39,12 @@ pub(super) enum Call {
     Sync(SyncGroupRequest<'static>),
     Beat(HeartbeatRequest<'static>),
     Leave(LeaveGroupRequest<'static>),
-    /// An offset of this partition; which one is for the log's order to say.
+    /// A commit for this partition. The offset is chosen on arrival, in log order.
     Commit(i32, OffsetCommitRequest<'static>),
 }
 
 impl Call {
-    /// Whether it does no harm when it comes late: it says in which epoch it was meant, and nothing of what its sender owns.
+    /// Whether the request is harmless if delayed: it carries its epoch and does not report owned partitions.
     pub(super) fn may_come_late(&self) -> bool {
         match self {
             Self::ConsumerBeat(_) | Self::Join(_) => false,
@@ -76,7 +76,7 @@ impl Call {
     }
 }
 
-/// A client. Each of its lives is another process.
+/// A client. Each of its lives models a new process.
 #[derive(Debug)]
 pub(super) struct Client {
     number: usize,
@@ -89,11 +89,11 @@ pub(super) struct Client {
     pub(super) epoch: i32,
     pub(super) owned: BTreeSet<i32>,
     phase: Phase,
-    /// The members with what they own, when it leads.
+    /// The members and their owned partitions, if this client is the leader.
     leads: Vec<(String, BTreeSet<i32>)>,
-    /// When the last heartbeat that was answered went out: only these are sure to begin a session anew.
+    /// Send time of the last answered heartbeat. Only heartbeats are certain to renew the session.
     pub(super) heard: i64,
-    /// When the last request that was answered went out.
+    /// Send time of the last answered request.
     answered: i64,
 }
 
@@ -130,7 +130,7 @@ impl Client {
         self.forget();
     }
 
-    /// It owns nothing any more, and has to join.
+    /// Drops all partitions, so that the client must rejoin.
     fn forget(&mut self) {
         self.owned.clear();
         self.heard = i64::MIN / 2;
@@ -142,7 +142,7 @@ impl Client {
         if self.kind == Kind::Consumer { self.epoch > 0 } else { self.phase == Phase::Beats }
     }
 
-    /// Nobody has answered for so long that others may have what it owned.
+    /// Drops all partitions after a session timeout without a response, because others may own them by now.
     pub(super) fn expire(&mut self, now: i64) {
         let joined = !self.owned.is_empty() || self.is_joined();
         if self.runs && joined && now - self.answered >= SESSION_MS {
@@ -170,7 +170,7 @@ impl Client {
         }
     }
 
-    /// What it says when it goes. A static member of the classic protocol says nothing.
+    /// The leave request, if any. A static classic-protocol member sends none.
     pub(super) fn leave(&self) -> Option<Call> {
         match (self.kind, &self.instance) {
             (Kind::Consumer, Some(_)) => Some(Call::ConsumerBeat(self.consumer_beat(-2))),
@@ -242,7 +242,7 @@ impl Client {
         Call::Commit(partition, request)
     }
 
-    /// Acts on an answer to a request that went out at `sent`.
+    /// Handles the response to a request that was sent at `sent`.
     pub(super) fn hear(&mut self, sent: i64, reply: &Reply) {
         let error = match reply {
             Reply::ConsumerHeartbeat(response) => response.error_code,
@@ -253,18 +253,18 @@ impl Client {
             other => panic!("{other:?}"),
         };
         match (ErrorCode(error), reply) {
-            // Commits keep nobody alive.
+            // A commit does not count as renewing the session.
             (ErrorCode::NONE, Reply::Commit(_)) => {}
             (ErrorCode::NONE, reply) => {
                 self.answer(sent, reply);
                 self.go_on(reply);
             }
             (ErrorCode::MEMBER_ID_REQUIRED, Reply::Join(response)) => self.member = response.member_id.to_string(),
-            // It comes again.
+            // The client retries.
             (ErrorCode::NOT_COORDINATOR | ErrorCode::UNRELEASED_INSTANCE_ID | ErrorCode::UNKNOWN_SERVER_ERROR, _) => {}
-            // Somebody else has its name: it is over.
+            // Another member has taken the instance id, which is fatal.
             (ErrorCode::FENCED_INSTANCE_ID, _) => self.stop(),
-            // A heartbeat will tell.
+            // The next heartbeat returns the current epoch.
             (ErrorCode::STALE_MEMBER_EPOCH, _) => {}
             (ErrorCode::REBALANCE_IN_PROGRESS, reply) => {
                 self.answer(sent, reply);
@@ -303,7 +303,7 @@ impl Client {
                 let assigned = assigned_in(&response.assignment);
                 let gives_up = self.owned.iter().any(|own| !assigned.contains(own));
                 self.owned = assigned;
-                // What it has given up is for the next generation to give to others.
+                // After a revocation, rejoin so that the next generation can reassign the partitions.
                 self.phase = if gives_up { Phase::Joins } else { Phase::Beats };
             }
             _ => {}
@@ -319,8 +319,8 @@ impl Client {
     }
 }
 
-/// What a leader assigns: members keep what only they own, up to their share; what nobody owns goes to those that have the
-/// fewest; what somebody has to give up waits.
+/// The leader's assignor. Members keep the partitions that they alone own, up to their share. Unowned partitions go to
+/// the members with the fewest. Partitions that must be revoked first stay unassigned.
 fn assign(members: &[(String, BTreeSet<i32>)]) -> Vec<(String, BTreeSet<i32>)> {
     let owners = |partition: i32| members.iter().filter(|(_, owned)| owned.contains(&partition)).count();
     let (share, mut extra) = (PARTITIONS / members.len().max(1), PARTITIONS % members.len().max(1));

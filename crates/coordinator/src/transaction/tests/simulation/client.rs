@@ -1,4 +1,4 @@
-//! Producers, as they follow the protocol: one request at a time, sent again until it is answered.
+//! A model of a producer. It sends one request at a time and retries until it gets a response.
 
 use std::collections::BTreeSet;
 
@@ -7,38 +7,38 @@ use milena_protocol::ErrorCode;
 use super::super::{Producer, at};
 use super::partition::{GROUP, PARTITIONS};
 
-/// What a client asks for.
+/// The body of a client's request.
 #[derive(Debug, Clone)]
 pub(super) enum Ask {
-    /// A producer of its transactional id.
+    /// InitProducerId.
     Init { expected: Option<Producer> },
-    /// Before version 2: a partition is to belong to the transaction.
+    /// AddPartitionsToTxn, used before version 2.
     Add { producer: Producer, partition: usize },
-    /// A record, or an offset of the group.
+    /// A record, or an offset commit for the group.
     Write { producer: Producer, transaction: u64, partition: usize, sequence: i32 },
-    /// The end.
+    /// EndTxn.
     End { producer: Producer, transaction: u64, committed: bool },
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
-    /// Who asks.
+    /// Index of the sending client.
     pub(super) client: usize,
-    /// Names the request; asking again is another one.
+    /// Identifies the request. A retry gets a new number.
     pub(super) number: u64,
     pub(super) id: &'static str,
-    /// Version of transactions that the client speaks.
+    /// The client's transaction version.
     pub(super) version: i16,
     pub(super) ask: Ask,
 }
 
-/// An answer on its way.
+/// A response in flight.
 #[derive(Debug, Clone)]
 pub(super) struct Answer {
     pub(super) client: usize,
     pub(super) number: u64,
-    /// What the producer is from now on; of no meaning where that does not change.
+    /// The producer id and epoch to use from now on. Meaningless for requests that do not change them.
     pub(super) outcome: Result<Producer, ErrorCode>,
 }
 
@@ -47,16 +47,16 @@ pub(super) struct Client {
     pub(super) id: &'static str,
     pub(super) version: i16,
     pub(super) is_dead: bool,
-    /// The request that is not answered.
+    /// The outstanding request.
     pub(super) waiting: Option<(u64, Ask)>,
     producer: Option<Producer>,
     /// Number of the open transaction.
     transaction: Option<u64>,
-    /// Partitions that were added to it.
+    /// Partitions added to the open transaction.
     added: BTreeSet<usize>,
     /// Next sequence in each partition.
     sequences: [i32; PARTITIONS],
-    /// It can only be aborted.
+    /// Whether the open transaction can only be aborted.
     must_abort: bool,
 }
 
@@ -75,7 +75,7 @@ impl Client {
         }
     }
 
-    /// What it does next.
+    /// Chooses the client's next request.
     pub(super) fn next(&mut self, rng: &mut fastrand::Rng, next_transaction: &mut u64) -> Ask {
         let Some(producer) = self.producer else { return Ask::Init { expected: None } };
         let transaction = *self.transaction.get_or_insert_with(|| {
@@ -83,7 +83,7 @@ impl Client {
             *next_transaction
         });
         if rng.u32(..20) == 0 {
-            // A producer that has lost its way begins anew, and says who it was.
+            // A producer that recovers from an error reinitializes with its current id and epoch.
             return Ask::Init { expected: Some(producer) };
         }
         if self.must_abort || (!self.added.is_empty() && rng.u32(..4) == 0) {
@@ -97,14 +97,14 @@ impl Client {
         Ask::Write { producer, transaction, partition, sequence: self.sequences[partition] }
     }
 
-    /// What an answer changes.
+    /// Applies a response.
     pub(super) fn learn(&mut self, ask: &Ask, outcome: Result<Producer, ErrorCode>) {
         let error = match outcome {
             Ok(producer) => return self.succeed(ask, producer),
             Err(error) => error,
         };
         match error {
-            // It asks again later.
+            // Retry later.
             ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::NOT_COORDINATOR
             | ErrorCode::NOT_ENOUGH_REPLICAS
@@ -134,7 +134,7 @@ impl Client {
         }
     }
 
-    /// Begins a transaction. Sequences begin anew with another epoch.
+    /// Begins a transaction. Sequences restart when the producer id or epoch changes.
     fn begin(&mut self, producer: Producer) {
         if self.producer != Some(producer) {
             self.sequences = [0; PARTITIONS];

@@ -1,4 +1,4 @@
-//! Partitions with the rules by which a log takes batches and markers; who is written down survives a restart.
+//! Model partitions that validate batches and markers as a log does. Their producer state survives a restart.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use super::super::{Ended, Producer};
 
 /// Partitions that transactions write to.
 pub(super) const PARTITIONS: usize = 4;
-/// The one of them that has a group's offsets.
+/// The partition that holds the group's offsets.
 pub(super) const GROUP: usize = PARTITIONS - 1;
-/// What a coordinator writes has no sequence.
+/// A coordinator's writes have no sequence number.
 pub(super) const NO_SEQUENCE: i32 = -1;
 
 /// A batch of a transaction.
@@ -34,10 +34,10 @@ struct Known {
 #[derive(Debug, Default)]
 pub(super) struct Partition {
     known: BTreeMap<i64, Known>,
-    /// Proofs that a transaction may begin, by producer id; they do not survive.
+    /// Verification guards that allow a transaction to begin, by producer id. They are lost on restart.
     guards: BTreeMap<i64, u64>,
     next_guard: u64,
-    /// How the transactions in it ended, by number.
+    /// Transaction outcomes in this partition, by transaction number.
     pub(super) ends: BTreeMap<u64, bool>,
 }
 
@@ -54,7 +54,7 @@ impl Partition {
         Some(*self.guards.entry(producer.id).or_insert(next))
     }
 
-    /// Appends a batch. `Ok(false)`: it is there already.
+    /// Appends a batch. Returns `Ok(false)` for a duplicate.
     pub(super) fn append(&mut self, write: &Write, guard: Option<u64>) -> Result<bool, ErrorCode> {
         let Write { producer: Producer { id, epoch }, transaction, sequence } = *write;
         let known = self.known.get(&id).copied();
@@ -81,7 +81,7 @@ impl Partition {
         Ok(true)
     }
 
-    /// Appends a marker; false if it may not be written.
+    /// Appends a marker. Returns false if it is rejected.
     pub(super) fn mark(&mut self, ended: &Ended) -> bool {
         let Producer { id, epoch } = ended.producer;
         let known = self.known.entry(id).or_insert(Known { epoch, ..Known::default() });
@@ -99,7 +99,7 @@ impl Partition {
         true
     }
 
-    /// The process has died.
+    /// Drops the state that a crash loses.
     pub(super) fn restart(&mut self) {
         self.guards.clear();
     }

@@ -1,4 +1,4 @@
-//! The process that has everything: the coordinator, the partitions, and the coordinator of a group that keeps its offsets
+//! The simulated broker: the transaction coordinator, the partitions, and a group coordinator that stores its offsets
 //! in one of them.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,35 +16,35 @@ use crate::group::{self, Groups};
 use crate::transaction::Request;
 use crate::transaction::state::{LAST_EPOCH, State, Transaction};
 
-/// What is in the middle of being answered.
+/// The stage of a request in progress.
 enum Pending {
-    /// The coordinator has it.
+    /// Waiting for the coordinator's reply.
     Coordinator(Ticket),
-    /// The coordinator has said that the partition belongs to the transaction; the write is next.
+    /// The coordinator has confirmed that the partition belongs to the transaction. The append is next.
     Append(Option<u64>),
 }
 
-/// The process.
+/// The simulated broker process.
 pub(super) struct Server {
     pub(super) version: i16,
     bench: Option<Partition>,
     group: Option<Bench<Groups>>,
     partitions: [Data; PARTITIONS],
-    /// Requests that are not answered.
+    /// Requests in progress.
     pending: Vec<(Asked, Pending)>,
     answers: Vec<Answer>,
     /// Markers that are to be written.
     effects: VecDeque<Effect>,
     next_producer_id: i64,
-    /// So many batches of the coordinator's log are sure to be committed.
+    /// Number of batches in the coordinator's log that are known to be committed.
     committed: usize,
-    /// Offsets that open transactions would commit, by producer id: whose, and what.
+    /// Pending offsets of open transactions, by producer id and transactional id.
     uncommitted_offsets: BTreeMap<i64, BTreeMap<&'static str, u64>>,
     offsets: BTreeMap<&'static str, u64>,
 }
 
 impl Server {
-    /// With the level of transactions that chance gives it; producers may have few epochs left.
+    /// Creates a server with a random transaction version. Producers may start with few epochs left.
     pub(super) fn new(rng: &mut fastrand::Rng) -> Self {
         let version = [0, 2, 2][rng.usize(..3)];
         let mut bench = bench(version);
@@ -79,7 +79,7 @@ impl Server {
         self.next_producer_id
     }
 
-    /// Takes a request.
+    /// Accepts a request.
     pub(super) fn take(&mut self, asked: Asked) {
         let Asked { id, version, .. } = asked;
         let fresh_id = Some(self.fresh_id());
@@ -130,7 +130,7 @@ impl Server {
         self.answers.push(Answer { client: asked.client, number: asked.number, outcome });
     }
 
-    /// Takes in what the coordinator has answered and wants done.
+    /// Collects the coordinator's replies and effects.
     fn settle(&mut self) {
         let bench = self.bench.as_mut().expect("it is only away during a restart");
         self.effects.extend(bench.effects.drain(..));
@@ -156,12 +156,12 @@ impl Server {
         std::mem::take(&mut self.answers)
     }
 
-    /// Forgets what a client has asked for.
+    /// Drops a client's pending requests.
     pub(super) fn forget(&mut self, client: usize) {
         self.pending.retain(|(asked, _)| asked.client != client);
     }
 
-    /// Goes on with something: a write, or markers.
+    /// Performs one pending append or effect.
     pub(super) fn work(&mut self, rng: &mut fastrand::Rng, may_fail: bool) {
         let writes: Vec<_> =
             (0..self.pending.len()).filter(|at| matches!(self.pending[*at].1, Pending::Append(_))).collect();
@@ -183,7 +183,7 @@ impl Server {
         self.answer(&asked, outcome.map(|_| at(-1, -1)));
     }
 
-    /// The group's offset of a partition that has the transactional id's number becomes that of the transaction.
+    /// Commits the transaction's number as the group's offset for the partition that matches the transactional id.
     fn commit_offset(&mut self, id: &'static str, producer: Producer, transaction: u64) {
         let request = OffsetCommitRequest {
             group_id: "g".into(),
@@ -203,7 +203,7 @@ impl Server {
         self.uncommitted_offsets.entry(producer.id).or_default().insert(id, transaction);
     }
 
-    /// Does what the coordinator wants done first.
+    /// Executes the coordinator's oldest effect.
     fn perform(&mut self, rng: &mut fastrand::Rng, may_fail: bool) {
         let ended = match self.effects.pop_front() {
             Some(Effect::WriteMarkers(ended)) => ended,
@@ -223,13 +223,13 @@ impl Server {
             done.push((topic.as_str().into(), *partition));
         }
         if may_fail && rng.u32(..6) == 0 {
-            // The word gets lost with the process.
+            // Crash before the coordinator learns the result.
             return self.restart(rng);
         }
         self.bench().send(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &done });
     }
 
-    /// Writes a marker. One that is refused is not needed: the transaction is over there.
+    /// Writes a marker. A rejected marker is not needed, because the transaction has already ended in that partition.
     fn mark(&mut self, partition: usize, ended: &Ended) {
         if !self.partitions[partition].mark(ended) || partition != GROUP {
             return;
@@ -255,7 +255,7 @@ impl Server {
         self.settle();
     }
 
-    /// The wall clock is set.
+    /// Moves the wall clock by a random jump.
     pub(super) fn jump(&mut self, rng: &mut fastrand::Rng) {
         let ms = [-2_000_000, -1_500, 1_500, 2_000_000][rng.usize(..4)];
         self.bench().log.now.wall_ms += ms;
@@ -271,7 +271,7 @@ impl Server {
         self.settle();
     }
 
-    /// Only what is committed is sure to survive.
+    /// Crashes and restarts. Only committed batches are guaranteed to survive.
     pub(super) fn restart(&mut self, rng: &mut fastrand::Rng) {
         self.pending.clear();
         self.answers.clear();
@@ -287,7 +287,7 @@ impl Server {
         self.settle();
     }
 
-    /// All faults end, and enough time passes for everything to end.
+    /// Stops all faults and advances time until all transactions have ended.
     pub(super) fn heal(&mut self, rng: &mut fastrand::Rng) {
         self.pending.clear();
         let log = &mut self.bench().log;
@@ -299,7 +299,7 @@ impl Server {
                 self.perform(rng, false);
                 self.settle();
             }
-            // Also a clock that was set back reaches the end of every transaction.
+            // Jump far enough that every transaction times out, even if the clock was set back.
             self.bench().log.now.wall_ms += 4_000_000;
             self.bench().advance(2 * TIMEOUTS_INTERVAL_MS);
         }
@@ -313,7 +313,7 @@ impl Server {
         self.partitions.iter().enumerate().flat_map(of).collect()
     }
 
-    /// Nothing is open, and the group has the offsets of what was committed, also for the next process.
+    /// Checks that no transaction is open and that the group has the committed offsets, also after a restart.
     pub(super) fn check(&mut self) {
         for (at, partition) in self.partitions.iter().enumerate() {
             let open = partition.open();
@@ -334,12 +334,12 @@ fn name(partition: usize) -> (milena_protocol::Str<'static>, i32) {
     ("t".into(), partition as i32)
 }
 
-/// Number of a transactional id.
+/// The index of a transactional id.
 fn partition_of(id: &str) -> i32 {
     IDS.iter().position(|known| *known == id).map_or(-1, |at| at as i32)
 }
 
-/// With producers that have this epoch already.
+/// Seeds the log with producers that already have this epoch.
 fn exhausted(mut bench: Partition, epoch: i16) -> Partition {
     for (number, id) in (0..).zip(IDS) {
         let known = Transaction {
