@@ -1,5 +1,5 @@
-//! Record batches as a test wants them: right by default, with every field of the header and of each record open to be
-//! made wrong, and read back field by field from what a server stored.
+//! Builds and parses record batches for tests. A batch is valid by default, and any header or record field can be made
+//! invalid. Batches that a server stored are parsed field by field.
 
 use std::io::{Read, Write};
 
@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 
 /// Bytes of a version 2 batch header.
 pub const HEADER: usize = 61;
-/// Where the bytes that the CRC covers begin.
+/// Byte position at which the CRC's coverage starts.
 const CRC_FROM: usize = 21;
 
-/// A codec by its number in a batch's attributes.
+/// A compression codec. The discriminant is its id in the batch attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
     /// Uncompressed.
     None,
     /// A gzip member.
     Gzip,
-    /// The framing of the Java library over raw snappy blocks.
+    /// Raw snappy blocks in the Java library's framing.
     Snappy,
     /// An lz4 frame.
     Lz4,
@@ -27,16 +27,16 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// All of them, by number.
+    /// All codecs, in id order.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// Its name in configurations.
+    /// The codec's name in configs.
     #[must_use]
     pub fn name(self) -> &'static str {
         ["none", "gzip", "snappy", "lz4", "zstd"][self as usize]
     }
 
-    /// By name.
+    /// Looks a codec up by name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|c| c.name() == name)
@@ -73,14 +73,14 @@ impl Codec {
     /// Decompresses the records of a batch.
     ///
     /// # Errors
-    /// When the bytes are not what the codec writes.
+    /// When the bytes are not valid for the codec.
     pub fn decompress(self, packed: &[u8]) -> Result<Vec<u8>> {
         let mut out = Vec::new();
         match self {
             Self::None => out.extend_from_slice(packed),
             Self::Gzip => {
                 let mut rest = packed;
-                // One member after the other; what is behind them does not count.
+                // Decode concatenated gzip members and ignore trailing bytes.
                 while rest.starts_with(&[0x1f, 0x8b]) {
                     let mut member = flate2::bufread::GzDecoder::new(rest);
                     member.read_to_end(&mut out)?;
@@ -138,7 +138,7 @@ impl Record {
         }
     }
 
-    /// Its bytes after the length.
+    /// The encoded record without its length prefix.
     #[must_use]
     pub fn body(&self) -> Vec<u8> {
         let mut out = vec![self.attributes];
@@ -155,16 +155,16 @@ impl Record {
     }
 }
 
-/// A batch to be built. Fields that are `None` take the right value for the records.
+/// A batch to be built. Fields that are `None` are computed from the records.
 #[derive(Debug, Clone)]
 pub struct Batch {
-    /// Zero from a right producer.
+    /// Zero in a valid produce request.
     pub base_offset: i64,
     /// Written by the broker.
     pub leader_epoch: i32,
     /// The batch length field.
     pub length: Option<i32>,
-    /// 2.
+    /// The format version, 2 by default.
     pub magic: u8,
     /// The CRC field.
     pub crc: Option<u32>,
@@ -172,7 +172,7 @@ pub struct Batch {
     pub codec: Codec,
     /// Further attribute bits.
     pub attributes: i16,
-    /// Of the last record, relative to the base offset.
+    /// Offset of the last record, relative to the base offset.
     pub last_offset_delta: Option<i32>,
     /// In ms.
     pub base_timestamp: i64,
@@ -188,21 +188,21 @@ pub struct Batch {
     pub count: Option<i32>,
     /// The records.
     pub records: Vec<Record>,
-    /// The records' bytes before compression, when they are not those of `records`.
+    /// Overrides the encoded `records`, before compression.
     pub plain: Option<Vec<u8>>,
-    /// The bytes after the header, when they are not the compressed records.
+    /// Overrides the bytes after the header.
     pub payload: Option<Vec<u8>>,
 }
 
 impl Batch {
-    /// `count` records `k0=v0`, `k1=v1`, ... a millisecond apart from `base_timestamp` on.
+    /// `count` records `k0=v0`, `k1=v1`, ... one millisecond apart, starting at `base_timestamp`.
     #[must_use]
     pub fn of(count: usize, base_timestamp: i64) -> Self {
         let records = (0..count as i64).map(|i| Record::text(i, i, &format!("k{i}"), &format!("v{i}")));
         Self::new(base_timestamp, records.collect())
     }
 
-    /// A right, uncompressed batch of these records.
+    /// A valid, uncompressed batch of these records.
     #[must_use]
     pub fn new(base_timestamp: i64, records: Vec<Record>) -> Self {
         Self {
@@ -226,7 +226,7 @@ impl Batch {
         }
     }
 
-    /// The same with a codec.
+    /// Sets the codec.
     #[must_use]
     pub fn with(mut self, codec: Codec) -> Self {
         self.codec = codec;
@@ -247,7 +247,7 @@ impl Batch {
         })
     }
 
-    /// The batch's bytes.
+    /// Encodes the batch.
     ///
     /// # Panics
     /// When the compressor fails, which it does not in memory.
@@ -304,10 +304,10 @@ fn nullable(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
 pub struct Stored<'a>(&'a [u8]);
 
 impl<'a> Stored<'a> {
-    /// Splits what a fetch returned; a batch that is cut at the end is left out, as consumers do.
+    /// Splits fetched bytes into batches. A truncated last batch is skipped, as consumers do.
     ///
     /// # Errors
-    /// When a length makes no sense.
+    /// When a batch length is invalid.
     pub fn split(mut bytes: &'a [u8]) -> Result<Vec<Self>> {
         let mut all = Vec::new();
         while bytes.len() >= HEADER {
@@ -322,7 +322,7 @@ impl<'a> Stored<'a> {
         Ok(all)
     }
 
-    /// The bytes.
+    /// The whole batch, including its header.
     #[must_use]
     pub fn bytes(&self) -> &'a [u8] {
         self.0

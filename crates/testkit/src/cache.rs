@@ -1,8 +1,8 @@
-//! The folder where downloads and built suites stay from one run to the next.
+//! The directory that caches downloads and built suites between runs.
 
 use std::path::PathBuf;
 
-/// `$MILENA_CACHE`, else `$HOME/.cache/milena`, else a folder below the system's temporary one.
+/// `$MILENA_CACHE`, else `$HOME/.cache/milena`, else a directory under the system's temporary directory.
 #[must_use]
 pub fn dir() -> PathBuf {
     if let Some(dir) = std::env::var_os("MILENA_CACHE") {

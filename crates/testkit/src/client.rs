@@ -1,5 +1,5 @@
-//! A client that sends what a test wants, right or wrong: whole requests, raw frames, or bytes without a frame. It
-//! blocks, with a deadline on every read, and tells a closed connection from a silent one.
+//! A blocking client that sends valid or invalid input: whole requests, raw frames, or unframed bytes. Every read has a
+//! deadline, and a closed connection is distinguished from a timeout.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,17 +10,17 @@ use serde_json::Value;
 
 use crate::wire;
 
-/// Replies longer than this are a bug of the server under test.
+/// A longer response is a bug in the server under test.
 const MAX_REPLY: usize = 256 << 20;
 
-/// What a connection did within the time a test gave it.
+/// The result of waiting on a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A whole frame, without its length.
     Frame(Vec<u8>),
     /// The server closed or reset the connection.
     Closed,
-    /// Nothing came, and the connection is still open.
+    /// The wait timed out and the connection is still open.
     Silent,
 }
 
@@ -29,15 +29,15 @@ pub enum Event {
 pub struct RawClient {
     stream: TcpStream,
     correlation: i32,
-    /// What a call waits for its answer at most.
+    /// The request timeout.
     pub patience: Duration,
 }
 
 impl RawClient {
-    /// Connects.
+    /// Connects to `addr`.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// When the connection cannot be established.
     pub fn connect(addr: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&addr, Duration::from_secs(5)).with_context(|| format!("{addr}"))?;
         stream.set_nodelay(true)?;
@@ -62,10 +62,10 @@ impl RawClient {
         self.send_bytes(&wire::framed(payload))
     }
 
-    /// What comes next within `wait`.
+    /// Waits up to `wait` for the next event.
     ///
     /// # Errors
-    /// When a reply's length makes no sense, or it stops in its middle.
+    /// When a response has an invalid length or is truncated.
     pub fn next_event(&mut self, wait: Duration) -> Result<Event> {
         let until = Instant::now() + wait;
         let mut length = [0; 4];
@@ -86,10 +86,10 @@ impl RawClient {
         }
     }
 
-    /// The next frame, within the client's patience.
+    /// Reads the next frame within the request timeout.
     ///
     /// # Errors
-    /// When the connection closes or stays silent.
+    /// When the connection closes or the read times out.
     pub fn next_frame(&mut self) -> Result<Vec<u8>> {
         match self.next_event(self.patience)? {
             Event::Frame(frame) => Ok(frame),
@@ -98,10 +98,10 @@ impl RawClient {
         }
     }
 
-    /// Sends a request whose body is JSON and gives its correlation id; the answer is not read.
+    /// Sends a request with a JSON body and returns its correlation id. Does not read the response.
     ///
     /// # Errors
-    /// When the body does not fit the schema, or the connection is gone.
+    /// When the body does not match the schema, or the connection is gone.
     pub fn send(&mut self, api: &str, version: i16, body: &Value) -> Result<i32> {
         self.correlation += 1;
         let request = wire::request(api, version, self.correlation, Some("test"), body)?;
@@ -109,10 +109,10 @@ impl RawClient {
         Ok(self.correlation)
     }
 
-    /// Reads the answer to a request that was sent before and gives its body as JSON.
+    /// Reads the response to an earlier request and returns its body as JSON.
     ///
     /// # Errors
-    /// When none comes, it answers another request, or it cannot be decoded.
+    /// When no response arrives, its correlation id is wrong, or it cannot be decoded.
     pub fn receive(&mut self, api: &str, version: i16, correlation: i32) -> Result<Value> {
         let frame = self.next_frame()?;
         let reply = wire::response(api, version, &frame)?;
@@ -125,7 +125,7 @@ impl RawClient {
         Ok(reply.body)
     }
 
-    /// Sends a request and gives its answer.
+    /// Sends a request and returns its response.
     ///
     /// # Errors
     /// As [`Self::send`] and [`Self::receive`].

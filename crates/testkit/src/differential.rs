@@ -1,7 +1,7 @@
-//! The same questions to Apache Kafka and to Milena. A case is an id, a sentence and an outcome that was recorded from
-//! Apache Kafka (`data/oracle-cases.jsonl.gz`); the code in `areas` knows from the id what to send, or the
-//! case says so itself (`steps`). [`requests`] is a
-//! second table, of single requests, whose outcomes are only compared between the servers.
+//! Differential tests: the same requests go to Apache Kafka and to Milena. A case has an id, a description and an
+//! outcome recorded from Apache Kafka (`data/oracle-cases.jsonl.gz`). Either the code in `areas` derives the requests
+//! from the id, or the case lists them (`steps`). [`requests`] is a second table of single requests, whose outcomes are
+//! only compared between the servers.
 
 mod areas;
 pub mod cases;

@@ -1,4 +1,5 @@
-//! Clients that mean harm or ask for much: a server keeps its memory flat, its connections apart and its temper.
+//! Malicious or demanding clients. The server must keep its memory bounded, isolate its connections and stay
+//! responsive.
 
 mod hold;
 mod storm;
@@ -12,15 +13,15 @@ use crate::client::RawClient;
 use crate::server::{Options, Server};
 use crate::{batch, wire};
 
-/// What the server may grow by while it is harmed, in MiB. Buffers that it keeps for reuse are in it.
+/// Allowed growth of resident memory during a check, in MiB. Includes buffers kept for reuse.
 const GROWTH_MIB: u64 = 64;
 
-/// What the server is started with: the memory for received bytes is that of one frame of the largest length, and can be held.
+/// Server settings. The request memory budget equals one maximum-size frame, so that clients can exhaust it.
 pub const LIMITS: [(&str, &str); 2] =
     [("socket.request.max.bytes", "33554432"), ("queued.max.request.bytes", "33554432")];
 const LARGEST_FRAME: i32 = 33_554_432;
 
-/// A check by its name.
+/// A named check.
 pub type Check = (&'static str, fn(&Server) -> Result<()>);
 
 /// All checks.
@@ -37,7 +38,7 @@ pub const CHECKS: [Check; 7] = [
 /// The process's resident memory in MiB.
 ///
 /// # Errors
-/// When it is gone.
+/// When the process has exited.
 pub fn resident_mib(server: &Server) -> Result<u64> {
     let pid = server.pid().context("the server is not running")?;
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -58,7 +59,7 @@ fn within_bounds(server: &Server, harm: impl FnOnce() -> Result<()>) -> Result<(
     Ok(())
 }
 
-/// The largest length that is allowed, and no more than a few bytes: nothing may be allocated for it.
+/// Sends the maximum frame length followed by only a few bytes. The server must not allocate for the declared length.
 fn large_lengths(server: &Server) -> Result<()> {
     let mut held = Vec::new();
     within_bounds(server, || {
@@ -85,7 +86,7 @@ fn stalled(server: &Server) -> Result<()> {
         }
         Ok(())
     })?;
-    // They were slow, not wrong: the rest of the frame is answered.
+    // The clients were only slow: completing the frame gets a response.
     let last = held.last_mut().context("connections were made")?;
     last.send_bytes(&frame[frame.len() - 3..])?;
     last.next_frame().map(drop)
@@ -111,7 +112,7 @@ fn wait_led(client: &mut RawClient, topic: &str, partition: i32) -> Result<()> {
     bail!("{topic}-{partition} is never led")
 }
 
-/// A fetch of many partitions, each with a limit that together are gigabytes: the reply keeps to the request's own limit.
+/// Fetches many partitions whose limits add up to gigabytes. The response must respect the request's overall limit.
 fn wide_fetch(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.patience = Duration::from_secs(120);
@@ -141,8 +142,9 @@ fn wide_fetch(server: &Server) -> Result<()> {
     })
 }
 
-/// While one connection has asked for a large cluster's metadata again and again and hardly reads, another one of the same reactor is
-/// answered. The answers are 200 MB: a reactor that makes them all before it turns to others waits for ever, or has them in memory.
+/// One connection pipelines Metadata requests for a large cluster and barely reads. Another connection on the same
+/// reactor must still be served. The responses total 200 MB, so a reactor that builds them all first either blocks
+/// forever or buffers them.
 fn wide_metadata(server: &Server) -> Result<()> {
     let server = &Options::new(server.kind().clone()).set("num.network.threads", "1").start()?;
     let mut client = server.client()?;

@@ -1,5 +1,5 @@
-//! What the tests of a whole server stand on: Apache Kafka or Milena started in a box, a client that sends any bytes,
-//! a codec read from the message schemas at run time, and the table of cases both servers are asked.
+//! Support for whole-server tests: a harness that runs Apache Kafka or Milena, a client that sends arbitrary bytes, a
+//! codec driven by the message schemas at run time, and the differential test cases.
 //!
 //! Nothing here uses the crates of the server, so that one mistake cannot hide on both sides of a comparison.
 
@@ -13,16 +13,16 @@ pub mod ports;
 pub mod server;
 pub mod wire;
 
-/// How many times as much as usual is tried: `MILENA_ROUNDS`, 1 without it.
+/// The multiplier for test iterations: `MILENA_ROUNDS`, 1 by default.
 #[must_use]
 pub fn rounds() -> u64 {
     std::env::var("MILENA_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(1)
 }
 
-/// The seeds of a simulation, `count` in each round, or that of `MILENA_SEED`; each is printed when it is taken.
+/// The seeds of a simulation: `count` per round, or only `MILENA_SEED` if set. Each is printed when it is used.
 ///
 /// # Panics
-/// When `MILENA_SEED` is no number.
+/// When `MILENA_SEED` is not a number.
 pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let seeds = match std::env::var("MILENA_SEED") {
         Ok(seed) => vec![seed.parse().expect("MILENA_SEED is a number")],

@@ -12,25 +12,25 @@ use crate::server::{Kind, Options};
 /// The version that Milena is compared with.
 pub const VERSION: &str = "4.4.0";
 
-/// Where the jars of the oracle are, present or not.
+/// The directory for the oracle's jars. It may not exist yet.
 #[must_use]
 pub fn libs() -> PathBuf {
     crate::cache::dir().join(format!("kafka-{VERSION}")).join("libs")
 }
 
-/// Fetches the jars unless they are in the cache already, and gives their folder.
+/// Fetches the jars unless they are cached, and returns their directory.
 ///
 /// # Errors
 /// When Maven or Java is missing or the download fails.
 pub fn ensure_jars() -> Result<PathBuf> {
     static ARCHIVED: OnceLock<Option<()>> = OnceLock::new();
     let libs = ensure(libs(), "oracle", &format!("kafka_2.13-{VERSION}.jar"))?;
-    // Without it everything takes longer, and works.
+    // The class archive only speeds up JVM startup, so a failure is ignored.
     ARCHIVED.get_or_init(|| archive_classes(&libs).ok());
     Ok(libs)
 }
 
-/// Fetches what applications need beside these, and gives its folder: Kafka Streams.
+/// Fetches the Kafka Streams jars, which applications also need, and returns their directory.
 ///
 /// # Errors
 /// As [`ensure_jars`].
@@ -38,7 +38,7 @@ pub fn ensure_app_jars() -> Result<PathBuf> {
     ensure(libs().with_file_name("apps"), "apps", &format!("kafka-streams-{VERSION}.jar"))
 }
 
-/// Fetches Kafka Connect with its connectors for files, which have a version of their own, and gives its folder.
+/// Fetches Kafka Connect and its file connectors, which have their own version, and returns their directory.
 ///
 /// # Errors
 /// As [`ensure_jars`].
@@ -46,14 +46,14 @@ pub fn ensure_connect_jars() -> Result<PathBuf> {
     ensure(libs().with_file_name("connect"), "connect", "connect-file-4.3.0.jar")
 }
 
-/// Has Maven copy the jars of a project of `compat/` into a folder, unless one of them is there.
+/// Copies the dependencies of a project in `compat/` to `libs` with Maven, unless the jar `one` is already there.
 fn ensure(libs: PathBuf, project: &str, one: &str) -> Result<PathBuf> {
     if libs.join(one).exists() {
         return Ok(libs);
     }
     let parent = libs.parent().context("the cache has no parent folder")?;
     std::fs::create_dir_all(parent)?;
-    // A download that stops half-way must not look complete: it goes to another name first.
+    // Download under a temporary name, so that an interrupted download does not look complete.
     let partial = parent.join(format!("{project}.{}", std::process::id()));
     let pom = crate::cache::repository().join("compat").join(project).join("pom.xml");
     let output = Command::new("mvn")
@@ -73,15 +73,15 @@ fn ensure(libs: PathBuf, project: &str, one: &str) -> Result<PathBuf> {
     Ok(libs)
 }
 
-/// Flags with which a JVM starts quickly.
+/// Flags for fast JVM startup.
 const QUICK: [&str; 3] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"];
 
-/// Classes as a JVM has them in memory, for those that load the same ones: it starts in half the time.
+/// Path of the class data sharing (CDS) archive, which halves the startup time of a JVM that loads the same classes.
 fn archive(libs: &Path) -> PathBuf {
     libs.with_file_name("classes.jsa")
 }
 
-/// Makes the archive, of what a broker loads from its start to its stop.
+/// Creates the archive from the classes that a broker loads between start and stop.
 fn archive_classes(libs: &Path) -> Result<()> {
     let archive = archive(libs);
     if archive.exists() {
@@ -95,11 +95,11 @@ fn archive_classes(libs: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A `java` command with Kafka's jars in its class path and flags that start quickly, ready for the main class.
+/// A `java` command with Kafka's jars on the class path and fast-startup flags. The caller appends the main class.
 #[must_use]
 pub fn java(libs: &Path, heap_mib: u32) -> Command {
     let mut command = Command::new("java");
-    // An archive of another JVM is passed over without a word.
+    // An archive from a different JVM is silently ignored.
     command
         .arg(format!("-Xmx{heap_mib}m"))
         .args(QUICK)
@@ -112,10 +112,10 @@ pub fn java(libs: &Path, heap_mib: u32) -> Command {
     command
 }
 
-/// Formats the directories named in a `server.properties` file for the cluster id, with these levels of features.
+/// Formats the directories named in a `server.properties` file with this cluster id and these feature levels.
 ///
 /// # Errors
-/// When the tool cannot be run or refuses; its output is in the error.
+/// When the tool cannot be run or fails. The error includes its output.
 pub fn format_storage(libs: &Path, config: &Path, cluster_id: &str, features: &[String]) -> Result<()> {
     let output = java(libs, 256)
         .args(["kafka.tools.StorageTool", "format", "-t", cluster_id, "-c"])

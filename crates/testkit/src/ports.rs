@@ -1,5 +1,5 @@
-//! Free TCP ports for servers under test. They lie below the ephemeral range, so that no client's own connection can
-//! hold one and no probe of a server that is not up yet can connect to itself.
+//! Free TCP ports for servers under test. They lie below the ephemeral range, so that no outgoing connection can occupy
+//! one and a probe of a server that is not up yet cannot connect to itself.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -9,13 +9,13 @@ const COUNT: u16 = 12_000;
 
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// A port of the loopback interface that nobody listens on now and that this process has not given out before.
+/// Returns a loopback port that is free now and that this process has not returned before.
 ///
 /// # Panics
 /// When every port of the range is taken.
 #[must_use]
 pub fn free() -> u16 {
-    // Processes start at different places, so that two suites at the same time rarely ask for the same port.
+    // Each process starts at a different port, so that concurrent suites rarely collide.
     let start = u16::try_from(std::process::id().wrapping_mul(61) % u32::from(COUNT)).unwrap_or(0);
     for _ in 0..COUNT {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);

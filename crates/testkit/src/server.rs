@@ -1,5 +1,5 @@
-//! A server in a box: Apache Kafka or Milena, started on free loopback ports in a folder of its own, waited for, stopped,
-//! killed and started again on the same folder. Its output goes to a file that is kept when a test fails.
+//! Runs Apache Kafka or Milena on free loopback ports in its own directory. The server can be stopped, killed and
+//! restarted on the same directory. Its output goes to a file that is kept when a test fails.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ use crate::{client::RawClient, oracle, ports};
 /// The cluster id that every server under test is formatted with.
 pub const CLUSTER_ID: &str = "milenatestclusterAAAAg";
 
-/// Which server a test is about.
+/// Which server is under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
-    /// Apache Kafka; the folder holds its jars.
+    /// Apache Kafka, with the directory of its jars.
     Kafka(PathBuf),
-    /// Milena; the file is its binary.
+    /// Milena, with the path of its binary.
     Milena(PathBuf),
 }
 
@@ -78,7 +78,7 @@ impl Options {
         self
     }
 
-    /// Begins the cluster with another level of a feature, as in `transaction.version=1`.
+    /// Formats the cluster with a non-default feature level, as in `transaction.version=1`.
     #[must_use]
     pub fn feature(mut self, level: &str) -> Self {
         self.features.push(level.to_owned());
@@ -98,15 +98,15 @@ impl Options {
         self.under(&["taskset", "-c", &cpu.to_string()])
     }
 
-    /// Has another program, with these arguments, run the server's command line.
+    /// Runs the server under a wrapper program with these arguments.
     #[must_use]
     pub fn under(mut self, program: &[&str]) -> Self {
         self.under = program.iter().map(|a| (*a).to_owned()).collect();
         self
     }
 
-    /// Runs the server as one would in production: default intervals, and for a JVM the full compiler, this heap and
-    /// these flags.
+    /// Runs the server as in production: default intervals, and for a JVM the full JIT compiler, this heap and these
+    /// flags.
     #[must_use]
     pub fn production(mut self, heap_mib: u32, args: &[&str]) -> Self {
         self.quick = false;
@@ -115,10 +115,10 @@ impl Options {
         self
     }
 
-    /// Starts the server and waits until it answers.
+    /// Starts the server and waits until it responds.
     ///
     /// # Errors
-    /// When it ends, or does not answer within a minute; the tail of its log is in the error.
+    /// When it exits, or does not respond within a minute. The error includes the tail of its log.
     pub fn start(self) -> Result<Server> {
         let (dir, temp) = match &self.dir {
             Some(dir) => (dir.clone(), None),
@@ -146,7 +146,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server that somebody else started, stops, and keeps the folder of: all that is known is where clients connect.
+    /// A handle to an externally managed server. The caller starts and stops it and owns its directory.
     #[must_use]
     pub fn of_another(addr: SocketAddr, dir: &Path) -> Self {
         let options = Options::new(Kind::Milena(PathBuf::new()));
@@ -191,7 +191,7 @@ impl Server {
         RawClient::connect(self.addr)
     }
 
-    /// Starts a stopped or killed server again on the same folder and port, and waits until it answers.
+    /// Restarts a stopped or killed server on the same directory and port, and waits until it responds.
     ///
     /// # Errors
     /// As [`Options::start`].
@@ -209,15 +209,15 @@ impl Server {
         self.wait_until_it_answers(Duration::from_secs(60))
     }
 
-    /// SIGTERM, then waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it is not running or does not end within half a minute.
+    /// When it is not running or does not exit within 30 seconds.
     pub fn stop(&mut self) -> Result<ExitStatus> {
         self.end(Signal::TERM)
     }
 
-    /// SIGINT, then waits for the end.
+    /// Sends SIGINT and waits for the process to exit.
     ///
     /// # Errors
     /// As [`Self::stop`].
@@ -225,7 +225,7 @@ impl Server {
         self.end(Signal::INT)
     }
 
-    /// SIGKILL, then waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
     /// When it is not running.
@@ -241,13 +241,13 @@ impl Server {
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// Everything that the server printed since the folder was made.
+    /// Everything that the server printed since its directory was created.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// Keeps the temporary folder after the server is gone, for looking into.
+    /// Keeps the temporary directory for inspection after the server is dropped.
     pub fn keep(&mut self) {
         if let Some(temp) = self.temp.take() {
             let _ = temp.keep();
@@ -282,7 +282,7 @@ impl Server {
             ("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned()),
         ];
         if self.options.quick {
-            // Retention and compaction are seen within a test's patience; a bench has the defaults.
+            // Short intervals let retention and compaction run within a test's timeout. Benchmarks use the defaults.
             settings.push(("log.cleaner.backoff.ms".to_owned(), "500".to_owned()));
             settings.push(("log.retention.check.interval.ms".to_owned(), "1000".to_owned()));
             settings.push(("log.initial.task.delay.ms".to_owned(), "500".to_owned()));

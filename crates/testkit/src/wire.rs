@@ -1,9 +1,9 @@
 //! Kafka's encoding, driven at run time by the message schemas: a body is JSON in Kafka's own names, and the codec walks
 //! the schema beside it. It is slow and simple on purpose, and independent of the generated codec that servers use.
 //!
-//! In the JSON, bytes and records are padded base64 and uuids unpadded base64url. When a body is encoded, a missing
-//! field takes its default, a field of other versions is left out, and an unknown name is an error, so that a typing
-//! mistake in a test shows.
+//! In the JSON, bytes and records are padded base64 and uuids are unpadded base64url. When a body is encoded, a missing
+//! field takes its default and a field of other versions is left out. An unknown name is an error, which catches typos
+//! in tests.
 
 mod any;
 mod decode;
@@ -18,21 +18,21 @@ pub use any::{Words, any};
 pub use decode::Decoder;
 pub use schema::{Schema, apis, schema};
 
-/// A reply taken apart.
+/// A decoded response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reply {
     /// The correlation id that came back.
     pub correlation: i32,
     /// The body.
     pub body: Value,
-    /// Bytes after the body; a right reply has none.
+    /// Number of bytes after the body, zero in a valid response.
     pub trailing: usize,
 }
 
-/// The bytes of a message body.
+/// Encodes a message body.
 ///
 /// # Errors
-/// When the body does not fit the schema at this version.
+/// When the body does not match the schema at this version.
 pub fn encode_body(name: &str, version: i16, body: &Value) -> Result<Vec<u8>> {
     let schema = schema(name)?;
     let mut out = Vec::new();
@@ -40,10 +40,10 @@ pub fn encode_body(name: &str, version: i16, body: &Value) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// A message body as JSON, and how many bytes follow it.
+/// Decodes a message body to JSON. Also returns the number of trailing bytes.
 ///
 /// # Errors
-/// When the bytes do not fit the schema at this version.
+/// When the bytes do not match the schema at this version.
 pub fn decode_body(name: &str, version: i16, bytes: &[u8]) -> Result<(Value, usize)> {
     let schema = schema(name)?;
     let mut decoder = Decoder::new(bytes);
@@ -75,13 +75,13 @@ pub fn header(api: &str, version: i16, correlation: i32, client_id: Option<&str>
     encode_body("RequestHeader", header_version, &fields)
 }
 
-/// A reply frame (without its length) taken apart.
+/// Decodes a response frame (without its length).
 ///
 /// # Errors
-/// When it does not fit the schema.
+/// When it does not match the schema.
 pub fn response(api: &str, version: i16, frame: &[u8]) -> Result<Reply> {
     let schema = schema(&format!("{api}Response"))?;
-    // Replies to ApiVersions keep the old header, so that a client that guessed the version wrong can read them.
+    // ApiVersions responses keep header v0, so that a client that guessed the version wrong can read them.
     let header_version = i16::from(schema.is_flexible(version) && api != "ApiVersions");
     let mut decoder = Decoder::new(frame);
     let header_schema = self::schema("ResponseHeader")?;
@@ -92,10 +92,10 @@ pub fn response(api: &str, version: i16, frame: &[u8]) -> Result<Reply> {
     Ok(Reply { correlation, body, trailing: decoder.remaining() })
 }
 
-/// Demands that a reply frame (without its length) has no error code anywhere. `request` begins with its frame's length.
+/// Checks that a response frame (without its length) contains no error code. `request` starts with its frame length.
 ///
 /// # Errors
-/// When it has one, or does not fit the schema.
+/// When it contains one, or does not match the schema.
 pub fn succeeded(request: &[u8], reply: &[u8]) -> Result<()> {
     fn has_error(value: &Value) -> bool {
         match value {
@@ -130,13 +130,13 @@ pub fn framed(payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Bytes as the JSON of a body holds them.
+/// Encodes bytes for a JSON body.
 #[must_use]
 pub fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
-/// Bytes from the JSON of a body.
+/// Decodes bytes from a JSON body.
 ///
 /// # Errors
 /// When the text is not base64.

@@ -1,5 +1,5 @@
-//! One file for each area of the recorded cases. Each knows from a case's id what to send and gives the outcome, or
-//! `None` for an id it does not know.
+//! One module per area of the recorded cases. Each derives the requests from a case's id and returns the outcome, or
+//! `None` for an unknown id.
 
 mod admin;
 mod adv;

@@ -11,19 +11,20 @@ use serde_json::{Value, json};
 const DATA: &[u8] = include_bytes!("../../data/oracle-cases.jsonl.gz");
 /// Further cases, recorded in the same way.
 const MORE: &str = include_str!("../../data/more-cases.jsonl");
-/// Cases of the write path that are data themselves: they say what to send.
+/// Data-driven cases of the write path, which list their own requests.
 const PRODUCE: &[u8] = include_bytes!("../../data/produce-cases.jsonl.gz");
 
-/// One question and what Apache Kafka answered.
+/// One test case and the outcome recorded from Apache Kafka.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Case {
     /// `area.name.parameters`.
     pub id: String,
-    /// What is asked, in words.
+    /// The description of the case.
     pub text: String,
-    /// The answer, with what differs from run to run replaced by `<names>`.
+    /// The outcome, with values that vary between runs replaced by `<names>`.
     pub outcome: Value,
-    /// Its line. That of a case that is data has topics and steps; otherwise the id says what to send.
+    /// The case's JSON line. A data-driven case has topics and steps here. For other cases the id determines the
+    /// requests.
     pub(super) data: Value,
 }
 
@@ -36,7 +37,7 @@ impl Case {
 }
 
 impl fmt::Display for Case {
-    /// As a line of the data.
+    /// Formats the case as a line of the data file.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut data = self.data.clone();
         data["outcome"] = self.outcome.clone();
@@ -47,18 +48,17 @@ impl fmt::Display for Case {
 /// All recorded cases in their order.
 ///
 /// # Errors
-/// When the data is damaged.
+/// When the data is corrupt.
 pub fn all() -> Result<Vec<Case>> {
     let more = MORE.lines().map(|line| Ok(line.to_owned()));
     let unpacked = |packed| BufReader::new(GzDecoder::new(packed)).lines();
     unpacked(DATA).chain(more).chain(unpacked(PRODUCE)).map(|line| parse(&line?)).collect()
 }
 
-/// The cases of a file: a line of the data each, or an id, a tab, and what it asks in words. Those without an outcome have that
-/// of null.
+/// Reads cases from a file. Each line is either JSON, or an id, a tab and a description. A missing outcome is null.
 ///
 /// # Errors
-/// When it can't be read.
+/// When the file cannot be read.
 pub fn of_file(path: &Path) -> Result<Vec<Case>> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let named = |id: &str, words: &str| {

@@ -1,4 +1,4 @@
-//! What a case works with: a server, a connection, names of its own, and the steps that many cases share.
+//! The context of a case: a server, a connection, unique resource names, and shared helpers.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,7 +13,7 @@ use crate::client::{Event, RawClient};
 use crate::server::{Kind, Server};
 use crate::wire;
 
-/// A case asks for an API that the server does not advertise.
+/// A case needs an API that the server does not advertise.
 #[derive(Debug)]
 pub(super) struct NotServed(pub(super) String);
 
@@ -25,20 +25,20 @@ impl std::fmt::Display for NotServed {
 
 impl std::error::Error for NotServed {}
 
-/// How long a test waits before it says that nothing comes.
+/// How long a test waits before it concludes that no response is coming.
 pub(super) const SILENCE: Duration = Duration::from_millis(1500);
 
-/// Tries of something that a server is sure to get done: a moment apart, for a minute.
+/// Retry attempts for an operation that must eventually succeed: 10 ms apart, for up to a minute.
 pub(super) fn tries() -> impl Iterator<Item = ()> {
     let until = Instant::now() + Duration::from_secs(60);
     let later = move || (Instant::now() < until).then(|| std::thread::sleep(Duration::from_millis(10)));
     std::iter::once(()).chain(std::iter::from_fn(later))
 }
 
-/// What stays the same from case to case on one server.
+/// Server properties that are the same for all cases.
 #[derive(Debug, Clone)]
 pub(super) struct Facts {
-    /// Keys that the server advertises.
+    /// API keys that the server advertises.
     pub(super) served: Vec<i64>,
     pub(super) cluster: String,
     pub(super) host: String,
@@ -47,7 +47,7 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    /// Asks the server.
+    /// Queries the server.
     pub(super) fn ask(server: &Server) -> Result<Self> {
         let mut client = server.client()?;
         let apis = client.call("ApiVersions", 0, &json!({}))?;
@@ -70,13 +70,13 @@ pub(super) struct Context<'a> {
     pub(super) facts: &'a Facts,
     pub(super) names: Names,
     client: Option<RawClient>,
-    /// Topics that [`Self::catch_up`] has made.
+    /// Number of topics that [`Self::catch_up`] has created.
     later_topics: usize,
 }
 
 impl<'a> Context<'a> {
-    /// `number` is the case's own; topics of two cases never share a name. The prefix has ten characters, as the one
-    /// that the outcomes were recorded with.
+    /// `number` is unique to the case, so two cases never share a topic name. The prefix has ten characters, like the
+    /// one the outcomes were recorded with.
     pub(super) fn new(server: &'a Server, facts: &'a Facts, number: usize) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64);
         let names = Names {
@@ -91,7 +91,7 @@ impl<'a> Context<'a> {
         Self { server, facts, names, client: None, later_topics: 0 }
     }
 
-    /// The case's own topic (or group, ...) of this short name.
+    /// Prefixes a short topic, group or other name so that it is unique to the case.
     pub(super) fn name(&self, short: &str) -> String {
         format!("{}-{short}", self.names.prefix)
     }
@@ -110,7 +110,7 @@ impl<'a> Context<'a> {
         self.server.client()
     }
 
-    /// The case's connection; it is made when first used.
+    /// The case's connection, opened on first use.
     pub(super) fn client(&mut self) -> Result<&mut RawClient> {
         if self.client.is_none() {
             self.client = Some(self.server.client()?);
@@ -118,12 +118,12 @@ impl<'a> Context<'a> {
         self.client.as_mut().context("connected above")
     }
 
-    /// Forgets the case's connection; the next call makes a new one.
+    /// Drops the case's connection. The next call opens a new one.
     pub(super) fn reconnect(&mut self) {
         self.client = None;
     }
 
-    /// A request and its answer as it came.
+    /// Sends a request and returns the raw response.
     pub(super) fn call(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let key = wire::schema(&format!("{api}Request"))?.api_key.context("not an API")?;
         if !self.facts.served.contains(&i64::from(key)) {
@@ -136,13 +136,13 @@ impl<'a> Context<'a> {
         answer
     }
 
-    /// A request and its answer in normal form.
+    /// Sends a request and returns the normalised response.
     pub(super) fn ask(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let answer = self.call(api, version, body)?;
         Ok(self.names.normal(&answer))
     }
 
-    /// A request, and `"NO_REPLY"` if no answer comes.
+    /// Sends a request and returns the normalised response, or `"NO_REPLY"` on timeout.
     pub(super) fn ask_or_silence(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let mut client = self.connect()?;
         let correlation = client.send(api, version, &body)?;
@@ -159,7 +159,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Sends bytes on a new connection and says what happens then.
+    /// Sends bytes on a new connection and returns how the server reacts.
     pub(super) fn after(&self, bytes: &[u8]) -> Result<Value> {
         let mut client = self.connect()?;
         client.send_bytes(bytes)?;
@@ -177,7 +177,7 @@ impl<'a> Context<'a> {
         answer.is_ok()
     }
 
-    /// Creates the case's topic of this short name and gives its full one.
+    /// Creates the case's topic with this short name and returns its full name.
     pub(super) fn create(&mut self, short: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<String> {
         let name = self.name(short);
         let configs: Vec<_> = configs.iter().map(|(k, v)| json!({"name": k, "value": v})).collect();
@@ -192,7 +192,7 @@ impl<'a> Context<'a> {
         Ok(name)
     }
 
-    /// Waits until the broker leads each partition: the metadata may tell so a moment earlier.
+    /// Waits until the broker leads every partition. Metadata may report the leader slightly earlier.
     pub(super) fn wait_led(&mut self, name: &str, partitions: i32) -> Result<()> {
         let questions: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
         let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": questions}]});
@@ -228,7 +228,7 @@ impl<'a> Context<'a> {
         found.with_context(|| format!("topic {name} has no known id"))
     }
 
-    /// The topic's entry in the metadata; it is not created by asking.
+    /// The topic's entry in a Metadata response, with auto-creation off.
     pub(super) fn metadata(&mut self, name: &str) -> Result<Value> {
         let body = json!({"topics": [{"name": name}], "allowAutoTopicCreation": false});
         Ok(self.call("Metadata", 12, body)?["topics"][0].take())
@@ -244,8 +244,8 @@ impl<'a> Context<'a> {
         self.catch_up()
     }
 
-    /// Waits until the changes of metadata so far count everywhere in the broker. Apache Kafka answers before that, and has
-    /// followed them when it leads a topic that was made later. Milena promises it with its answer, and gets no time.
+    /// Waits until the whole broker has applied all metadata changes so far. Apache Kafka responds before that, and has
+    /// applied them once it leads a topic created later. Milena guarantees it with the response, so there is no wait.
     pub(super) fn catch_up(&mut self) -> Result<()> {
         if self.is_oracle() {
             self.later_topics += 1;
@@ -254,7 +254,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Waits until the metadata does not know the topic.
+    /// Waits until Metadata reports the topic as unknown.
     pub(super) fn wait_gone(&mut self, name: &str) -> Result<()> {
         for () in tries() {
             if self.metadata(name)?["errorCode"] == 3 {
@@ -264,7 +264,7 @@ impl<'a> Context<'a> {
         bail!("topic {name} stays")
     }
 
-    /// Produces one batch with acks=all by name and gives the partition's answer, without its index.
+    /// Produces one batch by topic name with acks=all and returns the partition response without its index.
     pub(super) fn produce(&mut self, topic: &str, partition: i32, batch: &[u8]) -> Result<Value> {
         let body = produce_body(topic, partition, -1, batch);
         let mut reply = self.call("Produce", 9, body)?;
@@ -280,7 +280,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Batches of three, two and one records: offsets 0 to 5.
+    /// Produces batches of three, two and one records: offsets 0 to 5.
     pub(super) fn six(&mut self, topic: &str, partition: i32) -> Result<()> {
         let t0 = self.t0();
         for count in [3, 2, 1] {
@@ -306,7 +306,7 @@ impl<'a> Context<'a> {
         Ok(self.names.normal(&fields))
     }
 
-    /// One question of ListOffsets v7; the partition's answer as it came.
+    /// Sends ListOffsets v7 for one partition and returns the raw partition response.
     pub(super) fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> Result<Value> {
         let partitions = json!([{"partitionIndex": partition, "timestamp": timestamp}]);
         let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": partitions}]});
@@ -329,7 +329,7 @@ impl<'a> Context<'a> {
         if code == 0 { Ok(()) } else { bail!("DeleteRecords: {}", error(code)) }
     }
 
-    /// Asks again until the answer is `good`, at most for ten seconds; gives the last one.
+    /// Retries for up to ten seconds until the response is `good`. Returns the last response.
     pub(super) fn until(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<Value>,
@@ -345,10 +345,10 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Waits until the coordinators of the case's groups answer.
+    /// Waits until the coordinators of the case's groups are available.
     pub(super) fn coordinated(&mut self) -> Result<()> {
         let mut keys: Vec<_> = ["g", "no", "a", "b"].iter().map(|short| self.name(short)).collect();
-        // Kafka's default.
+        // Kafka's default group id.
         keys.push(String::new());
         let find = json!({"keyType": 0, "coordinatorKeys": keys});
         let fetch: Vec<_> = keys.iter().map(|group| json!({"groupId": group, "topics": []})).collect();
@@ -358,9 +358,9 @@ impl<'a> Context<'a> {
         self.until(|cx| cx.call("OffsetFetch", 8, fetch.clone()), |fetched| fine(&fetched["groups"])).map(drop)
     }
 
-    /// Waits until the coordinator of a transactional id answers.
+    /// Waits until the coordinator of a transactional id is available.
     pub(super) fn transactional(&mut self, id: &str) -> Result<()> {
-        /// Loading, not available, not coordinator.
+        /// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`.
         const PASSING: [i64; 3] = [14, 15, 16];
         let (find, describe) = (json!({"keyType": 1, "coordinatorKeys": [id]}), json!({"transactionalIds": [id]}));
         self.until(
@@ -373,7 +373,7 @@ impl<'a> Context<'a> {
         self.until(|cx| cx.call("DescribeTransactions", 0, describe.clone()), answers).map(drop)
     }
 
-    /// Sees to it that an internal topic exists, as it would after the first use of a coordinator.
+    /// Ensures that an internal topic exists, as it would after the first use of a coordinator.
     pub(super) fn internal(&mut self, name: &str) -> Result<()> {
         if self.metadata(name)?["errorCode"] != 0 {
             let topic = json!({"name": name, "numPartitions": 50, "replicationFactor": 1});
@@ -390,14 +390,14 @@ pub(super) fn produce_body(topic: &str, partition: i32, acks: i16, batch: &[u8])
     }]})
 }
 
-/// A Fetch body of one topic, outside a session, that does not wait.
+/// A sessionless Fetch body for one topic, with no wait.
 pub(super) fn fetch_body(topic: &Value, partitions: &Value) -> Value {
     let mut topic = topic.clone();
     topic["partitions"] = partitions.clone();
     json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "topics": [topic]})
 }
 
-/// A partition's answer to Produce without its index.
+/// A Produce partition response without its index.
 pub(super) fn one_partition(answer: &mut Value) -> Value {
     if let Some(object) = answer.as_object_mut() {
         object.shift_remove("index");
@@ -405,7 +405,7 @@ pub(super) fn one_partition(answer: &mut Value) -> Value {
     answer.take()
 }
 
-/// A number of an id: `neg5` is -5.
+/// Parses a number in a case id: `neg5` is -5.
 pub(super) fn number(text: &str) -> Option<i64> {
     match text.strip_prefix("neg") {
         Some(rest) => rest.parse::<i64>().ok().map(|n| -n),
@@ -413,7 +413,7 @@ pub(super) fn number(text: &str) -> Option<i64> {
     }
 }
 
-/// A version of an id: `v12` is 12.
+/// Parses a version in a case id: `v12` is 12.
 pub(super) fn version(text: &str) -> Option<i16> {
     text.strip_prefix('v')?.parse().ok()
 }

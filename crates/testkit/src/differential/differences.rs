@@ -1,21 +1,21 @@
-//! Where Milena is known to differ from Apache Kafka, and why. The table is data; `docs/differences.md` tells the same
-//! to readers, and a test keeps the two together. Beside it stands the list of recorded cases that are not run.
+//! The table of known differences from Apache Kafka, with reasons, and the list of recorded cases that are not run. A
+//! test checks that `docs/differences.md` documents every difference.
 
 use serde_json::Value;
 
 /// A known difference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// The id of a case or request; a trailing `*` stands for anything.
+    /// The id of a case or request. A trailing `*` is a wildcard.
     pub(super) id: &'static str,
-    /// What Milena's outcome contains, as compact JSON.
+    /// Text that Milena's outcome, as compact JSON, must contain.
     pub(super) promised: &'static str,
-    /// Why it is kept.
+    /// Why the difference is kept.
     pub(super) reason: &'static str,
 }
 
 impl Difference {
-    /// Whether this is the outcome that Milena is said to have.
+    /// Whether this is the outcome that the table lists for Milena.
     pub(super) fn allows(&self, outcome: &Value) -> bool {
         outcome.to_string().contains(self.promised)
     }
@@ -33,12 +33,12 @@ fn all() -> impl Iterator<Item = Difference> {
     rows(TABLE).map(|[id, promised, reason]| Difference { id, promised, reason })
 }
 
-/// How a case is known to differ.
+/// Looks up the known difference for a case.
 pub(super) fn of(id: &str) -> Option<Difference> {
     all().find(|d| matches(d.id, id))
 }
 
-/// The reason why a case may have no code here, or need an API that is not served.
+/// The reason why a case is allowed to be unimplemented or to need an unsupported API.
 pub(super) fn not_run(id: &str) -> Option<&'static str> {
     rows(NOT_RUN).find_map(|[pattern, reason]| matches(pattern, id).then_some(reason))
 }

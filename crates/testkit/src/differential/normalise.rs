@@ -1,5 +1,5 @@
-//! Makes answers of two servers, or of two days, comparable: ids, addresses, times and texts of error messages become
-//! names, error codes get their names, record sets become lists of batches.
+//! Normalises responses so that they compare across servers and runs. Ids, addresses, timestamps and error messages
+//! become placeholders, error codes get their names, and record sets become lists of batches.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -18,18 +18,18 @@ static ERROR_NAMES: LazyLock<HashMap<i64, &str>> = LazyLock::new(|| {
     rows.filter_map(|(code, name)| Some((code.parse().ok()?, name))).collect()
 });
 
-/// What is known of the server and the case, and the names given so far.
+/// Server and case properties, and the placeholders assigned so far.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// Replaced by `R` in every text.
+    /// Replaced by `R` in every string.
     pub(super) prefix: String,
-    /// Times near it are written `T0+n`.
+    /// Timestamps near this one are written as `T0+n`.
     pub(super) t0: i64,
     pub(super) cluster: String,
     pub(super) host: String,
     pub(super) port: i64,
     pub(super) node: i64,
-    /// Topic ids that the case has seen being given to topics.
+    /// Names of the topics that the case has seen, by topic id.
     pub(super) topics: HashMap<String, String>,
     pub(super) uuids: Vec<String>,
     pub(super) sessions: Vec<i64>,
@@ -37,7 +37,7 @@ pub(super) struct Names {
     pub(super) members: Vec<String>,
 }
 
-/// The place in a list, counted from one; a new value goes to its end.
+/// The 1-based position of `value` in the list. A new value is appended.
 fn number<T: PartialEq + Clone>(list: &mut Vec<T>, value: &T) -> usize {
     if let Some(at) = list.iter().position(|v| v == value) {
         return at + 1;
@@ -52,12 +52,12 @@ pub(super) fn error(code: i64) -> String {
 }
 
 impl Names {
-    /// The normal form of an answer.
+    /// Normalises a response.
     pub(super) fn normal(&mut self, value: &Value) -> Value {
         self.walk("", value)
     }
 
-    /// A time, relative to the case's own if it is near it.
+    /// Formats a timestamp relative to `t0` if it is close to it.
     pub(super) fn time(&self, time: i64) -> Value {
         match time.wrapping_sub(self.t0) {
             near @ -100_000_000..=100_000_000 if near < 0 => format!("T0{near}").into(),
@@ -106,7 +106,7 @@ impl Names {
         }
     }
 
-    /// A text with the case's own prefix replaced.
+    /// Replaces the case's prefix in a string.
     pub(super) fn own(&self, text: &str) -> String {
         if self.prefix.is_empty() { text.to_owned() } else { text.replace(&self.prefix, "R") }
     }

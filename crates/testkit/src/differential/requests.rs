@@ -1,10 +1,11 @@
-//! Single requests that both servers are asked in the same state and in every version: the tables are
-//! `data/requests.jsonl` and `data/transactions.jsonl`, an entry a line. Beside them, every API that both serve gets an empty, a cut, a default and a too
-//! long body in every version.
+//! Single requests, sent to both servers in the same state and in every version. The tables are `data/requests.jsonl`
+//! and `data/transactions.jsonl`, one entry per line. The APIs in `MALFORMED` also get an empty, a truncated, a default
+//! and an overlong body in every version.
 //!
-//! In a body, `$id:TOPIC` is the topic's id, `$version` the version that is asked, and `$batch:N`, `$badcrc` and `$large`
-//! are batches. `$pid:ID` and `$epoch:ID` are what the producer of a transactional id was last told to be; `$epoch:ID^-1` is
-//! one less. An entry with `readsChanges` is asked when the brokers have followed what the entries before it changed.
+//! In a body, `$id:TOPIC` is the topic's id, `$version` is the request version, and `$batch:N`, `$badcrc` and `$large`
+//! are batches. `$pid:ID` and `$epoch:ID` are the producer id and epoch last returned for a transactional id, and
+//! `$epoch:ID^-1` is one less. An entry with `readsChanges` is sent after the brokers have applied the changes of
+//! earlier entries.
 
 mod producers;
 
@@ -25,12 +26,13 @@ use producers::Producers;
 
 const TABLE: &str = concat!(include_str!("../../data/requests.jsonl"), include_str!("../../data/transactions.jsonl"));
 const T0: i64 = 1_700_000_000_000;
-/// How long a test waits for what the server does by itself.
+/// Timeout for the server's background work.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Fields that say when something happened.
+/// Fields that hold timestamps.
 const TIMES: [&str; 2] = ["transactionStartTimeMs", "lastTimestamp"];
 
-/// APIs whose malformed requests are compared too; the others change too much, or are answered in too different ways.
+/// APIs whose malformed requests are also compared. The others change too much state, or their responses differ too
+/// much.
 const MALFORMED: [&str; 43] = [
     "Metadata",
     "CreateTopics",
@@ -77,7 +79,7 @@ const MALFORMED: [&str; 43] = [
     "ConsumerGroupDescribe",
 ];
 
-/// One request in one version, and the answers of both servers.
+/// One request in one version, and the responses of both servers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Compared {
     id: String,
@@ -87,7 +89,7 @@ pub struct Compared {
 }
 
 impl Compared {
-    /// Whether the answers differ in another way than is known, or agree although they are listed as different.
+    /// Whether the responses differ in an unlisted way, or agree although they are listed as different.
     #[must_use]
     pub fn is_bad(&self) -> bool {
         (self.theirs == self.ours) == self.known.is_some() || self.known.is_some_and(|known| !known.allows(&self.ours))
@@ -106,10 +108,10 @@ impl fmt::Display for Compared {
     }
 }
 
-/// Asks both servers everything, or what begins with one of `only`, in the same order.
+/// Sends both servers the same requests in the same order: all of them, or those whose id starts with one of `only`.
 ///
 /// # Errors
-/// When a server cannot be prepared, or the table is damaged.
+/// When a server cannot be prepared, or the table is corrupt.
 pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Compared>> {
     let mut sides = [Side::prepare(theirs)?, Side::prepare(ours)?];
     let mut all = Vec::new();
@@ -133,7 +135,7 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
             })?;
         }
     }
-    // A version that is not final: nobody offers it.
+    // An unstable version, which neither server advertises.
     let unfinished = wire::request("InitProducerId", 6, 5, Some("x"), &json!({"transactionalId": "x"}))?;
     ask("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), false))?;
     for api in MALFORMED {
@@ -160,7 +162,7 @@ fn versions(api: &str, range: Option<&str>) -> Result<Vec<i16>> {
     Ok((*all.start()..=last).filter(|v| (low..=high).contains(v)).collect())
 }
 
-/// Whole frames around bodies that are wrong or empty.
+/// Well-formed frames with invalid or empty bodies.
 fn malformed(api: &str, version: i16) -> Result<Vec<(&'static str, Vec<u8>)>> {
     let header = wire::header(api, version, 5, Some("x"))?;
     let body = wire::encode_body(&format!("{api}Request"), version, &json!({}))?;
@@ -183,7 +185,7 @@ struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
-    /// Makes the topics that the table speaks of: `alpha` has six records in partition 0, `beta` is compacted.
+    /// Creates the topics that the table uses: `alpha` has six records in partition 0, `beta` is compacted.
     fn prepare(server: &'a Server) -> Result<Self> {
         let facts = Facts::ask(server)?;
         let names =
@@ -204,7 +206,7 @@ impl<'a> Side<'a> {
         Ok(side)
     }
 
-    /// A broker may have to fetch its first block of ids.
+    /// A broker may have to fetch its first block of producer ids.
     fn wait_for_producer_ids(&mut self) -> Result<()> {
         let body = json!({"transactionalId": null, "transactionTimeoutMs": 1000});
         for () in tries() {
@@ -215,7 +217,7 @@ impl<'a> Side<'a> {
         anyhow::bail!("no producer id is given out")
     }
 
-    /// The topic of the groups is made when somebody asks for one; `grp` is a group with an offset.
+    /// The offsets topic is created by the first coordinator lookup. `grp` is a group with a committed offset.
     fn wait_for_groups(&mut self) -> Result<()> {
         let find =
             json!({"keyType": 0, "coordinatorKeys": ["grp", "none", "new", "other", "cg", "cg0", "cg1", "cgs0", ""]});
@@ -236,7 +238,8 @@ impl<'a> Side<'a> {
         anyhow::bail!("groups have no coordinator")
     }
 
-    /// Creates a topic and waits until the broker leads it, by when it has followed all earlier changes of metadata.
+    /// Creates a topic and waits until the broker leads it. By then the broker has applied all earlier metadata
+    /// changes.
     fn create(&mut self, name: &str, partitions: i32, configs: &Value) -> Result<()> {
         let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
         let reply = self.client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
@@ -253,7 +256,7 @@ impl<'a> Side<'a> {
         anyhow::bail!("topic {name} has no leader")
     }
 
-    /// The answer to a request in comparable form, or what came instead.
+    /// Returns the normalised response to a request, or `"silent"` or `"closed"`.
     fn ask(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
         let body = self.filled(version, body)?;
         let until = Instant::now() + PATIENCE;
@@ -298,7 +301,7 @@ impl<'a> Side<'a> {
         })
     }
 
-    /// Topics that a reply names together with their ids.
+    /// Records the topic ids and names in a response.
     fn remember(&mut self, body: &Value) {
         for topic in body["topics"].as_array().into_iter().flatten() {
             if let (Some(id), Some(name)) = (topic["topicId"].as_str(), topic["name"].as_str())
@@ -309,7 +312,8 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Whether bytes are answered or the connection is closed. Where silence is no outcome, a pause is not taken for it.
+    /// Sends bytes and returns how the server reacts. Unless `may_be_silent`, waits the full timeout so that a slow
+    /// response is not taken for none.
     fn after(&mut self, bytes: &[u8], may_be_silent: bool) -> Result<Value> {
         let mut client = self.server.client()?;
         client.send_bytes(bytes)?;
@@ -359,7 +363,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Takes out what no two servers share, and gives lists of objects one order.
+/// Masks server-specific values and sorts lists of objects.
 fn settle(key: &str, value: &mut Value) {
     match value {
         Value::Object(object) => {
@@ -386,7 +390,7 @@ fn settle(key: &str, value: &mut Value) {
 mod tests {
     use super::*;
 
-    /// With something of the right type in place of what only a server tells.
+    /// Replaces placeholders for server-assigned values with dummies of the right type.
     fn filled(value: &Value) -> Value {
         match value {
             Value::Object(object) => object.iter().map(|(key, value)| (key.clone(), filled(value))).collect(),

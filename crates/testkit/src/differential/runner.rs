@@ -1,4 +1,4 @@
-//! Runs the cases against one server and judges their outcomes.
+//! Runs the cases against one server and checks their outcomes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,15 +17,15 @@ use crate::server::Server;
 pub enum Verdict {
     /// The outcome is the recorded one.
     Agrees,
-    /// It is another one.
+    /// The outcome differs from the recorded one.
     Differs(Value),
-    /// It is the other one that is listed, for this reason.
+    /// The outcome matches a known difference, which has this reason.
     Known(&'static str),
-    /// It is the recorded one although a difference is listed.
+    /// The outcome is the recorded one although a difference is listed.
     Stale(&'static str),
-    /// The case could not be run to its end, or has not the outcome that its known difference promises.
+    /// The case did not complete, or its outcome is not the one listed for its known difference.
     Failed(String),
-    /// It is listed as one that is not run here, for this reason.
+    /// The case is listed as not run, for this reason.
     NotRun(&'static str),
 }
 
@@ -41,7 +41,7 @@ pub struct Judged {
 }
 
 impl Judged {
-    /// Whether the run must not pass with it.
+    /// Whether this verdict fails the run.
     #[must_use]
     pub fn is_bad(&self) -> bool {
         matches!(self.verdict, Verdict::Differs(_) | Verdict::Failed(_) | Verdict::Stale(_))
@@ -62,10 +62,10 @@ impl fmt::Display for Judged {
     }
 }
 
-/// Runs those of `cases` whose ids begin with one of `only` (all if it is empty) and reports each as it ends.
+/// Runs the `cases` whose ids start with one of `only` (all if it is empty) and reports each as it ends.
 ///
 /// # Errors
-/// When the server cannot be asked at all.
+/// When the server is unreachable.
 pub fn run(
     server: &Server,
     cases: Vec<cases::Case>,
@@ -93,10 +93,10 @@ pub fn run(
     Ok(all)
 }
 
-/// Asks a server what is not recorded yet. What no code knows, and what fails, is told.
+/// Records the outcomes of new cases from a server. Unimplemented and failed cases are reported as errors.
 ///
 /// # Errors
-/// When the server cannot be asked at all.
+/// When the server is unreachable.
 pub fn record(
     server: &Server,
     wanted: Vec<cases::Case>,
@@ -113,13 +113,13 @@ pub fn record(
     Ok(())
 }
 
-/// What comes of a case.
+/// Runs a case and returns its outcome.
 fn outcome(server: &Server, facts: &Facts, number: usize, case: &cases::Case) -> Result<Option<Value>> {
     let cx = &mut Context::new(server, facts, number);
     if case.data["steps"].is_array() { steps::run(cx, &case.data).map(Some) } else { areas::run(cx, &case.id) }
 }
 
-/// Whether Apache Kafka gives the recorded outcome: its lists come in the order of a hash table.
+/// Checks that Apache Kafka gives the recorded outcome. Lists are sorted first, because it returns them in hash order.
 fn ask_oracle(server: &Server, facts: &Facts, number: usize, case: &cases::Case) -> Verdict {
     let outcome = outcome(server, facts, number, case);
     judge(&case.id, outcome.map(|value| value.map(in_one_order)), &in_one_order(case.outcome.clone()), None)
@@ -142,7 +142,7 @@ fn judge(id: &str, outcome: Result<Option<Value>>, expected: &Value, known: Opti
     }
 }
 
-/// With lists of topics and partitions in one order.
+/// Sorts lists of topics and partitions.
 fn in_one_order(value: Value) -> Value {
     match value {
         Value::Array(all) => {
@@ -157,7 +157,7 @@ fn in_one_order(value: Value) -> Value {
     }
 }
 
-/// One line: how many cases ended how.
+/// A one-line count of cases by verdict.
 #[must_use]
 pub fn summary(all: &[Judged]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();

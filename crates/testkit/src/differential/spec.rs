@@ -1,5 +1,5 @@
-//! Batches as cases that are data describe them: an object whose keys make one thing of a right batch of three records
-//! wrong or special.
+//! Batch descriptions in data-driven cases. A description is an object, and each key modifies one aspect of a valid
+//! batch of three records.
 //!
 //! | key | what it sets |
 //! |---|---|
@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::batch::{Batch, Codec, Record};
 
-/// What is done to bytes.
+/// An edit to a byte string.
 #[derive(Default)]
 struct Edit<'v> {
     set: Option<&'v Value>,
@@ -40,7 +40,7 @@ impl Edit<'_> {
 /// The bytes of the batch that `value` describes.
 ///
 /// # Errors
-/// When it describes none.
+/// When the description is invalid.
 pub(super) fn batch(t0: i64, value: &Value) -> Result<Vec<u8>> {
     let mut batch = Batch::of(3, t0);
     let (mut plain, mut payload, mut whole) = (Edit::default(), Edit::default(), Edit::default());
@@ -105,7 +105,7 @@ fn record(value: &Value) -> Result<Record> {
     Ok(record)
 }
 
-/// A time: a number as it is, `T0` with what is added to it.
+/// Parses a timestamp: a plain number, or `T0` with an optional delta.
 pub(super) fn time(t0: i64, value: &Value) -> Result<i64> {
     match value.as_str().and_then(|text| text.strip_prefix("T0")) {
         Some("") => Ok(t0),

@@ -1,7 +1,7 @@
-//! Cases that are data: topics are made, and requests sent one after the other. What each answered is the outcome.
+//! Data-driven cases: topics are created, then requests are sent in order. The responses are the outcome.
 //!
-//! A case has `topics` (short name to `{"partitions", "configs"}`; nothing means one partition of the topic `t`) and
-//! `steps`, each an object of one key:
+//! A case has `topics` (short name to `{"partitions", "configs"}`; the default is a topic `t` with one partition) and
+//! `steps`, each an object with one key:
 //!
 //! | step | what it does |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | `{"producers": [TOPIC, PARTITION]}` | DescribeProducers |
 //! | `{"alter": [TOPIC, KEY, VALUE]}` | sets a configuration and waits until the broker follows it |
 //!
-//! What a BATCH may say is in [`super::spec`].
+//! The format of a BATCH is described in [`super::spec`].
 
 use anyhow::{Context as _, Result, bail};
 use base64::Engine;
@@ -25,25 +25,25 @@ use crate::batch::Stored;
 use crate::client::Event;
 use crate::wire;
 
-/// The id of no topic.
+/// The id of a nonexistent topic.
 const NO_TOPIC: &str = "dGhpc2lzbm90YXRvcGljIQ";
 /// First Produce version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i64 = 13;
-/// From the case's own time on: what the broker's clock may say while the case runs, ms.
+/// Range of the broker's clock while the case runs, in ms after `t0`.
 const NOW: std::ops::Range<i64> = 50_000..900_000;
-/// Records of a batch that are shown one by one.
+/// Maximum number of records in a batch that are listed individually.
 const SHOWN: usize = 12;
 
-/// A case under way.
+/// A running case.
 struct Steps<'c, 's> {
     cx: &'c mut Context<'s>,
     /// Every batch that was sent.
     sent: Vec<Vec<u8>>,
-    /// The append times that were answered.
+    /// The log append times in the responses.
     times: Vec<i64>,
 }
 
-/// Runs a case that is data.
+/// Runs a data-driven case.
 pub(super) fn run(cx: &mut Context<'_>, case: &Value) -> Result<Value> {
     match case["topics"].as_object() {
         None => drop(cx.create("t", 1, &[])?),
@@ -93,7 +93,7 @@ impl Steps<'_, '_> {
         }
     }
 
-    /// A time of the case; the broker's own is `<now>`.
+    /// Normalises a timestamp. One from the broker's clock becomes `<now>`.
     fn time(&self, time: i64) -> Value {
         if NOW.contains(&time.wrapping_sub(self.cx.t0())) { "<now>".into() } else { self.cx.names.time(time) }
     }
@@ -126,7 +126,7 @@ impl Steps<'_, '_> {
         if acks == 0 { self.unanswered(v as i16, &body) } else { self.answered(v as i16, &body) }
     }
 
-    /// What follows a Produce that wants no answer.
+    /// Sends a Produce with acks=0 and returns how the server reacts.
     fn unanswered(&mut self, v: i16, body: &Value) -> Result<Value> {
         let mut client = self.cx.connect()?;
         client.send("Produce", v, body)?;
@@ -163,7 +163,7 @@ impl Steps<'_, '_> {
         Ok(outcome.into())
     }
 
-    /// A partition's answer, without what every answer has.
+    /// Normalises a partition response and drops its index and empty fields.
     fn partition(&mut self, answer: &Value) -> Value {
         let mut brief = self.cx.names.normal(answer);
         if let Some(time) = answer["logAppendTimeMs"].as_i64().filter(|time| *time != -1) {
@@ -224,7 +224,7 @@ impl Steps<'_, '_> {
             fields["records"] = match batch.records() {
                 Ok(records) if records.len() <= SHOWN => self.cx.names.normal(&records.into()),
                 Ok(records) => records.len().into(),
-                // Stored as it came, though not every reader takes it.
+                // The batch was stored unchanged, although some readers cannot decode it.
                 Err(error) => error.to_string().into(),
             };
             all.push(fields);
@@ -245,7 +245,7 @@ impl Steps<'_, '_> {
         Ok(self.cx.names.normal(&json!({"errorCode": code})))
     }
 
-    /// Waits until a change of configuration shows, and counts.
+    /// Waits until a config change is visible and in effect.
     fn followed(&mut self, topic: &str, key: &Value, value: &Value) -> Result<()> {
         let resource = json!({"resourceType": 2, "resourceName": topic, "configurationKeys": [key]});
         let body = json!({"resources": [resource]});

@@ -1,4 +1,4 @@
-//! Clients that hold what others need: memory for received bytes, and the turns of what the server does on the side.
+//! Clients that monopolise shared resources: request memory, and the time of background tasks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,18 +11,18 @@ use crate::client::{Event, RawClient};
 use crate::server::Server;
 use crate::{batch, wire};
 
-/// Connections that begin a frame of the largest length, and bytes of it that each sends at once.
+/// Number of connections that start a maximum-size frame. Each sends `BEGUN` bytes of it at once.
 const TRICKLING: usize = 64;
 const BEGUN: usize = 512 << 10;
 /// Pause between two bytes of a trickle.
 const TRICKLE: Duration = Duration::from_millis(250);
-/// How long a good client waits at most.
+/// Request timeout of a well-behaved client.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Requests of a good client meanwhile.
+/// Number of requests that a well-behaved client sends meanwhile.
 const GOOD: usize = 20;
 
-/// Many connections begin a large frame, which takes all memory for received bytes, and send a byte now and then. A client that comes
-/// later is served all the same, and so is one that was there.
+/// Many connections start a large frame, which exhausts the request memory, and then send an occasional byte. Both new
+/// and existing clients must still be served.
 pub(super) fn trickle(server: &Server) -> Result<()> {
     let frame = [&LARGEST_FRAME.to_be_bytes()[..], &vec![0; BEGUN]].concat();
     let begun: Result<Vec<RawClient>> = (0..TRICKLING)
@@ -50,9 +50,10 @@ pub(super) fn trickle(server: &Server) -> Result<()> {
     })
 }
 
-/// Sends the beginning of a frame, then byte for byte until the others were served; whether the server has ended the connection.
+/// Sends the start of a frame, then single bytes until the other clients were served. Returns whether the server closed
+/// the connection.
 fn hold(mut client: RawClient, frame: &[u8], served: &AtomicBool) -> bool {
-    // What the server does not read fills the socket; that is a trickle too.
+    // If the server stops reading, the socket buffer fills up. That also counts as a trickle.
     let _ = client.send_bytes(frame);
     while !served.load(Ordering::Acquire) {
         match client.next_event(TRICKLE) {
@@ -73,8 +74,8 @@ fn be_good(server: &Server, there: &mut RawClient) -> Result<()> {
     Ok(())
 }
 
-/// DeleteRecords, each of which wakes the thread that looks after files, one after the other without a pause: it does its other work
-/// all the same, and deletes the files of a topic that is gone.
+/// Sends DeleteRecords back to back, and each wakes the file maintenance thread. The thread must still do its other
+/// work and remove the files of a deleted topic.
 pub(super) fn busy_maintenance(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.patience = PATIENCE;

@@ -1,6 +1,5 @@
-//! A storm of requests from several connections: every API and version that is advertised, with bodies that fit the schema and make
-//! little sense, and with frames that are changed at random. What fits is answered, and the answers fit; what does not fit ends its own
-//! connection and nothing else.
+//! Fuzzes every advertised API and version from several connections, with schema-valid random bodies and with randomly
+//! mutated frames. A valid request must get a schema-valid response. An invalid one may only close its own connection.
 
 use std::time::Duration;
 
@@ -13,24 +12,24 @@ use crate::client::{Event, RawClient};
 use crate::server::Server;
 use crate::wire::{self, Words};
 
-/// Connections at once.
+/// Concurrent connections.
 const CONNECTIONS: u64 = 6;
-/// Frames of each of them in one round.
+/// Frames per connection and round.
 const FRAMES: u64 = 2500;
-/// What a storm may leave in memory, in MiB: topics, groups and producers that it made, and buffers for reuse.
+/// Allowed memory growth in MiB, for the topics, groups and producers that the storm creates and for reusable buffers.
 const GROWTH_MIB: u64 = 160;
-/// Threads of a server, with all that it may start.
+/// Maximum number of server threads, including all that it may start.
 const THREADS: usize = 64;
-/// Their answers wait for others, or for time to pass.
+/// APIs whose responses wait for other clients or for a timeout.
 const WAITING: [&str; 3] = ["Fetch", "JoinGroup", "SyncGroup"];
-/// Values of answers that are worth asking again with.
+/// Bounds the number of values kept from responses for reuse in requests.
 const LEARNED: usize = 24;
 const T0: i64 = 1_700_000_000_000;
 
-/// An API and the versions to ask.
+/// An API and the version range to send.
 type Api = (String, i16, i16);
 
-/// Sends the storm, and looks at the server meanwhile and then.
+/// Sends the storm and checks the server during and after it.
 pub(super) fn storm(server: &Server) -> Result<()> {
     let apis = advertised(server)?;
     let seed = std::env::var("MILENA_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
@@ -59,7 +58,7 @@ fn threads(server: &Server) -> Result<usize> {
     Ok(std::fs::read_dir(format!("/proc/{pid}/task"))?.count())
 }
 
-/// Everything that is advertised and in the schema.
+/// The advertised APIs, with the versions that are also in the schema.
 fn advertised(server: &Server) -> Result<Vec<Api>> {
     let answer = server.client()?.call("ApiVersions", 0, &json!({}))?;
     let keys = answer["apiKeys"].as_array().context("no APIs")?;
@@ -131,7 +130,7 @@ fn words() -> Words {
     }
 }
 
-/// One connection at a time, and the next when that is closed.
+/// Uses one connection at a time and reconnects when it is closed.
 struct Sender<'s> {
     server: &'s Server,
     apis: &'s [Api],
@@ -153,7 +152,7 @@ impl Sender<'_> {
             };
             if self.rng.u8(..3) == 0 {
                 let spoiled = spoil(request, &mut self.rng);
-                // It may have been closed for the last one.
+                // The server may have closed the connection because of the previous frame.
                 let is_open = client.send_frame(&spoiled).is_ok() && self.rng.bool();
                 let event = if is_open { client.next_event(Duration::from_millis(20))? } else { Event::Silent };
                 self.client = matches!(event, Event::Frame(_)).then_some(client);
@@ -169,7 +168,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Keeps the ids that a server has given out.
+    /// Keeps the ids that the server has assigned.
     fn learn(&mut self, key: &str, value: &Value) {
         match value {
             Value::Object(object) => object.iter().for_each(|(key, value)| self.learn(key, value)),
@@ -187,7 +186,7 @@ impl Sender<'_> {
     }
 }
 
-/// The newest are at the end, behind those of the start.
+/// Appends a new value. The initial values stay at the front.
 fn remember<T: PartialEq>(all: &mut Vec<T>, new: T) {
     if !all.contains(&new) {
         if all.len() > 2 * LEARNED {
@@ -197,7 +196,8 @@ fn remember<T: PartialEq>(all: &mut Vec<T>, new: T) {
     }
 }
 
-/// Sends a request that fits, and checks that its answer does. `None` when the connection is to be given up.
+/// Sends a valid request and checks that the response matches the schema. Returns `None` if the connection must be
+/// dropped.
 fn sent(
     client: &mut RawClient,
     api: &str,
@@ -223,8 +223,7 @@ fn sent(
     Ok(Some(reply.body))
 }
 
-/// Whether a rule for access, or a filter of rules, has an element that is UNKNOWN. Such a request closes its connection, as in
-/// Apache Kafka.
+/// Whether an ACL or ACL filter has an UNKNOWN element. Such a request closes its connection, as in Apache Kafka.
 fn names_unknown(api: &str, body: &Value) -> bool {
     let rules = match api {
         "DescribeAcls" => std::slice::from_ref(body),
@@ -245,7 +244,7 @@ fn shortened(body: &Value) -> String {
     body.to_string().chars().take(3000).collect()
 }
 
-/// Changes a frame somewhere, its API and version seldom.
+/// Mutates a frame at random, but rarely its API key and version.
 fn spoil(mut frame: Vec<u8>, rng: &mut Rng) -> Vec<u8> {
     const ABSURD: [&[u8]; 6] = [
         &[0x7f, 0xff, 0xff, 0xff],

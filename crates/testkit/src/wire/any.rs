@@ -1,4 +1,5 @@
-//! Bodies that fit a schema and make little sense: every field takes what its type and name allow, and values at the edges most of all.
+//! Random schema-valid bodies. Every field takes a value that its type and name allow, with a bias towards boundary
+//! values.
 
 use anyhow::Result;
 use fastrand::Rng;
@@ -6,19 +7,19 @@ use serde_json::{Map, Value};
 
 use super::schema::{Field, Type, schema};
 
-/// Elements that a body has at most, all its lists together.
+/// Maximum number of array elements in a body, over all its arrays.
 const MOST_ELEMENTS: usize = 400;
 
-/// What a body may speak of.
+/// The pools that field values are drawn from.
 #[derive(Debug, Default)]
 pub struct Words {
-    /// For every text: names that exist, names that do not, and no names at all.
+    /// Values for string fields: existing, nonexistent and invalid names.
     pub texts: Vec<String>,
     /// Unpadded base64url.
     pub uuids: Vec<String>,
     /// Base64, for records and other bytes.
     pub bytes: Vec<String>,
-    /// For every number, beside the smallest and largest ones.
+    /// Values for integer fields, in addition to the type's minimum and maximum.
     pub numbers: Vec<i64>,
 }
 

@@ -1,4 +1,4 @@
-//! Bytes to JSON, strict: what a right server would never send is an error.
+//! Strict decoding of bytes to JSON: anything that a correct server would not send is an error.
 
 use anyhow::{Context, Result, bail};
 use base64::Engine;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::schema::{Field, Schema, Type};
 
-/// A position in bytes that were received.
+/// A cursor over received bytes.
 #[derive(Debug)]
 pub struct Decoder<'a> {
     bytes: &'a [u8],

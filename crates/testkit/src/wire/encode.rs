@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::schema::{Field, Schema, Type};
 
-/// How lengths are written where the walk stands.
+/// The version and length encoding that apply to the current field.
 #[derive(Clone, Copy)]
 struct Form {
     version: i16,

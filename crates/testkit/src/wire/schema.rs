@@ -1,4 +1,4 @@
-//! The schemas: read from the protocol crate's `schema/*.json` when first asked for, then kept.
+//! The message schemas, loaded from the protocol crate's `schema/*.json` on first use and cached.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -43,7 +43,7 @@ impl Versions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Type {
     Bool,
-    /// Bytes wide, and whether it has a sign.
+    /// Width in bytes, and whether it is signed.
     Int(u8, bool),
     Float,
     Uuid,
@@ -128,7 +128,7 @@ fn default(kind: &Type, text: Option<&str>) -> Value {
 /// A message definition.
 #[derive(Debug, Clone)]
 pub struct Schema {
-    /// The key of a request, reply or record.
+    /// The API key of a request, response or record.
     pub api_key: Option<i16>,
     /// The versions that exist.
     valid: Versions,

@@ -1,4 +1,4 @@
-//! What a side's transactional producers are, so that requests can name them.
+//! Tracks one server's transactional producers, so that requests can refer to them.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -9,17 +9,17 @@ use serde_json::{Value, json};
 use super::PATIENCE;
 use crate::client::RawClient;
 
-/// APIs that may have to be asked again: while the end of a transaction is under way, servers answer as it happens.
+/// APIs that may need a retry: while a transaction is completing, the response depends on timing.
 const PATIENT: [&str; 5] = ["InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffsetCommit"];
-/// Loading, not available, not coordinator, concurrent transactions.
+/// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`, `CONCURRENT_TRANSACTIONS`.
 const AGAIN: [i64; 4] = [14, 15, 16, 51];
 
-/// Producers by transactional id: each one's id and epoch, as it was last told.
+/// The last returned producer id and epoch, by transactional id.
 #[derive(Debug, Default)]
 pub(super) struct Producers(HashMap<String, (i64, i64)>);
 
 impl Producers {
-    /// Learns from an answer.
+    /// Records the producer id and epoch in a response.
     pub(super) fn remember(&mut self, api: &str, asked: &Value, answer: &Value) {
         let (Some(id), Some(producer), Some(epoch)) =
             (asked["transactionalId"].as_str(), answer["producerId"].as_i64(), answer["producerEpoch"].as_i64())
@@ -31,7 +31,7 @@ impl Producers {
         }
     }
 
-    /// The number that a text stands for, if it does.
+    /// Resolves a `$pid:` or `$epoch:` placeholder. Returns `None` for other strings.
     pub(super) fn placeholder(&self, text: &str) -> Result<Option<i64>> {
         let (name, is_id) = match (text.strip_prefix("$pid:"), text.strip_prefix("$epoch:")) {
             (Some(name), _) => (name, true),
@@ -44,12 +44,12 @@ impl Producers {
     }
 }
 
-/// Whether a server is to be asked again.
+/// Whether the request should be retried.
 pub(super) fn is_busy(api: &str, answer: &Value) -> bool {
     PATIENT.contains(&api) && has_code(answer, &AGAIN)
 }
 
-/// Whether an answer in normal form has one of these codes somewhere.
+/// Whether a normalised response contains one of these error codes.
 fn has_code(answer: &Value, codes: &[i64]) -> bool {
     match answer {
         Value::Object(object) => object.iter().any(|(key, value)| match value {
@@ -64,10 +64,10 @@ fn has_code(answer: &Value, codes: &[i64]) -> bool {
     }
 }
 
-/// The topic of transactions is made when somebody asks for a coordinator; then its partitions are read one by one.
+/// The first coordinator lookup creates the transaction state topic. Its partitions are then loaded one by one.
 pub(super) fn wait_for_coordinator(client: &mut RawClient) -> Result<()> {
     let until = Instant::now() + 3 * PATIENCE;
-    // So many ids are in every partition.
+    // Enough ids to cover every partition.
     let ids: Vec<String> = (0..500).map(|number| format!("wait-{number}")).collect();
     while Instant::now() < until {
         let found = client.call("FindCoordinator", 4, &json!({"keyType": 1, "coordinatorKeys": [ids[0]]}))?;
@@ -80,13 +80,13 @@ pub(super) fn wait_for_coordinator(client: &mut RawClient) -> Result<()> {
     bail!("transactions have no coordinator")
 }
 
-/// The answers' codes, under a name that [`has_code`] looks for.
+/// The response's error codes, under a key that [`has_code`] matches.
 fn codes(described: &Value) -> Vec<Value> {
     let states = described["transactionStates"].as_array().into_iter().flatten();
     states.map(|state| json!({"stateErrorCode": state["errorCode"]})).collect()
 }
 
-/// Markers are written behind the answer to EndTxn.
+/// Waits until the transaction completes. Markers are written after the EndTxn response.
 pub(super) fn wait_complete(client: &mut RawClient, id: &Value) -> Result<()> {
     let until = Instant::now() + PATIENCE;
     loop {
