@@ -1,5 +1,6 @@
-//! `cargo xtask bench`: Apache Kafka, the practical floor and Milena under the same load, in turn, each with a folder of
-//! its own and pinned to one CPU. The load tool and the comparison are in `bench/`. With `--clients`, clients instead of servers.
+//! `cargo xtask bench`: runs Apache Kafka, the baseline server (`floor`) and Milena under the same load, in turn, each
+//! in its own directory and pinned to one CPU. The load generator and the comparison are in `bench/`. `--clients`
+//! compares clients instead.
 
 mod clients;
 
@@ -16,7 +17,7 @@ use serde_json::Value;
 use crate::cargo::{cargo, target_dir};
 use crate::optimize;
 
-/// Kafka as its own start script runs it, apart from the heap.
+/// The JVM flags of Kafka's own start script, except for the heap size.
 const JVM: &[&str] = &[
     "-server",
     "-XX:+UseG1GC",
@@ -32,35 +33,35 @@ pub(crate) struct Args {
     /// Compares Milena's client, librdkafka and the Java client against Milena, instead of servers
     #[arg(long, conflicts_with_all = ["servers", "fill_scale", "no_warm", "out", "compare"])]
     clients: bool,
-    /// Cells of bench/cells.toml, or those of `--clients`, with commas between them; all without it
+    /// Comma-separated cells of bench/cells.toml, or of `--clients`; all by default
     #[arg(long)]
     cells: Option<String>,
     /// The binary of Milena, instead of building it
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Rounds that count
+    /// Number of measured rounds
     #[arg(long, default_value_t = 5)]
     rounds: u32,
-    /// Servers to compare, with commas between them; ratios are to the last one. `optimized` is what `cargo xtask optimize`
-    /// has built. With a `+` behind its name one writes its checkpoints and looks for what to delete and to compact all the time
+    /// Comma-separated servers to compare; ratios are relative to the last one. `optimized` is the output of `cargo
+    /// xtask optimize`. A `+` after a name makes that server run checkpoints, retention and compaction continuously
     #[arg(long, default_value = "floor,milena,kafka")]
     servers: String,
-    /// Part of their size that the topics get which cells read or recover, for a quick look
+    /// Scale factor for the size of the topics that cells read or recover, for a quick run
     #[arg(long, default_value_t = 1.0)]
     fill_scale: f64,
-    /// Do not warm up first (for a quick look: a JVM without warm-up is slow)
+    /// Skip the warm-up, for a quick run (a JVM is slow without it)
     #[arg(long)]
     no_warm: bool,
     /// Where the data directories go
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// File to which each run's JSON is added
+    /// File to which each run's JSON is appended
     #[arg(long, default_value = "target/bench-runs.jsonl")]
     out: PathBuf,
     /// CPU of the servers
     #[arg(long, default_value_t = 0)]
     server_cpu: usize,
-    /// CPU of the load
+    /// CPU of the load generator
     #[arg(long, default_value_t = 1)]
     client_cpu: usize,
     /// Further options of `bench/compare.py run`, such as `--profile milena`
@@ -68,7 +69,7 @@ pub(crate) struct Args {
     compare: Vec<String>,
 }
 
-/// What a server with a `+` behind its name does more often than others.
+/// Shorter background task intervals, for a server with a `+` after its name.
 const BUSY: &[(&str, &str)] = &[
     ("log.cleaner.backoff.ms", "250"),
     ("log.flush.offset.checkpoint.interval.ms", "250"),
@@ -84,7 +85,7 @@ enum Running {
 }
 
 impl Running {
-    /// The server as compare.py wants it named.
+    /// The `--server` argument for compare.py.
     fn argument(&self, name: &str) -> String {
         match self {
             Self::Server(server) => {
@@ -116,7 +117,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let mut running = Vec::new();
     for name in args.servers.split(',') {
         let dir = root.join(name);
-        // A topic's files go right after its run, as the floor's do, and not during a later one.
+        // Delete a topic's files right after its run, as the baseline server does, and not during a later run.
         let options = |kind| {
             let options = Options::new(kind).dir(&dir).cpu(args.server_cpu).production(1024, JVM);
             let options = options.set("log.segment.delete.delay.ms", "100");
@@ -157,13 +158,13 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Milena as it was asked for, or built.
+/// The Milena binary from `--binary`, or else a release build.
 fn milena(args: &Args, repository: &Path) -> Result<Kind> {
     let binary = args.binary.as_deref().map(std::path::absolute).transpose()?;
     Ok(Kind::Milena(binary.map_or_else(|| build(repository, "milena"), Ok)?))
 }
 
-/// A kbench that puts a load, its arguments, on a server that runs; what it says is on its standard output.
+/// Starts kbench with these arguments against a running server. Its standard output is piped.
 pub(crate) fn load(kbench: &Path, arguments: &str, server: &Server) -> Result<Child> {
     let pid = server.pid().context("the server runs")?.to_string();
     let mut command = Command::new(kbench);
@@ -171,7 +172,7 @@ pub(crate) fn load(kbench: &Path, arguments: &str, server: &Server) -> Result<Ch
     command.stdout(Stdio::piped()).spawn().context("kbench cannot be run")
 }
 
-/// What a kbench says at its end.
+/// Waits for kbench to exit and parses its JSON result.
 pub(crate) fn figures(load: Child) -> Result<Value> {
     let output = load.wait_with_output()?;
     if !output.status.success() {
@@ -180,12 +181,12 @@ pub(crate) fn figures(load: Child) -> Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// Builds a package's program with the release profile and gives its path.
+/// Builds a package's binary with the release profile and returns its path.
 pub(crate) fn build(repository: &Path, package: &str) -> Result<PathBuf> {
     Ok(release(repository, &["--package", package])?.join(package))
 }
 
-/// Builds with the release profile what the arguments say, and gives the folder of programs.
+/// Runs a release build with these arguments and returns the output directory.
 fn release(repository: &Path, arguments: &[&str]) -> Result<PathBuf> {
     let status = cargo(&["build", "--release"]).current_dir(repository).args(arguments).status()?;
     if !status.success() {

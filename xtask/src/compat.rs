@@ -1,4 +1,5 @@
-//! `cargo xtask compat`: real clients and applications against a server. What they write and read is in `compat/README.md`.
+//! `cargo xtask compat`: runs real clients and applications against a server. `compat/README.md` describes their
+//! workloads.
 
 mod apps;
 mod connect;
@@ -24,7 +25,7 @@ use crate::tools;
 /// Options of `cargo xtask compat`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Clients and applications, with commas between them; all without it
+    /// Comma-separated clients and applications; all by default
     #[arg(long)]
     clients: Option<String>,
     #[command(flatten)]
@@ -36,24 +37,24 @@ struct Client {
     name: &'static str,
     command: Vec<String>,
     dir: PathBuf,
-    /// Writes the set that all clients read.
+    /// Whether it writes the data set that all clients read.
     shared: bool,
 }
 
-/// A client that cannot be had here.
+/// A client that cannot be installed on this machine.
 pub(crate) struct Missing {
-    /// Its name.
+    /// The client's name.
     pub(crate) name: &'static str,
-    /// Why.
+    /// The installation error.
     pub(crate) why: String,
 }
 
 const NAMES: [&str; 5] = ["java", "python", "go", "node", "kcat"];
-/// Those that know the consumer protocol of groups.
+/// Clients that support the `consumer` group protocol.
 const CONSUMER_PROTOCOL: [&str; 3] = ["java", "python", "go"];
 /// The session timeout of a member that is killed, ms.
 const SESSION_MS: &str = "6000";
-/// The coordinator tells members how often to be heard of, and they hear of changes then.
+/// Short group intervals. The coordinator sets the heartbeat interval, and members learn of changes through heartbeats.
 const PATIENCE: [(&str, &str); 4] = [
     ("group.consumer.min.session.timeout.ms", SESSION_MS),
     ("group.consumer.min.heartbeat.interval.ms", "200"),
@@ -61,7 +62,7 @@ const PATIENCE: [(&str, &str); 4] = [
     ("group.consumer.assignment.interval.ms", "100"),
 ];
 
-/// Runs the clients; fails if one does, or if one is missing although it was asked for by name.
+/// Runs the clients. Fails if one fails, or if one that was requested by name is missing.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let names = args.clients.as_deref().map_or_else(|| every_name(), |list| list.split(',').collect());
     let missing = both(&args.server.options()?, &names)?.missing;
@@ -74,16 +75,16 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// What the clients did.
+/// The result of a run.
 #[derive(Default)]
 pub(crate) struct Done {
-    /// Phases that passed: writing, and each reading.
+    /// Number of phases that passed: the write and each read.
     pub(crate) phases: usize,
     /// Clients that were not tried.
     pub(crate) missing: Vec<Missing>,
 }
 
-/// Starts servers with these options and runs all clients and applications that can be had.
+/// Starts servers with these options and runs all available clients and applications.
 pub(crate) fn all(options: &Options) -> Result<Done> {
     both(options, &every_name())
 }
@@ -156,7 +157,7 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     Ok(Done { phases, missing })
 }
 
-/// Programs of a client that run for a while: the name of its usual one, and theirs.
+/// The file names of a client's main program and of its long-running programs.
 fn long_programs(client: &Client) -> (&'static str, &'static [&'static str]) {
     match client.name {
         "java" => ("Compat.java", &["Transactions.java", "Migration.java"]),
@@ -165,7 +166,7 @@ fn long_programs(client: &Client) -> (&'static str, &'static [&'static str]) {
     }
 }
 
-/// Runs a client's longer program, and kills the server when it says that it is halfway.
+/// Runs a client's long-running program, and kills the server when the program prints `halfway`.
 fn run_and_kill(client: &Client, usual: &str, own: &str, server: &mut Server) -> Result<()> {
     let started = Instant::now();
     let arguments = client.command[1..].iter().map(|argument| argument.replace(usual, own));
@@ -203,7 +204,8 @@ fn shorten_sessions(server: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Every client takes its group through a turn; in the first it takes over from a member that was killed.
+/// Runs one round of every client's consumer group phase. In the first round the client takes over from a killed
+/// member.
 fn take_turns(clients: &[Client], server: &Server, base: &str, turn: &str) -> Result<()> {
     let take = |client: &Client, protocol| {
         if turn == "0" && client.shared {
@@ -215,7 +217,7 @@ fn take_turns(clients: &[Client], server: &Server, base: &str, turn: &str) -> Re
     at_once(clients.iter().filter(|client| CONSUMER_PROTOCOL.contains(&client.name)), |client| take(client, "consumer"))
 }
 
-/// What clients mostly wait in is done at once.
+/// Runs `each` for all clients concurrently, because they mostly wait.
 fn at_once<'c>(
     clients: impl IntoIterator<Item = &'c Client>,
     each: impl Fn(&'c Client) -> Result<()> + Sync,
@@ -300,7 +302,7 @@ fn python(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
     Ok((vec![python, dir.join("compat.py").display().to_string()], dir))
 }
 
-/// An interpreter that has a package.
+/// Returns a Python interpreter that has the package installed.
 fn python_with(package: &str) -> Result<String> {
     tools::need("python3", "python3-venv")?;
     let venv = cache::dir().join("venv");
@@ -322,7 +324,7 @@ fn go(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
     Ok((vec![program.display().to_string()], dir))
 }
 
-/// npm writes beside its package file, so that the sources are copied into the cache first.
+/// npm writes next to its package file, so the sources are copied into the cache first.
 fn node(dir: &Path) -> Result<(Vec<String>, PathBuf)> {
     tools::need("node", "nodejs")?;
     tools::need("npm", "npm")?;

@@ -35,13 +35,13 @@ pub(crate) struct RequestArgs {
 /// Options of `cargo xtask record`.
 #[derive(clap::Args)]
 pub(crate) struct RecordArgs {
-    /// Lines of an id, a tab, and what it asks in words; or of cases that are data
+    /// A file of cases: each line is an id, a tab and a description, or a data-driven case in JSON
     file: PathBuf,
     #[command(flatten)]
     server: crate::target::Target,
 }
 
-/// Asks a server cases that are not recorded yet, and prints them as lines of the files in `crates/testkit/data`.
+/// Runs new cases against a server and prints them in the format of the files in `crates/testkit/data`.
 pub(crate) fn record(args: &RecordArgs) -> Result<()> {
     let wanted = cases::of_file(&args.file)?;
     let server = args.server.options()?.start()?;
@@ -51,7 +51,7 @@ pub(crate) fn record(args: &RecordArgs) -> Result<()> {
     })
 }
 
-/// Asks Apache Kafka and a server the table of requests, and prints what differs.
+/// Sends the table of requests to Apache Kafka and a server, and prints the differences.
 pub(crate) fn requests(args: &RequestArgs) -> Result<()> {
     let theirs = Options::new(Kind::Kafka(oracle::ensure_jars()?)).start()?;
     let ours = args.server.options()?.start()?;
@@ -64,7 +64,7 @@ pub(crate) fn requests(args: &RequestArgs) -> Result<()> {
     if bad.is_empty() { Ok(()) } else { bail!("differences that are not known") }
 }
 
-/// Runs and prints what differs; fails if anything does that is not known.
+/// Runs the cases and prints the differences. Fails on any that is not a known difference.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut server = args.server.options()?.start()?;
     let cases = args.table.as_deref().map_or_else(cases::all, cases::of_file)?;

@@ -1,6 +1,6 @@
-//! What Apache Kafka makes of the files that Milena left: its dump tool reads the metadata log, the snapshots and the
-//! partitions, and its broker starts on the directory and serves what is there. Below, what Milena makes of Kafka's, and logs that
-//! both compact.
+//! On-disk compatibility with Apache Kafka. Its dump tool reads Milena's metadata log, snapshots and partitions, and
+//! its broker starts on Milena's directory and serves the data. The submodules test the reverse direction and compare
+//! compaction.
 
 mod broken;
 mod clients;
@@ -34,7 +34,7 @@ use clients::Tools;
 
 const TOPIC: &str = "left-behind";
 const PARTITIONS: i32 = 3;
-/// How long a broker that answers may need until it leads its partitions.
+/// Timeout for a responding broker to become the leader of its partitions.
 const LEADS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Options of `cargo xtask files`.
@@ -42,12 +42,13 @@ const LEADS_WITHIN: Duration = Duration::from_secs(60);
 pub(crate) struct Args {
     #[command(flatten)]
     server: crate::target::Target,
-    /// Only these parts, with commas between them: left, dump, hops, compacted, tools, faces, faces-kafka, damaged, broken, failing, killed, order, many
+    /// Only these comma-separated parts: left, dump, hops, compacted, tools, faces, faces-kafka, damaged, broken,
+    /// failing, killed, order, many
     #[arg(long)]
     only: Option<String>,
 }
 
-/// A part of the step: compares, and gives the number of comparisons.
+/// A part of the step. Returns its number of comparisons.
 type Part = fn(&Options, &Path) -> Result<usize>;
 
 /// Parts that run at the same time.
@@ -69,7 +70,7 @@ const PARTS: [(&str, Part); 13] = [
     ("many", |options, _| many::starts(options)),
 ];
 
-/// Runs the check and says how much it covered.
+/// Runs the checks and prints their number.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let libs = oracle::ensure_jars()?;
     let checked = check(args.server.options()?, &libs, args.only.as_deref())?;
@@ -77,8 +78,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Runs the parts, all without names; gives the number of checks. Each part has its own servers, and mostly waits for
-/// them or keeps one CPU busy.
+/// Runs the parts named in `only`, or all, and returns the number of checks. Each part has its own servers, and mostly
+/// waits for them or keeps one CPU busy.
 pub(crate) fn check(options: Options, libs: &Path, only: Option<&str>) -> Result<usize> {
     let wanted = |name| only.is_none_or(|only| only.split(',').any(|part| part == name));
     let parts: Vec<(&str, Part)> = PARTS.into_iter().filter(|(name, _)| wanted(*name)).collect();
@@ -99,7 +100,7 @@ pub(crate) fn check(options: Options, libs: &Path, only: Option<&str>) -> Result
     })
 }
 
-/// `milena log dump` beside Kafka's tool.
+/// Compares `milena log dump` with Kafka's tool.
 fn dumps(options: &Options, libs: &Path) -> Result<usize> {
     dump::compare(binary(options)?, libs)
 }
@@ -116,7 +117,7 @@ fn binary(options: &Options) -> Result<&Path> {
     }
 }
 
-/// Fills a directory, once stopped cleanly and once killed, and lets Apache Kafka read it.
+/// Fills a directory and lets Apache Kafka read it, once after a clean shutdown and once after a kill.
 fn left(options: &Options, libs: &Path) -> Result<usize> {
     let mut checked = 0;
     let mut tools = Tools::start(libs)?;
@@ -186,7 +187,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Dumps a file; every batch must be valid, and every record must have been understood.
+/// Dumps a file. Every batch must be valid and every record must decode.
 fn dump(tools: &mut Tools, file: &Path, more: &[&str]) -> Result<()> {
     let name = file.display().to_string();
     let args = ["--files", &name].iter().chain(more).map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
@@ -197,7 +198,7 @@ fn dump(tools: &mut Tools, file: &Path, more: &[&str]) -> Result<()> {
     sound(&ran.out).with_context(|| name.clone())
 }
 
-/// The dump tool has found nothing wrong.
+/// Checks that the dump tool reported no problem.
 fn sound(dumped: &str) -> Result<()> {
     let bad = ["isvalid: false", "isValid: false", "Error", "Exception", "Could not", "Skipping", "invalid bytes"];
     for line in dumped.lines() {
@@ -208,7 +209,8 @@ fn sound(dumped: &str) -> Result<()> {
     Ok(())
 }
 
-/// Topics, configs, records of every codec, an idempotent producer's, and enough changes for a snapshot.
+/// Writes topics, configs, records in every codec, an idempotent producer's batch, and enough metadata changes for a
+/// snapshot.
 fn fill(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     create(&mut client, TOPIC, PARTITIONS)?;
@@ -230,7 +232,7 @@ fn fill(server: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Batches are of now: a start forgets the producers that have sent nothing for a day.
+/// Batches use the current time, because a restart expires producers that have been idle for a day.
 fn now() -> Result<i64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
 }
@@ -247,7 +249,7 @@ fn create(client: &mut RawClient, name: &str, partitions: i32) -> Result<()> {
     if reply["topics"][0]["errorCode"] == 0 { Ok(()) } else { bail!("topic {name}: {reply}") }
 }
 
-/// Produces a batch; its offset.
+/// Produces a batch and returns its base offset.
 fn produce(client: &mut RawClient, partition: i32, batch: &[u8]) -> Result<i64> {
     let records = milena_testkit::wire::base64(batch);
     let topic = json!({"name": TOPIC, "partitionData": [{"index": partition, "records": records}]});
@@ -266,7 +268,7 @@ fn produce(client: &mut RawClient, partition: i32, batch: &[u8]) -> Result<i64> 
     bail!("partition {partition} is never led")
 }
 
-/// The records, the producers and the config of [`fill`] are all there.
+/// Checks that the records, the producers and the config of [`fill`] are all present.
 fn verify(client: &mut RawClient) -> Result<()> {
     let codecs = Codec::ALL.len();
     for partition in 0..PARTITIONS {

@@ -29,25 +29,25 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compares CPU time, latency and memory of Milena, Apache Kafka and the practical floor
+    /// Compares CPU time, latency and memory of Milena, Apache Kafka and the baseline server (floor)
     Bench(bench::Args),
     /// Writes and reads with real clients: Java, Python, C, Go, JavaScript
     Compat(compat::Args),
-    /// Asks a server the recorded questions and compares its answers with Apache Kafka's
+    /// Runs the recorded cases against a server and compares its responses with Apache Kafka's
     Differential(differential::Args),
     /// Lets Apache Kafka read the files that a server leaves
     Files(files::Args),
-    /// Says what connections, partitions, sessions, members and bytes in flight cost Milena in memory
+    /// Measures Milena's memory per connection, partition, session, member and byte in flight
     Memory,
-    /// Builds target/optimized/milena: the release build, laid out by a profile of the bench's loads
+    /// Builds target/optimized/milena: the release build, profile-guided by the benchmark loads
     Optimize,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
-    /// Asks a server cases that are not recorded yet, and prints them as Apache Kafka's answers are recorded
+    /// Runs new cases against a server and prints them in the format of the recorded cases
     Record(differential::RecordArgs),
-    /// Asks Apache Kafka and a server the same requests in every version and compares the answers
+    /// Sends Apache Kafka and a server the same requests in every version and compares the responses
     Requests(differential::RequestArgs),
-    /// Says what a request costs Milena with one reactor and with more
+    /// Measures Milena's CPU time per request with one reactor and with several
     Scaling(scaling::Args),
     /// Runs every test: format, lints, unit tests, comparisons with Apache Kafka, real clients
     Test(test::Args),

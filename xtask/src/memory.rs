@@ -1,5 +1,5 @@
-//! `cargo xtask memory`: what a connection, a partition, a session, a group member and a byte in flight cost Milena in memory. Each
-//! figure is the difference of two loads that differ in their number only, each on a server that has just started.
+//! `cargo xtask memory`: Milena's memory use per connection, partition, session, group member and byte in flight. Each
+//! figure is the difference between two loads that differ only in that count, each on a freshly started server.
 
 use std::path::Path;
 
@@ -9,12 +9,12 @@ use milena_testkit::server::{Kind, Options};
 
 use crate::bench::{build, figures, load};
 
-/// Something that a server holds many of.
+/// A resource whose memory cost is measured.
 struct Thing {
     name: &'static str,
-    /// Few and many of them.
+    /// The low and the high count.
     counts: [u64; 2],
-    /// kbench's arguments for so many.
+    /// kbench's arguments for a count.
     load: fn(u64) -> String,
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// The most that was resident, in MiB, in a server that had just started and got this load.
+/// Peak resident memory, in MiB, of a fresh server under this load.
 fn resident(thing: &Thing, count: u64, kbench: &Path, milena: &Path) -> Result<f64> {
     let options = Options::new(Kind::Milena(milena.to_owned())).production(0, &[]);
     let server = options.start()?;

@@ -1,5 +1,6 @@
-//! `cargo xtask optimize`: the release build, laid out by a profile. One build counts its branches under kbench's loads; the next one puts
-//! what ran together side by side. A request that finds the processor's caches empty then waits for fewer lines of code.
+//! `cargo xtask optimize`: the release build with profile-guided optimization. An instrumented build counts branches
+//! under kbench's loads, and the final build places hot code together. A request that runs with cold CPU caches then
+//! has fewer instruction cache misses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use milena_testkit::server::{Kind, Options};
 use crate::bench::{build, figures, load};
 use crate::cargo::{cargo, target_dir};
 
-/// What the broker is trained with: arguments of kbench. What none of them reaches counts as rare.
+/// The training loads, as kbench arguments. Code that none of them reaches is treated as cold.
 const LOADS: &[&str] = &[
     "produce --connections 1 --depth 1 --record-bytes 100 --records 1",
     "produce --connections 16 --depth 5 --record-bytes 100 --records 1 --idempotent",
@@ -41,7 +42,7 @@ pub(crate) fn run() -> Result<()> {
     let kbench = build(&cache::repository(), "kbench")?;
     let folder = target_dir().join("optimized");
     let (counting, run) = (folder.join("counting"), folder.join("run"));
-    // Only the counting build is of use again: cargo would not notice another profile.
+    // Only the instrumented build can be reused, because Cargo would not notice a changed profile.
     if run.exists() {
         fs::remove_dir_all(&run)?;
     }
@@ -49,14 +50,14 @@ pub(crate) fn run() -> Result<()> {
     train(build_with(&counting, &[&format!("-Cprofile-generate={}", counts.display())])?, &kbench)?;
     let merged = Command::new(profdata).args(["merge", "--output"]).args([&profile, &counts]).status()?;
     ensure!(merged.success(), "llvm-profdata can't read the counts");
-    // What the loads do not reach, such as the client, is still compiled for speed and not for size.
+    // Code that the loads do not reach, such as the client, is still optimized for speed and not for size.
     let flags = [&format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-pgso=false"];
     fs::rename(build_with(&run, &flags)?, binary())?;
     println!("{}", binary().display());
     Ok(())
 }
 
-/// What [`run`] has built last.
+/// The path of the binary that [`run`] built last.
 pub(crate) fn built() -> Result<PathBuf> {
     ensure!(binary().exists(), "there is no optimized build: `cargo xtask optimize` makes it");
     Ok(binary())
@@ -66,7 +67,7 @@ fn binary() -> PathBuf {
     target_dir().join("optimized/milena")
 }
 
-/// Puts all loads on a broker, which writes its counts when it stops.
+/// Runs all loads against a broker, which writes its profile counts when it stops.
 fn train(binary: PathBuf, kbench: &Path) -> Result<()> {
     let mut server = Options::new(Kind::Milena(binary)).set("log.segment.delete.delay.ms", "100").start()?;
     for arguments in LOADS {
@@ -90,7 +91,8 @@ fn build_with(folder: &Path, flags: &[&str]) -> Result<PathBuf> {
     Ok(folder.join(host).join("release/milena"))
 }
 
-/// An llvm-profdata of rustc's LLVM, for no other reads the counts: the toolchain's own, or one on the path.
+/// Finds an llvm-profdata of rustc's LLVM version, in the toolchain or on the path. Other versions cannot read the
+/// counts.
 fn profdata() -> Result<PathBuf> {
     let rustc = says("rustc", &["-vV"])?;
     let llvm = rustc.split("LLVM version: ").nth(1).and_then(|version| version.split('.').next());

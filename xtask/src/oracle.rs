@@ -1,4 +1,4 @@
-//! `cargo xtask oracle`: Apache Kafka on loopback, for looking at what it does.
+//! `cargo xtask oracle`: runs Apache Kafka on loopback, to observe its behaviour.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use milena_testkit::server::{Kind, Options};
 /// Options of `cargo xtask oracle`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Fetch the jars and end
+    /// Fetch the jars and exit
     #[arg(long)]
     fetch_only: bool,
     /// Keep the data in this folder instead of a temporary one

@@ -1,6 +1,6 @@
-//! `cargo xtask scaling`: what a request costs when one reactor serves one load, and when more serve as many. What reactors share
-//! (locks, cache lines, wake-ups of one another) shows in the difference, together with what a fuller machine costs;
-//! as many servers of one reactor each, which share nothing but the machine, tell the two apart.
+//! `cargo xtask scaling`: the cost of a request with one reactor under one load, and with N reactors under N loads. The
+//! difference includes contention between reactors (locks, cache lines, wake-ups) and the cost of a busier machine. N
+//! single-reactor servers, which share only the machine, separate the two.
 
 use std::num::NonZero;
 use std::path::Path;
@@ -58,7 +58,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// CPU time for each request, µs, of so many servers with so many reactors each, under one load for each reactor. Nothing is pinned.
+/// CPU time per request, in µs, for `servers` servers with `reactors` reactors each and one load per reactor. Nothing
+/// is pinned.
 fn cost(servers: usize, reactors: usize, arguments: &str, kbench: &Path, milena: &Path) -> Result<f64> {
     let options = Options::new(Kind::Milena(milena.to_owned())).production(0, &[]);
     let options = options.set("num.network.threads", &reactors.to_string());
@@ -68,6 +69,6 @@ fn cost(servers: usize, reactors: usize, arguments: &str, kbench: &Path, milena:
     let loads = targets.map(|server| load(kbench, &arguments, server)).collect::<Result<Vec<_>>>()?;
     let runs = loads.into_iter().map(figures).collect::<Result<Vec<_>>>()?;
     let sum = |field: &str| runs.iter().filter_map(|run| run[field].as_f64()).sum::<f64>();
-    // Each load counts its own requests, and the CPUs that its whole server keeps busy in about the same seconds.
+    // Each load reports its own requests, but the CPU use of its whole server over about the same interval.
     Ok(sum("server_cores") / reactors as f64 / sum("requests_per_s") * 1e6)
 }

@@ -1,4 +1,4 @@
-//! Which server a command is about.
+//! Selects the server that a command runs against.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Fetches or builds the server, and gives the options to start it.
+    /// Fetches or builds the server, and returns the options to start it.
     pub(crate) fn options(&self) -> Result<Options> {
         let kind = match (self.server.as_str(), &self.binary) {
             ("kafka", _) => Kind::Kafka(oracle::ensure_jars()?),

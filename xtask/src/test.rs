@@ -1,5 +1,6 @@
-//! `cargo xtask test`: every test of the repository, one line a step. What a step needs is installed by the ordinary
-//! package clients; what cannot be had is skipped with the reason, and with `CI=true` a skip is a failure.
+//! `cargo xtask test`: runs every test of the repository and prints one line per step. A step's dependencies are
+//! installed with the usual package managers. If one is unavailable, the step is skipped with the reason. With
+//! `CI=true` a skip is a failure.
 
 mod instructions;
 mod steps;
@@ -17,10 +18,10 @@ use crate::cargo::target_dir;
 /// Options of `cargo xtask test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only these steps, with commas between them
+    /// Run only these comma-separated steps
     #[arg(long)]
     only: Option<String>,
-    /// Not these steps, with commas between them
+    /// Skip these comma-separated steps
     #[arg(long)]
     without: Option<String>,
     /// The binary of Milena for the steps syscalls, cases, requests, hostile, compat and files, instead of the debug build
@@ -28,14 +29,14 @@ pub(crate) struct Args {
     binary: Option<PathBuf>,
 }
 
-/// What a step found.
+/// The result of a step.
 #[derive(Default)]
 pub(crate) struct Outcome {
-    /// Things that passed: tests, cases, phases of a client.
+    /// Number of tests, cases or client phases that passed.
     passed: usize,
-    /// Things that failed, each in one line or more.
+    /// One message per failure.
     failures: Vec<String>,
-    /// What could not be tried, and why.
+    /// The skipped checks, with reasons.
     skipped: Vec<String>,
 }
 
@@ -52,7 +53,7 @@ struct Step {
 }
 
 impl Step {
-    /// Runs it, and says what came of it.
+    /// Runs the step and prints its result.
     fn take(&self, binary: &Path) -> Outcome {
         let started = Instant::now();
         let outcome = (self.run)(binary)
@@ -88,7 +89,7 @@ const STEPS: &[&[Step]] = &[
     &[Step { name: "files", run: steps::files }],
     &[Step { name: FUZZ, run: |_| steps::fuzz() }],
 ];
-/// The step that takes a share of a nightly run, and is otherwise only run when it is asked for.
+/// The step that runs only with several rounds, as in a nightly run, or when requested by name.
 const FUZZ: &str = "fuzz";
 
 /// Runs the steps; fails if anything failed, or was skipped under CI.

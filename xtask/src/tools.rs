@@ -1,11 +1,11 @@
-//! Programs of the system that suites need, and how they are got where they are missing.
+//! Finds and installs the system programs that the suites need.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// Sees to it that a program is there: on Debian, as root, its package is installed.
+/// Ensures that a program exists. As root on Debian, installs its package if it is missing.
 ///
 /// # Errors
 /// When it is missing and cannot be installed; the error says so in one line.
@@ -39,7 +39,7 @@ pub(crate) fn exists(program: &str) -> bool {
     std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }
 
-/// Runs a command to its end, quietly; its output is in the error if it fails.
+/// Runs a command to completion with its output captured. The error includes the output.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let output = command.output().with_context(|| format!("{command:?} cannot be run"))?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! The repository's own rules: lengths of functions and files, edges between crates, words that must not be there.
+//! The repository's own rules: function and file lengths, dependencies between crates, and forbidden words.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,7 +14,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the repository").to_owned()
 }
 
-/// All files below a folder, without what is built or installed there.
+/// All files under a directory, except build output and installed packages.
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository can be read") {
         let entry = entry.expect("an entry can be read");
@@ -162,7 +162,7 @@ fn crates_depend_only_on_the_layers_below_them() {
 
 #[test]
 fn no_forbidden_words() {
-    // Taken apart here, so that this file may hold them.
+    // The words are split so that this file passes the check.
     let words = [
         concat!("TO", "DO"),
         concat!("FIX", "ME"),
@@ -194,7 +194,7 @@ fn no_forbidden_words() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The crates from elsewhere that some member names.
+/// The external crates that any workspace member depends on.
 fn used_dependencies() -> BTreeSet<String> {
     let mut used = BTreeSet::new();
     for manifest in members().into_values().chain([table("fuzz/Cargo.toml")]) {

@@ -13,22 +13,22 @@ use super::{Args, milena, release};
 use crate::rounds::{median, range};
 use crate::tools;
 
-/// A client's name, and its program with what comes before the command.
+/// A client's name and its command line up to the subcommand.
 type Program = (&'static str, Vec<String>);
 
-/// What is measured.
+/// One benchmark scenario.
 struct Cell {
     name: &'static str,
     command: &'static str,
-    /// Records that count, or the rate of a paced one.
+    /// Number of measured records, or the rate of a paced run.
     count: u32,
-    /// Records before these, or seconds.
+    /// Number of warm-up records, or seconds for a paced run.
     before: u32,
     size: u32,
     settings: &'static [&'static str],
 }
 
-/// Java's defaults, which are set for all.
+/// The Java client's defaults, applied to all clients.
 const PRODUCER: [&str; 3] = ["acks=all", "enable.idempotence=true", "batch.size=16384"];
 const CONSUMER: [&str; 4] =
     ["check.crcs=true", "fetch.min.bytes=1", "fetch.max.bytes=52428800", "max.partition.fetch.bytes=1048576"];
@@ -100,7 +100,7 @@ fn programs(repository: &Path) -> Result<Vec<Program>> {
     ])
 }
 
-/// The figures of each round, one for each program.
+/// The results of each round, one per program.
 fn rounds(cell: &Cell, programs: &[Program], server: &Server, args: &Args) -> Result<Vec<Vec<f64>>> {
     let topic = "measured";
     let mut rounds = Vec::new();
@@ -113,7 +113,7 @@ fn rounds(cell: &Cell, programs: &[Program], server: &Server, args: &Args) -> Re
     for round in 0..args.rounds as usize {
         let mut figures = vec![0.0; programs.len()];
         for turn in 0..programs.len() {
-            // Nobody always comes first.
+            // Rotate the order, so that no client always runs first.
             let at = (round + turn) % programs.len();
             if cell.command != "consume" {
                 create(server, topic)?;

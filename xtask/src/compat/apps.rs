@@ -1,4 +1,4 @@
-//! Real applications, each beside a server of its own, all of them at once. `compat/README.md` says what each does.
+//! Real applications, run concurrently, each against its own server. `compat/README.md` describes them.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +14,7 @@ use crate::tools;
 /// An application.
 pub(super) struct App {
     pub(super) name: &'static str,
-    /// Gets what it runs on: a class path, or an interpreter.
+    /// Installs the application's runtime and returns its class path or interpreter.
     install: fn() -> Result<String>,
     run: fn(&str, &mut Server) -> Result<()>,
 }
@@ -26,7 +26,7 @@ pub(super) const APPS: [App; 4] = [
     App { name: "aiokafka", install: super::members::python, run: super::members::come_and_go },
 ];
 
-/// Coordinators miss members and transactions sooner than they do by default.
+/// Lets coordinators expire members and transactions sooner than by default.
 const SOON: [(&str, &str); 2] =
     [("group.min.session.timeout.ms", "1000"), ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500")];
 
@@ -58,7 +58,7 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<Done> {
     if failed.is_empty() { Ok(Done { phases: installed.len(), missing }) } else { bail!("{}", failed.join("\n")) }
 }
 
-/// Kafka's jars, and behind them those of the applications.
+/// Kafka's jars, followed by the applications' jars.
 fn class_path() -> Result<String> {
     tools::need("java", "openjdk-17-jdk-headless")?;
     let (libs, apps) = (oracle::ensure_jars()?, oracle::ensure_app_jars()?);

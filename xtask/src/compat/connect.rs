@@ -1,4 +1,5 @@
-//! Kafka Connect with Apache Kafka's connectors for files: standalone and stopped in the middle, then a cluster of one worker that is killed.
+//! Kafka Connect with Apache Kafka's file connectors: a standalone worker that is stopped midway, then a distributed
+//! worker that is killed.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -14,7 +15,7 @@ use super::apps::java;
 use super::program::Program;
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Lines that are there from the beginning, and with those of each later moment.
+/// Total number of lines in the source file, initially and after each append.
 const LINES: [usize; 4] = [2000, 3000, 4000, 5000];
 
 const SOURCE: &str = "org.apache.kafka.connect.file.FileStreamSourceConnector";
@@ -26,7 +27,7 @@ pub(super) fn copy_files(class_path: &str, server: &mut Server) -> Result<()> {
     distributed(class_path, server).context("distributed")
 }
 
-/// The settings of a worker, with further ones.
+/// A worker's properties, including `more`.
 fn worker(server: &Server, port: u16, more: &[(&str, &str)]) -> String {
     let string = "org.apache.kafka.connect.storage.StringConverter";
     let (bootstrap, listener) = (server.addr().to_string(), format!("http://127.0.0.1:{port}"));
@@ -48,7 +49,7 @@ fn properties<'p>(all: impl IntoIterator<Item = &'p (&'p str, &'p str)>) -> Stri
     })
 }
 
-/// Lines of a file.
+/// The file content for a range of line numbers.
 fn lines(numbers: std::ops::Range<usize>) -> String {
     numbers.map(|number| format!("line {number}\n")).collect()
 }
@@ -57,7 +58,7 @@ fn append(path: &Path, text: &str) -> Result<()> {
     Ok(std::fs::File::options().append(true).create(true).open(path)?.write_all(text.as_bytes())?)
 }
 
-/// Waits until a file has so many lines.
+/// Waits until a file has at least `count` lines.
 fn wait_for_lines(path: &Path, count: usize) -> Result<()> {
     let (until, mut seen) = (Instant::now() + PATIENCE, 0);
     while Instant::now() < until {
@@ -70,7 +71,7 @@ fn wait_for_lines(path: &Path, count: usize) -> Result<()> {
     bail!("{} has {seen} lines of {count}", path.display())
 }
 
-/// Source and sink are stopped in order while lines come; each line arrives once, in its place.
+/// Stops source and sink gracefully while lines are being copied. Each line must arrive exactly once and in order.
 fn standalone(class_path: &str, server: &Server) -> Result<()> {
     let dir = server.dir();
     let (source, sink) = (dir.join("source.txt"), dir.join("sink.txt"));
@@ -124,7 +125,8 @@ fn standalone(class_path: &str, server: &Server) -> Result<()> {
     Ok(())
 }
 
-/// A worker whose source writes in transactions is killed while lines come; each line is in the topic once, in its place.
+/// Kills a worker with a transactional source while lines are being copied. Each line must be in the topic exactly once
+/// and in order.
 fn distributed(class_path: &str, server: &mut Server) -> Result<()> {
     let dir = server.dir().to_owned();
     let source = dir.join("distributed.txt");
@@ -187,7 +189,7 @@ impl Reader {
         Ok(Self { program, next: 0 })
     }
 
-    /// Reads on up to a line; none is missing, and none comes twice.
+    /// Reads up to line `end` and checks that no line is missing or duplicated.
     fn read_to(&mut self, end: usize) -> Result<()> {
         while self.next < end {
             let line = self.program.wait_for("the next line", |line| Some(line.to_owned()))?;
@@ -200,7 +202,7 @@ impl Reader {
     }
 }
 
-/// Puts JSON to a worker, as soon as it takes it.
+/// Sends a JSON PUT to a worker and retries until it succeeds.
 fn put(port: u16, path: &str, body: &str) -> Result<()> {
     let until = Instant::now() + PATIENCE;
     let mut answer = String::new();

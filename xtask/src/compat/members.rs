@@ -1,4 +1,5 @@
-//! A group of aiokafka: members join, leave, are killed and come back, while records are written and the server is killed.
+//! An aiokafka consumer group: members join, leave, are killed and rejoin, while records are written and the server is
+//! killed.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -12,12 +13,12 @@ use super::program::Program;
 /// Records of each part.
 const PART: u32 = 600;
 
-/// The interpreter.
+/// A Python interpreter with aiokafka.
 pub(super) fn python() -> Result<String> {
     super::python_with("aiokafka")
 }
 
-/// Every record is read, and committed, whoever comes and goes.
+/// Checks that every record is read and committed despite membership changes.
 pub(super) fn come_and_go(python: &str, server: &mut Server) -> Result<()> {
     let (dir, address) = (server.dir().to_owned(), server.addr().to_string());
     let script = cache::repository().join("compat/python/members.py");

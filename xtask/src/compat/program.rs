@@ -1,4 +1,4 @@
-//! A program that runs beside the test: what it prints is waited for, and it is killed or stopped.
+//! A child process of a test. The test can wait for its output, and kill or stop it.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a program may need for what is waited for.
+/// Timeout for a program's output or exit.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A running program. It is killed when it is dropped.
@@ -22,7 +22,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Starts it. What it says on its standard error goes to a file in `dir` that has its name.
+    /// Starts the program. Its standard error goes to `<name>.log` in `dir`.
     pub(super) fn start(name: &str, command: &mut Command, dir: &Path) -> Result<Self> {
         let log = dir.join(format!("{name}.log"));
         let errors = File::options().create(true).append(true).open(&log)?;
@@ -34,7 +34,7 @@ impl Program {
         Ok(Self { name: name.to_owned(), child, lines, log })
     }
 
-    /// Waits for a line that `wanted` makes something of.
+    /// Waits for a line for which `wanted` returns `Some`.
     pub(super) fn wait_for<T>(&mut self, what: &str, mut wanted: impl FnMut(&str) -> Option<T>) -> Result<T> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -50,7 +50,7 @@ impl Program {
         }
     }
 
-    /// Waits for its end, which must be a success; gives the lines that nobody has waited for.
+    /// Waits for a successful exit and returns the unread output lines.
     pub(super) fn finish(&mut self) -> Result<Vec<String>> {
         let (until, mut rest) = (Instant::now() + PATIENCE, Vec::new());
         while let Ok(line) = self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
@@ -60,7 +60,7 @@ impl Program {
         if status { Ok(rest) } else { bail!("{} fails: {}{}", self.name, rest.join("\n"), self.errors()) }
     }
 
-    /// SIGKILL; gives the lines that nobody has waited for.
+    /// Sends SIGKILL and returns the unread output lines.
     pub(super) fn kill(mut self) -> Result<Vec<String>> {
         if self.child.try_wait()?.is_some() {
             bail!("{} has ended before it was to be killed{}", self.name, self.errors());
@@ -70,14 +70,14 @@ impl Program {
         Ok(self.lines.iter().collect())
     }
 
-    /// SIGTERM; waits for the end, and gives the lines that nobody has waited for.
+    /// Sends SIGTERM, waits for the exit and returns the unread output lines.
     pub(super) fn stop(mut self) -> Result<Vec<String>> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         self.end(Instant::now() + PATIENCE)?;
         Ok(self.lines.iter().collect())
     }
 
-    /// Whether it ends well.
+    /// Waits for the exit and returns whether it was successful.
     fn end(&mut self, until: Instant) -> Result<bool> {
         while Instant::now() < until {
             if let Some(status) = self.child.try_wait()? {

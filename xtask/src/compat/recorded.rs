@@ -1,4 +1,4 @@
-//! The recorded cases that take a Java client: `compat/java/Cases.java` knows from a case's id what to do.
+//! The recorded cases that need a Java client. `compat/java/Cases.java` implements them by case id.
 
 use std::process::Command;
 
@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 
 use super::Client;
 
-/// APIs without which there is nothing to try.
+/// Cases that are skipped unless the server supports this API key.
 const NEEDS: [(&str, i64); 1] = [("client.share.consume", 78)];
-/// Those of transactions are asked byte by byte, but for these: in a cluster of today, and in one with the transactions
-/// before version 2, which clients follow.
+/// The only transaction cases that use the Java client instead of raw requests. One runs on a default cluster and one
+/// on a cluster before transaction version 2, because clients adapt to that version.
 const TRANSACTIONS: [&str; 2] = ["txn.new.java", "txn.old.java"];
 
-/// Runs them all; gives how many there were.
+/// Runs all cases and returns their number.
 pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Result<usize> {
     let answer = server.client()?.call("ApiVersions", 0, &json!({}))?;
     let keys = answer["apiKeys"].as_array().context("no APIs")?;
@@ -33,7 +33,7 @@ pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Resu
     Ok(all.len())
 }
 
-/// Runs some of them against one server.
+/// Runs the given cases against one server.
 fn ask(client: &Client, server: &Server, cases: &[&Case]) -> Result<()> {
     let output = Command::new(&client.command[0])
         .args(client.command[1..].iter().map(|argument| argument.replace("Compat.java", "Cases.java")))

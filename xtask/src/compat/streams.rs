@@ -8,7 +8,8 @@ use milena_testkit::server::Server;
 use super::apps::{compile, java};
 use super::program::Program;
 
-/// Counts words with an application that is killed, and again while another one takes part and the server dies too.
+/// Runs a word count and kills the application twice. The second time, another instance is running and the server is
+/// killed too.
 pub(super) fn count(class_path: &str, server: &mut Server) -> Result<()> {
     let (dir, address) = (server.dir().to_owned(), server.addr().to_string());
     compile("WordCount.java", class_path, &dir)?;

@@ -14,7 +14,7 @@ const TOPIC: &str = "verifiable";
 const COPY: &str = "verifiable-copy";
 const RECORDS: usize = 6000;
 
-/// What was acknowledged is read by consumers of either protocol, and what was written is copied once.
+/// Checks that consumers of both protocols read every acknowledged record, and that records are copied exactly once.
 pub(super) fn copy(class_path: &str, server: &mut Server) -> Result<()> {
     let (dir, address) = (server.dir().to_owned(), server.addr().to_string());
     let tool = |name: &str, class: &str, args: &[&str]| {
@@ -31,7 +31,7 @@ pub(super) fn copy(class_path: &str, server: &mut Server) -> Result<()> {
         tool(protocol, "VerifiableConsumer", &[&at[..], &own].concat())
     };
     let consumers = [consumer("classic")?, consumer("consumer")?];
-    // By itself it tries nothing again.
+    // The verifiable producer does not retry by default.
     let config = "retries=2147483647\nenable.idempotence=true\n";
     std::fs::write(dir.join("producer.properties"), config)?;
     let written = produce(tool("producer", "VerifiableProducer", &[&at[..], &PRODUCER].concat())?, server)?;
@@ -82,7 +82,7 @@ const COPIER: [&str; 9] = [
     "--use-group-metadata",
 ];
 
-/// Kills the server while the producer writes; the values that were acknowledged.
+/// Kills the server while the producer writes. Returns the acknowledged values.
 fn produce(mut producer: Program, server: &mut Server) -> Result<BTreeSet<String>> {
     let mut written = BTreeSet::new();
     let mut until = |producer: &mut Program, count: usize| {
@@ -107,7 +107,7 @@ fn produce(mut producer: Program, server: &mut Server) -> Result<BTreeSet<String
     Ok(written)
 }
 
-/// Has a consumer read until it has seen all of them.
+/// Waits until the consumer has read all `written` values.
 fn read(consumer: &mut Program, written: &BTreeSet<String>) -> Result<()> {
     let mut missing = written.clone();
     consumer.wait_for("a record that was acknowledged", |line| {

@@ -1,5 +1,5 @@
-//! What a start of Milena makes of damage in the small files of a directory that was stopped in order, and in its metadata log: everything
-//! is served, or the start says which file it is and changes none.
+//! Starts Milena on a cleanly shut down directory in which a small file or the metadata log is corrupt. Either all data
+//! is served, or startup fails with an error that names the file and modifies no file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,10 +10,10 @@ use milena_testkit::server::Options;
 
 type Contents = BTreeMap<PathBuf, Vec<u8>>;
 
-/// Damages tried on each file in one round; other kinds on the next file.
+/// Corruptions tried per file and round. The next file gets different kinds.
 const DAMAGES: u64 = 2;
 
-/// Damages every file that is no partition's log, one at a time; gives the number of starts.
+/// Corrupts every file except partition log segments, one at a time. Returns the number of starts.
 pub(super) fn starts(options: &Options) -> Result<usize> {
     let mut server = options.clone().set("metadata.log.max.record.bytes.between.snapshots", "2000").start()?;
     super::fill(&server)?;
@@ -43,7 +43,7 @@ pub(super) fn starts(options: &Options) -> Result<usize> {
     if failures.is_empty() { Ok(tried) } else { bail!("{}", failures.join("\n")) }
 }
 
-/// Files of the directory, of the metadata log and of one partition; of the partition not the records.
+/// The files of the log directory, of the metadata log and of one partition, except that partition's log segments.
 fn damageable(data: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for dir in [data.to_owned(), data.join("__cluster_metadata-0"), data.join(format!("{}-0", super::TOPIC))] {
@@ -54,7 +54,8 @@ fn damageable(data: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// A metadata log that ends early is what an interrupted write leaves, whatever ended there before; and a topic's id is as good as another.
+/// A truncated metadata log is indistinguishable from an interrupted write, and a changed topic id is still a valid
+/// one.
 fn is_undetectable(file: &Path, sound: &[u8], damaged: &[u8]) -> bool {
     if file.ends_with("partition.metadata") && !file.starts_with("__cluster_metadata-0") {
         let text = String::from_utf8_lossy(damaged);
@@ -66,15 +67,16 @@ fn is_undetectable(file: &Path, sound: &[u8], damaged: &[u8]) -> bool {
     super::has_suffix(file, "log") && first < sound.len() && !is_same_behind
 }
 
-/// Without its snapshots a log that was stopped in order has no producers; a directory is formatted or not; and a metadata log can't tell that
-/// there was more.
+/// Whether startup should cope with the file missing. It cannot for producer snapshots (a cleanly closed log then has
+/// no producers), for `meta.properties` (the directory is then unformatted), or for metadata log files (the loss is
+/// undetectable).
 fn may_be_missing(file: &Path) -> bool {
     let kinds = ["log", "snapshot", "checkpoint", "properties"];
     let is_kind = kinds.iter().any(|kind| super::has_suffix(file, kind));
     !is_kind || file.parent() == Some(Path::new("")) && super::has_suffix(file, "checkpoint")
 }
 
-/// Starts on these files, one of them changed or removed.
+/// Starts a server on these files, with one of them changed or removed.
 fn start(options: &Options, sound: &Contents, file: &Path, bytes: Option<&[u8]>) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("milena-broken-").tempdir()?;
     let data = dir.path().join("data");
@@ -98,7 +100,7 @@ fn start(options: &Options, sound: &Contents, file: &Path, bytes: Option<&[u8]>)
     outcome
 }
 
-/// The start ended with an error that names the file.
+/// Checks that startup failed with an error that names the file.
 fn refused(error: &str, file: &Path) -> Result<()> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let is_told = error.contains("exit status: 1") && error.contains(&*name) && !error.contains("panicked");
@@ -106,8 +108,8 @@ fn refused(error: &str, file: &Path) -> Result<()> {
 }
 
 fn unchanged(file: &Path, before: &Contents, after: &Contents) -> Result<()> {
-    // A start that has come to the partitions has registered its broker, and has taken the mark of the clean stop, so that the next one looks
-    // closer. Indexes say nothing that the log does not say; each start makes those of the metadata log anew.
+    // A start that reaches the partitions has registered its broker and removed the clean-shutdown marker, so that the
+    // next start runs recovery. Indexes are derived from the log, and every start rebuilds those of the metadata log.
     let partition = format!("{}-0", super::TOPIC);
     let matters = |path: &&PathBuf| {
         let is_index = super::has_suffix(path, "index") || super::has_suffix(path, "timeindex");
@@ -122,7 +124,7 @@ fn unchanged(file: &Path, before: &Contents, after: &Contents) -> Result<()> {
     Ok(())
 }
 
-/// Every file below a directory.
+/// Reads every file under a directory.
 fn contents(dir: &Path) -> Result<Contents> {
     let (mut all, mut dirs) = (Contents::new(), vec![dir.to_owned()]);
     while let Some(next) = dirs.pop() {

@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use anyhow::{Context, Result, bail};
 use milena_testkit::{cache, oracle};
 
-/// The classes of the programs, compiled once for each state of their sources; gives their folder.
+/// Compiles the programs, cached by a hash of their sources, and returns the class directory.
 fn classes(libs: &Path) -> Result<PathBuf> {
     let sources = ["Files.java", "Tools.java"].map(|name| cache::repository().join("compat/files").join(name));
     let mut hasher = DefaultHasher::new();
@@ -27,7 +27,7 @@ fn classes(libs: &Path) -> Result<PathBuf> {
     if ran.code != 0 {
         bail!("javac: {}{}", ran.out, ran.err);
     }
-    // Another process may have been first.
+    // Another process may have won the race.
     if let Err(error) = fs::rename(&partial, &classes)
         && !classes.exists()
     {
@@ -39,13 +39,13 @@ fn classes(libs: &Path) -> Result<PathBuf> {
 /// A command that runs one of the programs.
 fn java(libs: &Path, program: &str) -> Result<Command> {
     let mut command = oracle::java(libs, 256);
-    // What is logged would stand between what is said.
+    // Log lines would interleave with the program's output.
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=off").arg("-Dfile.encoding=UTF-8");
     command.arg("-cp").arg(format!("{}/*:{}", libs.display(), classes(libs)?.display())).arg(program);
     Ok(command)
 }
 
-/// Runs one of the commands of `Files.java`; what it printed.
+/// Runs one of the commands of `Files.java` and returns its output.
 pub(super) fn files(libs: &Path, args: &[&str]) -> Result<String> {
     let output = java(libs, "Files")?.args(args).output().context("java cannot be run")?;
     if !output.status.success() {
@@ -54,7 +54,7 @@ pub(super) fn files(libs: &Path, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// What a run of a tool gave.
+/// The exit code and output of a tool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ran {
     pub(super) code: i32,
@@ -62,7 +62,7 @@ pub(super) struct Ran {
     pub(super) err: String,
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(super) fn ran(command: &mut Command) -> Result<Ran> {
     let output = command.output().with_context(|| format!("{command:?} cannot be run"))?;
     Ok(Ran {
@@ -72,10 +72,10 @@ pub(super) fn ran(command: &mut Command) -> Result<Ran> {
     })
 }
 
-/// Tools that end the JVM, and say more while it ends.
+/// Tools that need their own JVM, because they exit it and print more during shutdown.
 const ALONE: [&str; 1] = ["VerifiableProducer"];
 
-/// Apache Kafka's tools, ready for many runs.
+/// One JVM that runs Apache Kafka's tools repeatedly.
 pub(super) struct Tools {
     libs: PathBuf,
     child: Child,
@@ -94,7 +94,7 @@ impl Tools {
         Ok(Tools { libs: libs.to_owned(), child, questions, answers })
     }
 
-    /// One run of a tool of the package `org.apache.kafka.tools`, with a file for its standard input or none.
+    /// Runs a tool of the package `org.apache.kafka.tools`. `input` is the file for its standard input, or empty.
     pub(super) fn run(&mut self, tool: &str, input: &str, args: &[String]) -> Result<Ran> {
         if ALONE.contains(&tool) {
             return ran(java(&self.libs, &format!("org.apache.kafka.tools.{tool}"))?.args(args));

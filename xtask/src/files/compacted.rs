@@ -1,5 +1,5 @@
-//! Compaction beside Apache Kafka's: of the same logs either keeps the same batches and records, at the same offsets and in the
-//! same segments, and goes on cleaning what the other one left.
+//! Compares compaction with Apache Kafka's. From the same logs both must keep the same batches and records, at the same
+//! offsets and in the same segments. Each must also be able to continue cleaning the other's output.
 
 mod input;
 
@@ -17,17 +17,17 @@ use serde_json::{Value, json};
 use super::clients::Tools;
 use input::{Input, TOPICS, Topic};
 
-/// How long a cleaning may take.
+/// Timeout for a cleaning pass.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The checkpoint of the cleaners, Kafka's and ours.
+/// The cleaner checkpoint file of both servers.
 const CLEANED_TO: &str = "cleaner-offset-checkpoint";
 
-/// What Kafka's tool finds in every compacted log, also in its own: offsets are missing, and a batch that stays for its producer alone
-/// has no record with the timestamp of its header.
+/// Warnings that Kafka's tool prints for every compacted log, including Kafka's own. Offsets have gaps, and a batch
+/// that is retained only for its producer state has no record with its header's timestamp.
 const FOUND: [&str; 4] =
     ["Non-consecutive offsets in", " is followed by ", "Found timestamp mismatch in", "log timestamp: -1"];
 
-/// Compares, and gives the number of comparisons.
+/// Runs the comparisons and returns their number.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let (milena, kafka) = (options.kind(), &Kind::Kafka(libs.to_owned()));
     let mut checked = 0;
@@ -71,14 +71,14 @@ impl Round<'_> {
         }
         clean(self.kafka, &self.ours)?;
         clean(self.milena, &self.theirs)?;
-        // Into which segments a log goes depends on the sizes of those from before, and those on the compressor.
+        // Segment grouping depends on the previous segment sizes, which depend on the compressor.
         checked += self.same(|topic| topic.codecs.len() == 1).context("each cleaned what the other one had cleaned")?;
         checked += read_by_kafka(libs, &self.theirs)?;
         Ok(checked)
     }
 
-    /// Logs that were compacted once and are no longer, killed, and without a checkpoint that says how far they are durable or clean: either
-    /// server takes the offsets that compaction has left out for no loss, and serves every record.
+    /// Switches compacted logs to `cleanup.policy=delete`, kills the server and removes the recovery point and cleaner
+    /// checkpoints. Both servers must keep every record and not mistake the offset gaps for data loss.
     fn kept_under_another_policy(&self) -> Result<usize> {
         let mut checked = 0;
         for kind in [self.milena, self.kafka] {
@@ -113,7 +113,8 @@ impl Round<'_> {
         Ok(checked)
     }
 
-    /// Both directories hold the same, and where `by_segment` says so in the same segments.
+    /// Checks that both directories hold the same batches. For topics that `by_segment` selects, the segments must
+    /// match too.
     fn same(&self, by_segment: impl Fn(&Topic) -> bool) -> Result<usize> {
         let mut batches = 0;
         for topic in TOPICS {
@@ -159,7 +160,7 @@ fn without_cleaner(kind: &Kind, dir: &Path) -> Options {
 
 fn stop(mut server: milena_testkit::server::Server) -> Result<()> {
     let status = server.stop()?;
-    // A JVM that has been told to end says so.
+    // A JVM exits with 143 after SIGTERM.
     if status.success() || status.code() == Some(143) { Ok(()) } else { bail!("the stop gives {status}") }
 }
 
@@ -186,7 +187,7 @@ fn clean(kind: &Kind, dir: &Path) -> Result<()> {
     }
 }
 
-/// Waits until the broker leads the partition of a topic: its log is open then.
+/// Waits until the broker leads the topic's partition, which means that its log is open.
 fn led(client: &mut RawClient, topic: &str) -> Result<()> {
     let asked = json!([{"partitionIndex": 0, "timestamp": -1}]);
     let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": asked}]});
@@ -201,7 +202,7 @@ fn led(client: &mut RawClient, topic: &str) -> Result<()> {
     }
 }
 
-/// Kafka's tool finds nothing wrong with any file.
+/// Checks that Kafka's tool finds no problem in any file.
 fn read_by_kafka(libs: &Path, dir: &Path) -> Result<usize> {
     let mut tool = Tools::start(libs)?;
     let mut checked = 0;
@@ -231,9 +232,9 @@ fn read_by_kafka(libs: &Path, dir: &Path) -> Result<usize> {
     Ok(checked)
 }
 
-/// What is in a partition's directory, without what depends on the time of day or on a compressor.
+/// The content of a partition directory, without values that depend on the clock or on a compressor.
 struct Content {
-    /// By the file's name, the header and the records of each batch.
+    /// The header and records of each batch, by segment file name.
     segments: BTreeMap<String, Vec<Value>>,
     files: Vec<String>,
     /// The bytes of the transaction indexes.
@@ -276,7 +277,7 @@ fn told(batch: &Stored<'_>) -> Result<Value> {
         bail!("the checksum of {} is wrong", batch.brief());
     }
     if header["attrs"].as_str().unwrap_or_default().contains("deleteHorizon") {
-        // The horizon depends on when it was set.
+        // The delete horizon depends on the time of cleaning.
         header["baseTs"] = Value::Null;
     }
     Ok(json!([header, batch.records()?]))

@@ -1,8 +1,8 @@
-//! Ways to damage a file, each told by a number.
+//! Ways to corrupt a file, each selected by a number.
 
-/// What was done, and the bytes after it.
+/// Returns a description of the corruption and the corrupted bytes.
 pub(crate) fn damage(sound: &[u8], number: u64) -> (String, Vec<u8>) {
-    // A small generator of its own: the same number is the same damage, everywhere and always.
+    // A private generator keeps the corruption for a number the same on every platform and version.
     let mut state = number.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(0x1234_5678);
     let mut below = |most: usize| {
         state ^= state << 13;

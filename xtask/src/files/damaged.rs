@@ -1,5 +1,6 @@
-//! Damaged files beside Apache Kafka: what either server makes of each kind of file with each kind of damage, after a stop and after a kill.
-//! The outcomes are rows of `data/damage.tsv`, and a difference has a reason there. `UPDATE_DAMAGE=1` writes the table anew.
+//! Compares how Milena and Apache Kafka handle each kind of corruption in each kind of file, after a clean shutdown and
+//! after a kill. The outcomes are rows of `data/damage.tsv`, which gives a reason for each difference.
+//! `UPDATE_DAMAGE=1` rewrites the table.
 
 mod look;
 mod rows;
@@ -20,20 +21,20 @@ use look::{RECORDS, Sound};
 use rows::{After, Known, Row};
 
 const TABLE: &str = "xtask/data/damage.tsv";
-/// Says in the table that a server does not start.
+/// The table's outcome for a server that fails to start.
 const REFUSES: &str = "refuses";
-/// Batches of a segment, and of a topic.
+/// Batches per segment, and per topic.
 const BATCHES: i64 = 3;
 const ALL_BATCHES: i64 = 12;
 const HOUR: i64 = 60 * 60 * 1000;
-/// How far ahead of now the last segment begins: a marker of now is never too late for it.
+/// How far in the future the last segment starts, so that a marker with the current time never rolls it.
 const AHEAD: i64 = HOUR / 2;
 /// The topic that is never damaged.
 const UNTOUCHED: &str = "untouched";
-/// Of the rows that cost Kafka a start of their own, one in so many is asked in one round.
+/// A single round runs only every nth of the rows that need their own Kafka start.
 const STRIDE: usize = 4;
 
-/// Compares with the table, or writes it; gives the number of comparisons.
+/// Checks or updates the table. Returns the number of comparisons.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
@@ -69,14 +70,14 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     if wrong.is_empty() { Ok(asked) } else { bail!("{}", wrong.join("\n")) }
 }
 
-/// A directory for damages of partitions, and one for all others, which is read sooner.
+/// One directory for partition corruptions, and a smaller one, which loads faster, for all others.
 struct Bases {
     full: Base,
     lean: Base,
 }
 
 impl Bases {
-    /// The outcomes of rows by their places. Rows of partitions share a start, unless it would fail.
+    /// The outcomes by row index. Partition rows share one server start, unless they would make it fail.
     fn outcomes(&self, kind: &Kind, known: &[Known], all: bool) -> Result<Vec<(usize, String)>> {
         let refuses =
             |known: &Known| (if matches!(kind, Kind::Kafka(_)) { &known.kafka } else { &known.milena }) == REFUSES;
@@ -97,7 +98,7 @@ impl Bases {
     }
 }
 
-/// A directory that was stopped in order, with a topic for each damage of a partition.
+/// A cleanly shut down directory with one topic per partition corruption.
 struct Base {
     dir: tempfile::TempDir,
     /// By file and damage.
@@ -126,7 +127,7 @@ impl Base {
         Ok(Self { dir, topics, untouched })
     }
 
-    /// One start for these rows, or more when it fails.
+    /// Runs these rows in one server start, and bisects them if it fails.
     fn together(
         &self,
         kind: &Kind,
@@ -182,7 +183,7 @@ impl Base {
     }
 }
 
-/// Makes a topic of four segments, the last one with an aborted transaction behind it if it is wanted.
+/// Creates a topic with four segments. If `transaction` is set, the last one ends with an aborted transaction.
 fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) -> Result<Sound> {
     let configs = json!([{"name": "segment.ms", "value": HOUR.to_string()}]);
     let topic = json!({"name": name, "numPartitions": 1, "replicationFactor": 1, "configs": configs});
@@ -207,7 +208,7 @@ fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) ->
     })
 }
 
-/// Produces until it is taken: a partition is led a moment after its topic is there.
+/// Produces with retries, because a partition gets its leader slightly after the topic is created.
 fn taken(client: &mut RawClient, topic: &str, transactional_id: &Value, batch: &[u8]) -> Result<()> {
     let data = json!([{"index": 0, "records": wire::base64(batch)}]);
     let topics = json!([{"name": topic, "partitionData": data}]);
@@ -223,12 +224,12 @@ fn taken(client: &mut RawClient, topic: &str, transactional_id: &Value, batch: &
     bail!("{topic}: {reply}")
 }
 
-/// A transaction that is aborted.
+/// Writes a transaction and aborts it.
 fn abort(client: &mut RawClient, topic: &str, now: i64) -> Result<()> {
     let init = json!({"transactionalId": topic, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
     let mut given = Value::Null;
     for _ in 0..500 {
-        // The first one who asks makes the topic of the coordinators.
+        // The first lookup creates the transaction state topic.
         client.call("FindCoordinator", 4, &json!({"keyType": 1, "coordinatorKeys": [topic]}))?;
         given = client.call("InitProducerId", 4, &init)?;
         if given["errorCode"] == 0 {
@@ -247,7 +248,7 @@ fn abort(client: &mut RawClient, topic: &str, now: i64) -> Result<()> {
         bail!("EndTxn: {ended}");
     }
     for _ in 0..500 {
-        // The marker is there.
+        // Wait until the marker is written.
         let partition = look::fetch(client, topic, 0)?;
         if partition["lastStableOffset"].as_i64() == Some((ALL_BATCHES + 1) * RECORDS + 1) {
             return Ok(());

@@ -1,5 +1,5 @@
-//! `milena log dump` against Apache Kafka's dump tool: on directories that Kafka wrote, on every record that Kafka's topics of its
-//! own can hold, and on damaged files.
+//! Compares `milena log dump` with Apache Kafka's dump tool: on directories that Kafka wrote, on every record type of
+//! Kafka's internal topics, and on corrupt files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,10 +14,10 @@ use serde_json::Value;
 
 use super::clients::{self, Ran, Tools};
 
-/// Damages tried on each kind of file in one round.
+/// Corruptions tried per kind of file and round.
 const DAMAGES: u64 = 60;
 
-/// Compares, and gives the number of comparisons.
+/// Runs the comparisons and returns their number.
 pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
     let mut both = Both::start(milena, libs)?;
     let dir = tempfile::Builder::new().prefix("milena-dump-").tempdir()?;
@@ -32,7 +32,7 @@ pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
         let commands = "create,write,transactions,open,classic,consumer,simple,share";
         clients::files(libs, &[commands, &bootstrap, &base, "1"])?;
         server.kill()?;
-        // Indexes are as they are while a broker runs: their space is reserved.
+        // After a kill the indexes are still preallocated, as in a running broker.
         both.directory(&server.data_dir()).context("after a kill")?;
         server.start()?;
         server.stop()?;
@@ -48,7 +48,7 @@ pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
     checked.map(|()| both.compared)
 }
 
-/// Both tools.
+/// Runs Milena's and Kafka's dump tools.
 pub(super) struct Both<'m> {
     milena: &'m Path,
     kafka: Tools,
@@ -65,7 +65,7 @@ impl<'m> Both<'m> {
         self.compared
     }
 
-    /// Runs both tools on the same files with the same flags; gives what both found.
+    /// Runs both tools on the same files with the same flags, checks that they agree and returns Kafka's result.
     fn same(&mut self, files: &[PathBuf], flags: &[&str]) -> Result<Ran> {
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         let mut args = vec!["--files".to_owned(), names.join(",")];
@@ -77,7 +77,7 @@ impl<'m> Both<'m> {
         Ok(theirs)
     }
 
-    /// What Kafka's tool finds, `milena log verify` finds too.
+    /// Checks that `milena log verify` fails if Kafka's tool found a problem.
     fn verified(&mut self, file: &Path, dumped: &Ran) -> Result<()> {
         let words = ["isvalid: false", "invalid bytes"];
         let found = dumped.code != 0 || !dumped.err.is_empty() || words.iter().any(|word| dumped.out.contains(word));
@@ -96,7 +96,8 @@ impl<'m> Both<'m> {
         Ok(())
     }
 
-    /// All is well on a directory that Kafka has stopped on; and again after its indexes were lost and made anew.
+    /// Checks that a directory verifies after Kafka's clean shutdown, and again after its indexes are damaged and
+    /// rebuilt.
     fn mended(&mut self, data: &Path) -> Result<()> {
         let mut run = |args: &[&str], expected: i32| -> Result<()> {
             let ran = clients::ran(Command::new(self.milena).arg("log").args(args).arg(data))?;
@@ -132,7 +133,7 @@ impl<'m> Both<'m> {
         Ok(())
     }
 
-    /// Every file of a data directory, with the flags that fit it.
+    /// Dumps every file of a data directory with the flags that apply to it.
     pub(super) fn directory(&mut self, data: &Path) -> Result<()> {
         let mut partitions: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for dir in super::listed(data)?.into_iter().filter(|path| path.is_dir()) {
@@ -164,7 +165,7 @@ impl<'m> Both<'m> {
             }
             let is_index = |file: &&PathBuf| super::has_suffix(file, "index") || super::has_suffix(file, "timeindex");
             let indexes: Vec<PathBuf> = files.iter().filter(is_index).cloned().collect();
-            // A run ends at the first index that is not sound.
+            // A run stops at the first corrupt index.
             if !indexes.is_empty() && self.same(&indexes, &["--index-sanity-check"])?.code != 0 {
                 for file in indexes {
                     self.same(&[file], &["--index-sanity-check"])?;
@@ -174,7 +175,7 @@ impl<'m> Both<'m> {
         Ok(())
     }
 
-    /// One log for each topic with records of every type, version and form; the bytes are Kafka's own.
+    /// Dumps one log per topic with records of every type, version and form. The bytes come from Kafka's encoder.
     fn all_records(&mut self, dir: &Path) -> Result<()> {
         let mut logs: BTreeMap<&str, Vec<Batch>> = BTreeMap::new();
         for vector in vectors()? {
@@ -198,7 +199,7 @@ impl<'m> Both<'m> {
         if logs.len() < 6 { bail!("records of {} topics only", logs.len()) } else { Ok(()) }
     }
 
-    /// A file of each kind, damaged in many ways.
+    /// Dumps one file of each kind with many different corruptions.
     fn damaged(&mut self, data: &Path, dir: &Path) -> Result<()> {
         let kinds: [(&str, &str, &[&str]); 10] = [
             ("codec-none-0", "log", &["--print-data-log"]),
@@ -215,13 +216,13 @@ impl<'m> Both<'m> {
         for (number, (partition, suffix, flags)) in kinds.into_iter().enumerate() {
             let place = dir.join(format!("{number}")).join(partition);
             super::copy(&data.join(partition), &place)?;
-            // The largest of a kind has most to damage.
+            // The largest file of a kind offers the most to corrupt.
             let files = super::listed(&place)?.into_iter().filter(|file| super::has_suffix(file, suffix));
             let file = files.max_by_key(|file| file.metadata().map_or(0, |meta| meta.len())).context(suffix)?;
             let sound = fs::read(&file)?;
             for damage in 0..DAMAGES * super::rounds() {
                 let damaged = super::damage::damage(&sound, damage);
-                // Snapshots can't be written to.
+                // Snapshots are read-only.
                 fs::remove_file(&file)?;
                 fs::write(&file, &damaged.1)?;
                 let same =
@@ -233,14 +234,14 @@ impl<'m> Both<'m> {
     }
 }
 
-/// Whether both have said the same. Where a file can't be read on, texts of errors differ, and how many records of a compressed batch
-/// were shown before.
+/// Checks that both tools printed the same. After a fatal read error, the error message and the number of records
+/// already printed from a compressed batch may differ.
 fn judge(theirs: &Ran, ours: &Ran) -> Result<()> {
     if theirs.code != ours.code {
         bail!("exit code {} where Kafka's is {}\n{}\nKafka: {}", ours.code, theirs.code, ours.err, theirs.err);
     }
     let (out, expected) = (plain(&ours.out), plain(&theirs.out));
-    // A record in a version that does not exist is no record to us. Kafka takes it for one of the newest.
+    // Milena skips a record with an unknown version. Kafka decodes it as the newest version.
     let alike =
         |ours: &str, theirs: &str| ours == theirs || (ours.ends_with("skipping. ") && theirs.contains("\"version\":"));
     let common = out.len().min(expected.len());
@@ -250,7 +251,7 @@ fn judge(theirs: &Ran, ours: &Ran) -> Result<()> {
         bail!("line {}\n  is       {}\n  expected {}", at + 1, line(&out), line(&expected));
     }
     let (mut err, mut expected) = (plain(&ours.err), plain(&theirs.err));
-    // Kafka goes through findings in no order that means anything.
+    // Kafka reports its findings in arbitrary order.
     err.sort();
     expected.sort();
     match ours.code {
@@ -261,7 +262,7 @@ fn judge(theirs: &Ran, ours: &Ran) -> Result<()> {
     }
 }
 
-/// The lines, without texts of errors that only a JVM has.
+/// The output lines, without JVM-specific error messages.
 fn plain(text: &str) -> Vec<String> {
     let cut = ["skipping. ", "Snapshot failed schema validation: "];
     let short = |line: &str| {
@@ -278,7 +279,8 @@ fn vectors() -> Result<Vec<Value>> {
     text.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
 }
 
-/// The record that a message is a key, a value or all of: the decoder's flag, and whether it is a control record.
+/// Builds a record with the message as its key or value. Also returns the decoder flag and whether it is a control
+/// record.
 fn record_of(vector: &Value) -> Result<Option<(&'static str, Record, bool)>> {
     let name = vector["name"].as_str().context("a name")?;
     let version = i16::try_from(vector["version"].as_i64().context("a version")?)?;
@@ -289,7 +291,7 @@ fn record_of(vector: &Value) -> Result<Option<(&'static str, Record, bool)>> {
     let control =
         ["LeaderChangeMessage", "SnapshotHeaderRecord", "SnapshotFooterRecord", "KRaftVersionRecord", "VotersRecord"];
     if let Some(kind) = control.iter().position(|control| *control == name) {
-        // A LeaderChange of version 1 is written as such, and read as one of version 0.
+        // A version 1 LeaderChange is written as version 1 but read as version 0.
         let key = vec![0, 0, 0, kind as u8 + 2];
         return Ok((version == 0).then(|| ("--deep-iteration", record(Some(key), Some(bytes)), true)));
     }

@@ -1,5 +1,5 @@
-//! Milena's tools that have the names of Kafka's, beside Kafka's own: asked the same of two Milenas to which the same was
-//! done, or of two Kafkas, they print the same lines and have the same exit codes.
+//! Compares Milena's `kafka-*` tools with Kafka's own. Each runs against one of two identically prepared servers (two
+//! Milenas or two Kafkas), and they must print the same lines and exit with the same code.
 
 use std::fs;
 use std::path::Path;
@@ -13,18 +13,18 @@ use super::clients::{Ran, Tools, ran};
 use super::tools::{Run, difference};
 use super::{binary, hanging};
 
-/// The runs, in the form that `tools.rs` tells. Behind a `?` only the exit code is compared. A run of a tool that Milena does not
-/// have is the same Java program for both, and shows that the runs before it did the same.
+/// The runs, in the format that `tools.rs` describes. After a `?` only the exit code is compared. A tool that Milena
+/// lacks runs as the same Java program on both sides, which checks that the earlier runs had the same effects.
 const RUNS: &str = include_str!("../../data/faces.txt");
 
-/// Runs against two Kafkas, after those of [`RUNS`] that are not only for Milena's server (`=`); `{controller}` is where the
-/// controller is.
+/// Runs against two Kafkas. They follow those of [`RUNS`] that are not marked as only for Milena's server (`=`).
+/// `{controller}` is the controller's address.
 const RUNS_OF_KAFKA: &str = include_str!("../../data/faces_kafka.txt");
 
-/// How often what Kafka's broker sees a moment later is asked again.
+/// Number of retries while Kafka's broker catches up with a change.
 const LOOKS: u32 = 50;
 
-/// Tools that the binary has, by Kafka's class.
+/// The tools in Milena's binary, by Kafka's class name.
 const FACES: [(&str, &str); 20] = [
     ("BrokerApiVersionsCommand", "kafka-broker-api-versions"),
     ("ClusterTool", "kafka-cluster"),
@@ -48,7 +48,7 @@ const FACES: [(&str, &str); 20] = [
     ("reassign.ReassignPartitionsCommand", "kafka-reassign-partitions"),
 ];
 
-/// Runs all of them against two Milenas; gives the number of comparisons.
+/// Runs all tools against two Milenas. Returns the number of comparisons.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     compare_on(options, binary(options)?, libs, RUNS.lines())
 }
@@ -110,7 +110,7 @@ fn compare_on(
             Ok((theirs, run.without_difference(ran(&mut command)?, &other)))
         };
         let (mut theirs, mut ours) = run.in_time(&mut ask, |theirs, ours| alike(run.flag, theirs, ours))?;
-        // What was changed is seen by Kafka's broker a moment later.
+        // Kafka's broker applies changes with a short delay.
         let looks = if matches!(options.kind(), Kind::Kafka(_)) && run.only_asks() { LOOKS } else { 0 };
         for _ in 0..looks {
             if alike(run.flag, &theirs, &ours) {
@@ -127,15 +127,15 @@ fn compare_on(
     if differing.is_empty() { Ok(compared) } else { bail!("{}", differing.join("\n")) }
 }
 
-/// The same lines, in whatever order hash tables give them, and the same exit code. Behind the first line of standard
-/// error there are usages and traces.
+/// Whether the output lines, in any order, and the exit code match. Only the first line of standard error is compared,
+/// because usage text and stack traces follow it.
 fn alike(flag: Option<char>, theirs: &Ran, ours: &Ran) -> bool {
     let sorted = |text: &str| {
-        // A list of objects in JSON has an order too.
+        // Split JSON arrays of objects into lines, because their order varies too.
         let text = text.replace(r#"{"partition""#, "\n{\"partition\"").replace("}]", "},\n]");
-        // Nor do records of a coordinator stand on lines of their own.
+        // Coordinator records are not on separate lines either.
         let text = text.replace(r#"{"key""#, "\n{\"key\"");
-        // The fields of an event have the order of the methods, which is another in each JVM.
+        // An event's fields follow the method order, which differs between JVMs.
         let fields = |line: &str| {
             let mut fields: Vec<&str> = line.trim_matches(['{', '}']).split(',').collect();
             fields.sort_unstable();
@@ -146,7 +146,7 @@ fn alike(flag: Option<char>, theirs: &Ran, ours: &Ran) -> bool {
         lines.sort();
         lines
     };
-    // What the program that runs many tools leaves there is not the tool's, and what Kafka's would log is not printed there.
+    // Ignore output of the tool runner itself, and error log lines, which the runner suppresses for Kafka's tools.
     let said = |line: &&str| !["", "null", "Tools$Ended"].contains(line) && !line.starts_with("ERROR ");
     let first = |text: &str| text.lines().find(said).map(str::to_owned);
     let same_lines = sorted(&theirs.out) == sorted(&ours.out) && first(&theirs.err) == first(&ours.err);

@@ -1,5 +1,6 @@
-//! A disk that fails under the running process: `strace` lets system calls on the files of one partition give EIO. Its log directory goes
-//! offline, the other serves on, and after a start on a sound disk everything is there that was acknowledged.
+//! Disk failure in a running process: `strace` injects EIO into system calls on one partition's files. That log
+//! directory must go offline while the other keeps serving. After a restart on a healthy disk, all acknowledged data
+//! must be present.
 
 use std::fs;
 use std::path::Path;
@@ -15,16 +16,16 @@ use serde_json::json;
 
 use crate::tools;
 
-/// What fails: a write, what makes it durable, a read, and a read that goes to the socket at once.
+/// The failing calls: writes, fsyncs, reads, and zero-copy sends.
 const CALLS: [&str; 4] = ["pwrite64,pwritev,pwritev2", "fsync,fdatasync", READS, SENDS];
 const READS: &str = "pread64,preadv,preadv2";
 const SENDS: &str = "sendfile";
-/// Bytes of a record that is sent from its file, and not copied.
+/// A record size, in bytes, that is sent with `sendfile` instead of being copied.
 const SENT_FROM_FILE: usize = 40 << 10;
 const PARTITIONS: i32 = 4;
 const KAFKA_STORAGE_ERROR: i64 = 56;
 
-/// Lets each of the calls fail once; gives the number of checks.
+/// Injects each kind of failure once. Returns the number of checks.
 pub(super) fn disks(options: &Options) -> Result<usize> {
     tools::need("strace", "strace")?;
     for calls in CALLS {
@@ -83,7 +84,7 @@ fn batch(calls: &str) -> Result<Vec<u8>> {
     Ok(batch.build())
 }
 
-/// Lets the calls of the server on a partition's files fail from here on.
+/// Makes these system calls of the server fail on a partition's files from now on.
 fn inject(server: &Server, partition: &Path, calls: &str) -> Result<Child> {
     let pid = server.pid().context("the server runs")?.to_string();
     let mut strace = Command::new("strace");
@@ -105,7 +106,7 @@ fn inject(server: &Server, partition: &Path, calls: &str) -> Result<Child> {
     bail!("strace does not attach")
 }
 
-/// Whether every thread of a process is.
+/// Whether every thread of the process is traced.
 fn is_traced(pid: &str) -> Result<bool> {
     for task in fs::read_dir(format!("/proc/{pid}/task"))? {
         let status = fs::read_to_string(task?.path().join("status")).unwrap_or_default();
@@ -122,7 +123,7 @@ fn detach(mut strace: Child) -> Result<()> {
     Ok(())
 }
 
-/// Writes a batch; the error code.
+/// Writes a batch and returns the error code.
 fn write(client: &mut RawClient, partition: i32) -> Result<i64> {
     let records = milena_testkit::wire::base64(&batch("")?);
     let topic = json!({"name": super::TOPIC, "partitionData": [{"index": partition, "records": records}]});
@@ -130,7 +131,8 @@ fn write(client: &mut RawClient, partition: i32) -> Result<i64> {
     reply["responses"][0]["partitionResponses"][0]["errorCode"].as_i64().with_context(|| reply.to_string())
 }
 
-/// The error code of a read behind one that was cut: the length of an answer has gone out when its file can't be read.
+/// Returns the error code of a second fetch. The first is truncated, because the response length is already sent when
+/// the file read fails.
 fn fetch_after_a_cut(server: &Server, partition: i32) -> Result<i64> {
     if let Ok(answer) = fetch(&mut server.client()?, partition) {
         bail!("a read from the failing disk is answered with {answer:?}");
@@ -138,7 +140,7 @@ fn fetch_after_a_cut(server: &Server, partition: i32) -> Result<i64> {
     Ok(fetch(&mut server.client()?, partition)?.0)
 }
 
-/// Reads a partition: the error code, and how many batches there are.
+/// Fetches a partition and returns the error code and the number of batches.
 fn fetch(client: &mut RawClient, partition: i32) -> Result<(i64, usize)> {
     let question = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
     let topics = json!([{"topic": super::TOPIC, "partitions": question}]);

@@ -1,5 +1,5 @@
-//! Transactions for Kafka's tool that looks for those that hang: one that is open, and one that no coordinator knows of, as a
-//! batch that came late left them behind before partitions were verified.
+//! Fixtures for Kafka's tool that finds hanging transactions: one open transaction, and one that no coordinator knows.
+//! The latter is what a late batch leaves when partition verification is off.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,14 +11,14 @@ use milena_testkit::wire;
 use serde_json::{Value, json};
 
 const TOPIC: &str = "hung";
-/// In a batch's attributes.
+/// The transactional bit of the batch attributes.
 const TRANSACTIONAL: i16 = 0x10;
-/// So old are the batches: transactions are over by then.
+/// Age of the batches, which exceeds the transaction timeout.
 const AGE_MS: i64 = 3_600_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Leaves the transactions behind: the open one in partition 0, of the transactional id `open`, the hanging one in partition 1, of
-/// `hanging`.
+/// Creates both transactions: the open one in partition 0 with the transactional id `open`, and the hanging one in
+/// partition 1 with `hanging`.
 pub(super) fn leave(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     let topic = json!({"name": TOPIC, "numPartitions": 2, "replicationFactor": 1});
@@ -37,7 +37,7 @@ pub(super) fn leave(server: &Server) -> Result<()> {
     verify(&mut client, "true")
 }
 
-/// Asks until `done` likes the answer.
+/// Retries a request until `done` accepts the response.
 fn until(
     client: &mut RawClient,
     api: &str,
@@ -82,7 +82,7 @@ fn send(client: &mut RawClient, id: &str, (producer, epoch): (i64, i16), partiti
     until(client, "Produce", 9, &body, fine).map(drop)
 }
 
-/// Sets whether partitions are verified, and waits until the broker does so.
+/// Turns partition verification on or off, and waits until the broker has applied it.
 fn verify(client: &mut RawClient, value: &str) -> Result<()> {
     let name = "transaction.partition.verification.enable";
     let config = json!({"name": name, "configOperation": 0, "value": value});

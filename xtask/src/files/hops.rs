@@ -1,5 +1,5 @@
-//! One set of directories that Apache Kafka and Milena serve in turn, each of them stopped or killed: every record, start offset, producer,
-//! open transaction, committed offset and member of a consumer group must be there for the next.
+//! Apache Kafka and Milena take turns on one set of directories, and each is stopped or killed. Every record, log start
+//! offset, producer, open transaction, committed offset and consumer group member must survive the handover.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use milena_testkit::server::{Kind, Options, Server};
 use super::clients;
 use super::dump::Both;
 
-/// Servers in turn.
+/// Number of server runs per round.
 const HOPS: u64 = 4;
 const RULE: &str = "---\n";
 /// Bytes of a producer snapshot before its entries, and of each of them.
@@ -20,7 +20,7 @@ const SNAPSHOT_HEADER: usize = 10;
 const SNAPSHOT_ENTRY: usize = 46;
 const DIRECTORIES: [&str; 2] = ["data", "data-b"];
 
-/// Passes directories on, once with each of the servers stopped where the other time it is killed.
+/// Runs the handovers twice, so that each server is stopped in one pass and killed in the other.
 pub(super) fn pass_on(milena: &Path, libs: &Path) -> Result<usize> {
     let mut both = Both::start(milena, libs)?;
     let mut checked = 0;
@@ -47,15 +47,15 @@ struct Relay<'r> {
     milena: &'r Path,
     libs: &'r Path,
     dir: PathBuf,
-    /// What the last server said of all records and offsets.
+    /// The records and offsets that the previous server reported.
     expected: String,
-    /// Where the last batch of the idempotent producer is.
+    /// The offset of the idempotent producer's last batch.
     offset: i64,
     checked: usize,
 }
 
 impl Relay<'_> {
-    /// One server finds what the one before left, adds to it, and ends.
+    /// Starts one server, checks the previous server's data, adds to it, and stops or kills the server.
     fn hop(&mut self, number: u64, kill: bool, both: &mut Both<'_>) -> Result<()> {
         let is_kafka = number.is_multiple_of(2);
         let mut server = self.server(is_kafka)?;
@@ -100,7 +100,7 @@ impl Relay<'_> {
             .set("log.cleaner.backoff.ms", "500")
             .set("log.flush.start.offset.checkpoint.interval.ms", "500")
             .set("offsets.topic.num.partitions", "5")
-            // Members that are gone are there for the next server.
+            // Long sessions keep departed members in the group for the next server.
             .set("group.consumer.max.session.timeout.ms", "1800000")
             .set("group.consumer.session.timeout.ms", "1800000")
             .set("group.consumer.min.heartbeat.interval.ms", "200")
@@ -109,7 +109,7 @@ impl Relay<'_> {
             .start()
     }
 
-    /// What is there, and behind the rule what is there after more was written.
+    /// Returns the current state, then `RULE`, then the state after more writes.
     fn ask_and_change(&self, server: &Server, number: u64, is_kafka: bool) -> Result<String> {
         let mut commands = if number == 0 { vec![] } else { vec!["read", "committed", "groups"] };
         commands.push("rule");
@@ -129,7 +129,8 @@ impl Relay<'_> {
         Ok(said)
     }
 
-    /// The producer whose transaction is open is in the newest snapshot of its partition, which the next server takes.
+    /// Checks that the producer with the open transaction is in its partition's newest snapshot, which the next server
+    /// loads.
     fn open_transaction_is_in_snapshots(&mut self) -> Result<()> {
         let mut dirs = self.data().into_iter().map(|data| data.join("unfinished-0"));
         let dir = dirs.find(|dir| dir.is_dir()).context("no directory has unfinished-0")?;
@@ -146,7 +147,7 @@ impl Relay<'_> {
         Ok(())
     }
 
-    /// A killed Kafka forgets a start offset that its checkpoint does not have yet.
+    /// Waits for the checkpoint, because a killed Kafka loses a log start offset that is not checkpointed yet.
     fn start_offset_is_written(&self, line: &str) -> Result<()> {
         for _ in 0..600 {
             for data in self.data() {
@@ -160,7 +161,8 @@ impl Relay<'_> {
         bail!("no log-start-offset-checkpoint says {line}")
     }
 
-    /// A producer that outlives the servers: what the one before took is a duplicate now, and the next sequence follows.
+    /// Checks a producer that outlives the servers: its previous batch is detected as a duplicate, and the next
+    /// sequence is accepted.
     fn producer(&mut self, server: &Server, number: u64) -> Result<()> {
         let mut client = server.client()?;
         let batch = |number: u64| -> Result<Vec<u8>> {

@@ -1,7 +1,7 @@
-//! A process that is killed again and again while it does everything at once that changes the files of its logs: producers with acks=all, segments
-//! that are rolled, compacted, too many or below what DeleteRecords has cut off, replicas that move between two directories, topics that are
-//! deleted and made again, and consumers that read all of it. After each start everything acknowledged is there, once and in its place. So it is
-//! where the disk is full for much of the time.
+//! Kills the server repeatedly while everything that changes log files runs concurrently: acks=all producers, segment
+//! rolls, compaction, retention, DeleteRecords, replica moves between two directories, topic deletion and re-creation,
+//! and consumers that read it all. After each restart every acknowledged record must be present exactly once at its
+//! offset. The test is repeated on a disk that is often full.
 
 mod partition;
 mod small;
@@ -23,12 +23,12 @@ use small::SmallDisk;
 const KILLS: u64 = 4;
 /// Partitions of each kind.
 const EACH: usize = 2;
-/// The topic that is deleted and made again.
+/// The topic that is deleted and re-created.
 const FLEETING: &str = "fleeting";
-/// How long a start has until every partition is led.
+/// Timeout for every partition to have a leader after a start.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Kills it; gives the number of checks.
+/// Runs the kill tests and returns the number of checks.
 pub(super) fn storms(options: &Options) -> Result<usize> {
     let given = std::env::var("MILENA_SEED").ok().map(|seed| seed.parse()).transpose().context("MILENA_SEED")?;
     let seed = given.unwrap_or(super::now()?.cast_unsigned());
@@ -90,7 +90,7 @@ fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) ->
     Ok(checked + partitions.len())
 }
 
-/// What a kill leaves is no damage.
+/// Checks that `log verify` finds no corruption after a kill.
 fn verify(binary: &Path, dirs: &[PathBuf]) -> Result<()> {
     let verified = Command::new(binary).args(["log", "verify"]).args(dirs).output()?;
     if verified.status.success() {
@@ -120,7 +120,7 @@ fn create(client: &mut RawClient, may_be_full: bool) -> Result<Vec<Partition>> {
     Ok(partitions)
 }
 
-/// Waits until the broker leads it.
+/// Waits until the broker leads the partition.
 fn led(client: &mut RawClient, partition: &Partition) -> Result<()> {
     let begun = Instant::now();
     while partition.offset(client, -1).is_err() {
@@ -132,7 +132,7 @@ fn led(client: &mut RawClient, partition: &Partition) -> Result<()> {
     Ok(())
 }
 
-/// Everybody does what they do until so many batches are acknowledged; then the process is killed.
+/// Runs all workloads until `wanted` batches are acknowledged, then kills the process.
 fn one_life(
     server: &mut Server,
     partitions: &mut [Partition],
@@ -172,7 +172,7 @@ fn one_life(
     })
 }
 
-/// The answer, or `None` when the other side is gone.
+/// Returns the response, or `None` when the server is gone.
 fn ask(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Option<Value> {
     client.call(api, version, body).ok()
 }
@@ -207,7 +207,7 @@ fn meddle(client: &mut RawClient, partitions: &[partition::View], dirs: &[PathBu
                 (Some(0), Some(low)) if low >= offset => {
                     partition.seen.deleted.fetch_max(low, Ordering::SeqCst);
                 }
-                // Retention or another deletion was there first: it is below the log start.
+                // Retention or another deletion came first, so the offset is below the log start offset.
                 (Some(1 | 6), _) => {}
                 (Some(code), _) if partition.is_full(code) => {}
                 _ => bail!("DeleteRecords to {offset}: {reply}"),
@@ -217,7 +217,7 @@ fn meddle(client: &mut RawClient, partitions: &[partition::View], dirs: &[PathBu
     }
 }
 
-/// Reads whatever is there, from beginning to end.
+/// Reads random partitions from start to end until the server is gone.
 fn read(client: &mut RawClient, partitions: &[partition::View], seed: u64) -> Result<()> {
     let mut random = fastrand::Rng::with_seed(seed + 1);
     loop {
@@ -228,7 +228,7 @@ fn read(client: &mut RawClient, partitions: &[partition::View], seed: u64) -> Re
     }
 }
 
-/// Makes a topic, writes to it what says which one it is, and deletes it.
+/// Repeatedly creates a topic, writes records that identify this incarnation, and deletes it.
 fn churn(client: &mut RawClient, lives: &AtomicU64, may_be_full: bool) -> Result<()> {
     loop {
         let life = lives.fetch_add(1, Ordering::SeqCst);
@@ -236,7 +236,7 @@ fn churn(client: &mut RawClient, lives: &AtomicU64, may_be_full: bool) -> Result
         let body = json!({"topics": [topic], "timeoutMs": 30000});
         let Some(reply) = ask(client, "CreateTopics", 7, &body) else { return Ok(()) };
         match reply["topics"][0]["errorCode"].as_i64() {
-            // The one before outlived its deletion's answer.
+            // TOPIC_ALREADY_EXISTS (36) means that the previous incarnation survived its deletion.
             Some(0 | 36) => {}
             Some(partition::FULL) if may_be_full => {}
             _ => bail!("a topic is made again: {reply}"),

@@ -1,4 +1,5 @@
-//! Starts with ten thousand partitions: after a stop nothing is read, after a kill each log with records is checked and told of.
+//! Startup with ten thousand partitions. After a clean shutdown no log is scanned. After a kill every non-empty log is
+//! recovered and reported.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +10,10 @@ use milena_testkit::server::{Options, Server};
 use super::{LEADS_WITHIN, TOPIC, create, now, produce};
 
 const TOPICS: i32 = 50;
-/// Of each topic; those of one get records.
+/// Partitions per topic. Only one topic gets records.
 const PARTITIONS: i32 = 200;
 
-/// Gives the number of checks.
+/// Returns the number of checks.
 pub(super) fn starts(options: &Options) -> Result<usize> {
     let mut server = options.clone().set("num.recovery.threads.per.data.dir", "4").start()?;
     let mut client = server.client()?;
@@ -34,7 +35,7 @@ pub(super) fn starts(options: &Options) -> Result<usize> {
     Ok(3)
 }
 
-/// One record for each partition of the topic, which must get this offset.
+/// Appends one record to each partition of the topic and checks its offset.
 fn append(server: &Server, expected: i64) -> Result<()> {
     let (mut client, batch) = (server.client()?, Batch::of(1, now()?).build());
     for partition in 0..PARTITIONS {
@@ -44,7 +45,7 @@ fn append(server: &Server, expected: i64) -> Result<()> {
     Ok(())
 }
 
-/// Starts it again, and gives what it says that it has found, which comes a moment after its first answer.
+/// Restarts the server and returns its recovery summary, which is logged shortly after its first response.
 fn start(server: &mut Server) -> Result<String> {
     let before = server.log().len();
     server.start()?;

@@ -1,5 +1,5 @@
-//! The order in which the running process writes, syncs and renames, as `strace` sees it while segments are rolled, records deleted and
-//! checkpoints written, up to the stop. What `docs/storage.md` says of it holds in each thread by itself, whatever the others do meanwhile.
+//! Checks with `strace` the order of writes, fsyncs and renames during segment rolls, record deletion, checkpoints and
+//! shutdown. The ordering rules in `docs/storage.md` must hold within each thread, independently of the others.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,24 +15,25 @@ use crate::tools;
 
 /// Batches, each of which rolls a segment.
 const BATCHES: i64 = 20;
-/// How long something may take to be seen.
+/// Timeout for an effect to become visible.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is traced.
+/// The traced system calls.
 const CALLS: &str = "pwritev,pwrite64,fsync,fdatasync,syncfs,rename,ftruncate,unlink";
 
-/// Looks; gives the number of calls that it has looked at.
+/// Runs the check and returns the number of traced calls.
 pub(super) fn of_calls(options: &Options) -> Result<usize> {
     tools::need("strace", "strace")?;
     let dir = tempfile::Builder::new().prefix("milena-order-").tempdir()?;
     let trace = dir.path().join("trace");
     let wrapper = dir.path().join("traced");
     let binary = super::binary(options)?.display().to_string();
-    // The tracer is a grandchild: signals go to the process itself.
+    // The tracer runs as a grandchild, so that signals reach the server itself.
     let script =
         format!("#!/bin/sh\nexec strace -D -f -q -Y -y -o {} -e trace={CALLS} {binary} \"$@\"\n", trace.display());
     let written = dir.path().join("script");
     fs::write(&written, script)?;
-    // A file that this process has open while some thread forks can't be run (ETXTBSY); another process's copy can.
+    // A file that is open for writing while another thread forks cannot be executed (ETXTBSY). A copy made by another
+    // process can.
     tools::run(std::process::Command::new("install").args([&written, &wrapper]))?;
     work(&wrapper, dir.path())?;
     let text = whole(&trace)?;
@@ -43,7 +44,7 @@ pub(super) fn of_calls(options: &Options) -> Result<usize> {
     Ok(all)
 }
 
-/// Lets a server do all of it, and stops it.
+/// Runs the workload on a server and stops it.
 fn work(binary: &Path, dir: &Path) -> Result<()> {
     let mut server = Options::new(Kind::Milena(binary.to_owned()))
         .dir(dir)
@@ -75,7 +76,7 @@ fn work(binary: &Path, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The trace, when the tracer has written all of it.
+/// Waits until the trace is complete and returns it.
 fn whole(trace: &Path) -> Result<String> {
     let began = Instant::now();
     loop {
@@ -88,7 +89,7 @@ fn whole(trace: &Path) -> Result<String> {
     }
 }
 
-/// A call, and the file that it is about.
+/// A system call and the file it operates on.
 #[derive(Debug)]
 struct Call<'t> {
     thread: &'t str,
@@ -123,7 +124,7 @@ fn in_order(calls: &[Call<'_>]) -> Result<()> {
         if call.thread.starts_with("reactor") && (call.syncs() || call.name == "unlink") {
             bail!("a thread that serves connections waits for the disk: {call:?}");
         }
-        // What a snapshot of producers says is told by an older one and the batches too.
+        // Producer snapshots are exempt: they can be rebuilt from an older snapshot and the log.
         if call.name != "rename" || !call.path.ends_with(".tmp") || call.path.ends_with(".snapshot.tmp") {
             continue;
         }

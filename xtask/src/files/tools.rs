@@ -1,4 +1,4 @@
-//! Apache Kafka's own tools, asked the same of Milena and of Kafka: what they print and their exit codes are the same.
+//! Runs Apache Kafka's own tools against Milena and Kafka. Their output and exit codes must match.
 
 use std::fs;
 use std::path::Path;
@@ -13,23 +13,23 @@ use serde_json::json;
 use super::clients::{Ran, Tools};
 use super::hanging;
 
-/// The runs, one a line: the tool's class and its arguments. `{at}` is where the server is, appended where neither it nor its address
-/// `{server}` is said; `{dir}` a folder with the files below; `<` names the standard input. Behind a `~` the numbers are not compared, behind
-/// `?` only the exit code is, behind `+` not the APIs that are not served. A number in brackets is the API without which there is nothing to
-/// compare.
+/// The runs, one per line: the tool's class and its arguments. `{at}` is the bootstrap server option, which is appended
+/// unless it or the address `{server}` appears. `{dir}` is a directory with the files below, and `<` names the standard
+/// input. A leading `~` ignores numbers, `?` compares only the exit code, and `+` ignores unsupported APIs. A number in
+/// brackets is an API key that the run requires.
 const RUNS: &str = include_str!("../../data/tools.txt");
 
-/// How often a consumer whose time may have been up before its records came is run again.
+/// Number of retries for a consumer that may have timed out before its records arrived.
 const AGAIN: u32 = 5;
 
-/// How Java's admin client tells that the time of a call is up: in different words for each step that the call may be in at that moment.
+/// Matches the Java admin client's timeout messages, which differ by the stage that the call was in.
 static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
     let waiting = r"Timed out waiting (?:for a node assignment|to send the call)\. Call: ([^\s.]+)";
     let tried = r"Call\(callName=(\S+), deadlineMs=\d+, tries=\d+, nextAllowedTryMs=\d+\) timed out at \d+ after \d+ attempt\(s\)";
     Regex::new(&format!("{waiting}|{tried}")).expect("a regular expression")
 });
 
-/// Runs all of them against both; gives the number of runs.
+/// Runs all tools against both servers. Returns the number of runs.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let dir = tempfile::Builder::new().prefix("milena-tools-").tempdir()?;
     let files = [
@@ -41,7 +41,7 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
         ("reassign.json", r#"{"version":1,"partitions":[{"topic":"lines","partition":0,"replicas":[1]}]}"#),
         ("nowhere.json", r#"{"version":1,"partitions":[{"topic":"lines","partition":0,"replicas":[9]}]}"#),
         ("offsets.csv", "lines,0,1\nlines,1,1\n"),
-        // Java's tools wait for a partition that does not exist until their time is up.
+        // Java's tools wait for a nonexistent partition until they time out.
         ("impatient", "request.timeout.ms=2000\ndefault.api.timeout.ms=2000\n"),
         ("elect.json", r#"{"partitions":[{"topic":"lines","partition":0}]}"#),
     ];
@@ -61,7 +61,7 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
             Ok((ours, run.ask(&mut tools, &kafka, dir.path())?))
         };
         let (ours, mut theirs) = run.in_time(both, |ours, theirs| run.alike(theirs, ours))?;
-        // What was changed is seen by Kafka's broker a moment later.
+        // Kafka's broker applies changes with a short delay.
         for _ in 0..50 {
             if !run.only_asks() || run.alike(&theirs, &ours) {
                 break;
@@ -100,14 +100,14 @@ impl Run {
         (!tool.is_empty()).then_some(Run { flag, tool, args, input })
     }
 
-    /// Changes nothing.
+    /// Whether the run is read-only.
     pub(super) fn only_asks(&self) -> bool {
         self.tool == "GetOffsetShell"
             || ["--describe", "--list", "describe"].iter().any(|word| self.args.contains(word))
     }
 
-    /// Both outcomes. A consumer of one partition commits nothing, and ends by the clock: it is run again while the two
-    /// are not `alike` and one has printed a beginning of what the other has.
+    /// Returns both outcomes. A single-partition consumer commits nothing and ends on a timeout, so it is retried while
+    /// the two are not `alike` and one output is a prefix of the other.
     pub(super) fn in_time(
         &self,
         mut both: impl FnMut() -> Result<(Ran, Ran)>,
@@ -142,14 +142,14 @@ impl Run {
         })
     }
 
-    /// What a server makes of it, without what differs from server to server.
+    /// Runs Kafka's tool against a server and normalises the output.
     pub(super) fn ask(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<Ran> {
         let input = self.input.map_or(String::new(), |name| dir.join(name).display().to_string());
         let ran = tools.run(self.tool, &input, &self.arguments(server, dir))?;
         Ok(self.without_difference(ran, server))
     }
 
-    /// Without what differs from server to server.
+    /// Removes server-specific values from the output.
     pub(super) fn without_difference(&self, mut ran: Ran, server: &Server) -> Ran {
         for text in [&mut ran.out, &mut ran.err] {
             *text = plain(text, server.dir(), server.addr().port(), self.flag == Some('~'));
@@ -166,31 +166,32 @@ impl Run {
     }
 }
 
-/// Where the controller of a server is.
+/// The address of a server's controller.
 fn controller(server: &Server) -> String {
     let settings = fs::read_to_string(server.dir().join("server.properties")).unwrap_or_default();
     let voters = settings.lines().find_map(|line| line.strip_prefix("controller.quorum.voters=1@"));
     voters.unwrap_or_default().to_owned()
 }
 
-/// The APIs of a server.
+/// The API keys that a server advertises.
 fn served(server: &Server) -> Result<Vec<i64>> {
     let answer = server.client()?.call("ApiVersions", 0, &json!({}))?;
     let keys = answer["apiKeys"].as_array().context("no APIs")?;
     Ok(keys.iter().filter_map(|api| api["apiKey"].as_i64()).collect())
 }
 
-/// The lines of a list of APIs, without those that ours says not to be served.
+/// The lines of an API list, without those that `ours` marks as unsupported.
 fn served_ones<'t>(text: &'t str, ours: &str) -> Vec<&'t str> {
     let name = |line: &str| line.split(':').next().unwrap_or_default().to_owned();
     let unserved: Vec<String> = ours.lines().filter(|line| line.contains("UNSUPPORTED")).map(name).collect();
     text.lines().filter(|line| !unserved.contains(&name(line))).map(|line| line.trim_end_matches(',')).collect()
 }
 
-/// Without a server's folder and port, ids, times, and the step that a timeout met; without numbers at all if asked.
+/// Masks the server's directory and port, ids, timestamps and the stage of a timeout. With `numberless`, masks all
+/// numbers.
 fn plain(text: &str, dir: &Path, port: u16, numberless: bool) -> String {
     let text = TIMED_OUT.replace_all(text, "$1$2 timed out").replace(&dir.display().to_string(), "DIR");
-    // Its digits may stand within a time too.
+    // The port's digits may also occur inside a timestamp.
     let port = Regex::new(&format!(r"\b{port}\b")).expect("a regular expression");
     let text = port.replace_all(&text, "PORT");
     let mut out = String::new();
@@ -202,7 +203,7 @@ fn plain(text: &str, dir: &Path, port: u16, numberless: bool) -> String {
             let (word, behind) = rest.split_at(end);
             out.push_str(&match is_word(first) {
                 true => plain_word(word, numberless),
-                // Columns are as wide as their numbers.
+                // Column widths depend on the numbers.
                 false if numberless => word.replace(' ', ""),
                 false => word.to_owned(),
             });
@@ -218,7 +219,7 @@ fn plain_word(word: &str, numberless: bool) -> String {
     let is_id = |text: &str| {
         text.len() == 22 && !text.contains('.') && text.chars().any(|c| c.is_ascii_digit() || c.is_ascii_uppercase())
     };
-    // The controller's.
+    // The controller's address.
     if let Some(port) = word.strip_prefix("127.0.0.1:") {
         return format!("ADDRESS{}", port.trim_start_matches(|c: char| c.is_ascii_digit()));
     }
@@ -227,7 +228,7 @@ fn plain_word(word: &str, numberless: bool) -> String {
         .map(|part| match part {
             part if is_id(part) => "ID".to_owned(),
             part if is_number(part) && part.len() == 13 => "TIME".to_owned(),
-            // What is a number a second of no time at all.
+            // A rate over zero elapsed time prints as `Infinity`.
             part if (is_number(part) || part == "Infinity") && numberless => "N".to_owned(),
             part => part.to_owned(),
         })

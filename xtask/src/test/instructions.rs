@@ -1,5 +1,5 @@
-//! What a request costs in instructions, and whether its records are copied, counted with callgrind and not timed. What the kernel
-//! does is not part of it.
+//! Counts the instructions per request with callgrind, and checks that records are not copied. Nothing is timed, and
+//! kernel work is excluded.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,10 +11,10 @@ use super::Outcome;
 use super::turns::{self, LONG, Turn};
 use crate::tools;
 
-/// Turns that count.
+/// Number of measured turns.
 const TURNS: u64 = 200;
 
-/// Instructions of a turn: a fifth more than were counted, for what other compilers make of the same code.
+/// The instruction limit per turn: 20% above the measured count, to allow for other compiler versions.
 fn most(turn: &str) -> u64 {
     match turn {
         "ApiVersions" => 4_500,
@@ -22,7 +22,7 @@ fn most(turn: &str) -> u64 {
         "64 small Produce requests at once" => 330_000,
         "a Produce request for 10 partitions" => 47_000,
         "a Produce request with 100 records" => 32_000,
-        // Most of them are the checksum's.
+        // Mostly the checksum.
         "a Produce request with 100 kB" => 51_000,
         "a fetch of small records" => 10_500,
         "a fetch of 100 kB" => 10_900,
@@ -30,7 +30,7 @@ fn most(turn: &str) -> u64 {
     }
 }
 
-/// What the server did in one turn.
+/// The server's counts for one turn.
 struct Counted {
     instructions: u64,
     /// Instructions that write to memory.
@@ -74,7 +74,7 @@ fn count(server: &Server, turn: &Turn, dumped: &Path) -> Result<Counted> {
     Ok(Counted { instructions: of("Ir").context("no Ir")?, stores: of("Dw").context("no Dw")? })
 }
 
-/// Has callgrind do something, and waits until it has.
+/// Sends callgrind a command and waits for it to complete.
 fn control(server: &Server, what: &str) -> Result<()> {
     let pid = server.pid().context("the server runs")?.to_string();
     tools::run(Command::new("callgrind_control").args([what, &pid]))

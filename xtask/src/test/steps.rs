@@ -38,8 +38,8 @@ pub(super) fn clippy() -> Result<Outcome> {
     whole(&["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"])
 }
 
-/// The build that the later steps test. All of them select the whole workspace: with fewer packages the dependencies have other
-/// features, and are compiled once more.
+/// The build that the later steps test. All steps select the whole workspace, because fewer packages would change the
+/// dependencies' features and cause a rebuild.
 pub(super) fn build() -> Result<Outcome> {
     whole(&["test", "--quiet", "--workspace", "--no-run"])
 }
@@ -51,13 +51,13 @@ pub(super) fn tests() -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Why the tests of a full disk try nothing here, if that is so.
+/// The reason why the full-disk tests cannot run on this machine, if any.
 fn no_full_disks() -> Option<String> {
     let mounted = tools::run(Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "tmpfs", "/tmp"]));
     mounted.err().map(|why| format!("full disks: {why:#}"))
 }
 
-/// A run of tests, each of which passes or fails.
+/// Runs a test command and counts its passed and failed tests.
 fn counted(command: &mut Command) -> Result<Outcome> {
     let output = command.env("RUST_BACKTRACE", "0").output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -90,7 +90,7 @@ fn milena(binary: &Path) -> Result<Options> {
     Ok(Options::new(Kind::Milena(binary.to_owned())))
 }
 
-/// The jars, or why they cannot be had.
+/// The directory of Kafka's jars, or the reason why they are unavailable.
 fn apache_kafka() -> Result<PathBuf, String> {
     let got = tools::need("java", "openjdk-17-jdk-headless")
         .and_then(|()| tools::need("mvn", "maven"))
@@ -107,7 +107,7 @@ pub(super) fn cases(binary: &Path) -> Result<Outcome> {
     recorded(milena(binary)?)
 }
 
-/// The recorded cases against Apache Kafka, which shows that they ask what was recorded.
+/// The recorded cases against Apache Kafka, which checks that they still reproduce the recordings.
 pub(super) fn oracle() -> Result<Outcome> {
     match apache_kafka() {
         Ok(libs) => recorded(Options::new(Kind::Kafka(libs))),
@@ -147,7 +147,8 @@ pub(super) fn requests(binary: &Path) -> Result<Outcome> {
     Ok(Outcome { passed: compared.len() - failures.len(), failures, skipped: Vec::new() })
 }
 
-/// The broker's transcripts, asked of Apache Kafka byte by byte; and the batches that Milena compresses, read by it.
+/// Replays the broker's transcripts against Apache Kafka byte for byte, and has Kafka read batches that Milena
+/// compressed.
 pub(super) fn answers() -> Result<Outcome> {
     let libs = match apache_kafka() {
         Ok(libs) => libs,
@@ -166,7 +167,7 @@ pub(super) fn answers() -> Result<Outcome> {
     Ok(all)
 }
 
-/// The client's tests, which `tests` has run against Milena, against Apache Kafka.
+/// Runs the client's tests against Apache Kafka. The `tests` step runs them against Milena.
 pub(super) fn client() -> Result<Outcome> {
     let libs = match apache_kafka() {
         Ok(libs) => libs,
@@ -177,9 +178,9 @@ pub(super) fn client() -> Result<Outcome> {
     counted(command.env("MILENA_TEST_BOOTSTRAP", server.addr().to_string()))
 }
 
-/// Clients that mean harm.
+/// Malicious clients.
 pub(super) fn hostile(binary: &Path) -> Result<Outcome> {
-    // Connections come faster than a backlog of 50 has room for.
+    // Connections arrive fast enough to overflow a backlog of 50.
     let options = milena(binary)?.set("socket.listen.backlog.size", "4096");
     let mut server = harm::LIMITS.into_iter().fold(options, |options, (key, value)| options.set(key, value)).start()?;
     let mut outcome = Outcome::default();
@@ -230,7 +231,7 @@ pub(super) fn syscalls(binary: &Path) -> Result<Outcome> {
     }
 }
 
-/// The fuzz targets, each for so many times ten seconds as there are rounds.
+/// Runs each fuzz target for ten seconds per round.
 pub(super) fn fuzz() -> Result<Outcome> {
     let fuzzer = |args: &[&str]| {
         let mut command = Command::new("cargo");
@@ -254,7 +255,7 @@ pub(super) fn fuzz() -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// What a request costs in instructions, of the program that people run.
+/// Instructions per request, in the release build.
 pub(super) fn instructions() -> Result<Outcome> {
     match tools::need("valgrind", "valgrind") {
         Ok(()) => {

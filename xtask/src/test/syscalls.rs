@@ -1,5 +1,5 @@
-//! What a request costs in system calls, counted with strace and not timed: reading, writing the log, answering, waiting, and nothing
-//! else.
+//! Counts the system calls per request with strace. Only receiving, writing the log, responding and waiting are
+//! allowed. Nothing is timed.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -13,21 +13,21 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::Outcome;
 use super::turns::{self, Turn};
 
-/// Turns that count.
+/// Number of measured turns.
 const TURNS: u64 = 400;
 
-/// What a turn may cost.
+/// The system call limit per turn.
 fn most(turn: &str) -> u64 {
     match turn {
-        // Wait, receive, answer.
+        // Wait, receive, respond.
         "ApiVersions" => 3,
         // One write for each partition.
         "a Produce request for 10 partitions" => 3 + 10,
         // Received in two pieces.
         "a Produce request with 100 kB" => 6,
-        // Long records go from the file, between what stands before and after them.
+        // Large records are sent from the file, between the writes of the bytes before and after them.
         "a fetch of 100 kB" => 5,
-        // A write, or the read of records that are sent with the answer.
+        // One log write, or one read of the records for the response.
         _ => 4,
     }
 }
@@ -38,7 +38,7 @@ pub(super) fn check(options: Options) -> Result<Outcome> {
     let mut outcome = Outcome::default();
     for turn in turns::all()? {
         let calls = count(&server, &turn)?;
-        // Each name is rounded: what threads in the background call now and then is no part of a turn.
+        // Round each call's average, so that occasional calls of background threads do not count.
         let each: u64 = calls.values().map(|calls| (calls + TURNS / 2) / TURNS).sum();
         let (name, most) = (turn.name, most(turn.name));
         println!("          {name}: {each}");

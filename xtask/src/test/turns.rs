@@ -1,4 +1,4 @@
-//! The requests whose cost is counted: a client that waits for each answer makes the numbers the same on every machine.
+//! The requests whose cost is counted. The client waits for each response, so the counts are the same on every machine.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -23,7 +23,8 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Sends the requests and reads the answers, so many times. A refusal is cheap, so the last answer must be none.
+    /// Sends the requests and reads the responses `times` times. Errors are cheap, so the last response must be a
+    /// success.
     pub(super) fn repeat(&self, stream: &mut TcpStream, times: u64) -> Result<()> {
         let mut answer = Vec::new();
         for _ in 0..times {
@@ -38,7 +39,7 @@ impl Turn {
         wire::succeeded(&self.requests, &answer)
     }
 
-    /// A connection on which some turns are over.
+    /// Opens a connection and runs the warm-up turns.
     pub(super) fn warmed_up(&self, server: &Server) -> Result<TcpStream> {
         let mut stream = TcpStream::connect(server.addr())?;
         stream.set_nodelay(true)?;
@@ -47,7 +48,7 @@ impl Turn {
     }
 }
 
-/// All of them.
+/// All measured turns.
 pub(super) fn all() -> Result<Vec<Turn>> {
     let (small, long) = (batch(1, 100), batch(1, LONG));
     let software = json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"});
@@ -87,7 +88,7 @@ fn batch(records: i64, value: usize) -> Vec<u8> {
     Batch::new(TIME, (0..records).map(record).collect()).with(Codec::None).build()
 }
 
-/// A server of one reactor with the topics that the requests are about, in which nothing happens by itself.
+/// Starts a single-reactor server with the topics that the requests use and no background activity.
 pub(super) fn server(options: Options) -> Result<Server> {
     let quiet = options.set("num.network.threads", "1").set("log.initial.task.delay.ms", "3600000");
     let server = quiet.start()?;

@@ -186,7 +186,7 @@ impl Sender<'_> {
     }
 }
 
-/// Appends a new value. The initial values stay at the front.
+/// Appends a new value. A full pool evicts the oldest value after the first `LEARNED`.
 fn remember<T: PartialEq>(all: &mut Vec<T>, new: T) {
     if !all.contains(&new) {
         if all.len() > 2 * LEARNED {

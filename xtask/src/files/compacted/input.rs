@@ -1,5 +1,5 @@
-//! What the compared logs hold: random batches of every codec with few keys, tombstones and headers, by producers without and with
-//! an id, and transactions that are committed and aborted.
+//! Input for the compared logs: random batches in every codec with few keys, tombstones and headers, from producers
+//! with and without a producer id, and committed and aborted transactions.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 /// A topic with one partition.
 pub(super) struct Topic {
     pub(super) name: &'static str,
-    /// Records have this many keys.
+    /// Number of distinct record keys.
     keys: usize,
-    /// Producers with transactions, each with at most one at a time.
+    /// Number of transactional producers. Each has at most one open transaction.
     transactional: usize,
-    /// Of its batches.
+    /// The codecs that its batches use.
     pub(super) codecs: &'static [Codec],
     configs: &'static [(&'static str, &'static str)],
 }
@@ -34,10 +34,10 @@ pub(super) const TOPICS: [Topic; 5] = [
         configs: &[("compression.type", "zstd")],
     },
 ];
-/// Tombstones and markers go with the second cleaning.
+/// The second cleaning removes tombstones and transaction markers.
 const GO_SOON: (&str, &str) = ("delete.retention.ms", "0");
 
-/// Of all topics.
+/// Configs shared by all topics.
 const CONFIGS: [(&str, &str); 5] = [
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0"),
@@ -46,13 +46,13 @@ const CONFIGS: [(&str, &str); 5] = [
     ("file.delete.delay.ms", "0"),
 ];
 const STEPS: usize = 150;
-/// A transactional batch.
+/// The attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 1 << 4;
-/// CONCURRENT_TRANSACTIONS, and what is said while a coordinator is not there yet.
+/// Retriable errors: CONCURRENT_TRANSACTIONS, and those returned while a leader or coordinator is not ready.
 const AGAIN: [i64; 6] = [3, 6, 14, 15, 16, 51];
 
 struct Producer {
-    /// `None`: it is only idempotent.
+    /// `None` for a producer that is only idempotent.
     transactional_id: Option<String>,
     id: i64,
     epoch: i16,
@@ -68,7 +68,7 @@ pub(super) struct Sent {
 }
 
 impl Sent {
-    /// Gives it to a server.
+    /// Sends the batch to a server.
     pub(super) fn produce(&self, client: &mut RawClient) -> Result<()> {
         let records = wire::base64(&self.bytes);
         let data = json!([{"name": self.topic, "partitionData": [{"index": 0, "records": records}]}]);
@@ -78,21 +78,21 @@ impl Sent {
     }
 }
 
-/// Makes the input, the same for the same seed, apart from timestamps.
+/// Generates the input. It is deterministic for a seed, apart from timestamps.
 pub(super) struct Input {
     rng: fastrand::Rng,
     now_ms: i64,
-    /// For each topic, the idempotent one last.
+    /// The producers of each topic. The idempotent one is last.
     producers: Vec<Vec<Producer>>,
 }
 
 impl Input {
-    /// With timestamps from `from_ms` on, for about half an hour.
+    /// Timestamps start at `from_ms` and span about half an hour.
     pub(super) fn new(seed: u64, from_ms: i64) -> Self {
         Self { rng: fastrand::Rng::with_seed(seed), now_ms: from_ms, producers: Vec::new() }
     }
 
-    /// Makes the topics and knows the producers.
+    /// Creates the topics and initialises the producers.
     pub(super) fn create(&mut self, client: &mut RawClient) -> Result<()> {
         for topic in &TOPICS {
             let configs =
@@ -128,7 +128,7 @@ impl Input {
                 let committed = self.rng.bool();
                 producer.end(client, committed)?;
             }
-            // The last segment is never cleaned; no producer's last batch is to be in it alone.
+            // The active segment is never cleaned, so push every producer's last batch out of it.
             for _ in 0..20 {
                 self.plain(at).produce(client)?;
             }
@@ -139,7 +139,7 @@ impl Input {
     fn step(&mut self, at: usize, client: &mut RawClient) -> Result<()> {
         let producers = self.producers[at].len();
         let by = self.rng.usize(..2 * producers);
-        // Half of all batches are of producers without an id.
+        // Half of all batches have no producer id.
         if by >= producers {
             return self.plain(at).produce(client);
         }
@@ -147,7 +147,7 @@ impl Input {
         self.by_producer(at, by).produce(client)
     }
 
-    /// More for each topic, of producers that are known from before, without transactions.
+    /// More non-transactional batches for each topic, from the existing producers.
     pub(super) fn more(&mut self) -> Vec<Sent> {
         let mut all = Vec::new();
         for (at, topic) in TOPICS.iter().enumerate() {
@@ -207,7 +207,7 @@ impl Producer {
         Ok(Self { transactional_id, id, epoch, sequence: 0, in_transaction: false })
     }
 
-    /// Begins a transaction with the topic in it, unless one is open or it has none.
+    /// Begins a transaction and adds the topic, unless one is open or the producer is not transactional.
     fn begin(&mut self, client: &mut RawClient, topic: &str) -> Result<()> {
         let Some(id) = self.transactional_id.as_deref().filter(|_| !self.in_transaction) else { return Ok(()) };
         let topics = json!([{"name": topic, "partitions": [0]}]);
@@ -227,7 +227,7 @@ impl Producer {
         let body =
             json!({"transactionalId": id, "producerId": self.id, "producerEpoch": self.epoch, "committed": committed});
         call(client, "EndTxn", 3, &body, |reply| reply["errorCode"].clone())?;
-        // The marker is written behind the answer: until then it is as with CONCURRENT_TRANSACTIONS.
+        // The marker is written after the response. Until then, retry as for CONCURRENT_TRANSACTIONS.
         let error = |reply: &Value| {
             let state = reply["transactionStates"][0]["transactionState"].as_str().unwrap_or_default();
             Value::from(if state.starts_with("Complete") { 0 } else { 51 })
@@ -238,7 +238,7 @@ impl Producer {
     }
 }
 
-/// Asks until the answer is without error.
+/// Sends a request and retries on retriable errors.
 fn call(
     client: &mut RawClient,
     api: &str,

@@ -1,4 +1,4 @@
-//! What a running server makes of a partition, in a line.
+//! Summarises in one line how a running server serves a partition.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use crate::files::LEADS_WITHIN;
 
-/// Records of a batch.
+/// Records per batch.
 pub(super) const RECORDS: i64 = 3;
-/// Reads of one partition at most.
+/// Maximum number of fetches per partition.
 const READS: usize = 60;
 
 /// A partition as it was before the damage.
@@ -22,12 +22,12 @@ pub(super) struct Sound {
     pub(super) batches: Vec<(i64, i64, Vec<u8>)>,
     /// The last batch of an idempotent producer, as it was sent.
     pub(super) last: Vec<u8>,
-    /// A batch of now.
+    /// A batch with the current time.
     pub(super) new: Vec<u8>,
 }
 
-/// The line: from where to where the log says to go, what is read and what is refused, which offset the last batch has when it is sent
-/// again, and which one a new one gets.
+/// The summary: the log start and end offsets, which ranges are readable and which fail, the offset returned for a
+/// retry of the last batch, and the offset of a new batch.
 pub(super) fn at(client: &mut RawClient, sound: &Sound) -> Result<String> {
     let topic = &sound.topic;
     led(client, topic)?;
@@ -38,7 +38,7 @@ pub(super) fn at(client: &mut RawClient, sound: &Sound) -> Result<String> {
     Ok(format!("{start} to {end}, reads {read}, again {again}, new {new}"))
 }
 
-/// Waits until the broker leads the partition, if it ever does: it answers a moment before.
+/// Waits until the broker leads the partition, if it ever does. It starts responding slightly earlier.
 fn led(client: &mut RawClient, topic: &str) -> Result<()> {
     let until = Instant::now() + LEADS_WITHIN;
     while offset(client, topic, -1)? == "error 6" && Instant::now() < until {
@@ -77,7 +77,7 @@ pub(super) fn fetch(client: &mut RawClient, topic: &str, offset: i64) -> Result<
     Ok(client.call("Fetch", 12, &body)?["responses"][0]["partitions"][0].take())
 }
 
-/// Base offset, number of offsets, and bytes of each batch of a sound partition.
+/// Base offset, number of offsets, and bytes of each batch of an intact partition.
 pub(super) fn all(client: &mut RawClient, topic: &str) -> Result<Vec<(i64, i64, Vec<u8>)>> {
     let (mut batches, mut next) = (Vec::new(), 0);
     loop {
@@ -95,7 +95,7 @@ pub(super) fn all(client: &mut RawClient, topic: &str) -> Result<Vec<(i64, i64, 
     }
 }
 
-/// Reads from the beginning to the end, past what can't be read.
+/// Reads the whole partition and skips unreadable ranges.
 fn read(client: &mut RawClient, sound: &Sound) -> Result<String> {
     let (mut seen, mut next, mut aborted) = (Vec::new(), 0, 0);
     let end = sound.batches.last().map_or(0, |(base, count, _)| base + count);
@@ -122,7 +122,7 @@ fn read(client: &mut RawClient, sound: &Sound) -> Result<String> {
     Ok(if aborted > 0 { format!("{told}; {aborted} aborted") } else { told })
 }
 
-/// Compares what was read with what should be there; gives the offset to go on with.
+/// Compares the fetched bytes with the expected batches. Returns the next fetch offset.
 fn sorted_out(bytes: &[u8], sound: &Sound, from: i64, seen: &mut Vec<(i64, i64, String)>) -> i64 {
     let (mut rest, mut next) = (bytes, from);
     while let Some((head, _)) = rest.split_first_chunk::<12>() {
@@ -147,7 +147,7 @@ fn sorted_out(bytes: &[u8], sound: &Sound, from: i64, seen: &mut Vec<(i64, i64, 
     next
 }
 
-/// `0-8 27-35, error 2 at 9-26`: neighbours in one.
+/// Merges adjacent ranges with the same result, as in `0-8 (error 2 9-26) 27-35`.
 fn merged(seen: Vec<(i64, i64, String)>) -> String {
     let mut all: Vec<(i64, i64, String)> = Vec::new();
     for (from, to, what) in seen {

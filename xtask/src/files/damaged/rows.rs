@@ -1,29 +1,30 @@
-//! The table of damages, `data/damage.tsv`: a file, what is done to it, how the server before ended, and what either server makes of it.
+//! The corruption table, `data/damage.tsv`: a file, its corruption, how the previous server shut down, and each
+//! server's outcome.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-/// Bytes that a file of zeros has at least.
+/// Minimum size of a zero-filled file, in bytes.
 const LEAST: usize = 20;
-/// Begins a damage: the file is there, with the bytes of the one beside it that is named.
+/// Prefix of a corruption that fills the file with the bytes of the named sibling file.
 const LIKE: &str = "like ";
-/// The directory of a partition in the column of files.
+/// Stands for a partition's directory in the file column.
 const PARTITION: &str = "T/";
 /// The directory of the metadata log.
 const METADATA: (&str, &str) = ("M/", "__cluster_metadata-0/");
-/// Stands for the newest snapshot of the metadata.
+/// Stands for the newest metadata snapshot.
 const NEWEST: &str = "newest.checkpoint";
 
-/// How the server before ended.
+/// How the previous server shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum After {
-    /// In order.
+    /// Cleanly.
     Stop,
-    /// Without the mark of a clean stop.
+    /// Without the clean-shutdown marker.
     Kill,
-    /// Without that and without recovery points: every log is read from its beginning.
+    /// Without the marker and without recovery points, so every log is scanned from its start.
     Scan,
 }
 
@@ -40,13 +41,13 @@ pub(super) struct Row {
     pub(super) after: After,
 }
 
-/// What is known of a row.
+/// A row with its recorded outcomes.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     pub(super) row: Row,
     pub(super) kafka: String,
     pub(super) milena: String,
-    /// Why they differ.
+    /// Why the outcomes differ.
     pub(super) reason: String,
 }
 
@@ -66,7 +67,7 @@ fn known(line: &str) -> Result<Known> {
 }
 
 impl Known {
-    /// The row as the table has it.
+    /// Formats the row as a line of the table.
     pub(super) fn line(&self) -> String {
         let Row { file, damage, after } = &self.row;
         let after = After::ALL.iter().find(|(known, _)| known == after).map_or("", |(_, name)| name);
@@ -76,7 +77,7 @@ impl Known {
 }
 
 impl Row {
-    /// The damage is in one partition, so that others beside it have theirs.
+    /// Whether the corruption is confined to one partition, so that other partitions can be corrupted in the same run.
     pub(super) fn is_of_a_partition(&self) -> bool {
         self.file.starts_with(PARTITION)
     }
@@ -86,7 +87,7 @@ impl Row {
         self.file.rsplit('/').next().unwrap_or(&self.file)
     }
 
-    /// Damages the file, that of the partition `topic`-0 if it is a partition's.
+    /// Corrupts the file. A partition file is that of `topic`-0.
     pub(super) fn apply(&self, data: &Path, topic: &str) -> Result<()> {
         let path = self.path(data, topic)?;
         let sound = fs::read(&path).unwrap_or_default();
@@ -99,7 +100,7 @@ impl Row {
             None => damaged(&self.damage, sound)?,
         };
         if let Some(bytes) = bytes {
-            // What one process leaves to the next one may be a directory of its own.
+            // The leftover of a previous process may be in a directory that does not exist yet.
             fs::create_dir_all(dir)?;
             fs::write(&path, bytes)?;
         }
@@ -120,7 +121,7 @@ impl Row {
     }
 }
 
-/// What is left of a file; `None` for nothing at all.
+/// Returns the corrupted content, or `None` if the file is to be missing.
 fn damaged(damage: &str, mut bytes: Vec<u8>) -> Result<Option<Vec<u8>>> {
     match damage {
         "missing" => return Ok(None),

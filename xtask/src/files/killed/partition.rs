@@ -1,4 +1,4 @@
-//! A partition, what its producer was promised, and what must be read of it.
+//! The model of a partition: which records were acknowledged, and which must be readable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,35 +11,35 @@ use milena_testkit::client::RawClient;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
-/// Requests that a producer has under way.
+/// In-flight requests per producer.
 const UNDER_WAY: i64 = 3;
-/// Records of a batch.
+/// Records per batch.
 const RECORDS: i64 = 2;
-/// Batches of a segment.
+/// Batches per segment.
 const BATCHES: i64 = 4;
-/// Keys that the records have in turn.
+/// Number of keys that the records cycle through.
 const KEYS: i64 = 17;
-/// Outside of the log.
+/// The fetch offset is outside the log.
 const OFFSET_OUT_OF_RANGE: i64 = 1;
-/// A batch of its producer that should come before is not there.
+/// OUT_OF_ORDER_SEQUENCE_NUMBER: an earlier batch of the producer is missing.
 const OUT_OF_ORDER: i64 = 45;
-/// The disk is full.
+/// KAFKA_STORAGE_ERROR, returned when the disk is full.
 pub(super) const FULL: i64 = 56;
-/// For a moment a partition is not led, or not there.
+/// Transient errors: the partition has no leader or does not exist.
 const PASSING: [i64; 3] = [3, 6, 9];
 
-/// What becomes of the records.
+/// The topic's cleanup policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// All stay.
+    /// All records are kept.
     Kept,
-    /// The last one of each key stays.
+    /// The last record of each key is kept.
     Compacted,
-    /// Old segments go by size.
+    /// Size-based retention deletes old segments.
     Short,
     /// Records are deleted by a client.
     Shrunk,
-    /// Compacted, and old segments go.
+    /// Compaction and size-based retention.
     Both,
 }
 
@@ -51,7 +51,7 @@ impl Kind {
     }
 
     pub(super) fn settings(self) -> Vec<(&'static str, &'static str)> {
-        // The stamps of the records say when a segment is old enough.
+        // Record timestamps decide when a segment rolls.
         let mut settings = vec![("segment.ms", "1000"), ("retention.ms", "-1"), ("min.cleanable.dirty.ratio", "0.01")];
         settings.push(match self {
             Self::Kept => ("file.delete.delay.ms", "0"),
@@ -70,24 +70,24 @@ impl Kind {
         matches!(self, Self::Compacted | Self::Both)
     }
 
-    /// Records go from the beginning.
+    /// Whether the log start offset advances.
     fn loses_its_beginning(self) -> bool {
         matches!(self, Self::Short | Self::Shrunk | Self::Both)
     }
 }
 
-/// What is known of a partition while others write to it.
+/// Partition state that is shared between threads.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    /// Records below are acknowledged.
+    /// Records below this offset are acknowledged.
     pub(super) end: AtomicI64,
-    /// Most that DeleteRecords was asked for.
+    /// The highest offset requested in DeleteRecords.
     pub(super) asked: AtomicI64,
-    /// Most that it has answered.
+    /// The highest low watermark that DeleteRecords returned.
     pub(super) deleted: AtomicI64,
 }
 
-/// A partition as all see it.
+/// The view of a partition that all threads share.
 #[derive(Clone)]
 pub(super) struct View {
     pub(super) kind: Kind,
@@ -104,14 +104,15 @@ pub(super) struct Partition {
     producer_id: i64,
     /// First record of the batch that is sent next.
     next: i64,
-    /// Stamp of the first record, ms.
+    /// Timestamp of the first record, in ms.
     begun: i64,
 }
 
 impl Partition {
     pub(super) fn new(kind: Kind, index: usize, producer_id: i64, may_be_full: bool) -> Result<Self> {
         let view = View { kind, topic: kind.topic(), index, seen: Arc::default(), may_be_full };
-        // So long ago that no stamp is ever of the future, and not so long that a start forgets the producer.
+        // Early enough that no timestamp is ever in the future, and recent enough that a restart does not expire the
+        // producer.
         Ok(Self { view, producer_id, next: 0, begun: super::super::now()? - 12 * 60 * 60 * 1000 })
     }
 
@@ -123,7 +124,7 @@ impl Partition {
         format!("{}-{}", self.view.topic, self.view.index)
     }
 
-    /// Where it begins (-2) or ends (-1).
+    /// The log start offset (-2) or log end offset (-1).
     pub(super) fn offset(&self, client: &mut RawClient, which: i64) -> Result<i64> {
         let asked = json!([{"partitionIndex": self.view.index, "timestamp": which}]);
         let body = json!({"replicaId": -1, "topics": [{"name": self.view.topic, "partitions": asked}]});
@@ -149,7 +150,7 @@ impl Partition {
         Ok(Batch { producer_id: self.producer_id, producer_epoch: 0, base_sequence, ..batch }.build())
     }
 
-    /// Produces until the other side is gone.
+    /// Produces until the server is gone.
     pub(super) fn produce(&mut self, client: &mut RawClient, acknowledged: &AtomicU64) -> Result<()> {
         let seen = Arc::clone(&self.view.seen);
         loop {
@@ -164,7 +165,7 @@ impl Partition {
                 let Ok(reply) = client.receive("Produce", 9, id) else { return Ok(()) };
                 let answer = &reply["responses"][0]["partitionResponses"][0];
                 let (code, offset) = (answer["errorCode"].as_i64().context("a code")?, from + number * RECORDS);
-                // Those behind one that is refused for a moment are out of order; all of them are sent again.
+                // Batches after one with a transient error are out of order. All of them are retried.
                 if self.view.passes(code) || (code == OUT_OF_ORDER && self.next < offset) {
                     continue;
                 }
@@ -178,7 +179,7 @@ impl Partition {
         }
     }
 
-    /// After a start: all that was acknowledged is there, and nothing else but what was under way.
+    /// Checks after a start that all acknowledged records are present, and that any others were in flight.
     pub(super) fn check(&mut self, client: &mut RawClient) -> Result<()> {
         let seen = &self.view.seen;
         let end = seen.end.load(Ordering::SeqCst);
@@ -197,7 +198,7 @@ impl Partition {
         if !start.contains(&first) || latest != last {
             bail!("it goes from {first} to {last}, its records to {latest}; {start:?} was asked for");
         }
-        // Retention may take more under the reader.
+        // Retention may delete more during the read.
         let first = self.offset(client, -2)?.max(first);
         let is_there = |number: &i64| found.contains_key(number);
         let missing = match self.view.kind.is_compacted() {
@@ -207,24 +208,24 @@ impl Partition {
         if let Some(missing) = missing {
             bail!("record {missing} of {first} to {last} is missing");
         }
-        // The last batch is known to be there whatever became of the snapshots of the producers: it is answered as the duplicate that it is.
+        // Resend the last batch. It must be detected as a duplicate, whatever happened to the producer snapshots.
         self.next = (last - RECORDS).max(0);
         Ok(())
     }
 }
 
 impl View {
-    /// Whether a refusal with this code is over soon.
+    /// Whether this error code is transient.
     pub(super) fn passes(&self, code: i64) -> bool {
         PASSING.contains(&code) || self.is_full(code)
     }
 
-    /// Whether it says that the disk is full, which it may be.
+    /// Whether the code means a full disk, and the test allows one.
     pub(super) fn is_full(&self, code: i64) -> bool {
         self.may_be_full && code == FULL
     }
 
-    /// The records by offset, each checked; `None` when the other side is gone.
+    /// Reads and checks the records, by offset. Returns `None` when the server is gone.
     pub(super) fn read(&self, client: &mut RawClient) -> Result<Option<BTreeMap<i64, String>>> {
         let (mut found, mut next) = (BTreeMap::new(), 0);
         loop {
@@ -289,13 +290,13 @@ fn request(topic: &str, index: usize, batch: &[u8]) -> Value {
     json!({"acks": -1, "timeoutMs": 10000, "topicData": [{"name": topic, "partitionData": data}]})
 }
 
-/// The partition's answer; `None` when the other side is gone.
+/// Returns the partition response, or `None` when the server is gone.
 pub(super) fn produce(client: &mut RawClient, topic: &str, index: usize, batch: &[u8]) -> Option<Value> {
     let mut reply = super::ask(client, "Produce", 9, &request(topic, index, batch))?;
     Some(reply["responses"][0]["partitionResponses"][0].take())
 }
 
-/// A record of a topic that does not live long.
+/// A batch for the short-lived topic.
 pub(super) fn fleeting(life: u64, number: i64) -> Result<Vec<u8>> {
     Ok(Batch::new(super::super::now()?, vec![Record::text(0, 0, &life.to_string(), &number.to_string())]).build())
 }

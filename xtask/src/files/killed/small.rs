@@ -1,5 +1,5 @@
-//! A disk of a few MiB that others can fill. It is a file system in memory, in a mount namespace that a process of its own keeps; everybody
-//! reaches it through that process's entry in `/proc`.
+//! A small disk that tests can fill. It is a tmpfs in a mount namespace that a helper process keeps alive. Other
+//! processes reach it through the helper's entry in `/proc`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// Its size.
+/// The size of the disk.
 const MIB: usize = 48;
 /// Where it is mounted in the namespace.
 const MOUNTED: &str = "/tmp";
-/// What is written at once to fill it.
+/// Bytes per write when filling the disk.
 const PIECE: usize = 16 << 10;
 
-/// The disk; it goes with this.
+/// The disk. Dropping it removes the file system.
 pub(super) struct SmallDisk {
     keeper: Child,
 }
 
 impl SmallDisk {
-    /// Mounts one; `None` where that is not allowed.
+    /// Mounts a disk. Returns `None` where that is not permitted.
     pub(super) fn mount() -> Result<Option<Self>> {
         let script = format!("mount -t tmpfs -o size={MIB}m tmpfs {MOUNTED} && echo mounted && exec cat");
         let mut command = Command::new("unshare");
@@ -34,12 +34,12 @@ impl SmallDisk {
         Ok((said == "mounted\n").then_some(disk))
     }
 
-    /// Where it is for every process.
+    /// The path of the disk from outside the namespace.
     pub(super) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{MOUNTED}", self.keeper.id()))
     }
 
-    /// Takes all the space that is left, and gives it back after a few milliseconds.
+    /// Fills all free space and releases it after a few milliseconds.
     pub(super) fn fill_for_a_while(&self, random: &mut fastrand::Rng) -> Result<()> {
         let path = self.path().join("filler");
         let mut file = fs::File::create(&path)?;
