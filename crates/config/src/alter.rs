@@ -1,5 +1,5 @@
-//! AlterConfigs and IncrementalAlterConfigs as pure functions: overrides and edits in, changes out. Whether the
-//! outcome is allowed is asked of the resource's own module.
+//! AlterConfigs and IncrementalAlterConfigs as pure functions from overrides and edits to changes. Each resource's own
+//! module validates the result.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,12 +7,12 @@ use crate::Overrides;
 use crate::definition::{self, ConfigType, Definition};
 use crate::error::AlterError;
 
-/// What kind of resource is altered.
+/// The type of resource being altered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     /// A topic.
     Topic,
-    /// One broker, or the default of all.
+    /// One broker, or the cluster-wide default.
     Broker,
     /// A group.
     Group,
@@ -50,7 +50,8 @@ impl Resource {
         supported
     }
 
-    /// The list that APPEND and SUBTRACT may edit. Kafka's controller knows types of topics and brokers only.
+    /// The definition of a list key that APPEND and SUBTRACT may edit. Kafka's controller knows only topic and broker
+    /// key types.
     fn list(self, name: &str) -> Option<&'static Definition> {
         let definition = match self {
             Self::Broker => definition::broker().get(name),
@@ -61,21 +62,21 @@ impl Resource {
     }
 }
 
-/// What an edit does with its key.
+/// The operation of an edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// Sets the value.
     Set,
-    /// Goes back to the default.
+    /// Reverts to the default.
     Delete,
     /// Adds entries to a list.
     Append,
-    /// Takes entries from a list.
+    /// Removes entries from a list.
     Subtract,
 }
 
 impl Operation {
-    /// The operation with the code of IncrementalAlterConfigs.
+    /// The operation with this IncrementalAlterConfigs code.
     pub fn from_code(code: i8) -> Option<Self> {
         match code {
             0 => Some(Self::Set),
@@ -102,13 +103,13 @@ impl Operation {
 pub struct Edit<'a> {
     /// The key.
     pub name: &'a str,
-    /// What to do.
+    /// The operation to apply.
     pub operation: Operation,
-    /// With what; not looked at by DELETE.
+    /// The operand. DELETE ignores it.
     pub value: Option<&'a str>,
 }
 
-/// What becomes one ConfigRecord.
+/// A change, written as one ConfigRecord.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The key.
@@ -119,10 +120,10 @@ pub struct Change {
 
 /// The changes that `edits` make to a resource with the overrides `existing`.
 ///
-/// An edit that changes nothing makes no change, except for brokers, which read files again at every record.
+/// No-op edits are dropped, except for brokers, which reload files on every record.
 ///
 /// # Errors
-/// INVALID_REQUEST for a repeated key or a missing value, INVALID_CONFIG for APPEND or SUBTRACT of a key that is no
+/// INVALID_REQUEST for a duplicate key or a missing value, INVALID_CONFIG for APPEND or SUBTRACT on a key that is not a
 /// list.
 pub fn incremental(kind: Resource, existing: &Overrides, edits: &[Edit<'_>]) -> Result<Vec<Change>, AlterError> {
     check_shape(edits)?;
@@ -141,7 +142,7 @@ pub fn incremental(kind: Resource, existing: &Overrides, edits: &[Edit<'_>]) -> 
     Ok(changes)
 }
 
-/// The changes that make `new` of `existing` (AlterConfigs): what is not named is removed.
+/// The changes that turn `existing` into `new` (AlterConfigs). Keys missing from `new` are removed.
 pub fn replace(kind: Resource, existing: &Overrides, new: &Overrides) -> Vec<Change> {
     let set = new.iter().filter(|(name, value)| kind == Resource::Broker || existing.get(*name) != Some(value));
     let removed = existing.keys().filter(|name| !new.contains_key(*name));
@@ -150,7 +151,7 @@ pub fn replace(kind: Resource, existing: &Overrides, new: &Overrides) -> Vec<Cha
         .collect()
 }
 
-/// `existing` after `changes`.
+/// Returns `existing` with `changes` applied.
 pub fn apply(existing: &Overrides, changes: &[Change]) -> Overrides {
     let mut result = existing.clone();
     for change in changes {
@@ -162,7 +163,7 @@ pub fn apply(existing: &Overrides, changes: &[Change]) -> Overrides {
     result
 }
 
-/// Refuses a repeated key and an edit without value, as Kafka does for every resource before anything else.
+/// Rejects duplicate keys and missing values. Kafka checks this first for every resource.
 ///
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
@@ -192,7 +193,7 @@ fn edit_list(kind: Resource, edit: &Edit<'_>, current: Option<&String>) -> Resul
         let mut known: HashSet<&str> = entries.iter().copied().collect();
         entries.extend(edited.filter(|entry| known.insert(entry)));
     } else {
-        // Each entry goes once for each time that it is named, the first one first.
+        // Each occurrence in the operand removes one matching entry, from the front.
         let mut named: HashMap<&str, usize> = HashMap::new();
         edited.for_each(|entry| *named.entry(entry).or_default() += 1);
         entries.retain(|entry| match named.get_mut(entry) {

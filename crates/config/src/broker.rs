@@ -1,6 +1,6 @@
-//! The node's effective configuration: static settings, then the dynamic default of all brokers, then the
-//! dynamic configuration of this broker. Immutable; a dynamic change makes a new one. Rules between settings
-//! are in `checks`, endpoints in [`listeners`].
+//! The node's effective configuration, in rising precedence: static settings, the dynamic cluster-wide default, and
+//! this broker's dynamic configuration. It is immutable, so a dynamic change creates a new one. `checks` has the rules
+//! between settings, and [`listeners`] parses endpoints.
 
 mod checks;
 mod getters;
@@ -20,27 +20,27 @@ use crate::error::ConfigError;
 use crate::settings::{Origin, Settings};
 use crate::value::Value;
 
-/// Dynamic broker configuration as it stands in the metadata image.
+/// Dynamic broker configuration as stored in the metadata image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DynamicConfig {
-    /// Of this broker.
+    /// This broker's overrides.
     pub broker: Overrides,
-    /// Default of all brokers (the resource with the empty name).
+    /// The cluster-wide default (the resource with the empty name).
     pub default: Overrides,
 }
 
-/// A static setting that stops the start, with the place it was made.
+/// An invalid static setting that prevents startup, with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartError {
-    /// What is wrong.
+    /// The validation error.
     pub error: ConfigError,
-    /// Where the setting was made; `None` for a missing one.
+    /// Where the setting was set, or `None` if it is missing.
     pub origin: Option<Origin>,
-    /// What can be done about it.
+    /// A suggested fix.
     pub advice: Option<&'static str>,
 }
 
-/// What to do where `listeners` makes no addresses for clients.
+/// Advice for when `listeners` gives no address that can be advertised.
 const ADVERTISE: &str = "advertised.listeners is not set, so clients are told what listeners says. Set it to where they \
                          find the broker, or listen on :PORT, of which they are told this machine's name.";
 
@@ -65,7 +65,7 @@ pub struct UnreachableReplicas {
     pub wanted: i64,
     /// How many brokers there are.
     pub brokers: usize,
-    /// What does not work.
+    /// The feature that fails as a result.
     pub consequence: &'static str,
 }
 
@@ -95,12 +95,12 @@ pub struct BrokerConfig {
 impl BrokerConfig {
     /// The configuration of a node that starts with `settings`.
     ///
-    /// Without a properties file, Milena's own start fills what nobody set: `node.id=1`, both roles, a plaintext
-    /// listener on `localhost:9092`, `./milena-data`, internal topics of one replica, as Kafka's own sample file has them.
-    /// Such a node is a quorum of one and opens no controller listener; `localhost:9093` is the address its voter set names.
+    /// Without a properties file, built-in defaults fill the unset keys: `node.id=1`, both roles, a plaintext listener
+    /// on `localhost:9092`, `./milena-data`, and one replica for internal topics, as in Kafka's sample file. Such a
+    /// node is the only voter and opens no controller listener. Its voter set has the address `localhost:9093`.
     ///
     /// # Errors
-    /// Every value that is not allowed; if there is none, the first broken rule between values.
+    /// All invalid values or, if there are none, the first violated rule between values.
     pub fn load(settings: &Settings) -> Result<Self, Vec<StartError>> {
         let mut settings = settings.clone();
         settings.resolve().map_err(|error| vec![error])?;
@@ -112,7 +112,7 @@ impl BrokerConfig {
         let located = |error: ConfigError| {
             let mut stated = settings.get(error.name());
             let mut advice = None;
-            // An address that is not advertised elsewhere comes from the listeners.
+            // Without `advertised.listeners`, the invalid address came from `listeners`.
             if stated.is_none() && error.name() == "advertised.listeners" {
                 stated = settings.get("listeners");
                 advice = stated.filter(|s| s.value.contains("0.0.0.0")).map(|_| ADVERTISE);
@@ -121,7 +121,7 @@ impl BrokerConfig {
         };
         let (values, errors) = parse_values(&statics);
         if !errors.is_empty() {
-            // What is wrong with one name of the node's id is not said of the other.
+            // `node.id` and `broker.id` are synonyms. Report an error only under the name that was set.
             let other = |name: &str| match name {
                 "node.id" => settings.get("broker.id"),
                 "broker.id" => settings.get("node.id"),
@@ -176,18 +176,18 @@ impl BrokerConfig {
         &self.dynamic
     }
 
-    /// Raw values in effect by name, unknown and listener-prefixed ones included; defaults are not among them.
+    /// Raw effective values by name, including unknown and listener-prefixed keys but not defaults.
     pub fn effective(&self) -> &Overrides {
         &self.effective
     }
 
-    /// What the node listens on, `controller.listener.names` included.
+    /// All listeners, including controller listeners.
     pub fn listeners(&self) -> &[Listener] {
         &self.listeners
     }
 
-    /// What clients and brokers are told to connect to, without controller listeners. An empty host means this
-    /// machine's name.
+    /// The addresses advertised to clients and brokers, without controller listeners. An empty host means this
+    /// machine's hostname.
     pub fn advertised_listeners(&self) -> &[Listener] {
         &self.advertised
     }
@@ -207,17 +207,17 @@ impl BrokerConfig {
         self.list("controller.listener.names").iter().any(|n| n == name)
     }
 
-    /// What the node listens on for clients and brokers.
+    /// The listeners for clients and brokers.
     pub fn broker_listeners(&self) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(|l| !self.is_controller_listener(&l.name))
     }
 
-    /// What the node listens on for the controller quorum.
+    /// The listeners for the controller quorum.
     pub fn controller_listeners(&self) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(|l| self.is_controller_listener(&l.name))
     }
 
-    /// Name of the listener that brokers use among themselves.
+    /// Name of the inter-broker listener.
     pub fn inter_broker_listener_name(&self) -> &str {
         match self.value("inter.broker.listener.name") {
             Value::String(name) => name,
@@ -249,7 +249,7 @@ impl BrokerConfig {
         self.str("metadata.log.dir").unwrap_or_else(first)
     }
 
-    /// The log directories, and that of the metadata log if it is none of them.
+    /// The log directories, plus the metadata log directory if it is separate.
     pub fn all_dirs(&self) -> Vec<PathBuf> {
         let mut dirs: Vec<_> = self.log_dirs().iter().map(PathBuf::from).collect();
         let metadata_dir = PathBuf::from(self.metadata_log_dir());
@@ -259,12 +259,12 @@ impl BrokerConfig {
         dirs
     }
 
-    /// Milena's own start (no properties file) as the only voter, without a listener for other controllers.
+    /// Whether the node started without a properties file as the only voter, with no controller listener.
     pub fn is_closed_quorum_of_one(&self) -> bool {
         self.own_start && self.is_controller() && self.voters.is_empty() && self.controller_listeners().next().is_none()
     }
 
-    /// Retention of logs in ms, -1 without limit: `log.retention.ms`, else minutes, else hours.
+    /// Log retention in ms, or -1 for unlimited: `log.retention.ms`, else minutes, else hours.
     pub fn log_retention_ms(&self) -> i64 {
         let minutes = || self.integer("log.retention.minutes").map(|m| m * 60_000);
         let ms = self.integer("log.retention.ms").or_else(minutes);
@@ -296,7 +296,7 @@ impl BrokerConfig {
         max_connections_per_ip_overrides(self).unwrap_or_default()
     }
 
-    /// `group.consumer.assignors`, with the short names of the assignors that it names by class.
+    /// `group.consumer.assignors`, with built-in class names replaced by short names.
     pub fn consumer_assignors(&self) -> Vec<String> {
         self.list("group.consumer.assignors")
             .iter()
@@ -311,8 +311,7 @@ impl BrokerConfig {
         own.and_then(|(text, definition)| definition.parse(text).ok()).unwrap_or_else(|| self.value(key).clone())
     }
 
-    /// The topics that need more replicas than so many brokers can have, so that they can't be made: what sets their number, that
-    /// number, and what does not work without them.
+    /// The replication factor settings that exceed `brokers`, so that their topics cannot be created.
     pub fn unreachable_replicas(&self, brokers: usize) -> Vec<UnreachableReplicas> {
         const NEEDED: [(&str, &str); 3] = [
             ("offsets.topic.replication.factor", "__consumer_offsets can't be made, and no group works without it"),
@@ -360,14 +359,14 @@ pub(crate) fn built_in_assignor(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The raw texts of a configuration.
+/// The raw values of each configuration layer.
 struct Layers {
     statics: Overrides,
     dynamic: DynamicConfig,
     effective: Overrides,
 }
 
-/// What Milena's start without a properties file sets where nobody else does. A node alone can have one replica only.
+/// Defaults for a node started without a properties file. A single node can hold only one replica.
 pub(crate) const OWN_START: [(&str, &str); 11] = [
     ("node.id", "1"),
     ("process.roles", "broker,controller"),
@@ -384,7 +383,7 @@ pub(crate) const OWN_START: [(&str, &str); 11] = [
 
 fn fill_own_start(settings: &mut Settings) {
     for (name, value) in OWN_START {
-        // The old name of the node's id stands for it.
+        // `broker.id` is the deprecated synonym of `node.id`.
         if name != "node.id" || settings.get("broker.id").is_none() {
             settings.set(name.to_owned(), value.to_owned(), Origin::BuiltIn);
         }
@@ -408,7 +407,7 @@ fn max_connections_per_ip_overrides(config: &BrokerConfig) -> Result<Vec<(String
     entries.iter().map(|entry| parse(entry).ok_or_else(|| refuse(entry))).collect()
 }
 
-/// `node.id` and `broker.id` stand for each other.
+/// Copies `node.id` to `broker.id`, or the reverse, if only one is set.
 fn with_node_id_synonyms(mut statics: Overrides) -> Overrides {
     match (statics.get("node.id").cloned(), statics.get("broker.id").cloned()) {
         (Some(id), None) => statics.insert("broker.id".to_owned(), id),
@@ -418,7 +417,7 @@ fn with_node_id_synonyms(mut statics: Overrides) -> Overrides {
     statics
 }
 
-/// Every known key's value, its default where nothing sets it, and all that is wrong.
+/// Parses every known key, using defaults for unset keys, and collects all errors.
 fn parse_values(raw: &Overrides) -> (BTreeMap<&'static str, Value>, Vec<ConfigError>) {
     let mut errors = Vec::new();
     let mut values = BTreeMap::new();
@@ -431,7 +430,7 @@ fn parse_values(raw: &Overrides) -> (BTreeMap<&'static str, Value>, Vec<ConfigEr
             }
         }
     }
-    // Kafka reads a prefixed value only for a listener that it has.
+    // Kafka reads a listener-prefixed value only if that listener exists.
     let listeners = if let Some(Value::List(listeners)) = values.get("listeners") { &listeners[..] } else { &[] };
     for (listener, _) in listeners.iter().filter_map(|listener| listener.split_once("://")) {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());

@@ -1,10 +1,10 @@
-//! Client metrics subscriptions: the rules their configuration is checked with.
+//! Validates the configuration of client metrics subscriptions.
 
 use crate::Overrides;
 use crate::definition;
 use crate::error::AlterError;
 
-/// What a `match` pattern may select clients by.
+/// The client attributes that a `match` pattern may select on.
 const MATCH_KEYS: [&str; 6] = [
     "client_instance_id",
     "client_id",
@@ -14,9 +14,9 @@ const MATCH_KEYS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// Checks what a subscription's overrides would be after an alteration.
+/// Validates the overrides that a subscription would have after an alteration.
 ///
-/// Of a pattern's regular expression only brackets and repetitions are looked at.
+/// Regular expressions are checked only for balanced brackets and a leading quantifier.
 ///
 /// # Errors
 /// INVALID_REQUEST for the name, an unknown key or the interval, INVALID_CONFIG for a bad pattern or value.
@@ -25,7 +25,7 @@ pub fn validate(subscription: &str, overrides: &Overrides) -> Result<(), AlterEr
         return Err(AlterError::InvalidRequest("Subscription name can't be empty".to_owned()));
     }
     let known = definition::client_metrics();
-    // Names come before values.
+    // Names are checked before values.
     if let Some(unknown) = overrides.keys().find(|name| known.get(name).is_none()) {
         return Err(AlterError::InvalidRequest(format!("Unknown client metrics configuration: {unknown}")));
     }
@@ -59,7 +59,7 @@ fn check_pattern(pattern: &str) -> Result<(), AlterError> {
     Err(AlterError::InvalidConfig(format!("Illegal client matching pattern: {pattern}")))
 }
 
-/// Whether the groups and classes of a regular expression are closed and no repetition stands at its start.
+/// Whether a regular expression closes its groups and character classes, and does not start with a quantifier.
 fn is_closed(regex: &str) -> bool {
     let (mut groups, mut classes) = (0_usize, 0_usize);
     let mut chars = regex.chars();

@@ -1,5 +1,5 @@
-//! What a configuration key is, and the catalogs of all of Kafka's keys and ours. The tables are data
-//! (`data/*.tsv`), read once; no key is spelled out in code here.
+//! Configuration key definitions, and the catalogs of Kafka's and Milena's keys. The catalogs are parsed once from
+//! `data/*.tsv`; no key is hard-coded here.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -13,21 +13,21 @@ use crate::value::Value;
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
-    /// Text.
+    /// A string.
     String,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
     /// 64-bit floating point.
     Double,
-    /// Comma separated texts.
+    /// Comma-separated strings.
     List,
     /// The name of a Java class.
     Class,
-    /// Text that is never shown.
+    /// A string that is never displayed.
     Password,
 }
 
@@ -85,9 +85,9 @@ pub enum UpdateMode {
     ReadOnly,
     /// Dynamically, for one named broker.
     PerBroker,
-    /// Dynamically, for one broker or as the default of all.
+    /// Dynamically, for one broker or as the cluster-wide default.
     ClusterWide,
-    /// As cluster-wide, and not known to `server.properties` (the replication throttles).
+    /// Like `ClusterWide`, but not recognized in `server.properties` (the replication throttles).
     DynamicOnly,
 }
 
@@ -112,13 +112,13 @@ pub struct Definition {
     pub kind: ConfigType,
     /// Default value; [`Value::Null`] both for a null default and for a required key.
     pub default: Value,
-    /// No default: somebody must set it.
+    /// The key has no default and must be set.
     pub required: bool,
-    /// What values are allowed.
+    /// The allowed values.
     pub validator: Validator,
     /// `HIGH`, `MEDIUM` or `LOW`.
     pub importance: &'static str,
-    /// When it may change; other resources than brokers may always change.
+    /// When the value may change. Keys of resources other than brokers may always change.
     pub update_mode: UpdateMode,
     /// The value is never shown.
     pub sensitive: bool,
@@ -126,7 +126,7 @@ pub struct Definition {
     pub internal: bool,
     /// The broker configuration that is the default of this topic or group configuration.
     pub broker_key: Option<&'static str>,
-    /// Broker configurations that bound this group configuration from below and above.
+    /// The broker keys that give this group key's minimum and maximum.
     pub broker_bounds: (Option<&'static str>, Option<&'static str>),
     /// Milena acts on it as Kafka does; otherwise it is parsed, validated and described only.
     pub effective: bool,
@@ -163,7 +163,7 @@ impl Catalog {
         self.index.get(name).map(|i| &self.definitions[*i])
     }
 
-    /// All keys by name.
+    /// All definitions, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Definition> {
         self.definitions.iter()
     }
@@ -207,13 +207,13 @@ pub fn client_metrics() -> &'static Catalog {
     &CATALOG
 }
 
-/// Kind of resource and name of every key that Milena acts on.
+/// The resource type and name of every key that Milena acts on.
 fn effective_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("../data/effective.tsv").lines().skip(1).filter_map(|line| line.split_once('\t'))
 }
 
-/// Reads a table whose first line names the columns. The tables are part of the program, so a bad line is a
-/// bug that the first test run meets: it panics with the line.
+/// Parses a table whose first line names the columns. Panics on a malformed line: the tables are compiled in, so that
+/// is a bug that the first test run finds.
 fn read_table(table: &'static str) -> Vec<Definition> {
     let mut lines = table.lines();
     let columns: Vec<&str> = lines.next().unwrap_or_default().split('\t').collect();

@@ -1,5 +1,5 @@
-//! The entries of a DescribeConfigs response, without the wire: effective value, source, synonyms. Which
-//! resources exist and who may see them is the caller's business.
+//! Builds DescribeConfigs entries (effective value, source, synonyms) independently of the wire format. The caller
+//! checks that the resource exists and that the client is authorized.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub enum Source {
     Topic,
     /// Dynamic configuration of one broker.
     DynamicBroker,
-    /// Dynamic configuration of all brokers.
+    /// Dynamic cluster-wide default.
     DynamicDefaultBroker,
     /// `server.properties`, environment, flags.
     StaticBroker,
@@ -53,7 +53,7 @@ impl Source {
 pub struct Synonym {
     /// The name.
     pub name: String,
-    /// The value there; `None` if sensitive.
+    /// The value under that name, or `None` if sensitive.
     pub value: Option<String>,
     /// Where it is set.
     pub source: Source,
@@ -72,18 +72,18 @@ pub struct Entry {
     pub source: Source,
     /// The value is not shown.
     pub sensitive: bool,
-    /// All values, effective one first; empty unless asked for.
+    /// All values, the effective one first. Empty unless requested.
     pub synonyms: Vec<Synonym>,
     /// Code of the type, 0 for unknown keys.
     pub kind: i8,
-    /// One line about the key; `None` unless asked for.
+    /// A one-line description, or `None` unless requested.
     pub documentation: Option<String>,
 }
 
-/// What a DescribeConfigs request asks for.
+/// The options of a DescribeConfigs request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
-    /// Keys to describe; none or an empty list means all, unknown ones are left out.
+    /// Keys to describe. `None` or an empty set means all keys. Unknown keys are omitted.
     pub keys: Option<&'a BTreeSet<&'a str>>,
     /// Fill [`Entry::synonyms`].
     pub synonyms: bool,
@@ -101,7 +101,7 @@ impl Options<'_> {
     }
 }
 
-/// A topic with `overrides`.
+/// Describes a topic with `overrides`.
 pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>) -> Vec<Entry> {
     let config = TopicConfig::new(broker, overrides);
     let mut entries = Vec::new();
@@ -120,7 +120,7 @@ pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
     entries
 }
 
-/// The node itself.
+/// Describes this node.
 pub fn broker(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
     let known = definition::broker().iter().filter(|d| {
         let set = broker.effective().contains_key(d.name) || broker.statics().contains_key(d.name);
@@ -133,13 +133,13 @@ pub fn broker(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
     known.chain(others).map(|(name, value)| broker_entry(broker, name, value, true, options)).collect()
 }
 
-/// The dynamic default of all brokers (resource with the empty name).
+/// Describes the dynamic cluster-wide default (the resource with the empty name).
 pub fn broker_default(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
     let wanted = broker.dynamic().default.iter().filter(|(name, _)| options.wants(name));
     wanted.map(|(name, value)| broker_entry(broker, name, Some(value.clone()), false, options)).collect()
 }
 
-/// A group with `overrides`.
+/// Describes a group with `overrides`.
 pub fn group(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>) -> Vec<Entry> {
     let mut entries = Vec::new();
     for definition in definition::group().iter().filter(|d| options.wants(d.name)) {
@@ -161,7 +161,7 @@ pub fn group(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
     entries
 }
 
-/// A client metrics subscription with `overrides`.
+/// Describes a client metrics subscription with `overrides`.
 pub fn client_metrics(overrides: &Overrides, options: Options<'_>) -> Vec<Entry> {
     let wanted = definition::client_metrics().iter().filter(|d| options.wants(d.name));
     wanted
@@ -174,7 +174,7 @@ pub fn client_metrics(overrides: &Overrides, options: Options<'_>) -> Vec<Entry>
         .collect()
 }
 
-/// The loggers of a node, by name and level.
+/// Describes a node's loggers, given their names and levels.
 pub fn loggers<'a>(loggers: impl IntoIterator<Item = (&'a str, &'a str)>, options: Options<'_>) -> Vec<Entry> {
     let wanted = loggers.into_iter().filter(|(name, _)| options.wants(name));
     wanted
@@ -239,8 +239,8 @@ fn own_synonym(definition: &Definition, value: Option<String>, source: Source) -
     Synonym { name: definition.name.to_owned(), value, source }
 }
 
-/// Where the broker key `name` and those it is looked up together with are set, highest first. What comes before
-/// the first entry of `name` itself is left out, as Kafka leaves it out.
+/// The values of the broker key `name` and its synonyms, highest precedence first. As in Kafka, entries before the
+/// first one for `name` itself are omitted.
 fn broker_synonyms(broker: &BrokerConfig, name: &str) -> Vec<Synonym> {
     let sensitive = dynamic::definition_of(name).is_none_or(|d| d.sensitive);
     let names = dynamic::synonyms(name);
@@ -260,7 +260,7 @@ fn broker_synonyms(broker: &BrokerConfig, name: &str) -> Vec<Synonym> {
         }
     }
     for name in &names {
-        // The dynamic-only keys are unknown to the file's definitions, so they have no default there.
+        // Dynamic-only keys are not part of the static definitions, so they have no default synonym.
         let default = definition::broker().get(name).filter(|d| d.update_mode != UpdateMode::DynamicOnly);
         if let Some(value) = default.and_then(Definition::default_text) {
             synonyms.push(Synonym { name: (*name).to_owned(), value: shown(value), source: Source::Default });

@@ -1,5 +1,5 @@
-//! Dynamic broker configuration: which keys may change while the node runs, per broker or for all, with or
-//! without a listener's prefix, and what they are looked up together with. Checking a change is in `change`.
+//! Dynamic broker configuration: which keys may change at runtime, per broker or cluster-wide, with or without a
+//! listener prefix, and their synonyms. `change` validates changes.
 
 mod change;
 mod references;
@@ -21,7 +21,7 @@ const LISTENER_MECHANISM_KEYS: [&str; 5] = [
     "sasl.server.callback.handler.class",
 ];
 
-/// Keys that are looked up together, first one first.
+/// Groups of synonyms, highest precedence first.
 const SYNONYMS: [&[&str]; 3] = [
     &["log.roll.ms", "log.roll.hours"],
     &["log.roll.jitter.ms", "log.roll.jitter.hours"],
@@ -53,12 +53,12 @@ pub fn definition_of(name: &str) -> Option<&'static Definition> {
     catalog.get(name).or_else(|| listener_base(name).and_then(|base| catalog.get(base)))
 }
 
-/// Whether a key may change while the node runs. A key with a listener's prefix and an unknown one may not.
+/// Whether a key may change at runtime. False for listener-prefixed and unknown keys.
 pub fn is_dynamic(name: &str) -> bool {
     definition::broker().get(name).is_some_and(|d| d.update_mode != UpdateMode::ReadOnly)
 }
 
-/// Whether the value is one its definition allows; unknown names may have any.
+/// Validates a value against its key's definition. Unknown keys accept any value.
 ///
 /// # Errors
 /// Kafka's message.
@@ -66,7 +66,7 @@ pub fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
     definition_of(name).map_or(Ok(()), |definition| definition.parse(text).map(drop))
 }
 
-/// `below` with the entries of `above` on top; an entry also hides those it is looked up together with.
+/// Merges `above` over `below`. An entry in `above` also hides its synonyms.
 pub(crate) fn overlay(below: &Overrides, above: &Overrides) -> Overrides {
     let mut result = below.clone();
     for name in above.keys() {

@@ -3,7 +3,7 @@
 use crate::properties::{self, Property};
 use crate::value::java_trim;
 
-/// Variables with the prefix that are no configuration: the image and Kafka's scripts use them otherwise.
+/// `KAFKA_*` variables that are not configuration keys. The image and Kafka's scripts use them for other purposes.
 const NOT_CONFIGURATION: [&str; 17] = [
     "KAFKA_CLUSTER_ID",
     "KAFKA_DEBUG",
@@ -24,9 +24,9 @@ const NOT_CONFIGURATION: [&str; 17] = [
     "KAFKA_VERSION",
 ];
 
-/// The configuration that an environment variable sets, `None` if it sets none.
+/// The configuration key that an environment variable sets, if any.
 ///
-/// The rest after `KAFKA_` in lower case, `___` becoming `-`, `__` becoming `_`, `_` becoming `.`.
+/// The part after `KAFKA_` is lowercased. Then `___` becomes `-`, `__` becomes `_`, and `_` becomes `.`.
 pub fn configuration_name(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix("KAFKA_").filter(|rest| !rest.is_empty())?;
     if NOT_CONFIGURATION.contains(&variable) {

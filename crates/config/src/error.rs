@@ -1,33 +1,33 @@
-//! The two errors of configuration: a value that Kafka's definitions refuse, and an alteration that a
-//! request is answered with. Their texts are Kafka's, since tools and tests of applications match on them.
+//! Configuration errors: invalid values and rejected alterations. The messages are Kafka's, because tools and
+//! application tests match on them.
 
 use thiserror::Error;
 
 /// A configuration value, or a combination of values, that is not allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConfigError {
-    /// One value that does not parse or that its validator refuses.
+    /// A value that does not parse or fails validation.
     #[error("Invalid value {value} for configuration {name}{}", reason.as_ref().map(|r| format!(": {r}")).unwrap_or_default())]
     Invalid {
         /// The configuration's name.
         name: String,
         /// The value as Kafka prints it: `null`, `[a, b]` for lists, `[hidden]` for passwords.
         value: String,
-        /// What is allowed; Kafka leaves it out in a few places.
+        /// The reason, which Kafka omits in a few cases.
         reason: Option<String>,
     },
-    /// A name without default that nothing sets.
+    /// A required key that is not set.
     #[error("Missing required configuration \"{name}\" which has no default value.")]
     Missing {
         /// The configuration's name.
         name: String,
     },
-    /// A rule about one or more configurations, whole sentence.
+    /// A violated rule about one or more keys, with a complete message.
     #[error("{message}")]
     Rule {
-        /// The name the rule is mostly about, to find its origin.
+        /// The main key of the rule, used to find the setting's origin.
         name: String,
-        /// The sentence.
+        /// The error message.
         message: String,
     },
 }
@@ -38,7 +38,7 @@ impl ConfigError {
         Self::Invalid { name: name.to_owned(), value: value.into(), reason: Some(reason.into()) }
     }
 
-    /// A rule's sentence about `name`.
+    /// Creates a rule violation for `name`.
     pub fn rule(name: &str, message: impl Into<String>) -> Self {
         Self::Rule { name: name.to_owned(), message: message.into() }
     }
@@ -66,7 +66,7 @@ impl ConfigError {
     }
 }
 
-/// Why an alteration of a resource's configuration is refused; becomes the response's error code and message.
+/// A rejected configuration change. It becomes the response's error code and message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AlterError {
     /// INVALID_CONFIG (40).

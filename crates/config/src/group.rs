@@ -19,7 +19,7 @@ pub fn value(broker: &BrokerConfig, overrides: &Overrides, name: &str) -> Value 
 /// The broker's value for a group key, or the key's own default.
 pub(crate) fn default_value(broker: &BrokerConfig, definition: &Definition) -> Value {
     match definition.broker_key.map(|key| broker.value(key)) {
-        // One assignor per group: the broker's list stands as text.
+        // The group key is a single string, so the broker's assignor list is joined.
         Some(Value::List(entries)) if definition.kind == definition::ConfigType::String => {
             Value::String(entries.join(","))
         }
@@ -28,7 +28,7 @@ pub(crate) fn default_value(broker: &BrokerConfig, definition: &Definition) -> V
     }
 }
 
-/// Checks what a group's overrides would be after an alteration.
+/// Validates the overrides that a group would have after an alteration.
 ///
 /// # Errors
 /// INVALID_CONFIG with Kafka's message.

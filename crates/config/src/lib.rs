@@ -1,17 +1,17 @@
 //! Kafka's configuration: definitions, files, environment, validation, description.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | [`definition`] | what a key is: type, default, validator, update mode; the catalogs read from `data/*.tsv` |
+//! | [`definition`] | key definitions (type, default, validator, update mode) and the catalogs from `data/*.tsv` |
 //! | [`value`], [`validator`] | text to typed value, Kafka's rules and messages |
-//! | [`properties`], [`environment`], [`settings`] | `server.properties`, `KAFKA_*`, flags; who wins; nearest names |
+//! | [`properties`], [`environment`], [`settings`] | `server.properties`, `KAFKA_*`, flags; precedence; suggestions for misspelled names |
 //! | [`providers`] | `config.providers`: values taken from files and environment variables |
 //! | [`broker`] | the node's effective configuration with typed getters and its cross-checks |
-//! | [`dynamic`] | which broker keys may change while the node runs, and to what |
+//! | [`dynamic`] | which broker keys may change at runtime, and to which values |
 //! | [`effect`] | which settings have no effect, and which dynamic changes are rejected for that reason |
 //! | [`topic`], [`group`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
 //! | [`alter`] | SET, DELETE, APPEND, SUBTRACT as pure functions, for the controller |
-//! | [`describe`] | the entries of DescribeConfigs, without the wire |
+//! | [`describe`] | DescribeConfigs entries, independent of the wire format |
 //! | [`documentation`] | one line per key, and the page `docs/configuration.md` |
 
 pub mod alter;
@@ -40,5 +40,5 @@ pub use error::{AlterError, ConfigError};
 pub use settings::Settings;
 pub use topic::TopicConfig;
 
-/// Configuration names and raw values as they stand in a ConfigRecord: the overrides of one resource.
+/// The overrides of one resource: names and raw values, as stored in ConfigRecords.
 pub type Overrides = std::collections::BTreeMap<String, String>;

@@ -7,7 +7,7 @@ use crate::error::AlterError;
 /// The levels that Kafka knows.
 const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 
-/// The logger above all others.
+/// The name of the root logger.
 pub const ROOT: &str = "root";
 
 const SERVER: &[&str] = &["milena_broker"];
@@ -58,10 +58,10 @@ pub fn exists(name: &str) -> bool {
     names().any(|known| known == name)
 }
 
-/// Checks an alteration of log levels; `exists` tells which loggers there are.
+/// Validates log level changes. `exists` returns whether a logger exists.
 ///
 /// # Errors
-/// INVALID_REQUEST for an operation that loggers do not have, INVALID_CONFIG for an unknown logger or level.
+/// INVALID_REQUEST for an unsupported operation, INVALID_CONFIG for an unknown logger or level.
 pub fn validate(edits: &[Edit<'_>], exists: impl Fn(&str) -> bool) -> Result<(), AlterError> {
     for edit in edits {
         let name = edit.name;

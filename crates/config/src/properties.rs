@@ -1,5 +1,5 @@
-//! Java's properties format, as `server.properties` is written in it: comments with `#` and `!`, `=`, `:` or
-//! blanks between name and value, continuation lines, escapes. Every entry keeps the line it starts on.
+//! Parses Java's properties format, used by `server.properties`: `#` and `!` comments, `=`, `:` or whitespace as the
+//! separator, continuation lines, and escapes. Every entry records its starting line.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::path::Path;
 use encoding_rs::{UTF_16BE, UTF_16LE};
 use thiserror::Error;
 
-/// Largest file that is read.
+/// Maximum file size.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// One `name = value` of a properties text.
@@ -19,7 +19,7 @@ pub struct Property {
     pub line: usize,
     /// Name with escapes resolved.
     pub name: String,
-    /// Value with escapes resolved; blanks at its end stay, as in Java.
+    /// Value with escapes resolved. Trailing whitespace is kept, as in Java.
     pub value: String,
 }
 
@@ -79,7 +79,7 @@ pub fn utf8_or_latin1(bytes: &[u8]) -> Cow<'_, str> {
     str::from_utf8(bytes).map_or_else(|_| encoding_rs::mem::decode_latin1(bytes), Cow::Borrowed)
 }
 
-/// Reads a properties text; entries come in their order, repeated names included.
+/// Parses properties text. Entries are returned in order, including duplicates.
 ///
 /// # Errors
 /// [`MalformedEscape`] for a `\u` that is not followed by four hexadecimal digits.
@@ -87,7 +87,7 @@ pub fn parse(text: &str) -> Result<Vec<Property>, MalformedEscape> {
     logical_lines(text).into_iter().map(|(line, content)| parse_entry(line, &content)).collect()
 }
 
-/// Natural lines joined where they end in an odd number of backslashes; comments and blank lines are gone.
+/// Joins lines that end in an odd number of backslashes, and drops comments and blank lines.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
     let mut open: Option<(usize, String)> = None;
@@ -134,7 +134,7 @@ fn unescape(line: usize, text: &str) -> Result<String, MalformedEscape> {
     if !text.contains('\\') {
         return Ok(text.to_owned());
     }
-    // UTF-16 units, since two \u escapes may be the halves of one character.
+    // Collect UTF-16 units, because two \u escapes may form a surrogate pair.
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut buffer = [0; 2];
     let mut chars = text.chars();

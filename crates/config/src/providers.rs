@@ -19,7 +19,7 @@ use crate::value::{java_trim, parse_list};
 const PROVIDERS: &str = "config.providers";
 /// Java package of the providers that Kafka ships.
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
-/// Most bytes that the references of one value may add to it.
+/// Maximum bytes that references may add to one value.
 const MAX_EXPANSION_BYTES: usize = 1 << 20;
 
 /// Whether `name` configures providers.
@@ -27,8 +27,8 @@ pub fn is_provider_setting(name: &str) -> bool {
     name.strip_prefix(PROVIDERS).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// Resolves the references in a client's settings with the providers that they configure. Of a repeated name only the last
-/// entry is kept.
+/// Resolves the references in a client's settings, using the providers configured there. For a duplicate name, only the
+/// last entry is kept.
 ///
 /// # Errors
 /// Those of [`Providers::new`] and [`Providers::resolve`].
@@ -60,7 +60,7 @@ pub struct Resolved {
 }
 
 impl Providers {
-    /// The providers that `settings` configure. A listed name without a class is no provider.
+    /// Creates the providers that `settings` configure. A listed name without a class is skipped.
     ///
     /// # Errors
     /// An invalid parameter.

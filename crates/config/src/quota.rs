@@ -1,8 +1,8 @@
-//! Client quotas: which keys an entity may have and which values they may take.
+//! Validates client quota entities, keys and values.
 
 use crate::error::AlterError;
 
-/// Keys of users and clients, and whether a fraction is allowed.
+/// Quota keys for users and client ids, and whether each allows fractional values.
 const CLIENT_KEYS: [(&str, bool); 4] = [
     ("consumer_byte_rate", false),
     ("controller_mutation_rate", true),
@@ -10,13 +10,13 @@ const CLIENT_KEYS: [(&str, bool); 4] = [
     ("request_percentage", true),
 ];
 
-/// The key of IP addresses.
+/// The quota key for IP addresses.
 const IP_KEY: &str = "connection_creation_rate";
 
-/// Checks one change of a quota. `entity` are the entity's types and names, `None` for the default;
-/// a `value` of `None` removes the quota.
+/// Validates one quota change. `entity` lists types and names, with `None` for the default entity. A `value` of `None`
+/// removes the quota.
 ///
-/// Whether an ip resolves is the caller's business.
+/// The caller must check that an IP address resolves.
 ///
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
@@ -37,7 +37,7 @@ pub fn validate(entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) 
     }
 }
 
-/// Checks which types make up an entity.
+/// Validates an entity's types and names.
 ///
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.

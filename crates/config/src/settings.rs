@@ -1,5 +1,5 @@
-//! Where static settings come from and which of them wins: flags over environment over file. Settings are
-//! raw texts with their origin here; the broker's configuration gives them types.
+//! Sources of static settings and their precedence: flags over environment over file. Settings are raw strings with an
+//! origin here. The broker configuration parses them into typed values.
 
 mod resolve;
 
@@ -20,10 +20,10 @@ use crate::providers::is_provider_setting;
 use crate::suggest;
 use crate::value;
 
-/// Where a setting was made. The order is the precedence, lowest first.
+/// The source of a setting, in order of rising precedence.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// Milena's own start without a file.
+    /// A built-in default for a start without a properties file.
     BuiltIn,
     /// A properties file.
     File {
@@ -74,14 +74,14 @@ impl fmt::Display for Origin {
 pub struct Setting {
     /// Raw value.
     pub value: String,
-    /// Where it was made.
+    /// Where it was set.
     pub origin: Origin,
 }
 
-/// Something that does not stop the start.
+/// A configuration problem that does not prevent startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// The whole sentence.
+    /// The complete message.
     pub message: String,
 }
 
@@ -93,7 +93,7 @@ pub enum SettingsError {
     Properties {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         source: properties::MalformedEscape,
     },
     /// An override that is not `name=value`.
@@ -109,21 +109,21 @@ pub enum SettingsError {
 pub struct Settings {
     entries: BTreeMap<String, Setting>,
     has_file: bool,
-    /// What `--listen` says.
+    /// The value of `--listen`.
     listen: Option<String>,
-    /// The values with references to providers as they were written, by name; `None` until they are resolved.
+    /// The original text of values that had provider references, by name. `None` until they are resolved.
     references: Option<BTreeMap<String, String>>,
     /// Warnings from reading and resolving.
     notes: Vec<Warning>,
 }
 
 impl Settings {
-    /// No settings.
+    /// Creates empty settings.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds the text of a properties file; of a repeated name the last counts.
+    /// Adds the text of a properties file. For a duplicate name, the last entry wins.
     ///
     /// # Errors
     /// A malformed unicode escape.
@@ -138,7 +138,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Adds the `KAFKA_*` variables among `variables`, with their values as they are.
+    /// Adds the `KAFKA_*` variables in `variables`, with their values unchanged.
     pub fn environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
         for (variable, value) in variables {
             if let Some(name) = environment::configuration_name(&variable) {
@@ -179,8 +179,8 @@ impl Settings {
         self.set("log.dirs".to_owned(), dir.to_owned(), Origin::Flag { flag: format!("--data-dir {dir}") });
     }
 
-    /// `--listen ADDRESS`: `host:port`, or listeners as Kafka writes them. They take the place of those that clients and
-    /// brokers use; the controllers' stay.
+    /// `--listen ADDRESS`: `host:port`, or a listener list in Kafka's syntax. Replaces the listeners for clients and
+    /// brokers, and keeps the controller listeners.
     ///
     /// # Errors
     /// An address without a port.
@@ -194,7 +194,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Sets `listeners` to what `--listen` and the other sources make of it.
+    /// Merges `--listen` into `listeners`.
     pub(crate) fn apply_listen_flag(&mut self) {
         let Some(address) = self.listen.take() else { return };
         let entries = |name| self.get(name).map_or_else(Vec::new, |setting| value::parse_list(&setting.value));
@@ -217,7 +217,7 @@ impl Settings {
         self.set("listeners".to_owned(), listeners.join(","), origin);
     }
 
-    /// Sets a value unless one of higher precedence is there.
+    /// Sets a value unless a source with higher precedence has set it.
     pub fn set(&mut self, name: String, value: String, origin: Origin) {
         let stays = self.entries.get(&name).is_some_and(|present| present.origin.rank() > origin.rank());
         if !stays {
@@ -240,8 +240,8 @@ impl Settings {
         self.entries.iter().map(|(name, setting)| (name.as_str(), setting))
     }
 
-    /// One warning for each name that no definition knows, with the nearest one that exists, and one for `--listen` beside
-    /// an address that clients are told all the same.
+    /// Warnings about the settings, including unknown names (with the closest known name) and a `--listen` that leaves
+    /// `advertised.listeners` unchanged.
     pub fn warnings(&self) -> Vec<Warning> {
         let unknown = self.iter().filter(|(name, _)| !is_known(name)).map(unknown_name);
         let told = self.get("advertised.listeners").filter(|told| self.listen.is_some() && told.origin.rank() < FLAG);
@@ -258,7 +258,7 @@ impl Settings {
         })
     }
 
-    /// One warning for the names whose values ask for something that does not happen here, for a node that starts.
+    /// A startup warning that lists the settings whose values have no effect.
     pub fn without_effect(&self) -> Option<Warning> {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
         let has_no_effect = |(name, setting): &(&str, &Setting)| match dynamic::listener_base(name) {
@@ -272,7 +272,7 @@ impl Settings {
     }
 }
 
-/// Values that a node without others is right to have: nothing is missed where nothing acts on them. `None` is any value.
+/// Values that suit a single node, so they need no warning although they have no effect. `None` matches any value.
 const RIGHT_ALONE: [(&str, Option<&str>); 3] = [
     ("inter.broker.listener.name", None),
     ("share.coordinator.state.topic.min.isr", Some("1")),

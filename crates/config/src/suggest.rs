@@ -1,6 +1,6 @@
-//! The nearest known name for one that nobody knows, by edit distance.
+//! Suggests the closest known name for an unknown one, by edit distance.
 
-/// The known name closest to `name`, if it is close enough to be a slip of the keyboard.
+/// The known name closest to `name`, if it is close enough to be a typo.
 pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let limit = (name.chars().count() / 4).clamp(1, 4);
     known

@@ -1,5 +1,5 @@
-//! A topic's configuration: its overrides on top of the broker's values that are its defaults, and the rules
-//! that creating or altering a topic checks.
+//! A topic's configuration (its overrides on top of the broker's defaults), and its validation when a topic is created
+//! or altered.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::definition::{self, Definition};
 use crate::error::{AlterError, ConfigError};
 use crate::value::{FromValue, Value};
 
-/// `cleanup.policy`. Neither: an unlimited log.
+/// `cleanup.policy`. If neither flag is set, the log grows without limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Old records of a key are removed.
@@ -23,7 +23,7 @@ pub struct CleanupPolicy {
 pub enum CompressionType {
     /// As the producer sent it.
     Producer,
-    /// None.
+    /// No compression.
     Uncompressed,
     /// gzip.
     Gzip,
@@ -156,9 +156,9 @@ fn default_value(broker: &BrokerConfig, definition: &Definition) -> Value {
     }
 }
 
-/// Checks what a topic's overrides would be after a creation or an alteration.
+/// Validates the overrides that a topic would have after creation or alteration.
 ///
-/// `existing` are the overrides before; they matter when remote storage is turned off.
+/// `existing` holds the previous overrides, which matter when remote storage is being disabled.
 ///
 /// # Errors
 /// INVALID_CONFIG with Kafka's message.

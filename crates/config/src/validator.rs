@@ -1,10 +1,10 @@
-//! Which values a configuration may have, with Kafka's sentences for those it may not. A validator sees one
-//! value; rules between configurations live with the resource they belong to.
+//! Validates single configuration values, with Kafka's error messages. Rules between keys are in each resource's
+//! module.
 
 use crate::error::ConfigError;
 use crate::value::{Value, java_trim};
 
-/// What values a key allows, as written in the `valid` column of a table.
+/// The values that a key allows, as written in a table's `valid` column.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Validator {
     /// `any`.
@@ -18,7 +18,7 @@ pub enum Validator {
         /// One more allowed value.
         or: Option<Limit>,
     },
-    /// `one-of A,B`: one of these texts.
+    /// `one-of A,B`: one of these strings.
     OneOf(Vec<&'static str>),
     /// `one-of-any-case A,B`.
     OneOfAnyCase(Vec<&'static str>),
@@ -31,9 +31,9 @@ pub enum Validator {
         /// The entries must be among these, unless none are given.
         of: Vec<&'static str>,
     },
-    /// `non-null`: any text, not null.
+    /// `non-null`: any string, but not null.
     NonNull,
-    /// `non-empty`: null or a text with at least one character.
+    /// `non-empty`: null or a non-empty string.
     NonEmpty,
     /// `voters`: `{id}@{host}:{port}` each.
     Voters,
@@ -45,7 +45,7 @@ pub enum Validator {
     OffsetReset,
 }
 
-/// A limit with the text it has in messages.
+/// A numeric bound, and its text for messages.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Limit {
     number: f64,
@@ -96,7 +96,7 @@ impl Validator {
         Self::Range { min: Limit::from_table(min), max, or }
     }
 
-    /// Drops the repetitions that Kafka drops before it looks at a list.
+    /// Removes duplicate list entries, as Kafka does before validation.
     pub(crate) fn normalise(&self, value: &mut Value) {
         let (Self::List { .. }, Value::List(entries)) = (self, value) else { return };
         let mut seen = std::collections::HashSet::new();
@@ -141,7 +141,7 @@ impl Validator {
         }
     }
 
-    /// What is allowed, for people; `None` when everything of the type is.
+    /// A human-readable description of the allowed values, or `None` if any value of the type is allowed.
     pub fn describe(&self) -> Option<String> {
         match self {
             Self::Any | Self::NonNull => None,

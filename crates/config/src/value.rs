@@ -1,5 +1,4 @@
-//! Text to typed value and back, as Kafka's ConfigDef does it. Whether a value is allowed is the validator's
-//! business, not this module's.
+//! Converts between text and typed values, like Kafka's ConfigDef. Validation is in `validator`.
 
 use std::fmt;
 
@@ -42,7 +41,7 @@ impl Value {
     /// Parses `text` as a value of `kind`, after trimming.
     ///
     /// # Errors
-    /// Kafka's message with `name` and `text` when it is not one.
+    /// Kafka's message, with `name` and `text`, if the text is not a valid value of that type.
     pub fn parse(name: &str, kind: ConfigType, text: &str) -> Result<Self, ConfigError> {
         let trimmed = java_trim(text);
         let not_a_number = || ConfigError::invalid(name, text, format!("Not a number of type {}", kind.name()));
@@ -85,7 +84,7 @@ impl Value {
         }
     }
 
-    /// The value inside an error message.
+    /// Formats the value for an error message.
     pub(crate) fn shown(&self) -> String {
         match self {
             Self::Null => "null".to_owned(),
@@ -108,12 +107,12 @@ impl Value {
     }
 }
 
-/// Java's `String.trim`: everything up to the space character goes.
+/// Java's `String.trim`, which strips characters up to U+0020.
 pub(crate) fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
 
-/// Splits at commas with blanks around them; an empty text is an empty list.
+/// Splits at commas and trims the entries. An empty string is an empty list.
 pub fn parse_list(text: &str) -> Vec<String> {
     let text = java_trim(text);
     if text.is_empty() {
@@ -156,7 +155,7 @@ pub fn double_text(value: f64) -> String {
     format!("{mantissa}{point}E{exponent}")
 }
 
-/// How a typed field reads a value; null reads as the type's zero.
+/// Converts a value for a typed field. Null becomes the type's zero value.
 pub(crate) trait FromValue {
     fn from_value(value: Option<&Value>) -> Self;
 }

@@ -1,4 +1,4 @@
-//! Alterations against the answers of an Apache Kafka 4.4.0 node, in the order they were asked.
+//! Compares alterations with the responses of an Apache Kafka 4.4.0 node, in request order.
 
 use std::collections::HashMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What starts without a file, what an error says about its place, quotas, and who wins among the layers.
+//! Startup without a file, error origins, quotas, and precedence between layers.
 
 use std::path::Path;
 
@@ -55,7 +55,7 @@ fn a_listen_flag_leaves_the_controllers_their_listeners() {
     let moved = ["controller.listener.names=C", "listener.security.protocol.map=C:PLAINTEXT,PLAINTEXT:PLAINTEXT"];
     let flags = [&moved[..], &["listeners=PLAINTEXT://:9,C://b:4"]].concat();
     assert_eq!(listeners(file, "a:1", &flags), ["PLAINTEXT://a:1", "C://b:4"]);
-    // The only other one keeps its name, which further settings may use.
+    // A sole broker listener keeps its name, because other settings may refer to it.
     let named = "listeners=OUTSIDE://:9092,CONTROLLER://:9093\ninter.broker.listener.name=OUTSIDE\n\
                  listener.security.protocol.map=OUTSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT";
     assert_eq!(listeners(named, "a:1", &[]), ["OUTSIDE://a:1", "CONTROLLER://:9093"]);

@@ -6,7 +6,7 @@ use milena_config::broker::DynamicConfig;
 use milena_config::describe::{self, Entry, Options};
 use milena_config::{BrokerConfig, Overrides, Settings};
 
-/// What a data file sets up before each description.
+/// The node state that a data file sets up before each description.
 struct Node {
     statics: String,
     dynamic: DynamicConfig,

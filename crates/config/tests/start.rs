@@ -1,4 +1,4 @@
-//! Static settings against what Apache Kafka 4.4.0 says about them at its start.
+//! Compares the validation of static settings with Apache Kafka 4.4.0's at startup.
 
 use std::path::Path;
 

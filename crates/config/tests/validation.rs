@@ -1,4 +1,4 @@
-//! Every key against the verdicts of Apache Kafka 4.4.0 on a set of raw values.
+//! Compares the validation of every key with Apache Kafka 4.4.0's on a set of raw values.
 
 use milena_config::definition::{self, Catalog, ConfigType};
 

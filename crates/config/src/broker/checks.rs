@@ -1,11 +1,11 @@
-//! Rules between the node's settings, with Kafka's sentences: roles and listeners, the quorum, times that bound
-//! each other, limits of groups.
+//! Rules between the node's settings, with Kafka's error messages: roles and listeners, the quorum, related timeouts,
+//! and group limits.
 
 use super::{BrokerConfig, SecurityProtocol};
 use crate::error::ConfigError;
 use crate::value::Value;
 
-/// Checks every rule, the first broken one is the error.
+/// Checks all rules and returns the first violation.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     node_id(config)?;
     quorum(config)?;
@@ -135,7 +135,7 @@ fn broker_listeners(config: &BrokerConfig) -> Result<(), ConfigError> {
          controller.listener.names?"
             .to_owned()
     })?;
-    // Milena's own start has no word of listeners between brokers to be told of.
+    // Without a properties file, an error about the inter-broker listener would be confusing.
     if config.own_start
         && let Some(listener) = config.broker_listeners().find(|l| l.protocol != SecurityProtocol::Plaintext)
     {
@@ -232,7 +232,7 @@ fn cordoned_log_dirs(config: &BrokerConfig) -> Result<(), ConfigError> {
     })
 }
 
-/// The smallest, the effective and the largest value of group limits must be in this order.
+/// Checks that each group setting lies between its configured minimum and maximum.
 fn group_limits(config: &BrokerConfig) -> Result<(), ConfigError> {
     const BOUNDED: [(&str, &str); 12] = [
         ("group.consumer", "heartbeat.interval.ms"),

@@ -1,5 +1,5 @@
-//! Typed getters of the keys that the broker reads often, filled once per configuration: a getter is a field
-//! access, so it may stand on a request's way. Everything else is read by name.
+//! Typed getters for frequently read keys, computed once per configuration. A getter is a field access, so it is cheap
+//! enough for the request path. Other keys are read by name.
 
 use std::collections::BTreeMap;
 

@@ -6,8 +6,9 @@ use crate::error::ConfigError;
 use crate::providers::is_provider_setting;
 
 impl BrokerConfig {
-    /// The configuration with other dynamic values. A stored value may be invalid by now, because another version wrote it or
-    /// because the static settings or a provider's values changed. It has no effect, and its error is returned; all others hold.
+    /// Returns the configuration with new dynamic values. A stored value may be invalid, because another version wrote
+    /// it or because the static settings or a provider's values changed. Such a value is ignored and its error is
+    /// returned. All other values apply.
     pub fn with_dynamic(&self, mut dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
         let mut ignored = dynamic::remove_invalid(&mut dynamic.default, false);
         ignored.extend(dynamic::remove_invalid(&mut dynamic.broker, true));
@@ -34,7 +35,7 @@ impl BrokerConfig {
         std::iter::once(error.name()).chain(others).find(ends_error).map(str::to_owned)
     }
 
-    /// The configuration with other dynamic values, all of which are valid.
+    /// Returns the configuration with new dynamic values, or an error if any is invalid.
     pub(crate) fn try_with_dynamic(&self, dynamic: DynamicConfig) -> Result<Self, ConfigError> {
         let written = dynamic::overlay(&dynamic.default, &dynamic.broker);
         let (resolved, errors) = dynamic::resolve(&written, &dynamic::overlay(&self.statics, &written));

@@ -1,4 +1,4 @@
-//! Listeners, advertised listeners and quorum voters: parsed from their texts, with the rules among endpoints.
+//! Parses and validates listeners, advertised listeners and quorum voters.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,7 +6,7 @@ use super::BrokerConfig;
 use crate::error::ConfigError;
 use crate::value::Value;
 
-/// How a listener speaks.
+/// A listener's security protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecurityProtocol {
     /// Neither encrypted nor authenticated.
@@ -30,7 +30,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Kafka's id, as it stands in broker registrations.
+    /// Kafka's id for the protocol, used in broker registrations.
     pub fn id(self) -> i16 {
         match self {
             Self::Plaintext => 0,
@@ -40,7 +40,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// The protocol of that name, in any case.
+    /// Finds a protocol by name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
             .into_iter()
@@ -53,7 +53,7 @@ impl SecurityProtocol {
 pub struct Listener {
     /// Name in upper case.
     pub name: String,
-    /// How it speaks.
+    /// Its security protocol.
     pub protocol: SecurityProtocol,
     /// Host or address, IPv6 without brackets; empty means all interfaces, or this machine's name when advertised.
     pub host: String,
@@ -77,7 +77,7 @@ pub(super) fn listeners(config: &BrokerConfig) -> Result<Vec<Listener>, ConfigEr
     parse(config, "listeners", true)
 }
 
-/// Parses `advertised.listeners`, or takes `listeners`; controller listeners are left out.
+/// Parses `advertised.listeners`, falling back to `listeners`. Controller listeners are omitted.
 pub(super) fn advertised(config: &BrokerConfig) -> Result<Vec<Listener>, ConfigError> {
     let all = match config.value("advertised.listeners") {
         Value::List(_) => parse(config, "advertised.listeners", false)?,
@@ -111,7 +111,7 @@ pub(super) fn advertised_controllers(config: &BrokerConfig) -> Result<Vec<Listen
     Ok(endpoints)
 }
 
-/// Parses `controller.quorum.voters`; of a repeated id the last entry counts.
+/// Parses `controller.quorum.voters`. For a duplicate id, the last entry wins.
 pub(super) fn voters(config: &BrokerConfig) -> Result<Vec<Voter>, ConfigError> {
     let name = "controller.quorum.voters";
     let mut voters: Vec<Voter> = Vec::new();

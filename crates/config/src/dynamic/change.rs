@@ -1,5 +1,5 @@
-//! Whether a change of dynamic broker configuration is allowed, with the sentences of Kafka's broker, which checks
-//! it before it forwards the request to the controller.
+//! Validates changes to dynamic broker configuration, with Kafka's error messages. Kafka's broker runs these checks
+//! before it forwards the request to the controller.
 
 use std::collections::HashSet;
 
@@ -24,11 +24,11 @@ const LISTENER_ONLY: [&str; 10] = [
     "ssl.truststore.type",
 ];
 
-/// Keys that may be set for all brokers although they have a listener's prefix.
+/// Keys that may be set cluster-wide even with a listener prefix.
 const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
     ["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
-/// Thread counts that may at most double and at most halve at once.
+/// Thread counts that one change may at most double or halve.
 const THREAD_COUNTS: [&str; 8] = [
     "background.threads",
     "num.io.threads",
@@ -40,7 +40,7 @@ const THREAD_COUNTS: [&str; 8] = [
     "remote.log.reader.threads",
 ];
 
-/// Checks IncrementalAlterConfigs of this broker (`per_broker`) or of the default of all brokers.
+/// Validates IncrementalAlterConfigs for this broker (`per_broker`) or for the cluster-wide default.
 ///
 /// # Errors
 /// INVALID_CONFIG or INVALID_REQUEST with Kafka's message.
@@ -61,8 +61,8 @@ pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) 
     check_replacement(config, per_broker, &props)
 }
 
-/// Checks that `props` may become the whole dynamic configuration of this broker (`per_broker`) or of the default of
-/// all brokers, as AlterConfigs makes it.
+/// Validates `props` as the complete dynamic configuration of this broker (`per_broker`) or of the cluster-wide
+/// default, as set by AlterConfigs.
 ///
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
@@ -157,7 +157,7 @@ fn edit_list(edit: &Edit<'_>, current: Option<&String>) -> Result<String, AlterE
     Ok(entries.join(","))
 }
 
-/// What the running parts of a broker check when they are asked to take a new configuration.
+/// The checks that a running broker's components apply on reconfiguration.
 fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
     for name in THREAD_COUNTS {
         check_threads(name, old.integer(name), new.integer(name))?;

@@ -7,9 +7,9 @@ use std::{fs, io};
 
 use crate::{Overrides, properties};
 
-/// Most files that are read.
+/// Maximum number of files read.
 pub(super) const MAX_FILES: usize = 256;
-/// Most bytes of all files together.
+/// Maximum total size of the files read.
 pub(super) const MAX_TOTAL_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Takes a file of size 0 as empty without opening it. The files of `/proc` have that size, and some block their reader.
+    /// Treats a file of size 0 as empty without opening it. Files in `/proc` report that size, and some block on read.
     pub(super) fn stored_only() -> Self {
         Self { stored_only: true, ..Self::default() }
     }

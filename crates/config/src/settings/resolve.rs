@@ -19,7 +19,7 @@ impl Settings {
     /// Resolves references and finds log directories. Call it after all sources were added; a second call does nothing.
     ///
     /// # Errors
-    /// A provider that is configured wrongly or cannot read its file.
+    /// A provider that is misconfigured or cannot read its file.
     pub fn resolve(&mut self) -> Result<(), StartError> {
         if self.references.is_some() {
             return Ok(());
@@ -41,7 +41,7 @@ impl Settings {
         }
     }
 
-    /// Returns the changed values as they were written.
+    /// Returns the original text of the values that changed.
     fn resolve_references(&mut self) -> Result<Overrides, ConfigError> {
         let written = self.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect();
         let mut providers = Providers::new(&written)?;
