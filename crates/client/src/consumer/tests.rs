@@ -1,4 +1,4 @@
-//! The consumer against brokers that lose connections, forget sessions and move leaders by a seed.
+//! Tests the consumer against fake brokers that drop connections, evict sessions and move leaders, driven by a seed.
 
 mod fake;
 mod group;
@@ -27,7 +27,7 @@ fn consumer(fake: &Fake) -> Consumer {
     consumer
 }
 
-/// The offsets that are received next, which the values are too.
+/// Receives `count` records and returns their offsets. Each record's value is its offset.
 async fn offsets(consumer: &mut Consumer, count: usize) -> Vec<i64> {
     let mut offsets = Vec::new();
     while offsets.len() < count {
@@ -59,7 +59,7 @@ async fn each_record_is_received_once_and_in_order_whatever_goes_wrong() {
                 }
                 _ => consumer.resume(consumer.paused().iter()).unwrap(),
             }
-            // Futures that are dropped lose nothing.
+            // Cancelling `recv` loses no records.
             let Ok(records) = timeout(Duration::from_millis(random.u64(..30)), consumer.recv()).await else { continue };
             let records = records.unwrap();
             let next = &mut next[records.partition() as usize];
@@ -170,7 +170,7 @@ async fn a_truncated_log_is_noticed_when_another_leader_has_it() {
         }
         kept
     };
-    // What replaced the lost records is received.
+    // The consumer receives the records that replaced the truncated ones.
     assert_eq!(offsets(&mut reader, (before + 10 - kept) as usize).await[0], kept);
     let error = strict.recv().await.unwrap_err();
     let Error::Partition { cause, .. } = &error else { panic!("{error}") };
@@ -189,7 +189,7 @@ async fn a_close_replica_is_fetched_from_until_it_is_behind() {
     offsets(&mut consumer, end as usize).await;
     assert!(consumer.poll(Duration::from_secs(1)).await.unwrap().is_none());
     assert_eq!(fake.0.lock().fetches.last().unwrap().0, 2);
-    // It has nothing any more; the leader, which does, knows no replica that is better.
+    // The preferred replica falls behind, and the leader has no better replica to offer.
     {
         let mut state = fake.0.lock();
         state.empty.push(2);
@@ -256,7 +256,7 @@ async fn a_commit_is_tried_again_while_that_can_help_and_an_asynchronous_one_is_
     fake.0.lock().commit_codes = vec![ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
     assert!(consumer.commit_async().unwrap().await.unwrap_err().is_retriable());
     assert_eq!(fake.0.lock().committed[&0], 3);
-    // They are carried out in their order, also when nobody waits.
+    // Commits run in order, even if their futures are dropped.
     for offset in 6..20 {
         consumer.seek(&at(0), SeekTo::Offset(offset)).unwrap();
         drop(consumer.commit_async().unwrap());
@@ -310,7 +310,7 @@ async fn nothing_is_left_of_a_consumer_that_is_dropped() {
     drop(consumer);
     client.close(Duration::from_secs(5)).await;
     drop(client);
-    // The tasks of the brokers end with the connections to them, and this test's own are all that is left.
+    // The broker tasks end when their connections close, so no spawned task remains.
     let tasks = tokio::runtime::Handle::current().metrics();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(tasks.num_alive_tasks(), 0);

@@ -1,5 +1,5 @@
-//! Brokers with logs that never change, which keep fetch sessions as strictly as Apache Kafka does, and lose connections, forget
-//! sessions, move leaders and refuse requests by a seed.
+//! Fake brokers with in-memory logs that enforce fetch sessions as strictly as Apache Kafka. Driven by a seed, they
+//! drop connections, evict sessions, move leaders and reject requests.
 
 mod group;
 
@@ -49,7 +49,7 @@ pub(super) struct Log {
     pub(super) epoch: i32,
     pub(super) start: i64,
     pub(super) batches: Vec<Vec<u8>>,
-    /// A replica that consumers are sent to.
+    /// The preferred read replica.
     pub(super) preferred: Option<i32>,
 }
 
@@ -72,7 +72,7 @@ impl Log {
         self.batches.push(bytes);
     }
 
-    /// The batches from an offset on, up to so many, and a piece of one more.
+    /// Up to `most` batches starting at offset `from`, followed by a truncated batch.
     fn read(&self, from: i64, most: usize) -> Vec<u8> {
         let wanted = |bytes: &&Vec<u8>| Batch::parse(bytes).unwrap().last_offset() >= from;
         let mut batches = self.batches.iter().filter(wanted);
@@ -84,13 +84,13 @@ impl Log {
     }
 }
 
-/// What the broker does to a request.
+/// The fault injected into a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fate {
     Sound,
     LostBefore,
     LostAfter,
-    /// The request, its session or each of its partitions is refused.
+    /// Rejects the request, its session or each of its partitions.
     Refused(ErrorCode),
 }
 
@@ -100,34 +100,34 @@ pub(super) struct State {
     sessions: HashMap<(i32, i32), FetchSession>,
     next_session: i32,
     pub(super) random: Rng,
-    /// Requests in a hundred that go wrong.
+    /// Percentage of requests that get a fault.
     pub(super) trouble: u32,
     pub(super) committed: BTreeMap<i32, i64>,
-    /// What the next commits are answered.
+    /// Error codes for the next commits.
     pub(super) commit_codes: Vec<ErrorCode>,
-    /// Broker of each fetch that asked for something, and the number of partitions that it told of.
+    /// The broker and the number of listed partitions of each fetch that requested data.
     pub(super) fetches: Vec<(i32, usize)>,
-    /// Sessions that were ended by their consumers.
+    /// Number of sessions closed by consumers.
     pub(super) ended: usize,
-    /// Replicas that are behind: they have nothing yet.
+    /// Lagging replicas, which have no records yet.
     pub(super) empty: Vec<i32>,
-    /// What answers to Fetch say, and when the requests came.
+    /// The throttle time in Fetch responses, and the arrival time of each request.
     pub(super) throttle_time_ms: i32,
     pub(super) fetched_at: Vec<Instant>,
     pub(super) group: Group,
-    /// Generation of each commit that came, with partitions and offsets.
+    /// The generation, partitions and offsets of each commit received.
     pub(super) commits: Vec<(i32, Vec<(i32, i64)>)>,
     /// How long a commit takes.
     pub(super) commit_delay: Duration,
-    /// Commits of earlier generations are refused.
+    /// Commits of earlier generations are rejected.
     pub(super) least_generation: i32,
-    /// Connections are lost by asking for metadata.
+    /// Metadata requests close the connection.
     pub(super) no_metadata: bool,
-    /// What metadata says of the topic.
+    /// The topic's error code in Metadata responses.
     pub(super) topic_code: ErrorCode,
-    /// No offset can be told.
+    /// ListOffsets fails with `OFFSET_NOT_AVAILABLE`.
     pub(super) no_offsets: bool,
-    /// A high watermark other than the end.
+    /// Overrides the high watermark, which is otherwise the log end.
     pub(super) watermark: Option<i64>,
 }
 
@@ -151,7 +151,7 @@ impl Transports for Fake {
 }
 
 impl Fake {
-    /// Partitions whose logs have so many batches of one to five records.
+    /// Creates partitions whose logs have `batches` batches of one to five records.
     pub(super) fn new(seed: u64, trouble: u32, partitions: usize, batches: usize) -> Self {
         let mut random = Rng::with_seed(seed);
         let log = |_| {
@@ -200,7 +200,7 @@ impl Fake {
             if fate == Fate::LostBefore {
                 return;
             }
-            // An answer is written by who holds nothing.
+            // The state lock must not be held while a response is written.
             match came.api {
                 ApiKey::API_VERSIONS => peer.answer(request, version, &versions()).await,
                 ApiKey::METADATA if self.0.lock().no_metadata => return,

@@ -1,4 +1,4 @@
-//! The consumer as a member of a group whose coordinator does what the test says.
+//! Tests the consumer as a group member against a scripted coordinator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::test_peer::quick;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A member, which commits by itself only when it gives something up.
+/// A member that auto-commits only when it revokes partitions.
 fn member(fake: &Fake, protocol: &str, topics: &[&str]) -> Consumer {
     member_with(fake.client().consumer(), protocol, topics)
 }
@@ -27,7 +27,7 @@ fn member_with(builder: ConsumerBuilder, protocol: &str, topics: &[&str]) -> Con
     consumer
 }
 
-/// Receives all records of so many partitions.
+/// Receives all records of the first `partitions` partitions.
 async fn receive_all(fake: &Fake, consumer: &mut Consumer, partitions: usize) {
     let mut missing: i64 = fake.0.lock().logs[..partitions].iter().map(super::fake::Log::end).sum();
     while missing > 0 {
@@ -39,7 +39,7 @@ async fn receive_all(fake: &Fake, consumer: &mut Consumer, partitions: usize) {
 async fn heartbeats_go_out_while_no_metadata_can_be_had() {
     let fake = Fake::new(1, 0, 1, 3);
     fake.0.lock().group.assigned = vec![0];
-    // One topic is always looked for.
+    // One topic is missing, so its metadata is requested repeatedly.
     let client = quick().retry_backoff(SECOND / 50, SECOND / 50).build_over(Arc::new(fake.clone())).unwrap();
     let mut consumer = member_with(client.consumer(), "consumer", &[TOPIC, "missing"]);
     receive_all(&fake, &mut consumer, 1).await;
@@ -95,7 +95,7 @@ async fn who_leaves_while_it_gives_up_a_part_commits_the_rest_too() {
         let mut state = fake.0.lock();
         (state.group.epoch, state.group.assigned, state.commit_delay) = (2, vec![1], 10 * SECOND);
     }
-    // It has begun to commit what it gives up, and the answer takes long.
+    // The commit for the revoked partitions has started, and its response is slow.
     assert!(consumer.poll(5 * SECOND).await.unwrap().is_none());
     consumer.close(60 * SECOND).await.unwrap();
     let state = fake.0.lock();
@@ -115,7 +115,7 @@ async fn who_stops_waiting_for_the_end_of_its_subscription_reads_nothing_more() 
     assert!(consumer.assignment().is_empty() && consumer.subscription().is_empty());
     assert!(matches!(consumer.recv().await, Err(Error::NothingAssigned)));
     assert_eq!(consumer.group_metadata().unwrap().generation, -1);
-    // The commit that was begun is carried out.
+    // The commit in flight still completes.
     tokio::time::sleep(20 * SECOND).await;
     let state = fake.0.lock();
     assert_eq!(state.commits, [(1, vec![(0, state.logs[0].end())])]);
@@ -133,7 +133,7 @@ async fn a_commit_that_waits_is_sent_in_the_name_in_which_it_was_begun() {
         let mut state = fake.0.lock();
         (state.group.epoch, state.group.codes) = (7, vec![ErrorCode::FENCED_MEMBER_EPOCH]);
     }
-    // Meanwhile the member loses what it had, and joins again.
+    // Meanwhile the member loses its partitions and rejoins.
     while consumer.group_metadata().unwrap().generation != 7 {
         drop(consumer.poll(SECOND).await.unwrap());
     }
@@ -157,7 +157,7 @@ async fn a_commit_waits_while_the_group_is_divided_anew_and_the_member_keeps_wha
         (state.group.codes, state.group.join_delay) = (vec![ErrorCode::REBALANCE_IN_PROGRESS], 5 * SECOND);
         (state.group.epoch, state.least_generation) = (2, 2);
     }
-    // It has heard that it is to join again, and did so.
+    // The member was asked to rejoin, and has done so.
     assert!(consumer.poll(4 * SECOND).await.unwrap().is_none());
     assert_eq!(consumer.group_metadata().unwrap().generation, 1);
     consumer.commit_sync().await.unwrap();
@@ -177,7 +177,7 @@ async fn who_has_lost_its_place_in_the_group_commits_nothing_until_it_has_joined
         state.group.epoch = 2;
     }
     tokio::time::sleep(5 * SECOND).await;
-    // It has not heard of it yet.
+    // The consumer has not applied the change yet.
     assert_eq!(consumer.assignment(), [at(0)]);
     assert_eq!(consumer.commit_sync().await.unwrap_err().code(), Some(ErrorCode::UNKNOWN_MEMBER_ID));
     assert!(fake.0.lock().commits.is_empty());
@@ -198,7 +198,7 @@ async fn who_leaves_while_the_group_is_divided_anew_does_not_wait_for_the_others
         let mut state = fake.0.lock();
         (state.group.codes, state.group.join_delay) = (vec![ErrorCode::REBALANCE_IN_PROGRESS], 3600 * SECOND);
     }
-    // It has given up everything, and has asked to join.
+    // The member has revoked all partitions and sent JoinGroup.
     assert!(consumer.poll(10 * SECOND).await.unwrap().is_none());
     assert!(consumer.assignment().is_empty());
     let begun = Instant::now();
@@ -222,7 +222,7 @@ async fn who_leaves_before_it_knows_its_name_gives_back_the_place_that_is_kept_f
 
 #[tokio::test(start_paused = true)]
 async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
-    // With a partition that is being given up already, and without.
+    // With and without a revocation in progress.
     for kept in [vec![1], vec![0, 1]] {
         let fake = Fake::new(1, 0, 2, 3);
         fake.0.lock().group.assigned = vec![0, 1];
@@ -234,7 +234,7 @@ async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
             (state.group.epoch, state.group.assigned, state.commit_delay) = (2, kept, 3600 * SECOND);
         }
         assert!(consumer.poll(5 * SECOND).await.unwrap().is_none());
-        // Commits are carried out one after the other.
+        // Commits run one at a time.
         let _before = consumer.commit_async().unwrap();
         let left = timeout(6 * SECOND, consumer.unsubscribe()).await;
         assert!(matches!(left, Ok(Err(Error::Timeout { .. }))), "{left:?}");
@@ -245,7 +245,7 @@ async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
 #[tokio::test(start_paused = true)]
 async fn who_is_expelled_and_closed_before_it_could_say_so_leaves_by_its_name() {
     let fake = Fake::new(1, 0, 1, 3);
-    // The first heartbeat holds back what follows it.
+    // The first heartbeat response throttles the following requests.
     fake.0.lock().group.throttle_time_ms = 10_000;
     let builder = fake.client().consumer().set("max.poll.interval.ms", "4000").unwrap();
     let mut consumer = member_with(builder, "classic", &[TOPIC]);

@@ -1,5 +1,5 @@
-//! The assignors against Kafka's classes: `data/assignments.txt` holds what those made of random groups. It is made by
-//! `compat/assignors/Assignors.java`, which says how a line is to be read.
+//! Compares the assignors with Kafka's classes. `data/assignments.txt` holds their results for random groups.
+//! `compat/assignors/Assignors.java` generates it and documents the format.
 
 use super::*;
 

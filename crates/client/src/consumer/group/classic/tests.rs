@@ -8,7 +8,7 @@ use crate::backoff::Backoff;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A member, its time, and what the coordinator would say.
+/// A member with a simulated clock and coordinator.
 struct Test {
     member: Classic,
     now: Instant,
@@ -87,7 +87,7 @@ impl Test {
         self.member.received(&Answer::Sync(SyncGroupResponse { assignment, ..Default::default() }), self.now);
     }
 
-    /// A member of this generation that follows, with this assignment, which the consumer has taken.
+    /// Makes the member a stable follower in this generation, with the assignment applied.
     fn stable(&mut self, generation: i32, assignor: &'static str, assigned: &[(&str, i32)]) {
         self.join();
         self.joined(generation, assignor, false, &[]);
@@ -388,7 +388,7 @@ fn another_subscription_gives_up_what_is_not_in_it_and_joins_again() {
     assert!(matches!(test.next(), Step::Wait(_)));
     assert_eq!(test.take(), Some(Change::Revoke(partitions(&[("t", 0)]))));
     assert_eq!(told(&test.join(), "cooperative-sticky").topics, ["u"]);
-    // It changes once more while the group is divided.
+    // The subscription changes again during the rebalance.
     test.member.subscribe(Wanted::Topics(topics(&["v"])));
     test.joined(2, "cooperative-sticky", false, &[]);
     test.sync();

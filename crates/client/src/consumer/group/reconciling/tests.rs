@@ -51,7 +51,7 @@ impl Test {
         matches!(self.next(), Step::Wait(_))
     }
 
-    /// The coordinator's answer: an epoch, and an assignment if there is a new one.
+    /// Delivers a heartbeat response with an epoch and, optionally, a new assignment.
     fn answer(&mut self, epoch: i32, assigned: Option<&[(u8, &[i32])]>) {
         let topic = |(topic, partitions): &(u8, &[i32])| Assigned {
             topic_id: id(*topic),
@@ -78,7 +78,7 @@ impl Test {
         change
     }
 
-    /// A member with partitions of topic 1, which is called `t`.
+    /// Assigns the member partitions of topic 1, named `t`.
     fn assigned(&mut self, epoch: i32, assigned: &[i32]) {
         self.heartbeat();
         self.answer(epoch, Some(&[(1, assigned)]));
@@ -128,7 +128,7 @@ fn what_is_taken_is_given_up_and_told_before_anything_else() {
     test.heartbeat();
     test.answer(1, Some(&[(1, &[1])]));
     assert!(test.is_waiting());
-    // Until the consumer has given it up, the coordinator hears nothing of it.
+    // The owned partitions are not reported until the consumer has applied the revocation.
     test.now += 5 * SECOND;
     assert_eq!(owned(&test.heartbeat()), None);
     test.answer(1, None);
@@ -259,7 +259,7 @@ fn the_answer_to_a_leave_is_not_taken_for_that_to_a_join() {
         test.assigned(1, &[0]);
         test.now += 10 * SECOND;
         assert_eq!(test.heartbeat().member_epoch, epoch);
-        // The consumer asks again before the answer comes.
+        // The consumer polls again before the response arrives.
         assert!(test.member.duties.polls(true, test.now));
         test.answer(epoch, None);
         assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));

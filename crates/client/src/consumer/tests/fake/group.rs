@@ -1,4 +1,4 @@
-//! The coordinator of a group with one member: it gives what the test says, by either protocol.
+//! A scripted coordinator for a group with one member, for both protocols.
 
 use std::time::Duration;
 
@@ -15,23 +15,23 @@ use crate::test_peer::Peer;
 
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    /// The member's epoch or generation; with a new one it gets what is assigned then.
+    /// The member epoch or generation. A new one delivers the current assignment.
     pub(crate) epoch: i32,
-    /// Partitions that a member of the consumer protocol shall have.
+    /// The target assignment under the consumer protocol.
     pub(crate) assigned: Vec<i32>,
-    /// What the next heartbeats, or tries to join, are answered.
+    /// Error codes for the next heartbeats or joins.
     pub(crate) codes: Vec<ErrorCode>,
-    /// Epochs of the heartbeats that came.
+    /// Epochs of the heartbeats received.
     pub(crate) heartbeats: Vec<i32>,
-    /// How long the others take to join.
+    /// Simulated time for the other members to join.
     pub(crate) join_delay: Duration,
-    /// What heartbeats of the classic protocol are told.
+    /// The throttle time in classic heartbeat responses.
     pub(crate) throttle_time_ms: i32,
     /// Members of the classic protocol that have left.
     pub(crate) left: Vec<String>,
 }
 
-/// What a request to the coordinator is answered.
+/// A response from the coordinator.
 pub(super) enum Reply {
     Consumer(ConsumerGroupHeartbeatResponse<'static>),
     Join(JoinGroupResponse<'static>),
