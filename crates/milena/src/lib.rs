@@ -1,4 +1,4 @@
-//! What programs use of Milena besides its command: [`testing`], a broker inside a test.
+//! The library part of Milena: [`testing`], an in-process broker for tests.
 
-/// A broker inside a test.
+/// An in-process broker for tests.
 pub mod testing;

@@ -1,4 +1,4 @@
-//! The `milena` command. Arguments are read here; each command has its own file.
+//! The `milena` command. This file parses the arguments; each subcommand has its own file.
 
 #![allow(unreachable_pub)] // Nothing of a binary is reachable; `pub` says what a module offers to the others.
 
@@ -47,27 +47,27 @@ enum Command {
     Produce(commands::produce::Arguments),
     /// Lists, describes, resets and deletes groups.
     Group(commands::group::Arguments),
-    /// Shows and changes configurations.
+    /// Shows and changes configs.
     Config(commands::config::Arguments),
-    /// Shows where partitions begin and end.
+    /// Shows the start and end offsets of partitions.
     Offsets(commands::offsets::Arguments),
     /// Shows the cluster: brokers, log directories, features.
     Cluster(commands::cluster::Arguments),
-    /// Says what is wrong with a cluster or a data directory, and what to do.
+    /// Checks a cluster or a data directory for problems and suggests fixes.
     Doctor(commands::doctor::Arguments),
     /// Lists, describes and aborts transactions.
     Txn(commands::txn::Arguments),
-    /// Measures how fast records are written, read, and come back.
+    /// Measures producer, consumer and end-to-end performance.
     Perf(commands::perf::Arguments),
-    /// Looks into the files of a log directory.
+    /// Dumps, verifies and repairs the files of a log directory.
     #[command(subcommand)]
     Log(commands::log::Command),
     /// Prepares and inspects data directories.
     #[command(subcommand)]
     Storage(commands::storage::Command),
-    /// Makes links by the names of Kafka's tools.
+    /// Creates symlinks named after Kafka's tools.
     InstallAliases(commands::install_aliases::Arguments),
-    /// Prints what a shell needs to complete commands.
+    /// Prints a shell completion script.
     Completion(commands::completion::Arguments),
 }
 
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
     kafka::called(&line).unwrap_or_else(|| run(Arguments::parse()))
 }
 
-/// Runs a command to its end.
+/// Runs a command, prints its error if it fails, and returns the exit code.
 fn run(arguments: Arguments) -> ExitCode {
     let outcome = match arguments.command {
         Command::Start(arguments) => commands::start::run(&arguments),

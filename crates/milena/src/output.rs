@@ -1,7 +1,7 @@
-//! What commands print: a table for people, JSON or YAML for programs.
+//! Command output as a table, JSON or YAML.
 //!
-//! A command hands over rows of JSON values under named columns, or one value; the three forms say the same. Keys and
-//! types of JSON and YAML are stable; the table may change.
+//! A command supplies rows of JSON values under named columns, or a single value, and all three formats render the same
+//! data. The keys and types in JSON and YAML are stable; the table layout may change.
 
 mod escape;
 mod yaml;
@@ -15,10 +15,10 @@ use self::escape::escape_except_layout;
 pub use self::escape::{Cell, column_width, escape};
 use self::yaml::yaml;
 
-/// How to print.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Format {
-    /// Columns for people.
+    /// A human-readable table.
     #[default]
     Table,
     /// One JSON document.
@@ -27,18 +27,18 @@ pub enum Format {
     Yaml,
 }
 
-/// Where a command's results go.
+/// Prints a command's results in the selected format.
 #[derive(Debug, Clone, Copy)]
 pub struct Output {
     format: Format,
     colours: bool,
 }
 
-/// Rows under columns.
+/// Rows of values under named columns.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Table {
     columns: Vec<&'static str>,
-    /// How many columns people see; programs get all.
+    /// Number of leading columns in the text table. JSON and YAML have all columns.
     shown: usize,
     rows: Vec<Vec<Value>>,
 }
@@ -50,7 +50,7 @@ impl Table {
         Self { shown: columns.len(), columns, rows: Vec::new() }
     }
 
-    /// The same with further columns that only programs get.
+    /// Adds columns that appear only in JSON and YAML.
     #[must_use]
     pub fn and_for_programs(mut self, columns: &[&'static str]) -> Self {
         self.columns.extend(columns);
@@ -70,7 +70,7 @@ impl Table {
         self.rows.iter().filter_map(move |row| row.get(place?))
     }
 
-    /// A list of objects.
+    /// The rows as a JSON array of objects.
     pub fn value(&self) -> Value {
         let object = |row: &Vec<Value>| -> Map<String, Value> {
             self.columns.iter().map(|name| (*name).to_owned()).zip(row.iter().cloned()).collect()
@@ -78,7 +78,7 @@ impl Table {
         self.rows.iter().map(|row| Value::Object(object(row))).collect()
     }
 
-    /// The columns, as wide as their widest value; numbers are on the right. Ends with a line feed.
+    /// Renders the text table with numbers right-aligned. Ends with a line feed.
     pub fn text(&self, colours: bool) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(comfy_table::presets::NOTHING);
@@ -98,7 +98,7 @@ impl Table {
     }
 }
 
-/// A value without quotes, escaped; what is absent is a dash, a list has commas.
+/// Formats a value unquoted and escaped. Null and empty values become a dash, and lists are comma-separated.
 fn plain(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
@@ -116,18 +116,18 @@ fn plain(value: &Value) -> String {
 }
 
 impl Output {
-    /// Colours are for terminals whose user does not set `NO_COLOR`.
+    /// Colours are used only on a terminal, and only if `NO_COLOR` is unset or empty.
     pub fn new(format: Format) -> Self {
         let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Self { format, colours: !unwanted && io::stdout().is_terminal() }
     }
 
-    /// Whether people read.
+    /// Whether the format is the human-readable table.
     pub fn is_table(self) -> bool {
         self.format == Format::Table
     }
 
-    /// Prints a table, or its rows for programs.
+    /// Prints a table in the selected format.
     pub fn table(self, table: &Table) {
         match self.format {
             Format::Table => print_raw(&table.text(self.colours)),
@@ -135,7 +135,7 @@ impl Output {
         }
     }
 
-    /// Prints a value: names and plain values in two columns for people.
+    /// Prints a value. In table format, an object becomes two columns of names and values.
     pub fn value(self, value: &Value) {
         match (self.format, value) {
             (Format::Table, Value::Object(fields)) => print(&names_and_values(fields)),
@@ -145,7 +145,7 @@ impl Output {
         }
     }
 
-    /// A line for people, who do not see JSON.
+    /// Prints a line in table format only.
     pub fn note(self, line: &str) {
         if self.is_table() {
             print(&format!("{}\n", escape(line)));
@@ -153,7 +153,7 @@ impl Output {
     }
 }
 
-/// One field a line.
+/// One field per line.
 fn names_and_values(fields: &Map<String, Value>) -> String {
     let width = fields.keys().map(String::len).max().unwrap_or(0);
     fields.iter().map(|(name, value)| format!("{:<width$}  {}\n", name.replace('_', " "), plain(value))).collect()

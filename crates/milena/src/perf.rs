@@ -1,4 +1,4 @@
-//! What measuring has in common: keeping to a pace, latencies, and records that come back.
+//! Shared parts of the benchmarks: rate limiting, latency histograms and round trips.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use hdrhistogram::Histogram;
 use milena_client::{Client, Consumer, ConsumerRecords, Error, Producer, Record, SeekTo, TopicPartition};
 use tokio::time::{Instant, sleep_until};
 
-/// What is not worth sleeping for.
+/// Shorter waits are skipped.
 const SHORTEST_SLEEP: Duration = Duration::from_millis(2);
-/// Longer latencies count as this, microseconds.
+/// Latencies are capped at this many microseconds.
 const LONGEST: u64 = 3_600_000_000;
 
-/// So many things a second.
+/// Limits the rate of operations per second.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
     start: Instant,
@@ -19,12 +19,12 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// From now on; less than nothing is as fast as possible.
+    /// Starts the clock now. A negative rate is unlimited.
     pub fn new(per_second: f64) -> Self {
         Self { start: Instant::now(), per_second }
     }
 
-    /// Waits until it is time for the next, when so many are done.
+    /// Waits until the next operation is due, given that `done` operations are complete.
     pub async fn wait(&self, done: u64) {
         if self.per_second < 0.0 {
             return;
@@ -33,7 +33,7 @@ impl Pace {
         match after.and_then(|after| self.start.checked_add(after)) {
             Some(due) if due > Instant::now() + SHORTEST_SLEEP => sleep_until(due).await,
             Some(_) => {}
-            // None a second, or as good as none.
+            // The rate is zero, or so low that the due time overflows.
             None => std::future::pending().await,
         }
     }
@@ -44,38 +44,38 @@ impl Pace {
 pub struct Latencies(Histogram<u64>);
 
 impl Latencies {
-    /// None yet.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self(Histogram::new_with_bounds(1, LONGEST, 3).expect("bounds that a histogram can have"))
     }
 
-    /// One more.
+    /// Records one latency.
     pub fn add(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(LONGEST));
     }
 
-    /// How many there are.
+    /// The number of recorded latencies.
     pub fn len(&self) -> u64 {
         self.0.len()
     }
 
-    /// So many percent are not longer than this, milliseconds.
+    /// The latency at this percentile, in milliseconds.
     pub fn percentile(&self, percent: f64) -> f64 {
         self.0.value_at_percentile(percent) as f64 / 1000.0
     }
 
-    /// The mean, milliseconds.
+    /// The mean in milliseconds.
     pub fn mean(&self) -> f64 {
         self.0.mean() / 1000.0
     }
 
-    /// The longest, milliseconds.
+    /// The maximum in milliseconds.
     pub fn max(&self) -> f64 {
         self.0.max() as f64 / 1000.0
     }
 }
 
-/// A producer, and a consumer of what it sends to one topic.
+/// A producer and a consumer of the same topic, for end-to-end latency.
 #[derive(Debug)]
 pub struct RoundTrips {
     producer: Producer,
@@ -83,10 +83,10 @@ pub struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// Has the consumer wait where the topic's partitions end.
+    /// Positions the consumer at the end of every partition of the topic.
     ///
     /// # Errors
-    /// When the topic, or an end of it, can't be had.
+    /// The topic's metadata or an end offset cannot be fetched.
     pub async fn begin(
         client: &Client,
         producer: Producer,
@@ -104,11 +104,11 @@ impl RoundTrips {
         Ok(Self { producer, consumer })
     }
 
-    /// Sends a record and waits until it is written, and then for records that it is among; how long all of that took. There
-    /// are no records when their time is up.
+    /// Sends a record, waits for its acknowledgement, then polls until `is_among` accepts the records. Returns the
+    /// total time and the records, which are `None` after `patience`.
     ///
     /// # Errors
-    /// Those of the producer and of the consumer.
+    /// The producer or the consumer fails.
     pub async fn send(
         &mut self,
         record: &Record<'_>,
@@ -126,7 +126,7 @@ impl RoundTrips {
         }
     }
 
-    /// Commits what was read.
+    /// Commits the consumed offsets.
     ///
     /// # Errors
     /// As [`Consumer::commit_sync`].
@@ -134,10 +134,10 @@ impl RoundTrips {
         self.consumer.commit_sync().await
     }
 
-    /// Ends both.
+    /// Closes the producer and the consumer.
     pub async fn close(self, patience: Duration) {
         self.producer.close(patience).await;
-        // Nothing of it is waited for.
+        // No result depends on closing the consumer, so errors are ignored.
         let _ = self.consumer.close(patience).await;
     }
 }

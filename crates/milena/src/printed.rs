@@ -1,31 +1,31 @@
-//! From a consumer to standard output: what was not printed does not count as read, so that whoever goes on for the group
-//! gets it.
+//! Prints consumed records to standard output. The consumer seeks back to unprinted records, so that they are not
+//! committed and the group's next consumer gets them.
 
 use std::io::{self, Write, stdout};
 
 use milena_client::{Consumer, ConsumerRecord, ConsumerRecords, Error, SeekTo};
 
-/// What became of some records.
+/// The outcome of printing records.
 #[derive(Debug)]
 pub enum Printed {
-    /// So many were printed.
+    /// This many records were printed.
     Records(u64),
-    /// None of them counts: standard output takes no more, though some may have been written.
+    /// Writing to standard output failed. No record counts as printed, although some may have been written.
     Nothing(io::Error),
 }
 
-/// Text on its way to standard output.
+/// A reusable output buffer.
 #[derive(Debug, Default)]
 pub struct Printing {
     text: Vec<u8>,
 }
 
 impl Printing {
-    /// Prints records, `most` of them at the most, as `write` writes them. When that fails, the records before it are printed, and
-    /// the consumer goes on behind it.
+    /// Prints at most `most` records, formatted by `write`. If `write` fails, the earlier records are printed and the
+    /// consumer resumes after the failed one.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// `write` fails.
     pub fn print<E: From<Error>>(
         &mut self,
         consumer: &mut Consumer,

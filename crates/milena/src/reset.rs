@@ -1,4 +1,4 @@
-//! Where a group shall read on: the offsets that a wish comes to. `milena group reset` and kafka-consumer-groups share it.
+//! Computes the new offsets of an offset reset, for `milena group reset` and kafka-consumer-groups.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -6,44 +6,44 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, Error};
 
-/// A wish.
+/// The target of a reset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// This offset, in each partition.
     Offset(i64),
-    /// So many records on, or back.
+    /// The committed offset plus this signed shift.
     Shift(i64),
-    /// The first record from this time on, milliseconds since 1970; the end where there is none.
+    /// The first offset at or after this time in ms since the epoch, or the latest offset if there is none.
     Timestamp(i64),
-    /// The beginning or the end.
+    /// The earliest or latest offset.
     Listed(OffsetSpec),
-    /// Where the group is; the end where it has not been.
+    /// The committed offset, or the latest offset if none is committed.
     Current,
-    /// These.
+    /// An explicit offset for each partition.
     Given(BTreeMap<TopicPartition, i64>),
 }
 
-/// What a wish comes to.
+/// The result of planning a reset.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// The new offsets, all within their partitions.
+    /// The new offset of each partition.
     pub offsets: BTreeMap<TopicPartition, i64>,
-    /// Partitions without a record from the time on.
+    /// Partitions with no record at or after the timestamp.
     pub empty: Vec<TopicPartition>,
 }
 
-/// Why a wish can't be granted.
+/// Why a reset cannot be planned.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// There is nothing that could be shifted.
+    /// The partition has no committed offset to shift.
     #[error("the group has committed no offset for {0}, so it can't be shifted; reset it to an offset first")]
     NeverCommitted(TopicPartition),
-    /// The cluster did not answer, or refused.
+    /// A request failed or timed out.
     #[error(transparent)]
     Client(#[from] Error),
 }
 
-/// The offsets that a group would have.
+/// Computes the new offsets of a group without committing them.
 pub async fn plan(
     admin: &Admin,
     group: &str,
@@ -106,7 +106,7 @@ async fn listed(
     Ok((found, empty))
 }
 
-/// Moved to the beginning or the end where they lie outside.
+/// Clamps each offset to its partition's earliest and latest offset.
 async fn within(admin: &Admin, wanted: BTreeMap<TopicPartition, i64>) -> Result<BTreeMap<TopicPartition, i64>, Error> {
     let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
     let (starts, _) = listed(admin, partitions.clone(), OffsetSpec::Earliest).await?;
@@ -119,10 +119,11 @@ async fn within(admin: &Admin, wanted: BTreeMap<TopicPartition, i64>) -> Result<
     Ok(wanted.into_iter().map(bound).collect())
 }
 
-/// `2026-12-01T10:15:30.000`, with a zone behind it or in the system's own: milliseconds since 1970.
+/// Parses `2026-12-01T10:15:30.000` to milliseconds since the epoch. Without a zone suffix it uses the system time
+/// zone.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The text is not a valid time.
 pub fn datetime(text: &str) -> Result<i64, String> {
     let bad = || format!("`{text}` is no time such as 2026-12-01T10:15:30.000 or 2026-12-01T10:15:30Z");
     let (date, time) = text.split_once('T').ok_or_else(bad)?;
@@ -137,7 +138,7 @@ pub fn datetime(text: &str) -> Result<i64, String> {
     Ok(zoned.map_err(|_| bad())?.timestamp().as_millisecond())
 }
 
-/// `+02`, `+0230`, `-02:30`.
+/// Parses `+02`, `+0230` or `-02:30`.
 fn offset_zone(text: &str) -> Option<jiff::tz::TimeZone> {
     let (sign, digits) = (text.starts_with('-'), text[1..].replace(':', ""));
     let number = |range: std::ops::Range<usize>| digits.get(range).map_or(Some(0), |text| text.parse::<i32>().ok());
@@ -149,17 +150,17 @@ fn offset_zone(text: &str) -> Option<jiff::tz::TimeZone> {
     Some(jiff::tz::TimeZone::fixed(offset))
 }
 
-/// So long ago, as `P1DT2H3M4.5S`: milliseconds since 1970.
+/// The current time minus a duration such as `P1DT2H3M4.5S`, in milliseconds since the epoch.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The text is not a valid duration.
 pub fn ago(text: &str) -> Result<i64, String> {
     let duration = duration(text).ok_or_else(|| format!("`{text}` is no duration such as P1DT2H30M or PT15M"))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Ok(i64::try_from(now.as_millis()).unwrap_or(i64::MAX).saturating_sub(duration))
 }
 
-/// Days, hours, minutes and seconds of ISO 8601, as milliseconds.
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds to milliseconds.
 fn duration(text: &str) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let text = text.strip_prefix(['P', 'p'])?;
@@ -172,7 +173,7 @@ fn duration(text: &str) -> Option<i64> {
     said.then_some(sign * total)
 }
 
-/// Numbers, each with a unit behind it, the units in this order.
+/// Sums numbers with unit suffixes, which must appear in the order of `units`.
 fn units(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
     let mut total = 0i64;
     for (unit, millis) in units {
@@ -181,7 +182,7 @@ fn units(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
         if *unit != 'S' && number.fract() != 0.0 || !number.is_finite() {
             return None;
         }
-        // Beyond any time that there is, where the product does not fit.
+        // The cast saturates if the product is too large, which is beyond any real timestamp.
         total = total.checked_add((number * *millis as f64) as i64)?;
         text = &text[at + 1..];
     }

@@ -1,4 +1,4 @@
-//! From flags, environment and file to a configuration.
+//! Builds the broker configuration from flags, the environment and a properties file.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,29 +12,29 @@ use crate::output::{escape, print_error};
 /// The variable that the image's entry point sets to 1.
 const IN_IMAGE: &str = "MILENA_IN_IMAGE";
 
-/// Where the configuration comes from. Flags win over the environment, the environment over the file.
+/// The configuration sources. Flags override the environment, which overrides the file.
 #[derive(clap::Args)]
 #[group(skip)]
 pub struct Arguments {
-    /// A properties file with Kafka's names (server.properties).
+    /// A Kafka properties file (server.properties).
     #[arg(long, short, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Sets one key; can be given many times.
+    /// Overrides one config; can be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
-    /// Where records and metadata are kept (log.dirs).
+    /// Directory for records and metadata (log.dirs).
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Where clients connect: takes the place of all listeners that are not the controllers'.
+    /// Listen address for clients; replaces all listeners except the controller listeners.
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
 }
 
 impl Arguments {
-    /// The settings, and the configuration that they make. Warnings go to standard error.
+    /// Loads the settings and validates them into a configuration. Warnings go to standard error.
     ///
     /// # Errors
-    /// One message for every bad value, or what is wrong with the file.
+    /// One message for each invalid value, or the error from reading the file.
     pub fn load(&self) -> Result<(Settings, BrokerConfig)> {
         let settings = self.settings()?;
         for warning in settings.warnings() {
@@ -54,7 +54,7 @@ impl Arguments {
         }
     }
 
-    /// The settings as they are, whether they make sense or not.
+    /// Loads the settings without validating them.
     ///
     /// # Errors
     /// The file cannot be read, or a config provider fails.
@@ -84,7 +84,7 @@ impl Arguments {
     }
 }
 
-/// A warning on standard error, which nobody needs to read.
+/// Prints a warning to standard error, ignoring write errors.
 pub fn warn(message: &str) {
     print_error(&format!("milena: warning: {}\n", escape(message)));
 }

@@ -1,4 +1,4 @@
-//! The signals that ask a program to end in order.
+//! Signals that request a graceful shutdown.
 
 use std::future::{pending, poll_fn};
 use std::sync::OnceLock;
@@ -10,17 +10,18 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
 
-/// The same signal again within this time is no second one: `timeout` sends it to the program, and then to its process group.
+/// A repeat of the same signal within this time is ignored, because `timeout` signals the program and then its process
+/// group.
 const ECHO: Duration = Duration::from_millis(250);
 
-/// A signal that asks a program to end, with its number.
+/// A shutdown signal and its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// The terminal is gone.
+    /// The terminal was closed.
     HangUp = 1,
     /// Ctrl-C.
     Interrupt = 2,
-    /// What `kill`, `timeout` and service managers send.
+    /// Sent by `kill`, `timeout` and service managers.
     Terminate = 15,
 }
 
@@ -33,18 +34,18 @@ impl Signal {
             let signal = first.wait_for(Option::is_some).await.ok().and_then(|signal| *signal);
             match signal {
                 Some(signal) => signal,
-                // Nobody could listen: a signal ends the program by itself.
+                // No handler could be installed, so the signal's default action applies.
                 None => pending().await,
             }
         }
     }
 
-    /// The exit code of a Java program that ended by it: 128 and the signal's number.
+    /// The exit code of a Java program killed by this signal: 128 plus the signal number.
     pub fn code(self) -> u8 {
         128 + self as u8
     }
 
-    /// What the system calls it.
+    /// The signal's name, such as `SIGINT`.
     pub fn name(self) -> &'static str {
         match self {
             Self::HangUp => "SIGHUP",
@@ -54,7 +55,7 @@ impl Signal {
     }
 }
 
-/// Listens on a thread of its own, because the command's may be stuck in a write to standard output.
+/// Listens on a separate thread, because the command's thread may be blocked writing to standard output.
 fn keep_watch() -> watch::Receiver<Option<Signal>> {
     let (tell, told) = watch::channel(None);
     let Ok(mut signals) = Signals::listen(&[Signal::Interrupt, Signal::Terminate]) else { return told };
@@ -80,18 +81,18 @@ fn ignores_hang_up() -> bool {
     mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
 
-/// Signals that do not end the program by themselves any more.
+/// Installed signal handlers, which replace the default action of terminating the program.
 pub struct Signals {
     runtime: Runtime,
     streams: Vec<(Signal, unix::Signal)>,
 }
 
 impl Signals {
-    /// From now on, none of these is missed. An ignored SIGHUP stays ignored, as `nohup` expects. An ignored SIGINT does not:
-    /// a shell starts background jobs that way, and scripts stop them with `kill -INT`.
+    /// Installs the handlers; no later signal is missed. An ignored SIGHUP stays ignored, as `nohup` expects. An
+    /// ignored SIGINT does not: a shell starts background jobs that way, and scripts stop them with `kill -INT`.
     ///
     /// # Errors
-    /// When no descriptors are left.
+    /// The process is out of file descriptors.
     pub fn listen(signals: &[Signal]) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let listen = |&signal: &Signal| {
@@ -108,10 +109,10 @@ impl Signals {
         signal
     }
 
-    /// Blocks until the next one comes.
+    /// Blocks until the next signal arrives.
     ///
     /// # Errors
-    /// What `failed` gives, if that comes first.
+    /// The output of `failed`, if it completes first.
     pub fn wait_unless<E>(&mut self, failed: impl Future<Output = E>) -> Result<Signal, E> {
         let next = poll_fn(|cx| {
             let mut streams = self.streams.iter_mut();

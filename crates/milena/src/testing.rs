@@ -1,4 +1,4 @@
-//! A broker inside a test: on a free port, in a folder of its own, gone when it is dropped.
+//! An in-process broker for tests. It uses a free port and a temporary directory, and stops when dropped.
 //!
 //! ```
 //! use milena::testing::Broker;
@@ -27,7 +27,7 @@ use milena_quorum::{FormatOptions, QuorumMode};
 use milena_raft::VoterEndpoint;
 use tempfile::TempDir;
 
-/// What a test wants otherwise than a server: small, quick, and nothing that happens because time passes.
+/// Overrides of the server defaults: few threads and partitions, no rebalance delay, and no periodic log tasks.
 const SETTINGS: [(&str, &str); 5] = [
     ("num.network.threads", "1"),
     ("offsets.topic.num.partitions", "1"),
@@ -45,21 +45,21 @@ pub struct Options {
 }
 
 impl Options {
-    /// The level of a feature of the cluster, such as `transaction.version`, instead of the newest.
+    /// Sets the level of a feature, such as `transaction.version`, instead of the latest.
     #[must_use]
     pub fn feature(mut self, name: &str, level: i16) -> Self {
         self.features.insert(name.to_owned(), level);
         self
     }
 
-    /// A broker's setting by Kafka's name.
+    /// Sets a Kafka broker config.
     #[must_use]
     pub fn set(mut self, key: &str, value: &str) -> Self {
         self.overrides.push((key.to_owned(), value.to_owned()));
         self
     }
 
-    /// Keeps the folder in memory (`/dev/shm`), where the system has that.
+    /// Puts the data directory in `/dev/shm`, if that exists.
     #[must_use]
     pub fn in_memory(mut self) -> Self {
         self.in_memory = true;
@@ -69,7 +69,7 @@ impl Options {
     /// Starts the broker.
     ///
     /// # Panics
-    /// When it does not start, with the reason: a test without its broker has failed.
+    /// The broker fails to start. The message includes the reason.
     #[must_use]
     pub fn start(self) -> Broker {
         let memory = Path::new("/dev/shm");
@@ -84,7 +84,7 @@ impl Options {
     }
 }
 
-/// A running broker. It stops when it is dropped, and its folder is removed.
+/// A running broker. Dropping it stops the broker and removes its directory.
 pub struct Broker {
     node: Option<Node>,
     listen: String,
@@ -93,7 +93,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts a broker: one line is all that a test needs.
+    /// Starts a broker with the default options.
     ///
     /// # Panics
     /// As [`Options::start`].
@@ -102,7 +102,7 @@ impl Broker {
         Options::default().start()
     }
 
-    /// Settings first.
+    /// Returns a builder for configuring the broker before it starts.
     ///
     /// ```
     /// let broker = milena::testing::Broker::options().set("num.partitions", "3").in_memory().start();
@@ -112,29 +112,29 @@ impl Broker {
         Options::default()
     }
 
-    /// What clients have in `bootstrap.servers`.
+    /// The value for a client's `bootstrap.servers`.
     #[must_use]
     pub fn bootstrap_servers(&self) -> String {
         self.listen.clone()
     }
 
-    /// `log.dirs`.
+    /// The directory in `log.dirs`.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    /// Stops in order, as SIGTERM does; [`start_again`](Self::start_again) goes on.
+    /// Shuts down cleanly, as on SIGTERM. [`start_again`](Self::start_again) restarts the broker.
     ///
     /// # Panics
-    /// When it can't leave its files in order.
+    /// The clean shutdown fails.
     pub fn stop(&mut self) {
         if let Some(node) = self.node.take() {
             node.stop().unwrap_or_else(|error| panic!("the broker does not stop in order: {error}"));
         }
     }
 
-    /// Starts a stopped broker again, on the same folder and port.
+    /// Restarts the broker with the same directory and port.
     ///
     /// # Panics
     /// As [`Options::start`].
@@ -184,7 +184,7 @@ impl Broker {
 impl Drop for Broker {
     fn drop(&mut self) {
         if let Some(node) = self.node.take() {
-            // A folder that is removed need not be in order.
+            // The directory is about to be removed, so a failed shutdown does not matter.
             let _ = node.stop();
         }
     }

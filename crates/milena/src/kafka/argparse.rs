@@ -1,4 +1,4 @@
-//! Tools whose first word is a command with options of its own.
+//! Argument parsing for tools with subcommands, each of which has its own options.
 
 use std::process::ExitCode;
 
@@ -6,19 +6,20 @@ use super::options::{Flag, Options, usage};
 use super::{Ended, Thrown, VERSION};
 use crate::output::{print, print_error};
 
-/// A command of a tool.
+/// A subcommand of a tool.
 pub struct Command {
-    /// Its name.
+    /// The name on the command line.
     pub name: &'static str,
-    /// One line about it.
+    /// One line of help.
     pub help: &'static str,
-    /// Its options.
+    /// The options that it accepts.
     pub flags: &'static [Flag],
-    /// Those that must be there.
+    /// Names of the required options.
     pub required: &'static [&'static str],
 }
 
-/// Wants exactly one of the two ways to say where the cluster is, servers or controllers; what is wrong otherwise.
+/// Requires exactly one of the bootstrap server and bootstrap controller options. `names` are their names in the error
+/// message.
 pub fn check_bootstrap(options: &Options, names: [&str; 2]) -> Result<(), String> {
     let [server, controller] = names;
     let ways = ["bootstrap-server", "bootstrap-controller"];
@@ -31,7 +32,7 @@ pub fn check_bootstrap(options: &Options, names: [&str; 2]) -> Result<(), String
     }
 }
 
-/// Runs a tool: `common` are the options in front of the command, `thrown` prints an exception.
+/// Runs a tool. `common` are the options before the subcommand, and `thrown` prints an exception.
 pub fn run(
     tool: &str,
     common: &'static [Flag],

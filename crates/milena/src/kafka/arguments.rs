@@ -1,59 +1,59 @@
-//! The command line of tools that have no commands and read it with argparse4j, in that library's words.
+//! Emulates argparse4j, including its error messages, for tools without subcommands.
 
 use std::process::ExitCode;
 use std::str::FromStr;
 
 use crate::output::{print, print_error};
 
-/// Columns of a usage.
+/// Line width of the usage text.
 const WIDTH: usize = 75;
 
-/// From so many columns on, arguments stand below the name.
+/// If `usage: <name>` is at least this wide, the arguments start on the next line.
 const LONG_NAME: usize = 30;
 
-/// What an argument's value is.
+/// The type of an argument's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// There is none.
+    /// No value.
     Switch,
-    /// Text.
+    /// Any string.
     Text,
-    /// One of these.
+    /// One of these strings.
     Choice(&'static [&'static str]),
-    /// One of these numbers.
+    /// One of these integers.
     IntChoice(&'static [&'static str]),
-    /// Texts, up to the next argument.
+    /// One or more strings, up to the next option.
     Many,
-    /// A number of 32 bits.
+    /// A 32-bit integer.
     Integer,
-    /// A number of 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A number with a fraction.
+    /// A floating point number.
     Double,
 }
 
 /// An argument of a tool.
 #[derive(Debug, Clone, Copy)]
 pub struct Argument {
-    /// Without dashes.
+    /// The name without dashes.
     pub name: &'static str,
-    /// What its value is called.
+    /// The placeholder for the value in the usage text.
     pub metavar: &'static str,
-    /// What it is.
+    /// The type of the value.
     pub kind: Kind,
-    /// Whether it must be there.
+    /// Whether the argument is required.
     pub required: bool,
-    /// One line about it.
+    /// One line of help.
     pub help: &'static str,
 }
 
 impl Argument {
-    /// An argument that may be left out.
+    /// Creates an optional argument.
     pub const fn new(name: &'static str, metavar: &'static str, kind: Kind, help: &'static str) -> Self {
         Self { name, metavar, kind, required: false, help }
     }
 
-    /// The same, if it must be there.
+    /// Makes the argument required.
     pub const fn required(self) -> Self {
         Self { required: true, ..self }
     }
@@ -67,33 +67,33 @@ impl Argument {
     }
 }
 
-/// The command line of a tool.
+/// The definition of a tool's command line.
 pub struct Parser {
-    /// The tool, as it calls itself.
+    /// The tool name in usage and error messages.
     pub name: &'static str,
-    /// What it does.
+    /// The description in the help.
     pub about: &'static str,
-    /// Its arguments.
+    /// The accepted arguments.
     pub arguments: &'static [Argument],
-    /// Those of which exactly one must be there; empty if there are none.
+    /// A group of arguments of which exactly one is required; empty if there is no such group.
     pub one_of: &'static [&'static str],
 }
 
-/// A command line that was read.
+/// The parsed arguments.
 #[derive(Debug, Default)]
 pub struct Values(Vec<(&'static str, String)>);
 
-/// Why nothing more is to be done.
+/// Why parsing stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// The help was asked for.
+    /// `-h` or `--help` was given.
     Help,
-    /// The line makes no sense.
+    /// The command line is invalid.
     Misuse(String),
 }
 
 impl Values {
-    /// Whether the argument is there.
+    /// Whether the argument was given.
     pub fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(given, _)| *given == name)
     }
@@ -108,14 +108,14 @@ impl Values {
         self.0.iter().filter(|(given, _)| *given == name).map(|(_, value)| &**value).collect()
     }
 
-    /// A number, which was found to be one when the line was read.
+    /// The value of a numeric argument, which was validated during parsing.
     pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         self.get(name)?.parse().ok()
     }
 }
 
 impl Parser {
-    /// Reads the arguments behind the tool's name.
+    /// Parses the arguments after the tool name.
     pub fn parse(&self, line: &[String]) -> Result<Values, Stop> {
         let mut values = Values::default();
         let mut rest = line.iter().map(String::as_str).peekable();
@@ -154,7 +154,7 @@ impl Parser {
         Ok(values)
     }
 
-    /// The argument of this name, or the only one that begins so.
+    /// Finds an argument by its exact name or an unambiguous prefix.
     fn find(&self, name: &str) -> Result<Option<&'static Argument>, Stop> {
         if let Some(exact) = self.arguments.iter().find(|argument| argument.name == name) {
             return Ok(Some(exact));
@@ -192,16 +192,16 @@ impl Parser {
         Err(Stop::Misuse(format!("one of the arguments {} is required", names.join(" "))))
     }
 
-    /// Says what is wrong.
+    /// Prints the usage and an error message, and returns the failure exit code.
     pub fn refuse(&self, message: &str) -> ExitCode {
         print_error(&format!("{}{}: error: {message}\n", self.usage(), self.name));
         ExitCode::FAILURE
     }
 
-    /// The arguments, in as many lines as they take.
+    /// The usage text, wrapped to `WIDTH`.
     fn usage(&self) -> String {
         let front = format!("usage: {}", self.name);
-        // Behind a name that is not too long the arguments begin beside it.
+        // After a short name, the arguments start on the same line.
         let beside = front.len() < LONG_NAME;
         let indent = if beside { front.len() + 1 } else { "usage: ".len() };
         let of_group = |argument: &&Argument| self.one_of.contains(&argument.name);
@@ -243,7 +243,7 @@ impl Parser {
 }
 
 impl Argument {
-    /// Whether the value is of the argument's kind.
+    /// Validates a value against the argument's type.
     fn check(&self, value: &str) -> Result<(), Stop> {
         let convert = |is_one: bool, class: &str| match is_one {
             true => Ok(()),
@@ -274,7 +274,7 @@ impl Argument {
     }
 }
 
-/// Whether a word is the name of an argument rather than a value; `-1` is a value.
+/// Whether a word is an option name rather than a value; `-1` is a value.
 fn is_option(word: &str) -> bool {
     word.len() > 1 && word.starts_with('-') && word.parse::<f64>().is_err()
 }

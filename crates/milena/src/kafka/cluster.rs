@@ -97,7 +97,7 @@ fn unregistered(what: &str, id: i32, outcome: Result<(), Error>) -> Result<(), E
     Ok(())
 }
 
-/// Brokers with their state, or controllers, which have none.
+/// Formats the endpoint table. Controllers have no state column.
 fn endpoints(nodes: &[BrokerDescription], controllers: bool) -> String {
     let host_width = column_width(9, nodes.iter().map(|node| &*node.host));
     let rack_width = column_width(10, nodes.iter().filter_map(|node| node.rack.as_deref()));

@@ -42,9 +42,9 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// The types in the order in which a wrong one is answered.
+/// The entity types, in the order in which the error for an invalid type lists them.
 const TYPES: [&str; 8] = ["broker-loggers", "topics", "clients", "users", "brokers", "ips", "client-metrics", "groups"];
-/// Options that name a thing and its type.
+/// Options that name an entity, with its type.
 const NAMED: [(&str, &str); 8] = [
     ("topic", "topics"),
     ("client", "clients"),
@@ -55,7 +55,7 @@ const NAMED: [(&str, &str); 8] = [
     ("client-metrics", "client-metrics"),
     ("group", "groups"),
 ];
-/// Options that stand for the defaults of a type.
+/// Options that select the default entity of a type.
 const DEFAULTS: [(&str, &str); 4] = [
     ("client-defaults", "clients"),
     ("user-defaults", "users"),
@@ -79,7 +79,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     })
 }
 
-/// What to look at: types, and names, where an empty one stands for the defaults.
+/// The selected entity types and names. An empty name selects the default entity.
 struct Entity {
     types: Vec<String>,
     names: Vec<String>,
@@ -106,7 +106,7 @@ impl Entity {
         self.types.first().map_or("", String::as_str)
     }
 
-    /// Without the `s` at its end.
+    /// The type without its plural `s`.
     fn singular(&self) -> &str {
         let kind = self.kind();
         &kind[..kind.len().saturating_sub(1)]
@@ -224,7 +224,7 @@ fn check_names(options: &Options, entity: &Entity) -> Result<(), Ended> {
     }
 }
 
-/// The values to be set, by name.
+/// The configs to set, by name.
 fn added(options: &Options) -> Result<BTreeMap<String, String>, Ended> {
     let mut added = BTreeMap::new();
     if let Some(path) = options.value("add-config-file")? {
@@ -240,7 +240,7 @@ fn added(options: &Options) -> Result<BTreeMap<String, String>, Ended> {
     }
 }
 
-/// `a=1,b=[2,3]`: commas within brackets are part of a value.
+/// Parses `a=1,b=[2,3]`. Commas within brackets are part of a value.
 fn pairs(text: &str) -> Result<Vec<(String, String)>, Thrown> {
     let mut pairs = vec![String::new()];
     let mut inside = false;
@@ -250,7 +250,7 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, Thrown> {
             ']' => inside = false,
             ',' if !inside => pairs.push(String::new()),
             c => {
-                // An equals sign within brackets does not part a name from its value.
+                // An equals sign within brackets does not separate a name from its value.
                 let c = if inside && c == '=' { '\0' } else { c };
                 pairs.last_mut().expect("there is always one").push(c);
             }
@@ -287,7 +287,7 @@ async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Re
     Ok(entries)
 }
 
-/// Names of one type that exist, in order.
+/// The sorted names of the existing resources of a type.
 async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, Ended> {
     let resources = async |kind| {
         let found = admin.list_config_resources(kind).await;

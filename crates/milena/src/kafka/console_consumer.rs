@@ -47,10 +47,10 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// What Kafka's tool recommends.
+/// The hint that Kafka's tool prints.
 const HINT: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set group.protocol=consumer to try it out. \
                     See https://kafka.apache.org/documentation/#consumer_rebalance_protocol\n";
-/// How long the consumer may take to commit and to leave its group.
+/// Timeout for committing offsets and leaving the group.
 const CLOSING: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
@@ -94,7 +94,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
         set("isolation.level", level);
     }
     let connection = Connection::of_properties("console-consumer", settings).map_err(|error| java::config(&error))?;
-    // As the tool does where it subscribes.
+    // Kafka's tool prints the hint only when it subscribes.
     let protocol = connection.properties().filter(|(key, _)| *key == "group.protocol").last();
     if !options.has("partition") && protocol.is_none_or(|(_, protocol)| !protocol.eq_ignore_ascii_case("consumer")) {
         print_error(HINT);
@@ -118,7 +118,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     outcome
 }
 
-/// Refuses options that do not go together.
+/// Rejects incompatible options.
 fn check(options: &Options) -> Result<(), Ended> {
     let usage = |message: &str| Err(Ended::Usage(message.to_owned()));
     one_of(options, ["topic", "include"])?;
@@ -135,7 +135,7 @@ fn check(options: &Options) -> Result<(), Ended> {
     need(options, &["bootstrap-server"])
 }
 
-/// Refuses groups that differ, and a group beside a partition.
+/// Rejects conflicting group ids, and a group combined with `--partition`.
 fn check_group(options: &Options, properties: &Properties) -> Result<(), Ended> {
     let mut groups: Vec<&str> = properties.iter().filter(|(key, _)| key == "group.id").map(|(_, id)| &**id).collect();
     groups.extend(options.value("group")?);
@@ -157,7 +157,7 @@ fn check_group(options: &Options, properties: &Properties) -> Result<(), Ended> 
     }
 }
 
-/// Sets where to begin, unless a property does.
+/// Sets `auto.offset.reset` unless a property already does.
 fn set_reset(options: &Options, properties: &mut Properties) -> Result<(), Ended> {
     let from_beginning = options.has("from-beginning");
     match properties.iter().rfind(|(key, _)| key == "auto.offset.reset") {
@@ -173,7 +173,7 @@ fn set_reset(options: &Options, properties: &mut Properties) -> Result<(), Ended
     }
 }
 
-/// The formatter with its properties.
+/// Creates the formatter from its class and properties.
 fn formatter(options: &Options) -> Result<Formatter, Ended> {
     if options.has("property") && options.has("formatter-property") {
         let message = "Options --property and --formatter-property cannot be specified together.";

@@ -51,10 +51,10 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// How long the end of a producer is waited for whose records have theirs.
+/// Timeout for closing the producer, whose records have all completed by then.
 const CLOSING: Duration = Duration::from_secs(1);
 
-/// Options with a setting of the producer, and its value when neither is given.
+/// Each option, the producer config that it sets, and the default if neither is given.
 const SETTINGS: [(&str, &str, &str); 11] = [
     ("timeout", "linger.ms", "1000"),
     ("request-required-acks", "acks", "-1"),
@@ -69,7 +69,7 @@ const SETTINGS: [(&str, &str, &str); 11] = [
     ("max-block-ms", "max.block.ms", "60000"),
 ];
 
-/// Options that go by another name now, with that name, and since when.
+/// Each deprecated option, its replacement, and the version that will remove it.
 const DEPRECATED: [(&str, &str, &str); 4] = [
     ("producer-property", "command-property", "a future version"),
     ("producer.config", "command-config", "a future version"),
@@ -111,7 +111,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     })
 }
 
-/// Refuses old and new names beside each other, and warns of the old ones.
+/// Rejects a deprecated option combined with its replacement, and warns about deprecated options.
 fn check_deprecated(options: &Options) -> Result<(), Ended> {
     for (new, old) in [
         ("command-config", "producer.config"),
@@ -133,7 +133,7 @@ fn reader_properties(options: &Options) -> Result<Properties, Ended> {
     Ok([file, properties(options, &[], &["reader-property", "property"])?].concat())
 }
 
-/// The producer's settings: an option wins over a setting, and a setting over the option's default.
+/// The producer configs. An option overrides a property, and a property overrides the option's default.
 fn client_properties(options: &Options) -> Result<Properties, Ended> {
     let mut properties =
         properties(options, &["command-config", "producer.config"], &["command-property", "producer-property"])?;
@@ -156,23 +156,22 @@ fn client_properties(options: &Options) -> Result<Properties, Ended> {
     Ok(properties)
 }
 
-/// Bytes of a record's key and value, where it has them.
+/// Sizes in bytes of a record's key and value; `None` for null.
 type Sizes = (Option<usize>, Option<usize>);
 
-/// One run.
+/// The state of one run.
 struct Console<'c> {
     sink: Sink,
     topic: &'c str,
     layout: Layout,
     max_line: usize,
-    /// Whether each record is waited for.
+    /// Whether to wait for each record's acknowledgement before sending the next.
     sync: bool,
     waiting: Deliveries<Sizes>,
 }
 
 impl Console<'_> {
-    /// Sends each line of standard input, until it ends or a signal says to stop, and waits until all are written or have
-    /// failed.
+    /// Sends each line of standard input until EOF or a signal, then waits for the outcome of every record.
     async fn all_lines(&self, producer: &Producer) -> Result<(), Ended> {
         let mut arrived = |sizes, outcome: Outcome| {
             if let Err(error) = outcome {
@@ -227,7 +226,7 @@ impl Console<'_> {
         Ok(())
     }
 
-    /// As the producer's callback logs it; the tool goes on.
+    /// Logs a failed record like Kafka's producer callback. The tool continues.
     fn log(&self, error: &Error, (key, value): Sizes) {
         let size = |bytes: Option<usize>| bytes.map_or("null".to_owned(), |bytes| format!("{bytes} bytes"));
         print_error(&format!(
@@ -248,7 +247,7 @@ mod tests {
         Options::parse(FLAGS, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap()
     }
 
-    /// The value of a setting that wins.
+    /// The effective value of a config.
     fn setting(line: &str, key: &str) -> String {
         let properties = client_properties(&options(line)).ok().unwrap();
         properties.into_iter().rfind(|(set, _)| set == key).map(|(_, value)| value).unwrap_or_default()

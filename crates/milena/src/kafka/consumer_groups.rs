@@ -1,4 +1,4 @@
-//! kafka-consumer-groups. Here are its options and actions; what a description looks like and how offsets are reset lie below.
+//! kafka-consumer-groups: options and actions. `--describe` and `--reset-offsets` are in submodules.
 
 mod describe;
 mod offsets_csv;
@@ -57,7 +57,7 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// Options that go with certain actions only, as the library checks them.
+/// Options that are valid only with certain actions, as jopt-simple checks them.
 const ONLY_WITH: [(&str, &[&str]); 5] = [
     ("members", &["describe"]),
     ("verbose", &["describe"]),
@@ -77,7 +77,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
             });
         }
     };
-    // What makes no sense is wrong usage; what goes wrong otherwise ends well, in words.
+    // An illegal argument is a usage error. Any other error is printed, but the exit code is 0.
     end(execute(&options), FLAGS, |thrown| {
         if thrown.class == java::ILLEGAL_ARGUMENT {
             print_error(&format!("{}\n{}", thrown.message, super::options::usage(FLAGS)));
@@ -150,7 +150,7 @@ fn check(options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// The names of the option's values, checked against those that there are.
+/// Parses an option's comma-separated values, each of which must be in `valid`.
 fn words(options: &Options, option: &str, of: &str, valid: &[&str]) -> Result<Vec<String>, Ended> {
     let Some(text) = options.value(option)?.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
     let find = |word: &str| valid.iter().find(|valid| valid.eq_ignore_ascii_case(word.trim()));
@@ -161,7 +161,7 @@ fn words(options: &Options, option: &str, of: &str, valid: &[&str]) -> Result<Ve
     })
 }
 
-/// All consumer groups, in order of their ids.
+/// Lists the consumer groups, sorted by id.
 async fn consumer_groups(admin: &Admin, states: &[String], kinds: &[String]) -> Result<Vec<GroupListing>, Error> {
     let kinds = if kinds.is_empty() { vec!["classic".to_owned(), "consumer".to_owned()] } else { kinds.to_vec() };
     let kinds: Vec<String> = kinds.iter().map(|kind| kind.to_lowercase()).collect();
@@ -170,7 +170,7 @@ async fn consumer_groups(admin: &Admin, states: &[String], kinds: &[String]) -> 
     Ok(groups)
 }
 
-/// The groups that the options name.
+/// The groups selected by the options.
 async fn chosen(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> {
     if options.has("all-groups") {
         return Ok(consumer_groups(admin, &[], &[]).await?.into_iter().map(|group| group.id).collect());
@@ -238,7 +238,7 @@ async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// What became of each partition; -1 stands for a topic whose partitions are not known.
+/// The error, if any, for each partition. Partition -1 represents a topic that could not be described.
 type Deleted = BTreeMap<TopicPartition, Option<String>>;
 
 async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), Ended> {

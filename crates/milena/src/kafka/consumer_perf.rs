@@ -49,9 +49,9 @@ const FLAGS: &[Flag] = &[
 ];
 
 const MIB: f64 = 1024.0 * 1024.0;
-/// How long one look for records is.
+/// Timeout of one poll.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long the consumer may take to commit and to leave its group.
+/// Timeout for committing offsets and leaving the group.
 const CLOSING: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
@@ -90,7 +90,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     })
 }
 
-/// The consumer's settings: options win over all others.
+/// The consumer configs. Options override properties.
 fn consumer_properties(options: &Options) -> Result<Properties, Ended> {
     let mut properties = properties(options, &["command-config", "consumer.config"], &["command-property"])?;
     let group = match options.value("group")? {
@@ -115,19 +115,19 @@ fn consumer_properties(options: &Options) -> Result<Properties, Ended> {
     Ok(properties)
 }
 
-/// What is to be read, and how it is told.
+/// The parameters of the test.
 struct Test {
     topic: Option<String>,
     include: Option<String>,
     records: i64,
-    /// The longest time between two lots of records, ms.
+    /// Maximum time between two polls that return records, in ms.
     timeout: i64,
-    /// Time between two reports, ms.
+    /// Time between two reports, in ms.
     interval: i64,
     dates: DateFormat,
 }
 
-/// What was read: records, and bytes of their keys and values.
+/// The number of consumed records, and the bytes of their keys and values.
 #[derive(Debug, Clone, Copy, Default)]
 struct Read {
     records: i64,
@@ -187,7 +187,7 @@ impl Test {
         Ok(())
     }
 
-    /// Reads until there are enough, or until nothing came for too long.
+    /// Consumes until the record count is reached or no records arrive within the timeout.
     async fn read(&self, consumer: &mut Consumer, joins: &Joins, detailed: bool) -> Result<Read, Ended> {
         let mut now = now_ms();
         let (mut consumed, mut reported) = (now, (now, Read::default()));
@@ -208,7 +208,7 @@ impl Test {
                 let elapsed = now - reported.0;
                 if elapsed >= self.interval {
                     if detailed {
-                        // Only the first line knows how long it took to join.
+                        // Only the first line includes the rebalance time.
                         let joining = joining.unwrap_or_else(|| joins.millis());
                         let window = read.since(reported.1);
                         let mut rates = rates(window, elapsed, elapsed - joining);
@@ -233,7 +233,7 @@ impl Test {
     }
 }
 
-/// MB and records a second, of all the time and of that in which records were fetched.
+/// MB/s and records/s, first over the elapsed time and then over the fetch time.
 fn rates(read: Read, elapsed: i64, fetching: i64) -> [f64; 4] {
     let seconds = |ms: i64| ms as f64 / 1000.0;
     let (mib, records) = (read.mib(), read.records as f64);
@@ -246,13 +246,13 @@ fn line(read: Read, rates: [f64; 4], joining: i64, fetching: i64) -> String {
     format!("{read_mib}, {mib}, {count}, {records}, {joining}, {fetching}, {fetched_mib}, {fetched_records}\n")
 }
 
-/// How long it took until there were partitions to read.
+/// Measures the time spent without assigned partitions.
 #[derive(Debug, Clone)]
 struct Joins(Arc<Mutex<Joining>>);
 
 #[derive(Debug)]
 struct Joining {
-    /// Since when there are none.
+    /// When the assignment last became empty.
     since: i64,
     millis: i64,
     partitions: Vec<TopicPartition>,

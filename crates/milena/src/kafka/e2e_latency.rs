@@ -32,11 +32,11 @@ const FLAGS: &[Flag] = &[
 ];
 
 const REQUIRED: [&str; 5] = ["bootstrap-server", "topic", "num-records", "producer-acks", "record-size"];
-/// How long a message may take to come back.
+/// Timeout for consuming a produced message.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How many messages there are between two lines.
+/// Number of messages between two progress lines.
 const STEP: usize = 1000;
-/// How long the end of a producer and of a consumer is waited for.
+/// Timeout for closing the producer and the consumer.
 const CLOSING: Duration = Duration::from_secs(1);
 
 /// Runs the tool.
@@ -54,7 +54,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     let mut settings = properties(&options, &["command-config"], &[])?;
     let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));
     set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
-    // No waiting for more than one message.
+    // Send and fetch each message immediately, without batching.
     set("linger.ms", "0");
     set("fetch.max.wait.ms", "0");
     set("max.block.ms", &i64::MAX.to_string());
@@ -66,7 +66,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     run_client(&connection, async |client| test.run(client, &connection).await)
 }
 
-/// The arguments by their names; Kafka's deprecated form gives them by their places.
+/// Converts Kafka's deprecated positional arguments to named options.
 fn named(arguments: &[String]) -> Result<Vec<String>, Ended> {
     let by_name = |argument: &String| REQUIRED.iter().any(|name| argument.strip_prefix("--") == Some(name));
     if arguments.is_empty() || arguments.iter().any(by_name) {
@@ -88,7 +88,7 @@ fn named(arguments: &[String]) -> Result<Vec<String>, Ended> {
     Ok(names.zip(arguments).flat_map(|(name, value)| [format!("--{name}"), value.clone()]).collect())
 }
 
-/// What is to be sent.
+/// The parameters of the test.
 struct Test {
     topic: String,
     records: usize,
@@ -97,7 +97,7 @@ struct Test {
     key: usize,
     headers: usize,
     header_key: usize,
-    /// Null without.
+    /// `None` for null header values.
     header_value: Option<usize>,
 }
 
@@ -200,12 +200,12 @@ impl Test {
     }
 }
 
-/// A text of one letter, so many times.
+/// One random letter, repeated `size` times.
 fn letters(random: &mut SplittableRandom, size: usize) -> String {
     char::from(b'A' + random.below(26) as u8).to_string().repeat(size)
 }
 
-/// Whether exactly what was sent came back; what did not, in Kafka's words.
+/// Checks that exactly the sent record was consumed. The error has Kafka's wording.
 fn check(records: Option<&ConsumerRecords>, key: &str, value: &str, headers: &[Header<'_>]) -> Result<(), String> {
     let Some((records, record)) = records.and_then(|records| Some((records, records.get(0)?))) else {
         let ms = PATIENCE.as_millis();
@@ -245,7 +245,7 @@ fn check_headers(record: &ConsumerRecord<'_>, sent: &[Header<'_>]) -> Result<(),
     }
 }
 
-/// What the consumer throws.
+/// The exception that Java's consumer would throw.
 fn of_consumer(error: Error) -> Thrown {
     match error {
         Error::Timeout { .. } => Thrown::new(java::TIMEOUT, "Timeout expired while fetching topic metadata"),

@@ -74,7 +74,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     })
 }
 
-/// What ends the tool with nothing but its message.
+/// An error that is printed as its message only.
 fn terse(message: impl ToString) -> Ended {
     Thrown::argument(message.to_string()).into()
 }
@@ -141,7 +141,7 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// The levels that `--release-version`, or `--metadata` and `--feature`, stand for.
+/// The feature levels selected by `--release-version`, or by `--metadata` and `--feature`.
 fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>, Ended> {
     let (metadata, release) = (options.value("metadata")?, options.value("release-version")?);
     if release.is_some() && (metadata.is_some() || options.has("feature")) {
@@ -152,7 +152,7 @@ fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>,
         let version = MetadataVersion::from_name(release).map_err(terse)?;
         let others = features().iter().filter(|feature| feature.name != METADATA_VERSION);
         let others = others.map(|feature| (feature.name.to_owned(), feature.default_level(version)));
-        // What a release does not have is not raised to nothing.
+        // An upgrade skips features that are at level 0 in the release.
         let others = others.filter(|(_, level)| kind != UpgradeType::Upgrade || *level > 0);
         return Ok(others.chain([metadata_version(version)]).collect());
     }
@@ -165,7 +165,7 @@ fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>,
     named(given.into_iter())
 }
 
-/// Each feature once.
+/// Collects the levels, rejecting duplicate features.
 fn named(given: impl Iterator<Item = Result<(String, i16), String>>) -> Result<BTreeMap<String, i16>, Ended> {
     let mut levels = BTreeMap::new();
     for level in given {
@@ -177,7 +177,7 @@ fn named(given: impl Iterator<Item = Result<(String, i16), String>>) -> Result<B
     Ok(levels)
 }
 
-/// Asks for the change and tells what became of it, feature by feature.
+/// Sends the update and prints the result for each feature.
 async fn change(admin: &Admin, command: &str, updates: &[FeatureUpdate], dry_run: bool) -> Result<(), Ended> {
     let outcomes = match admin.update_features(updates, dry_run).await {
         Ok(outcomes) => outcomes,

@@ -67,7 +67,7 @@ async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: 
             )),
         }
     }
-    // As texts, so that partition 10 stands before 2.
+    // Sorted as strings, so partition 10 comes before 2.
     lines.sort();
     let mut text = String::new();
     for (_, partition, offset) in lines {
@@ -94,18 +94,18 @@ fn offset_spec(text: &str) -> Result<OffsetSpec, Thrown> {
     })
 }
 
-/// Topics by a pattern, and some of their partitions.
+/// A topic pattern and a selection of partitions.
 struct Filter {
     topic: Option<Regex>,
     partitions: Partitions,
 }
 
-/// Which partitions of a topic.
+/// A selection of partitions.
 #[derive(Debug, PartialEq, Eq)]
 enum Partitions {
     All,
     These(Vec<i32>),
-    /// From the first to before the second.
+    /// Start inclusive, end exclusive.
     Between(i32, i32),
 }
 
@@ -140,7 +140,7 @@ fn filters(options: &Options) -> Result<Vec<Filter>, Ended> {
     Ok(vec![Filter { topic, partitions }])
 }
 
-/// `topic`, `topic:1`, `topic:1-3`, `topic:1-`, `topic:-3`, each also without the topic.
+/// Parses `topic`, `topic:1`, `topic:1-3`, `topic:1-` or `topic:-3`. The topic may be omitted.
 fn rule(text: &str) -> Result<Filter, Ended> {
     let bad = || {
         let message = format!("Invalid rule specification: {text}");

@@ -1,5 +1,4 @@
-//! What Java programs make of errors and patterns: the names of exceptions, their texts, and how names of topics are
-//! matched.
+//! Emulates Java behaviour: exception classes and messages, topic patterns and formatting.
 
 use std::process::ExitCode;
 
@@ -21,23 +20,23 @@ pub const KAFKA_EXCEPTION: &str = "org.apache.kafka.common.KafkaException";
 pub const LEADER_NOT_AVAILABLE: &str = "org.apache.kafka.common.errors.LeaderNotAvailableException";
 pub const NO_SUCH_FILE: &str = "java.nio.file.NoSuchFileException";
 pub const NUMBER_FORMAT: &str = "java.lang.NumberFormatException";
-/// Where the exceptions of the library that reads command lines are.
+/// The package of the exceptions of jopt-simple, the command-line parser.
 pub const OPTIONS: &str = "joptsimple.";
 pub const JSON_MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
 pub const PARSE_EXCEPTION: &str = "java.text.ParseException";
 pub const RUNTIME: &str = "java.lang.RuntimeException";
-/// Exceptions of the tools that are not those of the server by the same names.
+/// The tools' own exceptions, distinct from the server's exceptions with the same names.
 pub const TOOL_COMMAND_FAILED: &str = "org.apache.kafka.tools.AdminCommandFailedException";
 pub const TOOL_OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
 pub const TIMEOUT: &str = "org.apache.kafka.common.errors.TimeoutException";
 pub const UNKNOWN_TOPIC: &str = "org.apache.kafka.common.errors.UnknownTopicOrPartitionException";
 pub const UNSUPPORTED_VERSION: &str = "org.apache.kafka.common.errors.UnsupportedVersionException";
 
-/// States that a group of consumers can be in.
+/// The states of a consumer group.
 pub const CONSUMER_GROUP_STATES: [&str; 8] =
     ["Unknown", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
-/// The exception of a code.
+/// The exception class of an error code.
 pub fn class(code: ErrorCode) -> String {
     match code.exception() {
         whole if whole.contains('.') => whole.to_owned(),
@@ -60,7 +59,7 @@ pub fn thrown(error: &Error) -> Thrown {
     Thrown { of_future: true, ..thrown }
 }
 
-/// The exception with which a producer's record fails.
+/// The exception for a failed producer send.
 pub fn send_error(error: &Error, topic: &str) -> Thrown {
     match error {
         Error::Broker { code, message } => Thrown::new(class(*code), message.as_deref().unwrap_or(code.text())),
@@ -80,7 +79,7 @@ pub fn send_error(error: &Error, topic: &str) -> Thrown {
     }
 }
 
-/// The admin client's name for an API's call.
+/// The Java admin client's call name for an API.
 fn call(api: &str) -> String {
     match api {
         "Metadata" => "listTopics".to_owned(),
@@ -90,7 +89,7 @@ fn call(api: &str) -> String {
     }
 }
 
-/// Puts things in the order in which a `HashMap` with their names as keys gives them.
+/// Sorts items into the iteration order of a Java `HashMap` keyed by `name`.
 pub fn hash_order<T>(things: &mut [T], name: impl Fn(&T) -> &str) {
     let buckets = (things.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
     let bucket = |thing: &T| {
@@ -100,7 +99,7 @@ pub fn hash_order<T>(things: &mut [T], name: impl Fn(&T) -> &str) {
     things.sort_by_key(bucket);
 }
 
-/// An exception that nobody catches, or a signal.
+/// Handles an uncaught exception or a signal like the JVM, and returns the exit code.
 pub fn uncaught(ended: Ended) -> ExitCode {
     match ended {
         Ended::Thrown(thrown) => print_error(&format!("Exception in thread \"main\" {}\n", thrown.caught().1)),
@@ -115,7 +114,7 @@ pub fn random_uuid() -> Uuid {
     Uuid::random(|bytes| RealRng.fill(bytes))
 }
 
-/// A number as `%.Nf` prints it.
+/// Formats a number like Java's `%.Nf`.
 pub fn fixed(value: f64, digits: usize) -> String {
     match value {
         _ if value.is_nan() => "NaN".to_owned(),
@@ -124,25 +123,25 @@ pub fn fixed(value: f64, digits: usize) -> String {
     }
 }
 
-/// A client that can't be made.
+/// The exception for an invalid client configuration.
 pub fn config(error: &anyhow::Error) -> Thrown {
     Thrown::new(KAFKA_EXCEPTION, format!("{error:#}"))
 }
 
-/// Names of topics: a regular expression for the whole name, where a comma stands for "or".
+/// Compiles a topic filter: a regular expression that must match the whole name, in which a comma means `|`.
 pub fn topic_filter(text: &str) -> Result<Regex, Thrown> {
     let text = text.trim().replace(',', "|").replace(' ', "");
     let text = text.trim_matches(['"', '\'']);
     Regex::new(&format!("^(?:{text})$")).map_err(|_| Thrown::new(RUNTIME, format!("{text} is an invalid regex.")))
 }
 
-/// `Classic`, as types of groups are printed.
+/// Capitalizes a group type for printing, as in `Classic`.
 pub fn group_type(kind: &str) -> String {
     let mut letters = kind.chars();
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
-/// What `--validate-regex` says.
+/// The output of `--validate-regex`.
 pub fn validate_regex(text: &str) -> String {
     match Regex::new(text) {
         Ok(_) => format!("The regular expression `{text}` is valid.\n"),
@@ -176,7 +175,7 @@ mod tests {
 
     #[test]
     fn names_come_in_the_order_of_their_hashes() {
-        // As a HashMap of Java prints them.
+        // The order in which a Java HashMap prints them.
         let mut names = ["retention.ms", "cleanup.policy", "min.insync.replicas", "segment.ms"];
         hash_order(&mut names, |name| name);
         assert_eq!(names, ["cleanup.policy", "min.insync.replicas", "retention.ms", "segment.ms"]);

@@ -81,23 +81,23 @@ impl<'f> Json<'f> {
         Ok(Object { whole: self, fields })
     }
 
-    /// The values of a list.
+    /// The elements of an array.
     pub fn array(self) -> Result<impl Iterator<Item = Json<'f>>, Thrown> {
         let values: Vec<&RawValue> = serde_json::from_str(self.raw).map_err(|_| self.unexpected("JSON array,"))?;
         Ok(values.into_iter().map(move |raw| Self { raw: raw.get(), ..self }))
     }
 
-    /// A text.
+    /// Parses a string.
     pub fn text(self) -> Result<String, Thrown> {
         self.scalar("`String` value,")
     }
 
-    /// A number of 32 bits.
+    /// Parses a 32-bit integer.
     pub fn int(self) -> Result<i32, Thrown> {
         self.scalar("`Integer` value,")
     }
 
-    /// A number of 64 bits.
+    /// Parses a 64-bit integer.
     pub fn long(self) -> Result<i64, Thrown> {
         self.scalar("`Long` value,")
     }
@@ -123,12 +123,12 @@ impl<'f> Json<'f> {
 }
 
 impl<'f> Object<'f> {
-    /// A field that may be missing.
+    /// An optional field.
     pub fn get(&self, name: &str) -> Option<Json<'f>> {
         self.fields.get(name).copied()
     }
 
-    /// A field that must be there.
+    /// A required field.
     pub fn need(&self, name: &str) -> Result<Json<'f>, Thrown> {
         self.get(name).ok_or_else(|| self.whole.error(java::JSON_MAPPING, format!("No such field exists: `{name}`")))
     }

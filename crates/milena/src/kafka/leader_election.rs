@@ -84,7 +84,7 @@ fn check(options: &Options) -> Result<(), Ended> {
     }
 }
 
-/// The partitions that are named; `None` for all of them.
+/// The selected partitions, or `None` for all.
 fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, Ended> {
     if let Some(path) = options.value("path-to-json-file")? {
         return Ok(Some(parse(&JsonFile::read(path).map_err(Thrown::wrapped)?)?));
@@ -96,7 +96,7 @@ fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, Ended> {
 
 fn parse(file: &JsonFile) -> Result<Vec<TopicPartition>, Thrown> {
     let root = file.root(|_| "Replica election data is empty".to_owned())?;
-    // What the tool does not expect it wraps.
+    // Kafka's tool wraps unexpected exceptions in a `RuntimeException`.
     let listed = root.object().map_err(Thrown::wrapped)?.get("partitions");
     let missing = || root.error(java::TOOL_OPERATION, "Replica election data is missing \"partitions\" field");
     let (mut partitions, mut twice, mut first_duplicate) = (BTreeSet::new(), BTreeSet::new(), None);
@@ -158,7 +158,7 @@ async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPart
     Err(failed(format!("{} replica(s) could not be elected", refused.len())))
 }
 
-/// Says on standard output too why nothing was done.
+/// Creates an error and also prints its message to standard output.
 fn told(message: &str) -> Ended {
     print(&format!("{message}\n"));
     failed(message)

@@ -1,4 +1,4 @@
-//! `LineMessageReader`: how kafka-console-producer makes records out of lines, by its properties.
+//! `LineMessageReader`: parses the input lines of kafka-console-producer into records.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use super::{Thrown, java};
 use crate::connect::Properties;
 use crate::input::lines::{Flaw, Layout};
 
-/// The class that the tool names when nobody names another.
+/// The default line reader class.
 pub const CLASS: &str = "org.apache.kafka.tools.LineMessageReader";
 
-/// The layout of lines that the properties tell.
+/// Builds the line layout from the reader's properties.
 pub fn layout(properties: &Properties) -> Result<Layout, Thrown> {
     let given: BTreeMap<&str, &str> = properties.iter().map(|(key, value)| (&**key, &**value)).collect();
     let text = |key: &str, default: &str| given.get(key).map_or(default, |text| text).to_owned();
@@ -46,7 +46,7 @@ pub fn layout(properties: &Properties) -> Result<Layout, Thrown> {
     })
 }
 
-/// What the reader throws for a line that is no record.
+/// The exception for an invalid line.
 pub fn thrown(flaw: Flaw, layout: &Layout, line: &str, number: u64) -> Thrown {
     let missing = |what: &str| format!("No {what} found on line number {number}: '{line}'");
     let message = match flaw {

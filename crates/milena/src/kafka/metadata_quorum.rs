@@ -69,7 +69,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     })
 }
 
-/// What ends the tool with nothing but its message.
+/// An error that is printed as its message only.
 fn terse(message: impl Into<String>) -> Ended {
     Thrown::argument(message).into()
 }
@@ -132,7 +132,7 @@ fn summary(cluster_id: &str, quorum: &QuorumDescription) -> Result<String, Throw
     ))
 }
 
-/// As a list of objects in JSON; what is not known is left out.
+/// Formats replicas as a JSON array, omitting unknown directory ids and endpoints.
 fn nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
     let node = |replica: &QuorumReplica| {
         let mut text = format!("{{\"id\": {}", replica.id);
@@ -149,7 +149,7 @@ fn nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
     format!("[{}]", replicas.iter().map(node).collect::<Vec<_>>().join(", "))
 }
 
-/// `CONTROLLER://host:9093`.
+/// Formats an endpoint as `CONTROLLER://host:9093`.
 fn shown(endpoint: &VoterEndpoint) -> String {
     let host = if endpoint.host.contains(':') { format!("[{}]", endpoint.host) } else { endpoint.host.clone() };
     format!("{}://{host}:{}", endpoint.listener, endpoint.port)
@@ -262,7 +262,7 @@ fn directory_id(dir: &str) -> Result<Uuid, String> {
     id.ok_or_else(|| format!("No directory id found in {dir}"))
 }
 
-/// `NAME://host:port`, each; a host that is left out is this machine.
+/// Parses a list of `NAME://host:port`. An empty host means `localhost`.
 fn endpoints(text: &str) -> Vec<VoterEndpoint> {
     let endpoint = |text: &str| {
         let (listener, address) = text.trim().split_once("://")?;
@@ -303,7 +303,7 @@ fn remove(options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// Whether the controller is not among the voters, or the voters can't be changed at all.
+/// Whether the controller is not a voter, or the cluster does not support voter changes.
 fn is_no_voter(error: &Error) -> bool {
     matches!(error, Error::UnsupportedVersion { .. })
         || matches!(error.code(), Some(ErrorCode::UNSUPPORTED_VERSION | ErrorCode::VOTER_NOT_FOUND))

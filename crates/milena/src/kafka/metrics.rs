@@ -1,6 +1,6 @@
-//! What the tools that measure know of a client's metrics, as they print them.
+//! Client metrics in the output format of Kafka's perf tools.
 
-/// Names and values, under each other.
+/// Formats metric names and values as a table.
 pub fn text(rows: &[(&str, u64)]) -> String {
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: String = rows.iter().map(|(name, value)| format!("{name:<width$} : {value}.000\n")).collect();

@@ -1,5 +1,5 @@
-//! The command line as Kafka's tools read it: long options that may be shortened, with `=` or a blank before the value,
-//! with one dash or two, in the words of the library that they use.
+//! Emulates jopt-simple, the option parser of Kafka's tools, including its error messages. Long options take one or two
+//! dashes, may be abbreviated, and have `=` or a space before the value.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
@@ -7,64 +7,64 @@ use std::str::FromStr;
 /// An option of a tool.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
-    /// Without dashes.
+    /// The name without dashes.
     pub name: &'static str,
-    /// Another name, of one letter; empty if there is none.
+    /// A one-letter alias; empty if there is none.
     pub short: &'static str,
-    /// Whether a value follows.
+    /// Whether the option takes a value.
     pub takes: Takes,
-    /// One line for the usage.
+    /// One line of help.
     pub help: &'static str,
 }
 
-/// What follows an option.
+/// The kind of value that an option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Takes {
-    /// Nothing.
+    /// No value.
     Nothing,
-    /// A value, always.
+    /// A required value.
     Value,
-    /// A value unless another option follows; a number below zero is a value.
+    /// An optional value: the next argument, unless that is an option. A negative number is a value.
     Maybe,
-    /// Values with commas between them.
+    /// Comma-separated values.
     List,
 }
 
 impl Flag {
-    /// An option that is there or not.
+    /// An option without a value.
     pub const fn switch(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", takes: Takes::Nothing, help }
     }
 
-    /// An option with a value.
+    /// An option with a required value.
     pub const fn value(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", takes: Takes::Value, help }
     }
 
-    /// An option whose value may be left out.
+    /// An option with an optional value.
     pub const fn maybe(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", takes: Takes::Maybe, help }
     }
 
-    /// An option with values between commas.
+    /// An option with comma-separated values.
     pub const fn list(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", takes: Takes::List, help }
     }
 }
 
 impl Flag {
-    /// The same with another name of one letter.
+    /// Adds a one-letter alias.
     pub const fn short(self, short: &'static str) -> Self {
         Self { short, ..self }
     }
 }
 
-/// What is wrong with a command line, in the library's words.
+/// A command-line error with jopt-simple's wording.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Misuse {
-    /// The library's exception.
+    /// The jopt-simple exception class.
     pub class: &'static str,
-    /// What it says.
+    /// The exception message.
     pub message: String,
 }
 
@@ -73,24 +73,24 @@ impl Misuse {
         Self { class, message }
     }
 
-    /// An option that does not go with the others.
+    /// The error for an option that is not allowed with the other options.
     pub fn unavailable(option: &str) -> Self {
         let message = format!("Option(s) [{option}] are unavailable given other options on the command line");
         Self::new("joptsimple.UnavailableOptionException", message)
     }
 }
 
-/// A command line that was read.
+/// The parsed options.
 #[derive(Debug, Default)]
 pub struct Options {
     given: Vec<(&'static str, Option<String>)>,
 }
 
 impl Options {
-    /// Reads the arguments behind the tool's name. What is no option is passed over.
+    /// Parses the arguments after the tool name. Arguments that are not options are ignored.
     ///
     /// # Errors
-    /// An option that does not exist, or that lacks its value.
+    /// An option is unknown or lacks its value.
     pub fn parse(flags: &'static [Flag], arguments: &[String]) -> Result<Self, Misuse> {
         let mut options = Self::default();
         let mut rest = arguments;
@@ -105,7 +105,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Reads the options at the beginning, up to the first argument that is none, which comes back with what follows.
+    /// Parses the leading options. Also returns the remaining arguments, starting at the first non-option.
     ///
     /// # Errors
     /// As [`Options::parse`].
@@ -143,13 +143,13 @@ impl Options {
         Ok((Self { given }, behind))
     }
 
-    /// These and others.
+    /// Appends other options.
     pub fn and(mut self, others: Self) -> Self {
         self.given.extend(others.given);
         self
     }
 
-    /// Whether the option is there.
+    /// Whether the option was given.
     pub fn has(&self, name: &str) -> bool {
         self.given.iter().any(|(given, _)| *given == name)
     }
@@ -164,10 +164,10 @@ impl Options {
         self.given.iter().map(|(name, _)| *name)
     }
 
-    /// The value of an option that makes sense once.
+    /// The value of a single-valued option.
     ///
     /// # Errors
-    /// When it has several.
+    /// The option has several values.
     pub fn value<'o>(&'o self, name: &str) -> Result<Option<&'o str>, Misuse> {
         match self.values(name)[..] {
             [] => Ok(None),
@@ -179,10 +179,10 @@ impl Options {
         }
     }
 
-    /// A number.
+    /// The value of a numeric option.
     ///
     /// # Errors
-    /// When it is none, or there are several.
+    /// The value is not a number, or there are several values.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Misuse> {
         let parse = |text: &str| {
             let message = || format!("Cannot parse argument '{text}' of option {name}");
@@ -192,27 +192,27 @@ impl Options {
     }
 }
 
-/// The text behind the dashes of an option.
+/// The text after the dashes, or `None` if the argument is not an option.
 fn name_of(argument: &str) -> Option<&str> {
     let text = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
     (!text.is_empty()).then_some(text)
 }
 
-/// The option of this name, or the only one that begins so.
+/// Finds an option by its exact name or an unambiguous prefix.
 fn find(flags: &'static [Flag], name: &str) -> Option<&'static Flag> {
     let exact = flags.iter().find(|flag| flag.name == name || flag.short == name);
     let mut beginning = flags.iter().filter(|flag| flag.name.starts_with(name));
     exact.or_else(|| beginning.next().filter(|_| beginning.next().is_none()))
 }
 
-/// Behind a single dash the library looks for options of one letter.
+/// After a single dash, jopt-simple falls back to one-letter options, so the error names the first letter.
 fn unrecognized(argument: &str, name: &str) -> Misuse {
     let one_letter = !argument.starts_with("--");
     let name: String = if one_letter { name.chars().take(1).collect() } else { name.to_owned() };
     Misuse::new("joptsimple.UnrecognizedOptionException", format!("{name} is not a recognized option"))
 }
 
-/// The options of a tool, one a line.
+/// The usage text, with one option per line.
 pub fn usage(flags: &[Flag]) -> String {
     let left = |flag: &Flag| match flag.takes {
         Takes::Nothing => format!("--{}", flag.name),

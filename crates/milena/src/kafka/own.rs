@@ -1,5 +1,5 @@
-//! kafka-dump-log and kafka-storage, which are `milena log dump` and `milena storage` under other names. What fails ends with
-//! Kafka's exit code.
+//! kafka-dump-log and kafka-storage, which are aliases of `milena log dump` and `milena storage`. Failures use Kafka's
+//! exit code.
 
 use std::process::ExitCode;
 
@@ -15,7 +15,7 @@ pub fn dump_log(arguments: &[String]) -> ExitCode {
         print(&format!("{VERSION}\n"));
         return ExitCode::SUCCESS;
     }
-    // Kafka's tool prints its help to say that it did nothing.
+    // Kafka's tool exits with 1 after printing its help.
     run(&["log", "dump"], arguments, 1)
 }
 

@@ -69,7 +69,7 @@ const PARSER: Parser = Parser {
 };
 
 const DEFAULT_TRANSACTION_MS: i64 = 3000;
-/// How long the end of a producer is waited for whose records have theirs.
+/// Timeout for closing the producer, whose records have all completed by then.
 const CLOSING: Duration = Duration::from_secs(1);
 /// Largest payload file; all of it is kept in memory.
 const MAX_PAYLOAD_BYTES: usize = 1 << 30;
@@ -93,7 +93,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     test.run().map_or_else(java::uncaught, |()| ExitCode::SUCCESS)
 }
 
-/// What is to be done.
+/// The parameters of the test.
 struct Test {
     topic: String,
     records: u64,
@@ -104,27 +104,27 @@ struct Test {
     keys: Keys,
     seed: i64,
     properties: Properties,
-    /// How long a transaction is, if there are any.
+    /// The duration of each transaction, or `None` without transactions.
     transactions: Option<Duration>,
     print_metrics: bool,
 }
 
-/// What the records hold.
+/// The source of record values.
 enum Payloads {
-    /// Letters, so many.
+    /// This many random letters.
     Random(usize),
-    /// One of these.
+    /// A random choice among these.
     Given(Vec<String>),
     /// The record's number.
     Monotonic,
 }
 
-/// Which keys they have.
+/// The key distribution.
 enum Keys {
     None,
-    /// Numbers below this, one after the other.
+    /// Numbers below this bound, round-robin.
     Range(i32),
-    /// Numbers below this, at random.
+    /// Random numbers below this bound.
     Random(i32),
 }
 
@@ -262,7 +262,7 @@ fn payload_text(path: &Path) -> Result<String, Thrown> {
     }
 }
 
-/// As a `Scanner` splits: a delimiter at the beginning or at the end has nothing before or behind it.
+/// Splits like Java's `Scanner`: a leading or trailing delimiter yields no empty token.
 fn split(text: &str, delimiter: &str) -> Result<Vec<String>, Thrown> {
     let pattern = Regex::new(delimiter)
         .map_err(|error| Thrown::new("java.util.regex.PatternSyntaxException", error.to_string()))?;
@@ -276,7 +276,7 @@ fn split(text: &str, delimiter: &str) -> Result<Vec<String>, Thrown> {
     Ok(parts.into_iter().map(str::to_owned).collect())
 }
 
-/// Settings from a file and from the command line.
+/// The producer configs from a file and the command line.
 fn properties(values: &Values) -> Result<Properties, Ended> {
     let mut properties = Properties::new();
     if let Some(file) = values.get("command-config").or_else(|| values.get("producer.config")) {
@@ -293,7 +293,7 @@ fn properties(values: &Values) -> Result<Properties, Ended> {
     Ok(properties)
 }
 
-/// A record on its way: when it was sent, its bytes, and whether it is after the warmup.
+/// An in-flight record: its send time, its size, and whether it was sent after the warmup.
 #[derive(Debug, Clone, Copy)]
 struct Sent {
     at: Instant,
@@ -301,7 +301,7 @@ struct Sent {
     steady: bool,
 }
 
-/// One run.
+/// The state of one test run.
 struct Run<'r> {
     test: &'r Test,
     producer: &'r Producer,
@@ -311,7 +311,7 @@ struct Run<'r> {
 }
 
 impl Run<'_> {
-    /// Sends all records, and waits until each is written or has failed.
+    /// Sends all records and waits for their outcomes.
     async fn send_all(&self) -> Result<(), Ended> {
         let deliveries = Deliveries::new();
         let mut arrived = |sent, outcome| self.arrived(sent, outcome);
@@ -366,14 +366,14 @@ impl Run<'_> {
         }
     }
 
-    /// As the callback tells; the test goes on.
+    /// Counts and logs a failed record like Kafka's callback. The test continues.
     fn failed(&self, error: &Error) {
         self.failed.set(self.failed.get() + 1);
         print_error(&format!("{}\n", java::send_error(error, &self.test.topic).text()));
     }
 }
 
-/// Commits the transaction, if it is one.
+/// Commits the transaction, if there is one.
 async fn commit(sink: Sink) -> Result<(), Ended> {
     match sink {
         Sink::Transaction(transaction) => Ok(transaction.commit().await?),
@@ -396,7 +396,7 @@ impl Payloads {
 }
 
 impl Keys {
-    /// Whether there is a key.
+    /// Writes the next key to `key`. Returns false if records have no keys.
     fn next(&self, random: &mut SplittableRandom, number: u64, key: &mut String) -> bool {
         let drawn = match *self {
             Self::None => return false,

@@ -1,14 +1,14 @@
-//! `java.util.SplittableRandom`, so that what is measured is measured with the same bytes as Kafka's tools send.
+//! `java.util.SplittableRandom`, so that benchmarks send the same bytes as Kafka's tools.
 
 /// The increment of the state: the golden ratio.
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The generator.
+/// The generator state.
 #[derive(Debug, Clone)]
 pub struct SplittableRandom(u64);
 
 impl SplittableRandom {
-    /// With a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: i64) -> Self {
         Self(seed.cast_unsigned())
     }
@@ -20,7 +20,7 @@ impl SplittableRandom {
         (((z ^ (z >> 28)).wrapping_mul(0xcb24_d0a5_c88c_35b3) >> 32) as u32).cast_signed()
     }
 
-    /// `nextInt(bound)`: a number from 0 to before `bound`, which is positive.
+    /// `nextInt(bound)`: a number in `0..bound`. `bound` must be positive.
     pub fn below(&mut self, bound: i32) -> i32 {
         let last = bound - 1;
         let mut drawn = self.next();
@@ -30,7 +30,7 @@ impl SplittableRandom {
         loop {
             let positive = (drawn.cast_unsigned() >> 1).cast_signed();
             let number = positive % bound;
-            // Beyond the last multiple of the bound some numbers would come too often.
+            // Reject values beyond the last multiple of the bound, which would bias the result.
             if positive.checked_sub(number).and_then(|base| base.checked_add(last)).is_some() {
                 return number;
             }

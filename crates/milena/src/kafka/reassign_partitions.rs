@@ -1,5 +1,5 @@
-//! kafka-reassign-partitions: options and actions. What a file says is in `plan`, new placements are in `generate`, moves
-//! between log directories in `log_dirs`, and limits of what moves in `throttle`.
+//! kafka-reassign-partitions: options and actions. `plan` parses the JSON file, `generate` proposes assignments,
+//! `log_dirs` moves replicas between log directories, and `throttle` sets replication throttles.
 
 mod generate;
 mod log_dirs;
@@ -52,7 +52,7 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// An action, what it needs, and what it may have beside that.
+/// Each action with its required and its optional options.
 const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
     ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
     (
@@ -69,7 +69,7 @@ const EXISTING: &str = "Cannot execute because there is an existing partition as
     this and create a new partition assignment in addition to the existing one. The --additional flag can also be used to \
     change the throttle by resubmitting the current reassignment.";
 
-/// Partitions and the brokers of their replicas.
+/// The replica list of each partition.
 type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// Runs the tool.
@@ -87,7 +87,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     })
 }
 
-/// The exception of which only the message is told.
+/// The exception that is printed as its message only.
 const TERSE: &str = "org.apache.kafka.tools.TerseException";
 
 fn terse(message: String) -> Ended {
@@ -148,7 +148,7 @@ fn file(options: &Options, name: &str) -> Result<JsonFile, Ended> {
     Ok(JsonFile::read(options.value(name)?.unwrap_or_default())?)
 }
 
-/// `1,2,3`.
+/// Joins items as `1,2,3`.
 fn commas<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
     things.into_iter().map(|thing| thing.to_string()).collect::<Vec<_>>().join(",")
 }
@@ -175,7 +175,7 @@ fn listed(reassignments: &[Reassignment]) -> String {
     format!("Current partition reassignments:\n{}", sorted.iter().map(line).collect::<String>())
 }
 
-/// The brokers of the replicas of topics, by partition.
+/// The current replica assignment of these topics.
 async fn assignment_of(admin: &Admin, topics: &[String]) -> Result<Assignment, Ended> {
     let mut found = Assignment::new();
     for (name, described) in admin.describe_topics(topics).await? {
@@ -238,7 +238,7 @@ fn timeout(options: &Options) -> Result<Duration, Ended> {
     Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
 }
 
-/// One line for each partition that was refused.
+/// One line for each partition that failed.
 fn refused(outcomes: Outcomes<TopicPartition, ()>) -> String {
     let mut outcomes = outcomes;
     outcomes.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -2,7 +2,7 @@
 
 use crate::output::{Cell, column_width};
 
-/// Columns as wide as their widest cell, a tab behind each.
+/// Pads each column to its widest cell and follows it with a tab.
 pub fn table(headers: &[&str], rows: Vec<Vec<String>>) -> String {
     let widest = |column: usize| column_width(headers[column].len(), rows.iter().map(|row| &*row[column]));
     let widths: Vec<usize> = (0..headers.len()).map(widest).collect();

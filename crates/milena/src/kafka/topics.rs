@@ -111,7 +111,7 @@ fn check(options: &Options) -> Result<(), Ended> {
     check_invalid(options)
 }
 
-/// Options that go with certain actions only.
+/// Rejects options that the action does not allow.
 fn check_invalid(options: &Options) -> Result<(), Ended> {
     let only_with = |option: &str, allowed: &[&str]| {
         let others: Vec<&str> = ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect();
@@ -136,7 +136,7 @@ fn check_invalid(options: &Options) -> Result<(), Ended> {
     only_with("exclude-internal", &["list", "describe"])
 }
 
-/// The topics that the options name, in order.
+/// The sorted topics that match the options.
 async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> {
     let pattern = options.value("topic")?.map(java::topic_filter).transpose()?;
     let exclude_internal = options.has("exclude-internal");
@@ -152,7 +152,7 @@ async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> 
     Ok(names)
 }
 
-/// The same, at least one unless `--if-exists` is given.
+/// Like `topics`, but fails if `--topic` matches nothing, unless `--if-exists` is given.
 async fn existing(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> {
     let topics = topics(admin, options).await?;
     match options.value("topic")? {
@@ -221,7 +221,7 @@ fn new_topic(options: &Options) -> Result<NewTopic, Ended> {
     })
 }
 
-/// `1:2,2:1`: the brokers of each partition.
+/// Parses `1:2,2:1` into the replica list of each partition.
 fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Thrown> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
     for (partition, brokers) in text.split(',').filter(|part| !part.is_empty()).enumerate() {
@@ -288,7 +288,7 @@ async fn described(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescripti
     Ok(described.into_iter().map(|(_, topic)| topic).collect::<Result<_, _>>()?)
 }
 
-/// What to describe: by id, or by name.
+/// Describes the topics selected by id or by name.
 async fn asked(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>, Ended> {
     let id = options.value("topic-id")?.map(|text| {
         text.parse::<Uuid>().map_err(|_| Thrown::argument(format!("Input string with prefix `{text}` is not an id")))
@@ -337,7 +337,7 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// What a description shows.
+/// The filters of `--describe`.
 struct Report {
     under_replicated: bool,
     unavailable: bool,

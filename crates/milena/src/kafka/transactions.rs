@@ -89,7 +89,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     })
 }
 
-/// What the tool says when a question fails.
+/// Converts a failed request to the tool's error message.
 fn failed(what: &str) -> impl Fn(milena_client::Error) -> Ended + '_ {
     move |error| {
         let why = match error.code() {
@@ -288,7 +288,7 @@ async fn find_hanging(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// The partitions to look at.
+/// The partitions to search for hanging transactions.
 async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Result<Vec<TopicPartition>, Ended> {
     let names = match options.value("topic")? {
         Some(_) if options.has("partition") => return Ok(vec![partition_of(options)?]),
@@ -308,7 +308,7 @@ async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Resu
     Ok(partitions)
 }
 
-/// Those of which no coordinator knows any more.
+/// The open transactions that no coordinator is tracking for that partition.
 async fn hanging(admin: &Admin, open: Vec<Open>) -> Result<Vec<Open>, Ended> {
     if open.is_empty() {
         return Ok(open);

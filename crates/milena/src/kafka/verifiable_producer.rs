@@ -1,4 +1,4 @@
-//! kafka-verifiable-producer: sends numbers, and says in JSON what became of each.
+//! kafka-verifiable-producer: sends increasing integers and prints the outcome of each as JSON.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -46,7 +46,7 @@ const PARSER: Parser = Parser {
     one_of: &["bootstrap-server"],
 };
 
-/// How long the end of a producer is waited for whose records have theirs.
+/// Timeout for closing the producer, whose records have all completed by then.
 const CLOSING: Duration = Duration::from_secs(1);
 
 /// Runs the tool.
@@ -66,7 +66,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     execute(&values, settings).map_or_else(java::uncaught, |()| ExitCode::SUCCESS)
 }
 
-/// The producer's settings: those of a file win over the command line's.
+/// The producer configs. The file overrides the command line.
 fn properties(values: &Values) -> Result<Properties, String> {
     let text = |name: &str, default: &str| values.get(name).unwrap_or(default).to_owned();
     let mut properties = vec![
@@ -102,11 +102,11 @@ fn execute(values: &Values, settings: Properties) -> Result<(), Ended> {
     })
 }
 
-/// One run.
+/// The state of one run.
 struct Run<'r> {
     topic: &'r str,
     producer: &'r Producer,
-    /// No end, if negative.
+    /// Unlimited if negative.
     messages: i64,
     throughput: i64,
     prefix: Option<i32>,
@@ -117,7 +117,7 @@ struct Run<'r> {
     acked: Cell<u64>,
 }
 
-/// A line of what the tool prints.
+/// One line of output.
 #[derive(Serialize)]
 struct Event<T: Serialize> {
     timestamp: i64,
@@ -157,7 +157,7 @@ fn tell(name: &'static str, what: impl Serialize) {
     print(&format!("{}\n", serde_json::to_string(&event).expect("names and plain values")));
 }
 
-/// A record on its way: its key and its value.
+/// The key and value of an in-flight record.
 type Sent = (Option<String>, String);
 
 impl<'r> Run<'r> {
@@ -176,7 +176,7 @@ impl<'r> Run<'r> {
         }
     }
 
-    /// Sends all of them, until a signal says to stop, and waits until each is written or has failed.
+    /// Sends all messages, or stops early on a signal, and waits for their outcomes.
     async fn send_all(&self) -> Result<(), Ended> {
         tell("startup_complete", ());
         let deliveries = Deliveries::new();
@@ -236,7 +236,7 @@ impl<'r> Run<'r> {
 
     fn summarize(&self) {
         let (sent, acked) = (self.sent.get(), self.acked.get());
-        // JSON has no number for a rate in no time.
+        // Avoid dividing by zero: JSON cannot represent an infinite rate.
         let avg_throughput = 1000.0 * acked as f64 / self.start.elapsed().as_millis().max(1) as f64;
         tell("tool_data", Data { sent, acked, target_throughput: self.throughput, avg_throughput });
     }

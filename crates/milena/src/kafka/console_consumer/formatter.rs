@@ -1,5 +1,5 @@
-//! How kafka-console-consumer prints a message, by the name of a class: `DefaultMessageFormatter` by its properties, those
-//! that read the coordinators' topics, and `NoOpMessageFormatter`.
+//! The message formatters of kafka-console-consumer, selected by class name: `DefaultMessageFormatter`, the formatters
+//! for the coordinator topics, and `NoOpMessageFormatter`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,29 +15,29 @@ use crate::java_text;
 use crate::kafka::{Thrown, java};
 use crate::output::print_error;
 
-/// The formatter when nobody names another.
+/// The default formatter.
 pub const CLASS: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
-/// Where Kafka's formatters live.
+/// The Java package of Kafka's formatters.
 const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
 const SERIALIZATION: &str = "org.apache.kafka.common.errors.SerializationException";
 
-/// How messages are printed.
+/// A message formatter.
 #[derive(Debug)]
 pub enum Formatter {
-    /// Not at all.
+    /// Prints nothing.
     Silent,
-    /// As text.
+    /// Prints columns of text.
     Columns(Columns),
-    /// As JSON: records of a coordinator's topic, and those of its types that are wanted.
+    /// Prints the records of a coordinator topic that have one of these record types, as JSON.
     Coordinator(Coordinator, &'static [i16]),
 }
 
 impl Formatter {
-    /// The formatter of a class with properties; `None` when there is no such class.
+    /// Creates the formatter for a class name, or returns `None` if the class is unknown.
     pub fn new(class: &str, properties: &Properties) -> Option<Self> {
         Some(match class.strip_prefix(PACKAGE)? {
             "NoOpMessageFormatter" => Self::Silent,
-            // What the second one logs besides is not shown where Kafka's tools log.
+            // The logging configuration of Kafka's tools hides the extra output of `LoggingMessageFormatter`.
             "DefaultMessageFormatter" | "LoggingMessageFormatter" => Self::Columns(Columns::new(properties)),
             "OffsetsMessageFormatter" => Self::Coordinator(Coordinator::Group, &[0, 1]),
             "GroupMetadataMessageFormatter" => Self::Coordinator(Coordinator::Group, &[2]),
@@ -68,7 +68,7 @@ impl Formatter {
     }
 }
 
-/// A record of a coordinator's topic; `None` for one that is not wanted.
+/// Formats a record of a coordinator topic. Returns `None` if its type is unknown or not in `types`.
 fn as_json(
     coordinator: Coordinator,
     types: &[i16],
@@ -92,7 +92,7 @@ fn as_json(
     Ok(Some(java_text::json(&json!({ "key": key, "value": value }))))
 }
 
-/// What is printed, and what stands between.
+/// The columns to print and their separators.
 #[derive(Debug)]
 pub struct Columns {
     timestamp: bool,
@@ -112,10 +112,10 @@ pub struct Columns {
     header_type: Type,
 }
 
-/// What bytes are taken for.
+/// The deserializer for a key, value or header value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Type {
-    /// Themselves.
+    /// Raw bytes.
     #[default]
     Bytes,
     Text,
@@ -165,12 +165,12 @@ impl Columns {
             (self.delivery, format_args!("Delivery:NOT_PRESENT")),
             (self.epoch, format_args!("Epoch:NOT_PRESENT")),
         ];
-        // What stands behind a column tells whether it is the last.
+        // The separator depends on whether another column follows.
         let mut left = columns.iter().map(|(printed, _)| *printed).chain([self.headers, self.key, self.value]);
         for (printed, column) in columns {
             left.next();
             if printed {
-                // There is always room in memory.
+                // Writing to a `Vec` cannot fail.
                 let _ = out.write_fmt(column);
                 self.separate(left.clone().any(|printed| printed), out);
             }
@@ -190,7 +190,7 @@ impl Columns {
         Ok(())
     }
 
-    /// What stands behind a column, or behind the last.
+    /// Writes the column separator, or the line separator after the last column.
     fn separate(&self, more: bool, out: &mut Vec<u8>) {
         let separator = if more { &self.key_separator } else { &self.line_separator };
         out.extend_from_slice(separator.as_bytes());
@@ -213,7 +213,7 @@ impl Columns {
 }
 
 impl Type {
-    /// What a deserializer takes bytes for. One that is not there is told, and bytes are printed.
+    /// Looks up a deserializer class. An unknown class is logged as an error and falls back to raw bytes.
     fn of(class: &str) -> Self {
         match class.strip_prefix("org.apache.kafka.common.serialization.") {
             Some("StringDeserializer") => Self::Text,

@@ -1,4 +1,4 @@
-//! What kafka-console-consumer does between its options and its formatter: it finds partitions, reads, and counts.
+//! The consume loop of kafka-console-consumer: finds the partitions, then reads and counts messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use crate::kafka::{Ended, Thrown, java};
 use crate::output::print_error;
 use crate::printed::{Printed, Printing};
 
-/// How long it takes until a topic that was not there is looked for again.
+/// Backoff before looking up a missing topic again.
 const RETRY: Duration = Duration::from_millis(200);
-/// Longer than any program runs.
+/// An effectively infinite timeout.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
-/// How old what is known of the topics may be when nobody says otherwise, ms.
+/// The default of `metadata.max.age.ms`.
 const MAX_AGE_MS: u64 = 300_000;
 
-/// What is to be read, and for how long.
+/// The topics to consume and the stop conditions.
 pub struct Wanted {
     topics: Topics,
     partition: Option<i32>,
     offset: SeekTo,
-    /// How many messages at the most.
+    /// Maximum number of messages.
     max: u64,
     /// How long to wait for a message.
     patience: Duration,
-    /// Whether a message that can't be printed is passed over.
+    /// Whether to skip messages that cannot be formatted.
     skip: bool,
 }
 
@@ -39,7 +39,7 @@ enum Topics {
 }
 
 impl Wanted {
-    /// What the options say.
+    /// Reads the options.
     pub fn new(options: &Options) -> Result<Self, Ended> {
         let topics = match (options.value("topic")?, options.value("include")?) {
             (None, Some(pattern)) => Topics::Matching(
@@ -73,23 +73,23 @@ fn offset(text: Option<&str>, from_beginning: bool) -> Result<SeekTo, Ended> {
     }
 }
 
-/// One run.
+/// The state of the consume loop.
 pub struct Reader {
     wanted: Wanted,
     formatter: Formatter,
-    /// Whether partitions are shared with the members of a group, rather than all of them read.
+    /// Whether to subscribe as a group member instead of assigning all partitions.
     in_group: bool,
-    /// Whether topics of the servers' own match a pattern.
+    /// Whether internal topics may match the pattern.
     internal: bool,
-    /// How old what is known of the topics may be.
+    /// Interval between checks for new partitions.
     max_age: Duration,
-    /// When the topics are looked at again, if ever.
+    /// Time of the next check for new partitions, if any.
     look: Option<Instant>,
     read: u64,
 }
 
 impl Reader {
-    /// Prints what is wanted, as the consumer's properties say.
+    /// Creates a reader, taking the group and metadata configs from the consumer's properties.
     pub fn new<'p>(wanted: Wanted, formatter: Formatter, properties: impl Iterator<Item = (&'p str, &'p str)>) -> Self {
         let (mut in_group, mut internal, mut max_age) = (false, false, MAX_AGE_MS);
         for (key, value) in properties {
@@ -108,7 +108,7 @@ impl Reader {
         self.read
     }
 
-    /// Reads and prints until it is enough. What goes wrong while it waits ends it as well.
+    /// Prints messages until `--max-messages` is reached, or until a timeout or a consumer error.
     pub async fn run(&mut self, client: &Client, consumer: &mut Consumer) -> Result<(), Ended> {
         if let Err(why) = self.begin(client, consumer).await {
             return terminate(&why);
@@ -141,7 +141,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Joins the group, or takes the partitions; what keeps it from that.
+    /// Subscribes or assigns the partitions. The error is the text to log.
     async fn begin(&mut self, client: &Client, consumer: &mut Consumer) -> Result<(), String> {
         let text = |error: Error| java::send_error(&error, "").text();
         match &self.wanted.topics {
@@ -162,12 +162,12 @@ impl Reader {
         Ok(())
     }
 
-    /// The next messages, also of partitions that are new; `None` when nobody is patient enough for them.
+    /// Polls for the next messages, assigning new partitions in the meantime. Returns `None` on timeout.
     async fn next(&mut self, client: &Client, consumer: &mut Consumer) -> Result<Option<ConsumerRecords>, Error> {
         let until = Instant::now() + self.wanted.patience;
         loop {
             if self.look.is_some_and(|look| look <= Instant::now()) {
-                // What can't be found out is looked at the next time.
+                // A failed lookup is retried at the next check.
                 if let Ok(partitions) = self.find(client).await
                     && !partitions.is_empty()
                 {
@@ -183,7 +183,7 @@ impl Reader {
         }
     }
 
-    /// The partitions to read; waits until there are some.
+    /// Waits until there are partitions to read, and returns them.
     async fn partitions(&self, client: &Client) -> Result<Vec<TopicPartition>, Error> {
         loop {
             match self.find(client).await {
@@ -194,7 +194,7 @@ impl Reader {
         }
     }
 
-    /// The partitions that are there.
+    /// Looks up the currently matching partitions.
     async fn find(&self, client: &Client) -> Result<Vec<TopicPartition>, Error> {
         match (&self.wanted.topics, self.wanted.partition) {
             (Topics::One(topic), Some(partition)) => Ok(vec![TopicPartition::new(topic.as_str(), partition)]),
@@ -212,7 +212,7 @@ fn all(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
     topic.partitions.iter().map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index))
 }
 
-/// Logs why the tool ends, which is well for all that.
+/// Logs why the tool stops. The exit code is still 0.
 fn terminate(why: &str) -> Result<(), Ended> {
     print_error(&format!("ERROR Error processing message, terminating consumer process: {why}\n"));
     Ok(())

@@ -21,7 +21,7 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
     let verbose = options.has("verbose");
     if options.has("members") {
         for group in &groups {
-            // The header stands there even for a group without members.
+            // The header is printed even for a group without members.
             let _ = has_rows(group, group.members.len())?;
             print(&members(group, verbose));
         }
@@ -42,7 +42,7 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-/// Says what is special about a group's state; whether there is anything to be shown.
+/// Prints a notice if the group is dead, empty or rebalancing. Returns whether there are rows to print.
 fn has_rows(group: &GroupDescription, rows: usize) -> Result<bool, Thrown> {
     let id = escape(&group.id);
     match group.state.as_str() {
@@ -63,7 +63,7 @@ fn has_rows(group: &GroupDescription, rows: usize) -> Result<bool, Thrown> {
     Ok(rows > 0)
 }
 
-/// A partition and how far the group is in it.
+/// The offsets and the consumer of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Row {
     partition: Option<TopicPartition>,
@@ -80,7 +80,8 @@ impl Row {
     }
 }
 
-/// The rows of each group: what its members have, those with most first, then what nobody has.
+/// The rows of each group: assigned partitions, from the member with the most to the one with the fewest, then
+/// unassigned ones.
 async fn offsets_of<'g>(
     admin: &Admin,
     groups: &'g [GroupDescription],
@@ -118,7 +119,7 @@ async fn offsets_of<'g>(
     for (partition, found) in admin.list_offsets(asked).await {
         match found {
             Ok(listed) => drop(ends.insert(partition, listed.offset)),
-            // Shown without an end.
+            // The row is shown without a log end offset.
             Err(error) if error.code() == Some(milena_protocol::ErrorCode::LEADER_NOT_AVAILABLE) => {}
             Err(error) => return Err(error.into()),
         }
@@ -245,7 +246,7 @@ fn members(group: &GroupDescription, verbose: bool) -> String {
     text
 }
 
-/// `topic:0,1;other:2`.
+/// Formats partitions as `topic:0,1;other:2`.
 fn assignment(partitions: &[TopicPartition]) -> String {
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
     for partition in partitions {

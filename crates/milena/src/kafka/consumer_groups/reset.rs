@@ -1,4 +1,4 @@
-//! `--reset-offsets`: where groups shall read on. Nothing is changed without `--execute`.
+//! `--reset-offsets`. Nothing is changed without `--execute`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use crate::input::text;
 use crate::output::{Cell, column_width, escape, print, print_data, print_error};
 use crate::reset::{self, Goal};
 
-/// The options of which one says where to.
+/// The mutually exclusive options that select the new offsets.
 const SCENARIOS: [&str; 8] =
     ["to-offset", "shift-by", "to-datetime", "by-duration", "to-earliest", "to-latest", "to-current", "from-file"];
 
@@ -129,7 +129,7 @@ async fn partitions(admin: &Admin, options: &Options, group: &str) -> Result<Vec
     Ok(partitions.into_iter().collect())
 }
 
-/// The partitions that `topic` or `topic:0,1` names.
+/// Expands `topic` or `topic:0,1` to partitions.
 pub async fn partitions_of(admin: &Admin, text: &str) -> Result<Vec<TopicPartition>, Ended> {
     let Some((topic, numbers)) = text.split_once(':') else {
         let mut described = admin.describe_topics(&[text.to_owned()]).await?;
@@ -196,7 +196,7 @@ fn goal(options: &Options, group: &str, given: &Plan) -> Result<Goal, Ended> {
     })
 }
 
-/// The offsets that a CSV file has for `groups`. `single` says that the command line names exactly one.
+/// Reads the offsets for `groups` from a CSV file. `single` is true if the command line names exactly one group.
 async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) -> Result<Plan, Ended> {
     let name = text::name(path);
     let invalid = |cause: String| Thrown::new(java::IO_EXCEPTION, format!("{name}: {cause}"));

@@ -1,11 +1,11 @@
-//! Times as `java.text.SimpleDateFormat` prints them, by its patterns.
+//! Formats timestamps with `java.text.SimpleDateFormat` patterns.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::kafka::Thrown;
 
-/// A pattern: what is printed as it is, or a letter and how often it stands there.
+/// A parsed pattern: literal characters, and field letters with their repeat counts.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DateFormat(Vec<Piece>);
 
@@ -16,7 +16,7 @@ enum Piece {
 }
 
 impl DateFormat {
-    /// Reads a pattern.
+    /// Parses a pattern.
     pub fn new(pattern: &str) -> Result<Self, Thrown> {
         let mut pieces = Vec::new();
         let mut quoted = false;
@@ -36,7 +36,7 @@ impl DateFormat {
         if quoted { Err(Thrown::argument("Unterminated quote")) } else { Ok(Self(pieces)) }
     }
 
-    /// A time here, from milliseconds since 1970.
+    /// Formats milliseconds since the epoch in the system time zone.
     pub fn format(&self, ms: i64) -> String {
         self.format_in(ms, TimeZone::system())
     }

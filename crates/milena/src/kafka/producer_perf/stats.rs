@@ -1,4 +1,4 @@
-//! What kafka-producer-perf-test counts, and how it says so.
+//! The statistics of kafka-producer-perf-test and their output.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use crate::perf::Latencies;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// Records that were written, all of them or those after the warmup.
+/// Statistics of acknowledged records: either all, or those after the warmup.
 pub struct Stats {
     start: Instant,
     steady: bool,
     interval: Duration,
-    /// Whether there is a line for each interval.
+    /// Whether to print a line for each interval.
     pub reports: bool,
     latencies: Latencies,
     total: Count,
@@ -40,7 +40,7 @@ impl Count {
         self.max = self.max.max(latency);
     }
 
-    /// Records and MB a second.
+    /// Records/s and MB/s.
     fn rates(&self, elapsed: Duration) -> (f64, f64) {
         let elapsed = elapsed.as_millis() as f64;
         (1000.0 * self.records as f64 / elapsed, 1000.0 * self.bytes as f64 / elapsed / MIB)
@@ -52,7 +52,7 @@ impl Count {
 }
 
 impl Stats {
-    /// From now on.
+    /// Starts measuring now.
     pub fn new(interval: Duration, steady: bool) -> Self {
         let start = Instant::now();
         let (total, window) = (Count::default(), Count::default());
@@ -60,7 +60,7 @@ impl Stats {
         Self { start, steady, interval, reports: true, latencies, total, window, window_start: start }
     }
 
-    /// A record was written.
+    /// Counts an acknowledged record.
     pub fn add(&mut self, sent: Instant, bytes: u64) {
         let now = Instant::now();
         let latency = now - sent;
@@ -92,7 +92,7 @@ impl Stats {
         ));
     }
 
-    /// Prints what became of all.
+    /// Prints the summary line.
     pub fn print_total(&self) {
         let (records, megabytes) = self.total.rates(self.start.elapsed());
         let [p50, p95, p99, p999] = [50.0, 95.0, 99.0, 99.9].map(|percent| self.latencies.percentile(percent) as u64);
@@ -108,7 +108,7 @@ impl Stats {
         ));
     }
 
-    /// How many records were written.
+    /// The number of acknowledged records.
     pub fn records(&self) -> u64 {
         self.total.records
     }

@@ -1,4 +1,4 @@
-//! A proposal of where partitions could be: replicas spread over brokers, and over racks where all brokers have one.
+//! `--generate`: proposes an assignment that spreads replicas over brokers, and over racks if every broker has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use super::plan::{self, twice};
 use super::{Assignment, Ended, Thrown, assignment_of, java, log_dirs};
 use crate::output::print;
 
-/// Brokers with their racks, ascending.
+/// The rack of each broker, sorted by broker id.
 type Brokers = BTreeMap<i32, Option<String>>;
 
-/// Prints where the topics of a file are and where they could be.
+/// Prints the current and the proposed assignment of the topics in a file.
 pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool) -> Result<(), Ended> {
     let wanted = broker_list(brokers)?;
     let topics = topics(file)?;
@@ -71,8 +71,8 @@ fn topics(file: &JsonFile) -> Result<Vec<String>, Thrown> {
     Err(listed.error(java::TOOL_COMMAND_FAILED, message))
 }
 
-/// The replicas of a topic's partitions: leaders go round the brokers, each round's followers are one further away, and a
-/// rack or a broker comes again only when all others have had their turn.
+/// Assigns the replicas of a topic. Leaders are placed round-robin, and the followers shift by one in each round. A
+/// rack or broker is reused only after all others were used.
 fn place(brokers: &Brokers, partitions: usize, replicas: usize, rng: &mut dyn Rng) -> Result<Vec<Vec<i32>>, Thrown> {
     let ring = alternating(brokers);
     let count = ring.len();
@@ -88,7 +88,7 @@ fn place(brokers: &Brokers, partitions: usize, replicas: usize, rng: &mut dyn Rn
         return Err(Thrown::new(class, message));
     }
     let racks: BTreeSet<&Option<String>> = brokers.values().collect();
-    // Without racks every broker is on its own.
+    // Without racks, only the brokers have to differ.
     let racks = if racks.iter().any(|rack| rack.is_none()) { 1 } else { racks.len() };
     let (start, mut shift) = (below(rng, count), below(rng, count));
     let mut placed = Vec::with_capacity(partitions);
@@ -112,13 +112,13 @@ fn place(brokers: &Brokers, partitions: usize, replicas: usize, rng: &mut dyn Rn
     Ok(placed)
 }
 
-/// The place of a partition's further replica.
+/// The index in the broker ring of a follower replica.
 fn follower(first: usize, shift: usize, step: usize, count: usize) -> usize {
     let distance = if count > 1 { 1 + (shift + step) % (count - 1) } else { 0 };
     (first + distance) % count
 }
 
-/// One broker of each rack after the other.
+/// Orders the brokers by taking one from each rack in turn.
 fn alternating(brokers: &Brokers) -> Vec<i32> {
     let mut racks = BTreeMap::<&Option<String>, Vec<i32>>::new();
     for (broker, rack) in brokers {
@@ -137,7 +137,7 @@ fn below(rng: &mut dyn Rng, bound: usize) -> usize {
 mod tests {
     use super::*;
 
-    /// Gives zeros.
+    /// Always returns zero.
     struct Zeros;
 
     impl Rng for Zeros {

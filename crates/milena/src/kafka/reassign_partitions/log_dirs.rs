@@ -12,10 +12,10 @@ use super::plan::Moves;
 use super::{Assignment, Ended, Thrown, commas, java, plural, terse};
 use crate::output::{escape, print};
 
-/// How long to wait before a move that could not begin is asked for again.
+/// Backoff before retrying a move that could not start.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a replica is, and where it is on its way to.
+/// The current and future log directory of a replica.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Place {
     current: Option<String>,
@@ -24,12 +24,12 @@ struct Place {
 
 type Replica = (i32, TopicPartition);
 
-/// `topic-partition-broker`.
+/// Formats a replica as `topic-partition-broker`.
 fn name((broker, partition): &Replica) -> String {
     format!("{partition}-{broker}")
 }
 
-/// Has replicas move. One that its broker does not have yet is waited for.
+/// Starts the moves. Retries for up to `patience` while a broker does not have the replica yet.
 pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(), Ended> {
     let until = Instant::now() + patience;
     let mut open = wanted;
@@ -78,7 +78,7 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
     Ok(())
 }
 
-/// Tells how far moves are; whether none goes on.
+/// Prints the status of each move. Returns whether none is in progress.
 pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, Ended> {
     let places = places(admin, wanted).await?;
     let lines: Vec<String> = wanted
@@ -90,7 +90,7 @@ pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, Ended> {
     Ok(places.iter().all(|place| place.future.is_none()))
 }
 
-/// Has replicas stay where they are.
+/// Cancels active moves by moving each replica back to its current directory.
 pub async fn cancel(admin: &Admin, wanted: &Moves, patience: Duration) -> Result<(), Ended> {
     let places = places(admin, wanted).await?;
     let active = wanted.keys().zip(places).filter(|(_, place)| place.future.is_some());
@@ -103,7 +103,7 @@ pub async fn cancel(admin: &Admin, wanted: &Moves, patience: Duration) -> Result
     start(admin, back, patience).await
 }
 
-/// The log directories of the replicas of partitions, as far as they are known.
+/// The current log directory of each replica, where known.
 pub async fn of(admin: &Admin, assignment: &Assignment) -> Result<Moves, Ended> {
     let all = assignment
         .iter()
@@ -113,7 +113,7 @@ pub async fn of(admin: &Admin, assignment: &Assignment) -> Result<Moves, Ended> 
     Ok(all.into_keys().zip(places).filter_map(|(replica, place)| Some((replica, place.current?))).collect())
 }
 
-/// Where the replicas are, in their order.
+/// The log directories of the replicas, in the order of `wanted`.
 async fn places(admin: &Admin, wanted: &Moves) -> Result<Vec<Place>, Ended> {
     let brokers: BTreeSet<i32> = wanted.keys().map(|(broker, _)| *broker).collect();
     let mut described = BTreeMap::new();

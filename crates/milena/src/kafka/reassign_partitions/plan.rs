@@ -1,4 +1,4 @@
-//! The file that says where partitions shall be.
+//! The reassignment JSON file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -9,23 +9,23 @@ use serde_json::json;
 use super::super::json::{Json, JsonFile};
 use super::{Assignment, Thrown, commas, java};
 
-/// The log directory that stands for none in particular.
+/// The placeholder for no particular log directory.
 const ANY: &str = "any";
 
-/// Where partitions shall be, as a file says.
+/// The target assignment from a reassignment file.
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
-    /// The brokers of each, in the file's order.
+    /// The replica list of each partition, in file order.
     pub partitions: Vec<(TopicPartition, Vec<i32>)>,
-    /// Directories on brokers, where certain ones are wanted.
+    /// The target directories of replicas that name one.
     pub log_dirs: Moves,
 }
 
-/// Replicas, by broker, and the log directories that they shall be in.
+/// The target log directory of each replica, keyed by broker and partition.
 pub type Moves = BTreeMap<(i32, TopicPartition), String>;
 
 impl Plan {
-    /// Reads a file.
+    /// Parses a reassignment file.
     pub fn parse(file: &JsonFile) -> Result<Self, Thrown> {
         Self::of_entries(&entries(file)?.1)
     }
@@ -57,7 +57,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Reads a file that shall be executed: something is in it, and nothing twice.
+    /// Parses a file for `--execute`, rejecting empty lists and duplicates.
     pub fn to_execute(file: &JsonFile) -> Result<Self, Thrown> {
         let (root, entries) = entries(file)?;
         let plan = Self::of_entries(&entries)?;
@@ -87,7 +87,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The topics, each once.
+    /// The distinct topics.
     pub fn topics(&self) -> Vec<String> {
         let topics: BTreeSet<&str> = self.partitions.iter().map(|(partition, _)| &*partition.topic).collect();
         topics.into_iter().map(str::to_owned).collect()
@@ -103,7 +103,7 @@ fn entries(file: &JsonFile) -> Result<(Json<'_>, Vec<Json<'_>>), Thrown> {
     Ok((root, entries.into_iter().flatten().collect()))
 }
 
-/// What is there more than once.
+/// The items that occur more than once.
 pub fn twice<T: Ord + Copy>(things: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
     for thing in things {
@@ -114,7 +114,7 @@ pub fn twice<T: Ord + Copy>(things: impl IntoIterator<Item = T>) -> BTreeSet<T> 
     twice
 }
 
-/// The file that would lead to this assignment, fields in Kafka's order, with the directories that are known.
+/// Formats an assignment as a reassignment file, with Kafka's field order and the known log directories.
 pub fn json(assignment: &Assignment, dirs: &Moves) -> String {
     let mut text = r#"{"version":1,"partitions":["#.to_owned();
     for (place, (partition, replicas)) in assignment.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Limits of how fast replicas move: set on topics and brokers before a move, taken away after it.
+//! Replication throttles, which are set on topics and brokers before a reassignment and removed after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,23 +18,23 @@ const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 const WARNING: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
     throttle is removed.\n";
 
-/// Limits in bytes a second; `None` where there is to be none.
+/// Throttle rates in bytes per second; `None` for no throttle.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Between brokers.
+    /// The rate between brokers.
     pub between_brokers: Option<i64>,
-    /// Between log directories of a broker.
+    /// The rate between log directories of a broker.
     pub between_dirs: Option<i64>,
 }
 
-/// The brokers that a partition comes from, and those that it goes to.
+/// The source and destination brokers of a partition.
 #[derive(Debug, Default)]
 struct Move {
     from: BTreeSet<i32>,
     to: BTreeSet<i32>,
 }
 
-/// Sets the limits.
+/// Sets the throttles.
 pub async fn set(
     admin: &Admin,
     limits: Limits,
@@ -68,7 +68,7 @@ pub async fn set(
     Ok(())
 }
 
-/// Takes the limits of all brokers that may be concerned, and of the plan's topics, away.
+/// Removes the throttles from all brokers in the cluster or the plan, and from the plan's topics.
 pub async fn clear(admin: &Admin, plan: &Plan) -> Result<(), Ended> {
     let mut brokers: BTreeSet<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     brokers.extend(plan.partitions.iter().flat_map(|(_, replicas)| replicas));
@@ -95,7 +95,7 @@ async fn alter(admin: &Admin, changes: Vec<(ConfigResource, Vec<ConfigChange>)>)
     Ok(())
 }
 
-/// All moves, those that go on already too.
+/// The requested moves, merged with the reassignments in progress.
 fn moves(going_on: &[Reassignment], wanted: &Assignment, now: &Assignment) -> BTreeMap<TopicPartition, Move> {
     let mut moves = BTreeMap::<TopicPartition, Move>::new();
     for moving in going_on {
@@ -113,7 +113,7 @@ fn moves(going_on: &[Reassignment], wanted: &Assignment, now: &Assignment) -> BT
     moves
 }
 
-/// By topic what leaders and what followers are limited, as `partition:broker`.
+/// The throttled leader and follower replicas of each topic, as `partition:broker` lists.
 fn throttled(moves: &BTreeMap<TopicPartition, Move>) -> BTreeMap<&str, [String; 2]> {
     let mut topics = BTreeMap::<&str, [BTreeSet<String>; 2]>::new();
     for (partition, Move { from, to }) in moves {
