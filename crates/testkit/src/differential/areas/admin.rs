@@ -22,7 +22,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// The topic `t` with a record in its second partition.
+/// Creates the topic `t` with a record in its second partition.
 fn topic(cx: &mut Context<'_>) -> Result<String> {
     let topic = cx.create("t", 2, &[])?;
     cx.produce_ok(&topic, 1, &Batch::new(cx.t0(), vec![Record::text(0, 0, "k0", "v")]))?;

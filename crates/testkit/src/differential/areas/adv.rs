@@ -1,11 +1,11 @@
-//! The least that can be asked of each API: its request with the defaults, which must get an answer that can be read.
+//! A smoke test for each API: a request with default values must get a decodable response.
 
 use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::differential::context::{Context, version};
 
-/// Lists that depend on what else the server has seen.
+/// Fields that depend on the server's other state.
 const ANY: [(&str, &[&str]); 8] = [
     ("ApiVersions", &["apiKeys", "supportedFeatures", "finalizedFeaturesEpoch", "finalizedFeatures"]),
     ("DescribeLogDirs", &["results"]),
@@ -35,11 +35,11 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 
 fn body(cx: &Context<'_>, api: &str, v: i16) -> Value {
     match api {
-        // With acks=0 there would be no answer.
+        // With acks=0 there would be no response.
         "Produce" => json!({"acks": -1, "timeoutMs": 1000}),
         "ApiVersions" if v >= 3 => json!({"clientSoftwareName": "test", "clientSoftwareVersion": "1"}),
         "AddPartitionsToTxn" if v >= 4 => json!({"transactions": [{"transactionalId": cx.name("x")}]}),
-        // UNKNOWN, the default of every filter, ends the connection.
+        // UNKNOWN, the default of every filter, closes the connection.
         "DescribeAcls" => {
             let mut any = json!({"resourceTypeFilter": 1, "operation": 1, "permissionType": 1});
             if v >= 1 {

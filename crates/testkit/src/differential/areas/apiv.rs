@@ -1,4 +1,4 @@
-//! ApiVersions, also in versions that nobody knows.
+//! ApiVersions, including unsupported versions.
 
 use anyhow::Result;
 use serde_json::{Map, Value, json};
@@ -113,7 +113,7 @@ fn features(reply: &Value) -> Value {
     })
 }
 
-/// An ApiVersions request of any version in the form of version 3.
+/// An ApiVersions request with any version number and the layout of version 3.
 fn foreign(version: i16) -> Vec<u8> {
     let mut out = 18i16.to_be_bytes().to_vec();
     out.extend_from_slice(&version.to_be_bytes());

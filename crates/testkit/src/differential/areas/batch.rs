@@ -1,4 +1,4 @@
-//! What a produced batch may hold: the batch as a whole and its header. Its records are in [`super::batch_records`].
+//! Validation of a produced batch as a whole and of its header. Its records are covered by [`super::batch_records`].
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     sent.map(|sent| produced(cx, 9, &sent)).transpose()
 }
 
-/// Produces to a new topic: the answer, the stored batches and their records.
+/// Produces to a new topic. Returns the response, the stored batches and their records.
 fn produced(cx: &mut Context<'_>, version: i16, sent: &[u8]) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let mut reply = cx.ask("Produce", version, produce_body(&topic, 0, -1, sent))?;
@@ -35,7 +35,7 @@ fn produced(cx: &mut Context<'_>, version: i16, sent: &[u8]) -> Result<Value> {
     let mut outcome = json!({"reply": reply, "stored": stored});
     let mut records = Vec::new();
     for batch in Stored::split(&bytes)? {
-        // What a reader makes of records whose lengths are wrong is its own affair.
+        // Records with invalid lengths are not compared, because decoding them is up to the reader.
         let Ok(read) = batch.records() else { return Ok(outcome) };
         records.extend(read);
     }
@@ -43,7 +43,7 @@ fn produced(cx: &mut Context<'_>, version: i16, sent: &[u8]) -> Result<Value> {
     Ok(outcome)
 }
 
-/// More, or less, than one batch.
+/// Payloads that are more or less than one batch.
 fn whole(what: &str, good: &Batch) -> Option<Vec<u8>> {
     let bytes = good.build();
     let count = |name: &str| what.strip_prefix(name).and_then(number).and_then(|n| usize::try_from(n).ok());
@@ -69,7 +69,7 @@ fn whole(what: &str, good: &Batch) -> Option<Vec<u8>> {
     }
 }
 
-/// A field of the header that is wrong, or odd.
+/// A batch with an invalid or unusual header field.
 fn header(what: &str, good: &Batch) -> Option<Batch> {
     let b = good.clone();
     if let Some(length) = what.strip_prefix("length").and_then(number) {
@@ -123,7 +123,7 @@ fn header(what: &str, good: &Batch) -> Option<Batch> {
     })
 }
 
-/// Moves the base timestamp, so that the records keep theirs.
+/// Shifts the base timestamp without changing the records' timestamps.
 fn rebased(mut batch: Batch, by: i64, max: i64) -> Batch {
     batch.base_timestamp += by;
     batch.max_timestamp = Some(max);

@@ -1,8 +1,9 @@
-//! Records inside a batch that are wrong, or odd. It is the second of three, unless the case says otherwise.
+//! Invalid or unusual records inside a batch. The affected record is the second of three, unless the case says
+//! otherwise.
 
 use crate::batch::{Batch, Record, varint};
 
-/// The batch of a case, or `None` for a case of another file.
+/// The batch of a case, or `None` for a case of another module.
 pub(super) fn run(what: &str, good: &Batch) -> Option<Batch> {
     let mut b = good.clone();
     let deltas = |b: Batch, deltas: [i64; 3], last: Option<i32>| {
@@ -38,7 +39,7 @@ pub(super) fn run(what: &str, good: &Batch) -> Option<Batch> {
     Some(b)
 }
 
-/// The plain records with another second one (or third one).
+/// The uncompressed records, with the second or third one replaced.
 fn replaced(what: &str, good: &Batch) -> Option<Vec<u8>> {
     let last = what.starts_with("last-rec");
     let mut out = Vec::new();
@@ -56,7 +57,7 @@ fn replaced(what: &str, good: &Batch) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// A record with its length in front.
+/// Encodes the case's invalid or unusual record with its length prefix.
 fn odd(what: &str, record: &Record) -> Option<Vec<u8>> {
     let body = record.body();
     let length = body.len() as i64;
@@ -73,7 +74,7 @@ fn odd(what: &str, record: &Record) -> Option<Vec<u8>> {
         "rec-len-neg" => with(-1, &body),
         "rec-len-max" => with(i64::from(i32::MAX), &body),
         "rec-tail" | "last-rec-tail" => with(length + 4, &[&body[..], &[0; 4]].concat()),
-        // The zigzag form of the length, with bytes that add nothing.
+        // The zigzag-encoded length, padded with redundant bytes.
         "varint-overlong" => [&[(length << 1) as u8 | 0x80, 0x80, 0x80, 0][..], &body].concat(),
         "varint-6" => [&[(length << 1) as u8 | 0x80, 0x80, 0x80, 0x80, 0x80, 0][..], &body].concat(),
         _ => {
@@ -83,7 +84,7 @@ fn odd(what: &str, record: &Record) -> Option<Vec<u8>> {
     })
 }
 
-/// A record's body with one field's length or count made wrong.
+/// A record body with an invalid length or count in one field.
 fn fields(what: &str, record: &Record) -> Option<Vec<u8>> {
     let (key, value) = (record.key.as_deref()?, record.value.as_deref()?);
     let bytes = |length: i64, content: &[u8], out: &mut Vec<u8>| {

@@ -55,7 +55,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// A member of the case's group on a connection of its own.
+/// A member of the case's group, with its own connection.
 pub(super) struct Consumer {
     client: RawClient,
     version: i16,
@@ -63,16 +63,17 @@ pub(super) struct Consumer {
     pub(super) topic: String,
     pub(super) id: String,
     pub(super) epoch: i64,
-    /// What its heartbeats say beside group, member and epoch.
+    /// Its heartbeat fields other than group id, member id and epoch.
     pub(super) body: Value,
 }
 
 impl Consumer {
-    /// Somebody who has not joined, and a topic of this many partitions.
+    /// Creates a topic with this many partitions, and a consumer that has not joined yet.
     pub(super) fn new(cx: &mut Context<'_>, partitions: i32) -> Result<Self> {
         cx.coordinated()?;
         let topic = cx.create("t", partitions, &[])?;
-        // The coordinator hears of a topic a moment after those who lead it: another group gets its partitions first.
+        // The coordinator learns of a topic slightly after its leaders, so wait until another group is assigned its
+        // partitions.
         let mut before = Self::of(cx, topic.clone())?;
         before.group = cx.name("before");
         before.assigned()?;
@@ -80,7 +81,7 @@ impl Consumer {
         Self::of(cx, topic)
     }
 
-    /// Somebody who has not joined, and wants to read a topic.
+    /// A consumer that subscribes to `topic` and has not joined yet.
     pub(super) fn of(cx: &mut Context<'_>, topic: String) -> Result<Self> {
         let body = json!({"rebalanceTimeoutMs": 60_000, "subscribedTopicNames": [topic], "topicPartitions": []});
         let (client, group) = (cx.connect()?, cx.name("g"));
@@ -110,7 +111,7 @@ impl Consumer {
         Ok(reply)
     }
 
-    /// A heartbeat in another epoch.
+    /// Sends a heartbeat with a different epoch.
     pub(super) fn beat_in(&mut self, epoch: i64) -> Result<Value> {
         let own = std::mem::replace(&mut self.epoch, epoch);
         let reply = self.beat();
@@ -118,7 +119,7 @@ impl Consumer {
         reply
     }
 
-    /// The first assignment that is not empty.
+    /// Sends heartbeats until the assignment is not empty, and returns it.
     fn assigned(&mut self) -> Result<Value> {
         for () in tries() {
             let reply = self.beat()?;
@@ -230,11 +231,11 @@ fn epochs(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(cx.names.normal(&outcome)))
 }
 
-/// The member comes with the epoch before its own, as if the last answer had been lost.
+/// The member sends its previous epoch, as if the last response had been lost.
 fn previous(cx: &mut Context<'_>, consumer: &mut Consumer) -> Result<Value> {
     let before = consumer.epoch;
     let (owned, other) = (cx.id(&consumer.topic)?, cx.create("u", 1, &[])?);
-    // Past the interval between two assignments.
+    // Wait out the assignment interval.
     std::thread::sleep(Duration::from_millis(1100));
     consumer.body = json!({"subscribedTopicNames": [consumer.topic, other]});
     consumer.beat()?;
@@ -246,7 +247,7 @@ fn previous(cx: &mut Context<'_>, consumer: &mut Consumer) -> Result<Value> {
     Ok(json!({"bumped": bumped, "old": cx.names.normal(&old), "oldEmpty": cx.names.normal(&empty)}))
 }
 
-/// Members of classic groups and a consumer group.
+/// Classic protocol requests against a consumer group.
 fn among_classic(cx: &mut Context<'_>, what: &str, consumer: &Consumer) -> Result<Option<Value>> {
     Ok(Some(match what {
         "classic-joins-consumer-group" => {

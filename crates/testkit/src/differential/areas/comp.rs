@@ -1,4 +1,4 @@
-//! Codecs of batches and of topics. What is wrong or odd inside a compressed payload is in [`super::comp_payload`].
+//! Batch and topic compression. Invalid or unusual compressed payloads are in [`super::comp_payload`].
 
 use anyhow::Result;
 use base64::Engine;
@@ -46,7 +46,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// A payload that is not what the codec's usual library writes.
+/// Produces a payload that differs from the output of the codec's usual library.
 fn payload(cx: &mut Context<'_>, codec: Codec, what: &str) -> Result<Option<Value>> {
     let good = Batch::of(3, cx.t0()).with(codec);
     if what == "over-32k-real-to-producer" {

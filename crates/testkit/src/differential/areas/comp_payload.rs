@@ -1,4 +1,4 @@
-//! Compressed payloads that are wrong, or right in another way than the usual one.
+//! Compressed payloads that are invalid, or valid but unusual.
 
 use std::io::Write;
 
@@ -7,17 +7,17 @@ use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
 
 use crate::batch::Codec;
 
-/// Where a frame of lz4 keeps its header checksum when it has no content size.
+/// Position of the header checksum in an lz4 frame without a content size.
 const LZ4_HEADER_CHECKSUM: usize = 6;
 
-/// The payload of a case for the records `plain`, or `None` for a case that is not known.
+/// The payload of a case for the records `plain`, or `None` for an unknown case.
 pub(super) fn odd(codec: Codec, what: &str, plain: &[u8]) -> Result<Option<Vec<u8>>> {
     let mut good = codec.compress(plain)?;
     Ok(Some(match (codec, what) {
         (_, "plain-payload") => plain.to_vec(),
         (_, "garbage") => (0..60u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect(),
         (_, "flipped") => {
-            // The cases were made with a zstd that gives the content's size.
+            // The cases were recorded with a zstd encoder that writes the content size.
             let middle = good.len() / 2 + usize::from(codec == Codec::Zstd);
             good[middle] ^= 0x55;
             good

@@ -35,7 +35,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// One resource of a DescribeConfigs answer, its configs sorted by name.
+/// One resource of a DescribeConfigs response, with its configs sorted by name.
 fn describe(cx: &mut Context<'_>, v: i16, kind: i64, name: &str, keys: &Value, more: &Value) -> Result<Value> {
     let mut body = json!({"resources": [{"resourceType": kind, "resourceName": name, "configurationKeys": keys}]});
     for (key, value) in more.as_object().into_iter().flatten() {
@@ -48,7 +48,7 @@ fn describe(cx: &mut Context<'_>, v: i16, kind: i64, name: &str, keys: &Value, m
     Ok(result)
 }
 
-/// The value and the source of a topic's key.
+/// The value and source of a topic config.
 fn value(cx: &mut Context<'_>, topic: &str, key: &str) -> Result<Value> {
     cx.catch_up()?;
     let all = describe(cx, 4, TOPIC, topic, &json!([key]), &json!({}))?;
@@ -173,7 +173,7 @@ fn alter(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// Whether the connection was closed meanwhile.
+/// Whether the server has closed the connection.
 fn closed(cx: &mut Context<'_>) -> Result<bool> {
     Ok(cx.client()?.call("ApiVersions", 0, &json!({})).is_err())
 }
@@ -183,7 +183,7 @@ fn op(key: &str, operation: i64, value: impl Into<Value>) -> Value {
     json!({"name": key, "configOperation": operation, "value": value.into()})
 }
 
-/// IncrementalAlterConfigs of one resource; its part of the answer.
+/// Sends IncrementalAlterConfigs for one resource and returns its part of the response.
 fn change(cx: &mut Context<'_>, kind: i64, name: &str, configs: &Value, validate: bool) -> Result<Value> {
     let resource = json!({"resourceType": kind, "resourceName": name, "configs": configs});
     let body = json!({"resources": [resource], "validateOnly": validate});
@@ -255,7 +255,7 @@ fn incremental(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
 fn broker(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let own = cx.facts.node.to_string();
     Ok(Some(match what {
-        // The name of a read-only setting of former times, which is any unknown name now.
+        // A removed read-only config, which is treated like any unknown name.
         "broker-readonly" => change(cx, BROKER, &own, &json!([op("zookeeper.connect", 0, "x")]), false)?,
         "broker-other" => change(cx, BROKER, "77", &json!([op("log.cleaner.threads", 0, "1")]), false)?,
         "broker-validate" => change(cx, BROKER, &own, &json!([op("log.retention.ms", 0, "1000000")]), true)?,
@@ -282,7 +282,7 @@ fn list(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     }))
 }
 
-/// Two records in old segments, and a third in the active one; the old ones are past their time.
+/// Two expired records in old segments, and a third record in the active segment.
 fn retention(cx: &mut Context<'_>) -> Result<Value> {
     let topic = cx.create("t", 1, &[("retention.ms", "600000"), ("segment.bytes", "1048576")])?;
     let big = "x".repeat(900_000);
@@ -292,7 +292,7 @@ fn retention(cx: &mut Context<'_>) -> Result<Value> {
     }
     let mut start = cx.list_offset(&topic, 0, -2)?["offset"].take();
     for _ in 0..30 {
-        // A check between two of the records takes the first one alone.
+        // A retention check between two appends deletes only the first record.
         if start.as_i64() >= Some(2) {
             break;
         }
@@ -302,7 +302,7 @@ fn retention(cx: &mut Context<'_>) -> Result<Value> {
     Ok(json!({"start": start, "next": start}))
 }
 
-/// A record without value that is older than `delete.retention.ms`; then the topic is no longer compacted.
+/// A tombstone outlives `delete.retention.ms`. Afterwards the topic's policy changes to `delete`.
 fn tombstone(cx: &mut Context<'_>) -> Result<Value> {
     let configs = [
         ("cleanup.policy", "compact"),
@@ -318,7 +318,7 @@ fn tombstone(cx: &mut Context<'_>) -> Result<Value> {
     }
     let has = |found: &Value, key: &str| found.as_array().into_iter().flatten().any(|record| record["k"] == key);
     let mut found = records(cx)?;
-    // Its first cleaning gives a tombstone its time, and a later one, of a log with something new, takes it.
+    // The first cleaning sets the tombstone's delete horizon. A later one, which needs new records, removes it.
     for number in 1..40 {
         if !has(&found, "gone") {
             break;

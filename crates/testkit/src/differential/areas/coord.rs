@@ -34,7 +34,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// The answer once the coordinators are there: the first question may have made their topic.
+/// Retries until the coordinator is available, because the first request may create its topic.
 fn find(cx: &mut Context<'_>, v: i16, kind: i64, keys: &[&str]) -> Result<Value> {
     let body = match v {
         0 => json!({"key": keys[0]}),

@@ -61,7 +61,7 @@ fn ask(cx: &mut Context<'_>, v: i16, topic: &str, partitions: &Value, timeout_ms
     cx.ask("DeleteRecords", v, json!({"topics": topics, "timeoutMs": timeout_ms}))
 }
 
-/// The answer's topics after a deletion up to `offset`.
+/// Deletes records up to `offset` and returns the response's topics.
 fn to(cx: &mut Context<'_>, topic: &str, offset: i64) -> Result<Value> {
     Ok(ask(cx, 2, topic, &json!([{"partitionIndex": 0, "offset": offset}]), 10_000)?["topics"].take())
 }
@@ -105,7 +105,7 @@ fn by_policy(cx: &mut Context<'_>, policy: &str) -> Result<Value> {
     to(cx, &topic, 2)
 }
 
-/// A topic that is no longer compacted, once its partitions know.
+/// DeleteRecords on a compacted topic, and again once a change to `cleanup.policy=delete` has taken effect.
 fn policy_changed(cx: &mut Context<'_>) -> Result<Value> {
     let before = by_policy(cx, "compact")?;
     let topic = cx.name("t");

@@ -1,4 +1,4 @@
-//! Fetch outside sessions.
+//! Fetch without sessions.
 
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,7 @@ fn entry(cx: &Context<'_>, v: i16, topic: &str) -> Result<Value> {
     Ok(if v < 13 { json!({"topic": topic}) } else { json!({"topicId": cx.id(topic)?}) })
 }
 
-/// Gives partitions without a limit a large one.
+/// Sets a large `partitionMaxBytes` on partitions that have none.
 fn limited(partitions: Value) -> Value {
     let mut partitions = partitions;
     for partition in partitions.as_array_mut().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Frames and headers: lengths, foreign bytes, unknown keys and versions, client ids, tags, pipelining.
+//! Frames and headers: lengths, other protocols' bytes, unknown keys and versions, client ids, tags, pipelining.
 
 use std::time::{Duration, Instant};
 
@@ -48,7 +48,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// A request header with a client id, and nothing after it; version 1 of the header.
+/// A version 1 request header with a client id and no body.
 pub(super) fn header(key: i16, version: i16) -> Vec<u8> {
     let mut out = key.to_be_bytes().to_vec();
     out.extend_from_slice(&version.to_be_bytes());
@@ -111,7 +111,7 @@ fn client_id(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     answered(cx, &frame, 1).map(Some)
 }
 
-/// The answer to a Metadata frame, in brief.
+/// Sends a Metadata frame and summarises the response.
 fn answered(cx: &mut Context<'_>, frame: &[u8], version: i16) -> Result<Value> {
     let mut client = cx.connect()?;
     client.send_frame(frame)?;

@@ -1,4 +1,4 @@
-//! Bodies that a decoder may stumble over.
+//! Malformed request bodies that could trip up a decoder.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use super::frame::header;
 use crate::differential::context::Context;
 use crate::wire;
 
-/// A huge count in the body must not slow the server down either, so that these outcomes say how long it took.
+/// The outcome includes whether the server reacted quickly, because a huge count in the body must not slow it down.
 pub(super) fn run(cx: &Context<'_>, what: &str) -> Result<Option<Value>> {
     let Some((key, version, body)) = request(what) else { return Ok(None) };
     let mut frame = header(key, version);
@@ -30,7 +30,7 @@ fn request(what: &str) -> Option<(i16, i16, Vec<u8>)> {
         "metadata-badutf8" => (3, 1, vec![0, 0, 0, 1, 0, 3, 0xc3, 0x28, 0xff]),
         "produce-empty-body" => (0, 3, Vec::new()),
         "fetch-topics-null" => {
-            // Replica, wait, least and most bytes, isolation level, then the null array.
+            // Replica id, max wait, min and max bytes, isolation level, then the null array.
             let mut body = vec![0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
             body.extend_from_slice(&[0xff; 4]);
             (1, 4, body)

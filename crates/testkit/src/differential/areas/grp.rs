@@ -1,4 +1,4 @@
-//! Classic groups: one member at a time. What several members do to each other is in `grp_rebalance`.
+//! Classic groups with one member at a time. Interactions between members are in `grp_rebalance`.
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
@@ -184,7 +184,8 @@ fn join(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(fields(cx, &reply, &shown)))
 }
 
-/// Whether a member id is the client id and a UUID; with null as client id, the member id with the UUID taken out.
+/// Whether the member id is the client id plus a UUID. With a null client id, returns the member id with its UUID
+/// masked.
 fn member_id(cx: &mut Context<'_>, with_client: bool) -> Result<Value> {
     let mut member = Member::new(cx, Joining::consumer(3, 1))?;
     let body = member.joining.body(&member.group, "");

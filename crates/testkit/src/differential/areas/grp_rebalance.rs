@@ -25,7 +25,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     .map(Some)
 }
 
-/// A second member of the group that asks to join; the first one hears of it.
+/// A second member sends JoinGroup, and the first heartbeats until it sees the rebalance.
 fn second(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<(Member, Value)> {
     let mut second = Member::new(cx, joining)?;
     second.ask_with_id()?;
@@ -38,7 +38,7 @@ fn second(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<
     bail!("the first member is not told to join again")
 }
 
-/// Two members that have joined, and what they were told.
+/// Joins a second member. Returns it, the first member's heartbeat response and both JoinGroup responses.
 fn two(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<(Member, [Value; 3])> {
     let (mut second, heard) = second(cx, first, joining)?;
     first.ask_to_join()?;
@@ -119,7 +119,7 @@ fn session_expiry(cx: &mut Context<'_>) -> Result<Value> {
     }))
 }
 
-/// The first member lives on but does not join again within the 8 s that it has.
+/// The first member keeps heartbeating but does not rejoin within the 8 s rebalance timeout.
 fn waiting_in_join(cx: &mut Context<'_>) -> Result<Value> {
     let short = |number| Joining { session_ms: 6000, rebalance_ms: 8000, ..Joining::consumer(5, number) };
     let mut first = Member::alone(cx, short(1))?;

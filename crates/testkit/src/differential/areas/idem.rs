@@ -12,7 +12,7 @@ use crate::client::Event;
 use crate::differential::context::{Context, number, produce_body, version};
 use crate::differential::normalise::error;
 
-/// An id that no broker of a test has given out.
+/// A producer id that no test broker has assigned.
 const NEVER_GIVEN: i64 = 4_000_000_007;
 const TIMEOUT: i64 = 60_000;
 
@@ -54,7 +54,7 @@ fn init(
     cx.ask("InitProducerId", v, body)
 }
 
-/// What one producer sends in the cases that ask for nothing but the replies and the log end.
+/// The batches of the single-producer cases that check only the responses and the log end offset.
 fn sequences(what: &str) -> Option<Vec<Sent>> {
     let one = |sequence| (0, sequence, 1);
     Some(match what {
@@ -63,7 +63,7 @@ fn sequences(what: &str) -> Option<Vec<Sent>> {
         "dup-last" => vec![(0, 0, 2), (0, 0, 2), one(2)],
         "dup-fifth" => (0..6).chain([1]).map(one).collect(),
         "dup-part" => vec![(0, 0, 4), (0, 1, 2), (0, 0, 2), (0, 2, 2)],
-        // Behind the largest sequence comes 0.
+        // The sequence wraps to 0 after its maximum.
         "wrap" => vec![(0, i32::MAX - 1, 1), (0, i32::MAX, 1), (0, 0, 1), (0, i32::MAX, 1), (0, 1, 1)],
         "wrap-in-a-batch" => vec![(0, i32::MAX - 1, 3), (0, i32::MAX - 1, 3), (0, 1, 1), (0, 3, 1)],
         "epoch-max" => vec![(i16::MAX, 0, 1), (i16::MAX, 1, 1), (0, 0, 1)],
@@ -87,7 +87,7 @@ fn batch(cx: &Context<'_>, producer_id: i64, (epoch, base_sequence, count): Sent
     Batch { producer_id, producer_epoch: epoch, base_sequence, ..Batch::of(count, cx.t0()) }
 }
 
-/// Sends to the topic `t`; the reply in short.
+/// Produces to the topic `t` and returns the error and base offset.
 fn send(cx: &mut Context<'_>, batch: &Batch) -> Result<String> {
     let topic = cx.name("t");
     let reply = answer(cx, 9, &topic, &batch.build())?;
@@ -225,13 +225,13 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
     }))
 }
 
-/// The partition's answer with all its fields.
+/// The partition response with all its fields.
 fn whole(cx: &mut Context<'_>, topic: &str, sent: &[u8]) -> Result<Value> {
     let reply = answer(cx, 9, topic, sent)?;
     Ok(cx.names.normal(&reply))
 }
 
-/// Sets `producer.id.expiration.ms` for all brokers, or takes it back; the error code.
+/// Sets or deletes `producer.id.expiration.ms` for all brokers. Returns the error code.
 fn set_expiration(cx: &mut Context<'_>, value: Option<&str>) -> Result<Value> {
     let operation = i32::from(value.is_none());
     let configs = json!([{"name": "producer.id.expiration.ms", "configOperation": operation, "value": value}]);

@@ -1,4 +1,4 @@
-//! Records without keys on topics that are compacted, or not.
+//! Records without keys, on compacted and other topics.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use super::stored::{records, reply_and_batches, reply_batches_and_records};
 use crate::batch::{Batch, Codec, Record, varint};
 use crate::differential::context::{Context, number, version};
 
-/// Twice as far ahead as a stamp may be.
+/// Twice as far in the future as a timestamp may be.
 const FAR: i64 = 2 * 3_600_000;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -43,7 +43,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             return reply_and_batches(cx, 9, &configs, &keyless(3, &[1]).build()).map(Some);
         }
         ["null-key-of-length", length] => {
-            // attributes, stamp and offset of the only record; its key; its value; no headers
+            // The only record: attributes, timestamp delta, offset delta, key, value, no headers.
             let Some(length) = number(length) else { return Ok(None) };
             let mut fields = vec![0, 0, 0];
             varint(length, &mut fields);
@@ -72,7 +72,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     reply_and_batches(cx, 9, &compact, &batch.build()).map(Some)
 }
 
-/// A topic of several segments, once nothing but the last records of the keys is left below the last segment.
+/// Compacts a topic until only the last record of each key remains before the active segment.
 fn compacted(cx: &mut Context<'_>) -> Result<Value> {
     let configs = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01"), ("segment.ms", "1000")];
     let topic = cx.create("t", 1, &configs)?;
@@ -85,7 +85,7 @@ fn compacted(cx: &mut Context<'_>) -> Result<Value> {
         record.value = record.value.filter(|value| !value.is_empty());
         cx.produce_ok(&topic, 0, &Batch::new(cx.t0(), vec![record]))?;
     }
-    // A record of a later time begins a new segment, and what is in the last one is not cleaned.
+    // A record with a later timestamp rolls the segment. The active segment is not cleaned.
     cx.produce_ok(&topic, 0, &Batch::new(cx.t0() + 30_000, vec![Record::text(0, 0, "last", "1")]))?;
     let below = |found: &Value| -> Vec<Value> {
         found.as_array().into_iter().flatten().filter(|record| record["k"] != "last").cloned().collect()

@@ -1,4 +1,4 @@
-//! How large a batch and a request may be.
+//! Size limits of batches and requests.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -55,20 +55,20 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// A batch that is larger than the limit in one of its two forms only.
+/// A batch that exceeds the limit either before or after recompression, but not both.
 fn rebuilt(cx: &mut Context<'_>, codec: Codec, topic_codec: &str) -> Result<Value> {
     let sent = Batch::new(cx.t0(), vec![Record::text(0, 0, "k", &"v".repeat(5000))]).with(codec).build();
     reply_and_batches(cx, 9, &[("max.message.bytes", "1000"), ("compression.type", topic_codec)], &sent)
 }
 
-/// A batch of one record that has `size` bytes.
+/// A single-record batch of `size` bytes.
 fn of_size(base_timestamp: i64, size: usize) -> Vec<u8> {
     let batch = |value: usize| Batch::new(base_timestamp, vec![Record::text(0, 0, "k", &"v".repeat(value))]).build();
     let overhead = batch(size - 100).len() - (size - 100);
     batch(size - overhead)
 }
 
-/// The limit is lowered below the batch after it has been stored once.
+/// Produces a batch, lowers the limit below its size, and produces it again.
 fn altered(cx: &mut Context<'_>, sent: &[u8]) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let code = |answer: &Value| error(answer["errorCode"].as_i64().unwrap_or(-1));

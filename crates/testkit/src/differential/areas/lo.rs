@@ -62,7 +62,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// The cases of one word: one question about a topic of six records.
+/// The cases with a one-part id: one lookup on a topic with six records.
 fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let parameter = |name: &str| what.strip_prefix(name).and_then(number);
     let (question, replica, isolation, whole) = if what == "large-ts" {
@@ -104,7 +104,7 @@ fn without_index(answer: &mut Value) -> Value {
     answer.take()
 }
 
-/// One question about partition 0; the answer without its index.
+/// Sends one lookup for partition 0 and returns the partition response without its index.
 fn one(cx: &mut Context<'_>, v: i16, topic: &str, question: Value, replica: i64, isolation: i64) -> Result<Value> {
     let mut question = question;
     question["partitionIndex"] = 0.into();
@@ -116,13 +116,13 @@ fn list(cx: &mut Context<'_>, topic: &str, timestamp: i64) -> Result<Value> {
     one(cx, 7, topic, json!({"timestamp": timestamp}), -1, 0)
 }
 
-/// The answers for times after T0.
+/// Looks up these timestamps, relative to T0.
 fn at(cx: &mut Context<'_>, topic: &str, stamps: &[i64]) -> Result<Value> {
     let t0 = cx.t0();
     stamps.iter().map(|s| list(cx, topic, t0 + s)).collect()
 }
 
-/// Records with these times after T0, in one batch or each in its own.
+/// Produces records with these timestamps, relative to T0, in one batch or in one batch each.
 fn stamped(cx: &mut Context<'_>, topic: &str, one_batch: bool, codec: Codec, stamps: &[i64]) -> Result<()> {
     let t0 = cx.t0();
     let record = |i: i64, stamp: i64| Record::text(i, stamp, "k", "v");
@@ -173,7 +173,7 @@ fn several(cx: &mut Context<'_>) -> Result<Value> {
     cx.ask("ListOffsets", 11, body(&topic, &questions, -1, 0))
 }
 
-/// Six records, each in a segment of its own, and times up to past the last one.
+/// Six records in one segment each, looked up by timestamps that go past the last one.
 fn segments(cx: &mut Context<'_>) -> Result<Value> {
     let topic = cx.create("t", 1, &[("segment.bytes", "1048576")])?;
     let t0 = cx.t0();

@@ -1,4 +1,4 @@
-//! Members of classic groups, for the areas of groups and offsets: each on a connection of its own.
+//! Classic group members for the group and offset cases. Each has its own connection.
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    /// A consumer that knows `range`, as its members are numbered: the first one's metadata is `m1`.
+    /// A consumer that supports `range`. Its metadata is `m` followed by `number`, as in `m1`.
     pub(super) fn consumer(version: i16, number: usize) -> Self {
         let metadata = wire::base64(format!("m{number}").as_bytes());
         let protocols = vec![("range", metadata)];
@@ -53,21 +53,21 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Somebody who has not joined yet.
+    /// A member that has not joined yet.
     pub(super) fn new(cx: &mut Context<'_>, joining: Joining) -> Result<Self> {
         cx.coordinated()?;
         let group = cx.name("g");
         Ok(Self { client: cx.connect()?, joining, group, id: String::new(), generation: -1 })
     }
 
-    /// Joined, as the only member.
+    /// Joins as the only member.
     pub(super) fn alone(cx: &mut Context<'_>, joining: Joining) -> Result<Self> {
         let mut member = Self::new(cx, joining)?;
         member.join()?;
         Ok(member)
     }
 
-    /// Joined and with its assignment, `a1`.
+    /// Joins and syncs with the assignment `a1`.
     pub(super) fn stable(cx: &mut Context<'_>, version: i16) -> Result<Self> {
         let mut member = Self::alone(cx, Joining::consumer(version, 1))?;
         member.assign(&["a1"])?;
@@ -80,7 +80,7 @@ impl Member {
         self.client.send_frame(&wire::request("JoinGroup", self.joining.version, 1, Some(CLIENT), &body)?)
     }
 
-    /// Waits for the answer to JoinGroup.
+    /// Waits for the JoinGroup response.
     pub(super) fn joined(&mut self) -> Result<Value> {
         let reply = wire::response("JoinGroup", self.joining.version, &self.client.next_frame()?)?.body;
         if let Some(id) = reply["memberId"].as_str().filter(|id| !id.is_empty()) {
@@ -90,7 +90,7 @@ impl Member {
         Ok(reply)
     }
 
-    /// JoinGroup with its answer; once more with the id that it gives, if it does.
+    /// Sends JoinGroup and returns the response. Retries with the assigned member id after MEMBER_ID_REQUIRED.
     pub(super) fn join(&mut self) -> Result<Value> {
         self.ask_to_join()?;
         let reply = self.joined()?;
@@ -101,7 +101,7 @@ impl Member {
         self.joined()
     }
 
-    /// Sends JoinGroup with the id that a first, refused one gives.
+    /// Gets a member id from MEMBER_ID_REQUIRED, then sends JoinGroup with it.
     pub(super) fn ask_with_id(&mut self) -> Result<()> {
         self.ask_to_join()?;
         if self.joined()?["errorCode"] != MEMBER_ID_REQUIRED {
@@ -128,7 +128,7 @@ impl Member {
         self.client.call("SyncGroup", version, &body)
     }
 
-    /// Brings the assignment of the members with these texts, of which the first one is its own.
+    /// Sends SyncGroup with the first of `texts` as the member's own assignment.
     pub(super) fn assign(&mut self, texts: &[&str]) -> Result<Value> {
         let assignments = json!([{"memberId": self.id, "assignment": wire::base64(texts[0].as_bytes())}]);
         self.sync(3, &assignments)
@@ -158,7 +158,7 @@ pub(super) fn describe(cx: &mut Context<'_>, version: i16, group: &str) -> Resul
     Ok(cx.call("DescribeGroups", version, json!({"groups": [group]}))?["groups"][0].take())
 }
 
-/// Some fields of an object, in normal form.
+/// The named fields of an object, normalised.
 pub(super) fn fields(cx: &mut Context<'_>, value: &Value, names: &[&str]) -> Value {
     let normal = cx.names.normal(value);
     Value::Object(names.iter().map(|name| ((*name).to_owned(), normal[*name].clone())).collect())

@@ -50,7 +50,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// Partitions come in no promised order.
+/// Sorts the partitions, whose order is unspecified.
 fn sorted(mut reply: Value) -> Value {
     let topics = if reply.is_array() { reply.as_array_mut() } else { reply["topics"].as_array_mut() };
     for topic in topics.into_iter().flatten() {
@@ -61,7 +61,7 @@ fn sorted(mut reply: Value) -> Value {
     reply
 }
 
-/// The topics of a reply, without auto-creation where it can be refused, by name.
+/// The topics of a response, sorted by name. Auto-creation is off where the version allows it.
 fn topics(cx: &mut Context<'_>, v: i16, topics: Value) -> Result<Value> {
     let mut body = json!({"topics": topics});
     if v >= 4 {
@@ -89,7 +89,7 @@ fn auto_create(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     Ok(json!([first, then]))
 }
 
-/// The names that are refused, by the word for them.
+/// Invalid topic names, by the label in the case id.
 pub(super) fn bad_name(what: &str) -> Option<String> {
     Some(match what {
         "empty" => String::new(),
@@ -107,13 +107,13 @@ pub(super) fn bad_name(what: &str) -> Option<String> {
     })
 }
 
-/// A name of the case's own, of this length.
+/// A name of this length that is unique to the case.
 pub(super) fn long_name(cx: &Context<'_>, length: usize) -> String {
     let prefix = &cx.names.prefix;
     format!("{prefix}{}", "x".repeat(length - prefix.len()))
 }
 
-/// Topics that are made by asking for them, and how many of them take a record soon.
+/// Auto-creates fifty topics and counts how many accept a record in time.
 fn fifty(cx: &mut Context<'_>) -> Result<Value> {
     let mut taken = 0;
     for number in 0..50 {

@@ -1,4 +1,4 @@
-//! Groups with members of both protocols, and groups that go from one protocol to the other while members live.
+//! Groups with members of both protocols, and online migration between the protocols.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use super::off;
 use crate::differential::context::Context;
 use crate::wire;
 
-/// Longer than the interval between two assignments.
+/// Longer than the assignment interval.
 const INTERVAL: Duration = Duration::from_millis(1100);
-/// An interval between two assignments for which no server is too slow.
+/// An assignment interval that does not elapse during a case, even on a slow server.
 const LONG_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -31,7 +31,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// What consumers of the classic protocol say of themselves: version 1.
+/// A classic consumer's subscription, version 1.
 fn subscription(topics: &[&str], owned: &[(&str, &[i32])]) -> Vec<u8> {
     let mut bytes = vec![0, 1];
     bytes.extend((topics.len() as i32).to_be_bytes());
@@ -41,7 +41,7 @@ fn subscription(topics: &[&str], owned: &[(&str, &[i32])]) -> Vec<u8> {
     bytes
 }
 
-/// What they are assigned, with data of the assignor's own or without.
+/// A classic consumer's assignment, with optional user data.
 fn assignment(partitions: &[(&str, &[i32])], data: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0, 1];
     put_partitions(&mut bytes, partitions);
@@ -64,7 +64,7 @@ fn put_partitions(bytes: &mut Vec<u8>, topics: &[(&str, &[i32])]) {
     }
 }
 
-/// A consumer that knows `range` and reads these topics.
+/// A consumer that supports `range` and subscribes to these topics.
 fn reading(version: i16, topics: &[&str]) -> Joining {
     let mut joining = Joining::consumer(version, 1);
     joining.protocols = vec![("range", wire::base64(&subscription(topics, &[])))];
@@ -82,7 +82,7 @@ fn classic(cx: &mut Context<'_>, partitions: i32) -> Result<Member> {
     Ok(member)
 }
 
-/// A consumer that has not joined the case's group, of which there is a topic `t` already.
+/// A consumer that has not joined the case's group yet. The topic `t` must exist.
 fn consumer(cx: &mut Context<'_>) -> Result<Consumer> {
     let topic = cx.name("t");
     Consumer::of(cx, topic)
@@ -107,7 +107,7 @@ fn mixed(cx: &mut Context<'_>) -> Result<(Consumer, Member)> {
     Ok((consumer, member))
 }
 
-/// The partitions of an assignment, behind its version; null when it is none.
+/// The version and partitions of an assignment, or null if there is none.
 fn partitions_of(reply: &Value) -> Result<Value> {
     let Some(text) = reply["assignment"].as_str().filter(|text| !text.is_empty()) else { return Ok(Value::Null) };
     let bytes = wire::from_base64(text)?;
@@ -145,7 +145,7 @@ fn code(cx: &mut Context<'_>, reply: &Value) -> Value {
     cx.names.normal(reply)["errorCode"].take()
 }
 
-/// Waits until a rebalance waits for members to join again.
+/// Waits until the group is in PreparingRebalance.
 fn awaits_members(cx: &mut Context<'_>, group: &str) -> Result<()> {
     cx.until(|cx| describe(cx, 0, group), |shown| shown["groupState"] == "PreparingRebalance").map(drop)
 }
@@ -271,8 +271,8 @@ fn join(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(json!([cx.names.normal(&first), cx.names.normal(&second)])))
 }
 
-/// The consumer wants to read another topic: within the interval between two assignments, before it is over, or with the
-/// assignment that follows.
+/// Adds a topic to the consumer's subscription. `what` selects the resulting state: the assignment interval is still
+/// running, has elapsed, or the next assignment has been computed.
 fn begin_epoch(cx: &mut Context<'_>, consumer: &mut Consumer, what: &str) -> Result<()> {
     consumer.body = json!({"subscribedTopicNames": [consumer.topic, cx.create("u", 1, &[])?]});
     assign_every(cx, LONG_INTERVAL)?;
@@ -403,20 +403,20 @@ fn described(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     }))
 }
 
-/// A member that reads a topic no longer gives its partitions up before there is another assignment.
+/// A member that unsubscribes from a topic gives up its partitions before the next assignment is computed.
 fn drop_topic(cx: &mut Context<'_>) -> Result<Value> {
     let mut consumer = Consumer::new(cx, 1)?;
     let (topic, other) = (consumer.topic.clone(), cx.create("u", 1, &[])?);
     consumer.body["subscribedTopicNames"] = json!([topic, other]);
     assign_every(cx, LONG_INTERVAL)?;
     consumer.beat()?;
-    // Within the interval between two assignments.
+    // Within the assignment interval.
     consumer.body = json!({"subscribedTopicNames": [topic]});
     let dropped = consumer.beat()?;
     Ok(cx.names.normal(&dropped))
 }
 
-/// Sets the interval between two assignments of the case's group.
+/// Sets the assignment interval of the case's group.
 fn assign_every(cx: &mut Context<'_>, interval: Duration) -> Result<()> {
     let value = interval.as_millis().to_string();
     let config = json!({"name": "consumer.assignment.interval.ms", "configOperation": 0, "value": value});

@@ -33,7 +33,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }
 }
 
-/// A commit of `md` beside each of the offsets, without a member.
+/// An OffsetCommit body without a member, with the metadata `md` for each offset.
 pub(super) fn commit_body(cx: &Context<'_>, topic: &str, offsets: &[(i32, i64)]) -> Value {
     let partition = |(partition, offset): &(i32, i64)| json!({"partitionIndex": partition, "committedOffset": offset, "committedLeaderEpoch": -1, "committedMetadata": "md"});
     let partitions: Vec<_> = offsets.iter().map(partition).collect();
@@ -47,7 +47,7 @@ pub(super) fn ask_commit(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<V
     cx.ask("OffsetCommit", v, body)
 }
 
-/// A topic of three partitions, of which partition 0 has a committed offset.
+/// Creates a topic with three partitions and commits an offset for partition 0.
 pub(super) fn committed(cx: &mut Context<'_>, offset: i64) -> Result<String> {
     cx.coordinated()?;
     let topic = cx.create("t", 3, &[])?;
@@ -74,13 +74,13 @@ fn fetched(cx: &mut Context<'_>, topic: &str, partition: i32) -> Result<Value> {
     Ok(ask_fetch(cx, 8, &body)?["groups"][0]["topics"][0]["partitions"][0].take())
 }
 
-/// What the case's group has committed for partition 0.
+/// The OffsetFetch response for the case's group and partition 0.
 pub(super) fn fetch(cx: &mut Context<'_>, v: i16, topic: &str) -> Result<Value> {
     let body = fetch_body(cx, topic, Some(&[0]));
     ask_fetch(cx, v, &body)
 }
 
-/// A fetch of some partitions of a topic, or of everything, in the forms of all versions.
+/// An OffsetFetch body for some partitions of a topic, or for all topics, with the fields of all versions.
 fn fetch_body(cx: &Context<'_>, topic: &str, partitions: Option<&[i32]>) -> Value {
     let id = cx.id(topic).unwrap_or_else(|_| NO_ID.to_owned());
     let topics = partitions.map(|p| json!([{"name": topic, "topicId": id, "partitionIndexes": p}]));
@@ -88,7 +88,7 @@ fn fetch_body(cx: &Context<'_>, topic: &str, partitions: Option<&[i32]>) -> Valu
 }
 
 fn group_body(group: &str, topics: &Value) -> Value {
-    // Topics have no ids where there is one group.
+    // The single-group versions have no topic ids.
     let mut named = topics.clone();
     for topic in named.as_array_mut().into_iter().flatten() {
         if let Some(topic) = topic.as_object_mut() {
@@ -217,7 +217,7 @@ fn commit_once(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     }))
 }
 
-/// The answer to a commit, and what is fetched then.
+/// Commits an offset, fetches it, and returns both responses.
 fn then_fetched(cx: &mut Context<'_>, topic: &str, offset: i64) -> Result<Vec<Value>> {
     let body = commit_body(cx, topic, &[(0, offset)]);
     let committed = ask_commit(cx, 8, &body)?;

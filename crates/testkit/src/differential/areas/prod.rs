@@ -1,4 +1,4 @@
-//! Produce: versions, acks, topics and partitions. What is in a batch is the area `batch`.
+//! Produce: versions, acks, topics and partitions. The area `batch` covers batch contents.
 
 use anyhow::{Context as _, Result};
 use base64::Engine;
@@ -85,7 +85,7 @@ fn body(cx: &Context<'_>, v: i16, topic: &str, partition: i32, acks: i16, batch:
     Ok(body)
 }
 
-/// Sends on a new connection: the partition's answer, or what came instead.
+/// Sends on a new connection. Returns the partition response, or `"closed"` or `"silent"`.
 fn send(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
     let mut client = cx.connect()?;
     client.send("Produce", v, body)?;
@@ -101,7 +101,7 @@ fn send(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
     })
 }
 
-/// A new topic, one batch, the answer and what is stored then.
+/// Produces one batch to a new topic. Returns the response and the stored batches.
 fn reply_and_stored(cx: &mut Context<'_>, v: i16, acks: i16, configs: &[(&str, &str)], batch: &[u8]) -> Result<Value> {
     let topic = cx.create("t", 1, configs)?;
     let body = body(cx, v, &topic, 0, acks, batch)?;
@@ -372,7 +372,7 @@ fn beside(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(json!([sorted(reply), cx.end(&topic, 0)?, cx.end(&topic, 1)?])))
 }
 
-/// Sorts the partitions of a reply, whose order is not promised.
+/// Sorts the partitions of a response, whose order is unspecified.
 fn sorted(mut reply: Value) -> Value {
     if let Some(partitions) = reply["responses"][0]["partitionResponses"].as_array_mut() {
         partitions.sort_by_key(|p| p["index"].as_i64());

@@ -1,4 +1,4 @@
-//! Produce requests of several entries: topics and partitions that come twice, and entries that decide over others.
+//! Produce requests with several entries: duplicate topics and partitions, and entries that affect the others.
 
 use anyhow::Result;
 use base64::Engine;
@@ -12,10 +12,10 @@ use crate::differential::context::{Context, SILENCE, version};
 use crate::differential::normalise::error;
 use crate::wire;
 
-/// Attributes of a batch of a transaction.
+/// The attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 0x10;
 
-/// A group whose offsets are in the first partition, whatever their number.
+/// A group id that maps to partition 0 of the offsets topic for any partition count.
 const GROUP_OF_PARTITION_0: &str = "polygenelubricants";
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -54,7 +54,7 @@ fn entry(cx: &Context<'_>, v: i16, topic: &str, partitions: &[(i32, Vec<u8>)]) -
     })
 }
 
-/// A batch of one record that can be told from others.
+/// A single-record batch that `value` identifies.
 fn named(cx: &Context<'_>, value: &str) -> Batch {
     Batch::new(cx.t0(), vec![Record::text(0, 0, "k0", value)])
 }
@@ -63,7 +63,7 @@ fn corrupt(cx: &Context<'_>) -> Vec<u8> {
     Batch { crc: Some(1), ..named(cx, "bad") }.build()
 }
 
-/// The answer, its lists in one order.
+/// Sends Produce and returns the response with its partitions sorted.
 fn ask(cx: &mut Context<'_>, v: i16, body: Value) -> Result<Value> {
     let mut answer = cx.ask("Produce", v, body)?;
     for topic in answer["responses"].as_array_mut().into_iter().flatten() {
@@ -74,7 +74,7 @@ fn ask(cx: &mut Context<'_>, v: i16, body: Value) -> Result<Value> {
     Ok(answer)
 }
 
-/// An internal topic is written to by a client with the name of Kafka's own admin client.
+/// Produces to an internal topic with the client id of Kafka's own admin client.
 fn internal(cx: &mut Context<'_>, name: &str) -> Result<Value> {
     cx.internal(name)?;
     cx.wait_led(name, 1)?;
@@ -87,9 +87,9 @@ fn internal(cx: &mut Context<'_>, name: &str) -> Result<Value> {
     Ok(json!({"error": error(answer["errorCode"].as_i64().unwrap_or(-1))}))
 }
 
-/// Apache Kafka's coordinator of a partition that others have written to finds its offsets shifted at its next write: it
-/// refuses that, drops everything and loads the partition again. That is to happen here, not in the middle of another case
-/// whose group has the same partition.
+/// After a client writes to its partition, Apache Kafka's coordinator finds unexpected offsets at its next write. It
+/// fails that write, drops its state and reloads the partition. This triggers the reload now, so that it cannot disturb
+/// another case whose group shares the partition.
 fn reload_coordinator(cx: &mut Context<'_>) -> Result<()> {
     let topic = cx.create("t", 1, &[])?;
     let partition = json!({"partitionIndex": 0, "committedOffset": 0, "committedMetadata": ""});
@@ -130,7 +130,7 @@ fn twice(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(json!([answer, records(cx)?])))
 }
 
-/// Batch headers that are looked at before anything else.
+/// Batch headers that are validated before anything else.
 fn heads(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = cx.create("t", 2, &[])?;
     let good = named(cx, "good");
@@ -160,7 +160,7 @@ fn heads(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(json!([answer, cx.end(&topic, 0)?, cx.end(&topic, 1)?])))
 }
 
-/// What follows a request that wants no answer.
+/// How the server reacts to a request with acks=0.
 fn silent(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = cx.create("t", 2, &[])?;
     let good = named(cx, "good").build();
@@ -184,7 +184,7 @@ fn silent(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(json!([next, records(cx)?])))
 }
 
-/// A refusal tells where a log starts whose first records were deleted.
+/// An error response reports the log start offset after DeleteRecords.
 fn refused_after_delete(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = cx.create("t", 1, &[])?;
     cx.six(&topic, 0)?;

@@ -1,4 +1,4 @@
-//! The examples of an article on the record batch and the way of a produced one, as requests.
+//! The examples of an article on the record batch format and the produce path, as requests.
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// `hello-0`, ... from `from` on; the very first has a header.
+/// Records `hello-N`, starting at `from`. Record 0 has a header.
 fn hello(from: i64, count: i64) -> Vec<Record> {
     let record = |i: i64| {
         let mut record = Record::text(i, i, &format!("k{}", from + i), &format!("hello-{}", from + i));
@@ -67,7 +67,7 @@ fn hello(from: i64, count: i64) -> Vec<Record> {
     (0..count).map(record).collect()
 }
 
-/// A new producer id; a server that has just started may not have one yet.
+/// Gets a new producer id. Retries, because a server that has just started may not have one yet.
 pub(super) fn producer_id(cx: &mut Context<'_>) -> Result<i64> {
     let body = json!({"transactionalId": null, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
     for () in tries() {
@@ -105,7 +105,7 @@ fn two_batches(cx: &mut Context<'_>) -> Result<Value> {
     Ok(json!({"acked": acked, "stored": stored, "sizes": sizes, "records": records(cx)?}))
 }
 
-/// Every field of the first batch, as it lies in the log.
+/// Every field of the first batch, as stored in the log.
 fn first_batch(cx: &mut Context<'_>) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let mut all = hello(0, 3);
@@ -124,7 +124,7 @@ fn first_batch(cx: &mut Context<'_>) -> Result<Value> {
     }))
 }
 
-/// Three requests that are refused and one without an answer.
+/// Three rejected requests and one with acks=0.
 fn refused_and_silent(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let one = Batch::of(1, cx.t0());
@@ -154,7 +154,7 @@ fn refused_and_silent(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     Ok(json!({"replies": replies, "records": records(cx)?}))
 }
 
-/// Two batches that keep checksum and size.
+/// Two batches whose checksum and size are unchanged in the log.
 fn unchanged(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let sent = [good.build(), Batch::of(3, cx.t0() + 50).build()];

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::batch::Batch;
 use crate::differential::context::{Context, version};
 
-/// The sides of a session that a case steps through.
+/// The client's state of a fetch session.
 struct Session {
     version: i16,
     id: i64,
@@ -21,7 +21,7 @@ impl Session {
         Self { version, id: 0, epoch: 0, wait_ms: 0 }
     }
 
-    /// One fetch; the session goes on.
+    /// Sends one fetch and advances the session epoch.
     fn fetch(&mut self, cx: &mut Context<'_>, topics: Value, forgotten: Value) -> Result<Value> {
         let body = json!({
             "maxWaitMs": self.wait_ms, "minBytes": i32::from(self.wait_ms > 0), "maxBytes": 1 << 20,
@@ -39,7 +39,7 @@ impl Session {
     }
 }
 
-/// The topic of a fetch, by name or id as the version wants it.
+/// The topic of a fetch, by name or by id depending on the version.
 fn topic(cx: &Context<'_>, version: i16, name: &str, partitions: &[(i32, i64)]) -> Result<Value> {
     let partitions: Vec<_> = partitions
         .iter()
@@ -118,7 +118,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// An empty topic and a session on its partitions: by id for the cases about ids, which is version 13 and later.
+/// Creates an empty topic and opens a session on its partitions with version 13, which uses topic ids.
 fn open(cx: &mut Context<'_>, partitions: i32) -> Result<(String, Session)> {
     let name = cx.create("t", partitions, &[])?;
     let mut session = Session::new(13);
@@ -135,7 +135,7 @@ fn full_then_empty(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     cx.six(&name, 0)?;
     let mut session = Session::new(v);
     let full = session.fetch(cx, topic(cx, v, &name, &[(0, 0)])?, json!([]))?;
-    // The consumer has the six records and asks for the next one from now on.
+    // The consumer has the six records and now fetches from offset 6.
     let moved = session.fetch(cx, topic(cx, v, &name, &[(0, 6)])?, json!([]))?;
     Ok(json!([full, moved, session.go_on(cx)?]))
 }

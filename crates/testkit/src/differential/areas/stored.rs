@@ -1,4 +1,4 @@
-//! One batch to a new topic, and what is stored then: the steps that several areas share.
+//! Shared steps that produce one batch to a new topic and read back the stored data.
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::batch::Stored;
 use crate::differential::context::{Context, one_partition, produce_body};
 
-/// Produces to partition 0 of `topic`, by id from version 13 on: the partition's answer as it came, without its index.
+/// Produces to partition 0 of `topic`, by id from version 13 on. Returns the raw partition response without its index.
 pub(super) fn answer(cx: &mut Context<'_>, version: i16, topic: &str, sent: &[u8]) -> Result<Value> {
     let mut body = produce_body(topic, 0, -1, sent);
     if version >= 13 {
@@ -19,7 +19,7 @@ pub(super) fn answer(cx: &mut Context<'_>, version: i16, topic: &str, sent: &[u8
     Ok(one_partition(&mut reply["responses"][0]["partitionResponses"][0]))
 }
 
-/// Makes the topic `t` with `configs` and produces one batch: the answer and the stored batches.
+/// Creates the topic `t` with `configs` and produces one batch. Returns the response and the stored batches.
 pub(super) fn reply_and_batches(
     cx: &mut Context<'_>,
     version: i16,

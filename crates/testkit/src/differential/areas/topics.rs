@@ -46,7 +46,7 @@ fn topic(name: &str, partitions: i64, replication: i64) -> Value {
     json!({"name": name, "numPartitions": partitions, "replicationFactor": replication})
 }
 
-/// A CreateTopics request and the topics of its answer; configs are told as `some` or `none`.
+/// Sends CreateTopics and returns the response's topics, with configs reduced to `some` or `none`.
 fn create(cx: &mut Context<'_>, v: i16, topics: Value, validate: bool) -> Result<Value> {
     let body = json!({"topics": topics, "timeoutMs": 30000, "validateOnly": validate});
     let mut reply = cx.call("CreateTopics", v, body)?["topics"].take();
@@ -59,7 +59,7 @@ fn create(cx: &mut Context<'_>, v: i16, topics: Value, validate: bool) -> Result
             cx.names.topics.insert(id.to_owned(), name);
         }
         if let Some(object) = answer.as_object_mut() {
-            // A tag that is there only if the configs could not be read.
+            // A tagged field that is present only if the configs could not be read.
             object.shift_remove("topicConfigErrorCode");
             if let Some(configs) = object.get_mut("configs") {
                 let some = configs.as_array().is_some_and(|c| !c.is_empty());
@@ -114,8 +114,8 @@ fn create_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     }))
 }
 
-/// Apache Kafka drops, undone, a change that its controller comes to after its time. Whether it does so within a few milliseconds
-/// is the scheduler's decision, so it is asked until it was in time. Milena's first answer counts.
+/// Apache Kafka's controller drops a change that it reaches after the deadline. With a timeout of a few milliseconds
+/// that depends on scheduling, so Kafka is retried until it meets the deadline. Milena's first response counts.
 fn create_within(cx: &mut Context<'_>, name: &str, timeout_ms: i64) -> Result<Value> {
     let races = timeout_ms > 0 && cx.is_oracle();
     let until = Instant::now() + Duration::from_secs(30);
@@ -334,7 +334,8 @@ fn partitions(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
     }))
 }
 
-/// From two to `count` partitions; ten thousand of them are deleted again, so that the other cases stay quick.
+/// Grows the topic from two to `count` partitions. A count above 1000 is only validated, so that the other cases stay
+/// fast.
 fn ask_and_delete(cx: &mut Context<'_>, topic: &str, count: i64) -> Result<Value> {
     let topics = json!([{"name": topic, "count": count, "assignments": null}]);
     let validate = count > 1000;

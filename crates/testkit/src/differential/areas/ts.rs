@@ -1,4 +1,4 @@
-//! The stamps of records: the producer's within a window, or the broker's.
+//! Record timestamps: CreateTime within the allowed window, and LogAppendTime.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -42,14 +42,14 @@ fn one(timestamp: i64, codec: Codec) -> Batch {
     Batch::new(timestamp, vec![Record::text(0, 0, "k0", "v0")]).with(codec)
 }
 
-/// Records `a=a`, `b=b`, ... of these stamps; the first is the base.
+/// Records `a=a`, `b=b`, ... with these timestamps. The first is the base timestamp.
 fn of(stamps: &[i64], codec: Codec) -> Batch {
     let records = stamps.iter().zip(["a", "b", "c"]).enumerate();
     let records = records.map(|(at, (stamp, name))| Record::text(at as i64, stamp - stamps[0], name, name));
     Batch::new(stamps[0], records.collect()).with(codec)
 }
 
-/// A topic with the broker's time.
+/// A LogAppendTime topic.
 fn append_time(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let mut configs = vec![("message.timestamp.type", "LogAppendTime")];
     let (mut v, t0) = (9, cx.t0());
@@ -93,7 +93,7 @@ fn append_time(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(outcome))
 }
 
-/// A duplicate where the broker's time counts.
+/// A duplicate batch on a LogAppendTime topic.
 fn duplicate(cx: &mut Context<'_>) -> Result<Value> {
     let topic = cx.create("t", 1, &[("message.timestamp.type", "LogAppendTime")])?;
     let batch = Batch { producer_id: producer_id(cx)?, producer_epoch: 0, base_sequence: 0, ..Batch::of(2, cx.t0()) };
@@ -112,7 +112,7 @@ fn duplicate(cx: &mut Context<'_>) -> Result<Value> {
     Ok(outcome.into())
 }
 
-/// A topic with the producer's time.
+/// A CreateTime topic.
 fn created(cx: &mut Context<'_>, what: &str, codec: Codec, configs: &[(&str, &str)]) -> Result<Option<Value>> {
     let timestamp = match what {
         "future-61min" => now(cx) + 61 * MINUTE,
@@ -135,7 +135,7 @@ fn created(cx: &mut Context<'_>, what: &str, codec: Codec, configs: &[(&str, &st
     Ok(Some(outcome))
 }
 
-/// Several stamps, and topics with a window of their own.
+/// Batches with several timestamps, and topics with custom timestamp limits.
 fn window(cx: &mut Context<'_>, what: &str, codec: Codec) -> Result<Option<Value>> {
     let (t0, now) = (cx.t0(), now(cx));
     let ahead = now + 61 * MINUTE;

@@ -1,4 +1,4 @@
-//! Transactions: producers, partitions, ends, what a log shows of them, and what administrators see.
+//! Transactions: InitProducerId, AddPartitionsToTxn, EndTxn, the resulting log contents, and the admin APIs.
 
 mod admin;
 mod client;
@@ -55,7 +55,7 @@ fn concurrent(cx: &mut Context<'_>) -> Result<Value> {
     Ok(json!([first["errorCode"], "NONE(0)"]))
 }
 
-/// The next producer of the case's transactional id, once the one before is gone.
+/// Re-initialises the case's transactional id, once the previous producer is fenced.
 fn producer_again(cx: &mut Context<'_>) -> Result<Producer> {
     Producer::new(cx)
 }

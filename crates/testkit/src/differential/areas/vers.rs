@@ -1,4 +1,4 @@
-//! Version ranges, and what the versions beside them get.
+//! Advertised version ranges, and the handling of versions just outside them.
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn range(cx: &mut Context<'_>, api: &str) -> Result<Value> {
     let listed = listed.ok_or_else(|| NotServed(api.to_owned()))?;
     let (min, max) = (listed["minVersion"].as_i64().unwrap_or(0), listed["maxVersion"].as_i64().unwrap_or(0));
     let mut out = json!({"range": format!("{min}-{max}"), "above": beside(cx, key, max + 1)?});
-    // Produce is advertised from 0 though it is served from 3 on only.
+    // Produce is advertised from version 0 but only served from version 3.
     let served_from = if api == "Produce" { 3 } else { min };
     if served_from > 0 {
         out["below"] = beside(cx, key, served_from - 1)?;
@@ -39,7 +39,7 @@ fn range(cx: &mut Context<'_>, api: &str) -> Result<Value> {
     Ok(out)
 }
 
-/// What a version gets that is not served.
+/// How the server reacts to an unsupported version.
 fn beside(cx: &Context<'_>, key: i16, version: i64) -> Result<Value> {
     let mut frame = header(key, version as i16);
     frame.extend_from_slice(&[0; 32]);

@@ -1,4 +1,4 @@
-//! Markers by hand, and what administrators see of transactions.
+//! Direct WriteTxnMarkers requests, and the admin APIs for transactions.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ fn marker(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(json!(attributes)))
 }
 
-/// WriteTxnMarkers that commits, in normal form.
+/// Sends a commit marker with WriteTxnMarkers and returns the normalised response.
 fn write(cx: &mut Context<'_>, v: i16, topic: &str, (id, epoch): (i64, i16)) -> Result<Value> {
     let mut marker = json!({
         "producerId": id, "producerEpoch": epoch, "transactionResult": true, "coordinatorEpoch": 0,
@@ -69,7 +69,7 @@ fn markers(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
     let topic = cx.create("t", 1, &[])?;
     let mut producer = Producer::new(cx)?;
     if what == "old-epoch" {
-        // The first epoch has none before it.
+        // Bump the epoch, so that an older one exists.
         producer = Producer::new(cx)?;
     }
     let at = |epoch| (producer.id, epoch);

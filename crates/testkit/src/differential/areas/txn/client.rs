@@ -11,21 +11,21 @@ use crate::differential::context::{Context, one_partition, produce_body};
 /// Attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 0x10;
 const TIMEOUT_MS: i64 = 60_000;
-/// How long a test waits for what the server does by itself.
+/// Timeout for the server's background work.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The versions that a client speaks.
+/// The API versions that a client uses.
 pub(super) struct Protocol {
     pub(super) produce: i16,
     pub(super) end: i16,
-    /// The client adds partitions itself.
+    /// Whether the client sends AddPartitionsToTxn itself.
     pub(super) adds: bool,
 }
 
 pub(super) const OLD: Protocol = Protocol { produce: 9, end: 4, adds: true };
 pub(super) const NEW: Protocol = Protocol { produce: 12, end: 5, adds: false };
 
-/// A producer, as its id and epoch name it.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Producer {
     pub(super) id: i64,
@@ -36,12 +36,12 @@ pub(super) fn code(answer: &Value) -> i64 {
     answer["errorCode"].as_i64().unwrap_or(-1)
 }
 
-/// Asks until an answer is neither that something is being made nor that it is busy.
+/// Retries while the coordinator is unavailable or busy.
 fn patiently(cx: &mut Context<'_>, api: &str, v: i16, body: &Value) -> Result<Value> {
     let until = Instant::now() + PATIENCE;
     loop {
         let answer = cx.call(api, v, body.clone())?;
-        // Loading, not available, not coordinator, concurrent transactions.
+        // `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`, `CONCURRENT_TRANSACTIONS`.
         if ![14, 15, 16, 51].contains(&code(&answer)) {
             return Ok(answer);
         }
@@ -61,7 +61,7 @@ fn init_body(cx: &Context<'_>, v: i16, timeout_ms: i64, own: Option<(i64, i16)>)
     body
 }
 
-/// Sees to it that there is a coordinator.
+/// Waits until a transaction coordinator is available.
 pub(super) fn ready(cx: &mut Context<'_>) -> Result<()> {
     patiently(cx, "FindCoordinator", 3, &json!({"key": cx.name("x"), "keyType": 1}))?;
     let other = json!({"transactionalId": cx.name("ready"), "transactionTimeoutMs": TIMEOUT_MS});
@@ -69,14 +69,14 @@ pub(super) fn ready(cx: &mut Context<'_>) -> Result<()> {
     if code(&answer) == 0 { Ok(()) } else { bail!("InitProducerId: {answer}") }
 }
 
-/// InitProducerId, in normal form.
+/// Sends InitProducerId and returns the normalised response.
 pub(super) fn init(cx: &mut Context<'_>, v: i16, own: Option<(i64, i16)>) -> Result<Value> {
     let body = init_body(cx, v, TIMEOUT_MS, own);
     cx.ask("InitProducerId", v, body)
 }
 
 impl Producer {
-    /// The next producer of the transactional id.
+    /// Initialises a new producer for the transactional id.
     pub(super) fn new(cx: &mut Context<'_>) -> Result<Self> {
         Self::with_timeout(cx, TIMEOUT_MS)
     }
@@ -87,7 +87,7 @@ impl Producer {
         Self::from(&patiently(cx, "InitProducerId", 4, &body)?)
     }
 
-    /// What an answer of InitProducerId or EndTxn makes of it.
+    /// The producer in an InitProducerId or EndTxn response.
     pub(super) fn from(answer: &Value) -> Result<Self> {
         if code(answer) != 0 {
             bail!("no producer: {answer}");
@@ -96,7 +96,7 @@ impl Producer {
         Ok(Self { id, epoch: answer["producerEpoch"].as_i64().context("no epoch")?.try_into()? })
     }
 
-    /// A batch of its transaction.
+    /// A transactional batch of this producer.
     pub(super) fn batch(self, cx: &Context<'_>, sequence: i32, values: &[&str]) -> Batch {
         let records = (0..).zip(values).map(|(at, value)| Record::text(at, at, &format!("k{at}"), value));
         Batch {
@@ -108,7 +108,7 @@ impl Producer {
         }
     }
 
-    /// Adds the partition if its client does so, and produces; the partition's answer as it came.
+    /// Adds the partition if the protocol requires it, and produces. Returns the raw partition response.
     pub(super) fn send_batch(
         self,
         cx: &mut Context<'_>,
@@ -124,7 +124,7 @@ impl Producer {
         produce(cx, protocol.produce, topic, partition, batch)
     }
 
-    /// As [`send_batch`](Self::send_batch), from sequence 0 on, and it must succeed.
+    /// As [`send_batch`](Self::send_batch), starting at sequence 0. Fails on an error response.
     pub(super) fn send(
         self,
         cx: &mut Context<'_>,
@@ -138,7 +138,7 @@ impl Producer {
         if code(&answer) == 0 { Ok(()) } else { bail!("produce: {answer}") }
     }
 
-    /// Ends the transaction and waits for its markers; what the producer is from then on.
+    /// Ends the transaction and waits for its markers. Returns the producer id and epoch to use next.
     pub(super) fn finish(self, cx: &mut Context<'_>, protocol: &Protocol, committed: bool) -> Result<Self> {
         let body = end_body(&cx.name("x"), (self.id, self.epoch), committed);
         let answer = cx.call("EndTxn", protocol.end, body)?;
@@ -150,7 +150,7 @@ impl Producer {
     }
 }
 
-/// Produces to one partition for the transactional id `x`; the answer as it came.
+/// Produces to one partition with the transactional id `x`. Returns the raw partition response.
 pub(super) fn produce(cx: &mut Context<'_>, v: i16, topic: &str, partition: i32, batch: &Batch) -> Result<Value> {
     let x = cx.name("x");
     produce_as(cx, v, Some(&x), topic, partition, batch)
@@ -170,7 +170,7 @@ pub(super) fn produce_as(
     loop {
         let mut reply = cx.call("Produce", v, body.clone())?;
         let answer = one_partition(&mut reply["responses"][0]["partitionResponses"][0]);
-        // Its last transaction is still ending.
+        // CONCURRENT_TRANSACTIONS (51): the previous transaction is still completing.
         if code(&answer) != 51 || Instant::now() > until {
             return Ok(answer);
         }
@@ -178,7 +178,7 @@ pub(super) fn produce_as(
     }
 }
 
-/// AddPartitionsToTxn, in normal form.
+/// Sends AddPartitionsToTxn and returns the normalised response.
 pub(super) fn add(
     cx: &mut Context<'_>,
     v: i16,
@@ -202,7 +202,7 @@ pub(super) fn add(
     Ok(with_names(answer))
 }
 
-/// AddPartitionsToTxn that adds nothing, in normal form.
+/// Sends a verify-only AddPartitionsToTxn and returns the normalised response.
 pub(super) fn verify(cx: &mut Context<'_>, id: &str, (producer, epoch): (i64, i16), topic: &str) -> Result<Value> {
     let one = json!({
         "transactionalId": id, "producerId": producer, "producerEpoch": epoch, "verifyOnly": true,
@@ -212,7 +212,7 @@ pub(super) fn verify(cx: &mut Context<'_>, id: &str, (producer, epoch): (i64, i1
     Ok(with_names(answer))
 }
 
-/// Errors of partitions get their names.
+/// Replaces partition error codes with their names.
 fn with_names(mut answer: Value) -> Value {
     fn walk(value: &mut Value) {
         match value {
@@ -236,18 +236,18 @@ pub(super) fn end_body(id: &str, (producer, epoch): (i64, i16), committed: bool)
     json!({"transactionalId": id, "producerId": producer, "producerEpoch": epoch, "committed": committed})
 }
 
-/// EndTxn, in normal form.
+/// Sends EndTxn and returns the normalised response.
 pub(super) fn end(cx: &mut Context<'_>, v: i16, id: &str, own: (i64, i16), committed: bool) -> Result<Value> {
     cx.ask("EndTxn", v, end_body(id, own, committed))
 }
 
-/// DescribeTransactions, as it came.
+/// Sends DescribeTransactions and returns the transaction's raw state.
 pub(super) fn describe(cx: &mut Context<'_>) -> Result<Value> {
     let body = json!({"transactionalIds": [cx.name("x")]});
     Ok(cx.call("DescribeTransactions", 0, body)?["transactionStates"][0].take())
 }
 
-/// Waits until the transaction is complete; its description as it came.
+/// Waits until the transaction is complete and returns its raw state.
 pub(super) fn wait_complete(cx: &mut Context<'_>) -> Result<Value> {
     let until = Instant::now() + PATIENCE;
     loop {

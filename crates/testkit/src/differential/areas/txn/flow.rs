@@ -1,4 +1,4 @@
-//! Whole transactions, and what a log shows of them.
+//! Whole transactions and the resulting log contents.
 
 use anyhow::{Context as _, Result};
 use base64::Engine;
@@ -127,7 +127,7 @@ fn timeout(cx: &mut Context<'_>, protocol: &Protocol, t: &str) -> Result<Value> 
     }))
 }
 
-/// What a Fetch with an isolation level shows.
+/// Summarises the Fetch response for an isolation level.
 pub(super) fn view(cx: &mut Context<'_>, t: &str, isolation: i8, offset: i64) -> Result<Value> {
     let partition = json!([{"partition": 0, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}]);
     let mut body = fetch_body(&json!({"topic": t}), &partition);
@@ -135,7 +135,7 @@ pub(super) fn view(cx: &mut Context<'_>, t: &str, isolation: i8, offset: i64) ->
     let mut answer = cx.call("Fetch", 12, body)?;
     let partition = answer["responses"][0]["partitions"][0].take();
     let bytes = STANDARD.decode(partition["records"].as_str().unwrap_or_default())?;
-    // As many bytes as there are on the level of what is shown.
+    // Batches are compared by their summaries, not by their bytes.
     let batches: Vec<_> = Stored::split(&bytes)?.iter().map(Stored::brief).collect();
     let aborted = cx.names.normal(&partition["abortedTransactions"]);
     Ok(json!({
@@ -153,7 +153,7 @@ fn latest(cx: &mut Context<'_>, t: &str, isolation: i8) -> Result<Value> {
     Ok(partition)
 }
 
-/// Headers of the stored batches; times that are not those of the case are `<now>`.
+/// Headers of the stored batches. Timestamps from the broker's clock become `<now>`.
 pub(super) fn headers(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     let bytes = cx.stored(t, 0)?;
     let mut all: Vec<Value> = Stored::split(&bytes)?.iter().map(|batch| batch.fields(&[])).collect();
@@ -167,7 +167,7 @@ pub(super) fn headers(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     Ok(normal(cx, all.into()))
 }
 
-/// The stored records; those of markers with what they say.
+/// The stored records, with transaction markers decoded.
 pub(super) fn records(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     let bytes = cx.stored(t, 0)?;
     let mut all = Vec::new();
@@ -184,7 +184,7 @@ pub(super) fn records(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     Ok(normal(cx, all.into()))
 }
 
-/// The normal form, with times after the case's own as `<now>`.
+/// Normalises a value. Timestamps from the broker's clock become `<now>`.
 pub(super) fn normal(cx: &mut Context<'_>, mut value: Value) -> Value {
     const TIMES: [&str; 5] = ["ts", "baseTs", "maxTs", "lastTimestamp", "transactionStartTimeMs"];
     fn walk(value: &mut Value, since: i64) {

@@ -66,7 +66,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     }))
 }
 
-/// Waits until the group's coordinator answers.
+/// Waits until the group's coordinator is available.
 fn group_is_ready(cx: &mut Context<'_>) -> Result<()> {
     cx.call("FindCoordinator", 3, json!({"key": cx.name("g"), "keyType": 0}))?;
     for _ in 0..500 {
@@ -79,7 +79,7 @@ fn group_is_ready(cx: &mut Context<'_>) -> Result<()> {
     anyhow::bail!("the group has no coordinator")
 }
 
-/// AddOffsetsToTxn, in normal form.
+/// Sends AddOffsetsToTxn and returns the normalised response.
 fn add(cx: &mut Context<'_>, v: i16, id: &str, producer: Producer) -> Result<Value> {
     let body = json!({
         "transactionalId": id, "producerId": producer.id, "producerEpoch": producer.epoch, "groupId": cx.name("g"),
@@ -104,7 +104,7 @@ fn body(cx: &Context<'_>, v: i16, topic: &str, producer: Producer) -> Result<Val
     Ok(body)
 }
 
-/// TxnOffsetCommit of offset 9, in normal form.
+/// Sends TxnOffsetCommit for offset 9 and returns the normalised response.
 fn txn_commit(cx: &mut Context<'_>, v: i16, topic: &str, producer: Producer, more: Value) -> Result<Value> {
     let mut body = body(cx, v, topic, producer)?;
     for (key, value) in more.as_object().into_iter().flatten() {
@@ -113,7 +113,7 @@ fn txn_commit(cx: &mut Context<'_>, v: i16, topic: &str, producer: Producer, mor
     cx.ask("TxnOffsetCommit", v, body)
 }
 
-/// A member, in its generation and in another one, and a stranger.
+/// Commits as a member with the current generation, with a wrong generation, and as an unknown member.
 fn by_members(cx: &mut Context<'_>, topic: &str, producer: Producer) -> Result<Value> {
     let member = Member::stable(cx, 5)?;
     let x = cx.name("x");
@@ -134,7 +134,7 @@ fn plain_commit(cx: &mut Context<'_>, topic: &str, partition: i32, offset: i64) 
     if code == 0 { Ok(()) } else { anyhow::bail!("OffsetCommit: {answer}") }
 }
 
-/// OffsetFetch, in normal form.
+/// Sends OffsetFetch and returns the normalised response.
 fn fetch(cx: &mut Context<'_>, v: i16, partitions: &[i32], stable: bool) -> Result<Value> {
     let topics = json!([{"name": cx.name("t"), "partitionIndexes": partitions}]);
     let group = json!({"groupId": cx.name("g"), "topics": topics});

@@ -1,4 +1,4 @@
-//! What consumers make of transactions that were aborted.
+//! How consumers see aborted transactions.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::batch::Stored;
 use crate::differential::context::{Context, fetch_body};
 
 const CONTROL: i16 = 0x20;
-/// Key of the marker of an aborted transaction.
+/// The record key of an abort marker.
 const ABORT: &str = "hex:00000000";
 
 pub(super) fn abort(cx: &mut Context<'_>, protocol: &Protocol, t: &str) -> Result<Value> {
@@ -46,7 +46,7 @@ pub(super) fn interleaved(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     Ok(json!({"mid": mid, "end": end, "java": seen(cx, t, 1)?}))
 }
 
-/// The records that a consumer gives out, with their offsets: it leaves out markers, and what was aborted.
+/// The records that a consumer would return, with their offsets. Markers and aborted records are skipped.
 fn seen(cx: &mut Context<'_>, t: &str, isolation: i8) -> Result<Value> {
     let partition = json!([{"partition": 0, "partitionMaxBytes": 1 << 20}]);
     let mut body = fetch_body(&json!({"topic": t}), &partition);
