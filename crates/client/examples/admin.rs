@@ -1,4 +1,4 @@
-//! Creates the topics of the other examples.
+//! Creates the topics that the other examples use.
 //!
 //! `cargo run -p milena-client --example admin [HOST:PORT]`
 

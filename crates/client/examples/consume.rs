@@ -1,4 +1,4 @@
-//! Reads `orders` as a member of a group, until nothing comes any more.
+//! Consumes `orders` as a member of a group, until a poll returns no records.
 //!
 //! `cargo run -p milena-client --example consume [HOST:PORT]`
 
@@ -20,7 +20,7 @@ async fn main() -> Result<(), Error> {
             println!("{} at {}: {value}", records.topic_partition(), record.offset);
         }
     }
-    // This commits what was received.
+    // Closing commits the offsets of the received records.
     consumer.close(PATIENCE).await?;
     client.close(PATIENCE).await;
     Ok(())

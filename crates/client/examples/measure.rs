@@ -1,5 +1,5 @@
-//! What the client costs, beside the same programs on top of librdkafka and of the Java client: `bench/clients/README.md` says what each
-//! command does, and `cargo xtask bench --clients` runs all of them.
+//! Benchmarks the client, for comparison with the same programs on librdkafka and the Java client.
+//! `bench/clients/README.md` describes each command, and `cargo xtask bench --clients` runs them all.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -19,7 +19,7 @@ type Settings<'a> = Vec<(&'a str, &'a str)>;
 
 fn main() -> Outcome<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    // As a task: to wake the future of `block_on` itself takes a system call.
+    // Spawned as a task, because waking the future of `block_on` itself costs a system call.
     println!("{:.1}", runtime.block_on(runtime.spawn(measure()))??);
     Ok(())
 }
@@ -49,7 +49,7 @@ fn producer(bootstrap: &str, settings: Settings<'_>) -> Outcome<Producer> {
     Ok(client.producer().properties(settings)?.build()?)
 }
 
-/// Nanoseconds that a record takes of the processor.
+/// Returns the CPU time per record, in nanoseconds.
 async fn produce(producer: &Producer, topic: &str, count: usize, warm_up: usize, size: usize) -> Outcome<f64> {
     let values = Values::new();
     send_many(producer, topic, &values, warm_up, size).await?;
@@ -70,7 +70,7 @@ async fn send_many(producer: &Producer, topic: &str, values: &Values, count: usi
     Ok(())
 }
 
-/// Nanoseconds that a record takes of the processor.
+/// Returns the CPU time per record, in nanoseconds.
 async fn consume(bootstrap: &str, topic: &str, count: usize, warm_up: usize, settings: Settings<'_>) -> Outcome<f64> {
     let client = Client::builder().bootstrap_servers(bootstrap).build()?;
     let mut consumer = client.consumer().offset_reset(OffsetReset::Earliest).properties(settings)?.build()?;
@@ -98,7 +98,7 @@ async fn pace(producer: &Producer, topic: &str, rate: u32, seconds: u32, size: u
     let begun = Instant::now();
     for number in 0..count {
         let due = begun + Duration::from_secs(1) / rate * number as u32;
-        // As `rd_kafka_poll` does: waits until acknowledgements come or the time is up, and takes all that have come.
+        // Like `rd_kafka_poll`: waits for acknowledgements or the deadline, then handles all that have arrived.
         while Instant::now() < due {
             tokio::select! {
                 biased;
@@ -116,7 +116,8 @@ async fn pace(producer: &Producer, topic: &str, rate: u32, seconds: u32, size: u
     Ok(later[later.len() * 99 / 100].as_nanos() as f64 / 1000.0)
 }
 
-/// Takes the acknowledgements that have come, at least one. They come in the order of their records, which are of one partition.
+/// Waits for at least one acknowledgement and handles all that have arrived. They arrive in order, because the records
+/// go to one partition.
 async fn hear(under_way: &mut VecDeque<(Instant, Delivery)>, latencies: &mut Vec<Duration>) -> Outcome<()> {
     poll_fn(|cx| {
         let mut heard = Poll::Pending;
@@ -132,7 +133,7 @@ async fn hear(under_way: &mut VecDeque<(Instant, Delivery)>, latencies: &mut Vec
     .await
 }
 
-/// Values of records: pieces of one block of letters.
+/// Record values: slices of one block of letters.
 struct Values(Vec<u8>);
 
 impl Values {
@@ -150,7 +151,7 @@ impl Values {
     }
 }
 
-/// Nanoseconds of the processor that this process has taken.
+/// CPU time that this process has used, in nanoseconds.
 fn processor() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec as f64 * 1e9 + time.tv_nsec as f64

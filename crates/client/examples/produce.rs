@@ -1,4 +1,4 @@
-//! Writes records to `orders`, and tells where each is.
+//! Produces records to `orders` and prints the partition and offset of each.
 //!
 //! `cargo run -p milena-client --example produce [HOST:PORT]`
 
@@ -13,7 +13,7 @@ async fn main() -> Result<(), Error> {
     let servers = std::env::args().nth(1).unwrap_or_else(|| "localhost:9092".to_owned());
     let client = Client::builder().bootstrap_servers(&servers).build()?;
     let producer = client.producer().build()?;
-    // All are sent before any is waited for, so that they share batches.
+    // Send all records before awaiting any, so that they share batches.
     let mut deliveries = Vec::new();
     for (customer, fruit) in [("ada", "apples"), ("bob", "pears"), ("ada", "plums")] {
         deliveries.push(producer.send(&Record::to("orders").key(customer).value(fruit)).await?);

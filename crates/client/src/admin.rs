@@ -1,8 +1,8 @@
 //! Administration of a cluster: topics, configurations, groups and their offsets, transactions, log directories.
 //!
-//! [`Admin`] asks whom the question concerns, the controller, a partition's leader, a group's coordinator, and asks again
-//! while the answer says that this can help, within `default.api.timeout.ms`. What is asked of many things is answered for
-//! each: one that is refused does not hide the others.
+//! [`Admin`] routes each request to the right node: the controller, a partition leader or a group coordinator. It
+//! retries retriable errors for up to `default.api.timeout.ms`. An operation on several items returns one result per
+//! item, so one error does not hide the other results.
 //!
 //! ```no_run
 //! use milena_client::Client;
@@ -55,29 +55,29 @@ use crate::client::Client;
 use crate::error::Error;
 pub use crate::topic_partition::TopicPartition;
 
-/// What became of each of the things that were asked about.
+/// One result per requested item.
 pub type Outcomes<K, T> = Vec<(K, Result<T, Error>)>;
 
-/// Administers a cluster over the connections of a [`Client`]; as cheap to clone.
+/// Administers a cluster over the connections of a [`Client`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Admin {
     client: Client,
 }
 
 impl Client {
-    /// The cluster's administration.
+    /// Returns an admin client that shares this client's connections.
     pub fn admin(&self) -> Admin {
         Admin { client: self.clone() }
     }
 }
 
 impl Admin {
-    /// The client whose connections these are.
+    /// The underlying client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The ids of the brokers that are alive, in order.
+    /// The ids of the live brokers, sorted.
     async fn brokers(&self) -> Result<Vec<i32>, Error> {
         let cluster = self.patiently("Metadata", || self.client.cluster()).await?;
         let mut brokers: Vec<i32> = cluster.brokers().map(|broker| broker.id).collect();
@@ -108,7 +108,7 @@ impl Admin {
         }
     }
 
-    /// Asks until an answer comes that another try would not change, or time is up.
+    /// Retries `ask` until it succeeds, fails with a non-retriable error or times out.
     async fn patiently<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,
@@ -118,7 +118,7 @@ impl Admin {
     }
 }
 
-/// Partitions by topic, as most requests name them.
+/// Groups partitions by topic, as most requests require.
 pub(crate) fn by_topic<'p, V>(
     partitions: impl IntoIterator<Item = (&'p TopicPartition, V)>,
 ) -> BTreeMap<&'p str, Vec<(i32, V)>> {

@@ -1,19 +1,19 @@
-//! How long to wait before the next try: doubled from try to try up to a maximum, a fifth of it by chance.
+//! Exponential backoff: the delay doubles with each failure up to a maximum, with 20% jitter.
 
 use std::time::Duration;
 
-/// `retry.backoff.ms` and `retry.backoff.max.ms`, or those of reconnecting.
+/// An initial and a maximum delay, such as `retry.backoff.ms` and `retry.backoff.max.ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Backoff {
     pub(crate) first: Duration,
     pub(crate) max: Duration,
 }
 
-/// How far from the middle a wait may lie, as a part of it.
+/// The largest random deviation, as a fraction of the delay.
 const JITTER: f64 = 0.2;
 
 impl Backoff {
-    /// The wait after so many failures in a row, of which there was at least one.
+    /// The delay after `failures` consecutive failures (at least one).
     pub(crate) fn after(self, failures: u32) -> Duration {
         let doubled = self.first.saturating_mul(1 << failures.saturating_sub(1).min(20));
         let middle = doubled.min(self.max.max(self.first));

@@ -1,4 +1,4 @@
-//! One request with all its tries: who answers, in which version, how often and how long.
+//! One request and its retries: routing, version selection and timeouts.
 
 use std::borrow::Borrow;
 use std::ops::{RangeBounds, RangeInclusive};
@@ -14,13 +14,13 @@ use crate::coordinators::CoordinatorKind;
 use crate::downgrade::Downgrade;
 use crate::error::Error;
 
-/// Who is to answer.
+/// The node to send a request to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Target<'a> {
     /// Any broker.
     Any,
-    /// The controller, or the broker that passes on to it.
+    /// The controller, or a broker that forwards to it.
     Controller,
     /// The broker with this id.
     Broker(i32),
@@ -30,7 +30,7 @@ pub enum Target<'a> {
     Coordinator(CoordinatorKind, &'a str),
 }
 
-/// A request that is about to be sent; see [`Client::call`]. Dropping the future of its answer gives it up.
+/// A request that has not been sent yet; see [`Client::call`]. Dropping the response future cancels the call.
 #[derive(Debug)]
 #[must_use = "nothing is sent before `read` or `reply`"]
 pub struct Call<'a, R> {
@@ -60,7 +60,8 @@ impl<R: Request> DowngradingCall<'_, R> {
     }
 }
 
-/// Keeps the request in every version. The reference in its type spares the call's future from needing `R: Send`.
+/// A downgrade that never rewrites the request. It returns a reference so that the call's future does not need `R:
+/// Send`.
 fn unchanged<'a, R>(_: &R, _: i16) -> Option<&'a R> {
     None
 }
@@ -72,7 +73,7 @@ impl<'a, R: Request> Call<'a, R> {
         Self { client, target, request, versions: 0..=i16::MAX, within, request_timeout, once: false }
     }
 
-    /// Versions that the request may be sent in, where its content needs some of them.
+    /// Restricts the API versions, for a request whose content needs particular ones.
     pub fn versions(mut self, versions: impl RangeBounds<i16>) -> Self {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let first = match versions.start_bound() {
@@ -89,42 +90,43 @@ impl<'a, R: Request> Call<'a, R> {
         self
     }
 
-    /// How long all tries together may take, instead of `default.api.timeout.ms`.
+    /// Sets the timeout for all attempts together, overriding `default.api.timeout.ms`.
     pub fn within(mut self, time: Duration) -> Self {
         self.within = time;
         self
     }
 
-    /// How long one try may take, instead of `request.timeout.ms`; for requests that wait at the server.
+    /// Sets the timeout for one attempt, overriding `request.timeout.ms`. Use it for requests that wait on the broker.
     pub fn request_timeout(mut self, time: Duration) -> Self {
         self.request_timeout = time;
         self
     }
 
-    /// Tries once only.
+    /// Disables retries.
     pub fn once(mut self) -> Self {
         self.once = true;
         self
     }
 
-    /// Rewrites the request for versions that cannot hold it.
+    /// Rewrites the request for older versions that cannot encode it.
     pub(crate) fn downgrade(self, downgrade: Downgrade<R>) -> DowngradingCall<'a, R> {
         DowngradingCall { call: self, downgrade }
     }
 
-    /// The response as it came. Only what goes wrong on the way is tried again: a response that refuses is a response.
+    /// Returns the undecoded response. Only routing and transport errors are retried, not error codes in the response.
     ///
     /// # Errors
-    /// The last try's error, in an [`Error::Timeout`] when time was up.
+    /// The last attempt's error, wrapped in [`Error::Timeout`] if the call timed out.
     pub async fn reply(self) -> Result<Reply<R>, Error> {
         self.in_span(unchanged, Ok).await
     }
 
-    /// What `read` makes of the response. An error that it gives is tried again if it is retriable: for what concerns only a
-    /// part of the response, such as one of many topics, it gives a value.
+    /// Decodes the response and maps it with `read`. If `read` returns a retriable error, the request is retried. So
+    /// `read` should return an error that affects only part of the response, such as one topic of many, inside its `Ok`
+    /// value.
     ///
     /// # Errors
-    /// The last try's error, in an [`Error::Timeout`] when time was up.
+    /// The last attempt's error, wrapped in [`Error::Timeout`] if the call timed out.
     pub async fn read<T>(self, mut read: impl for<'r> FnMut(R::Response<'r>) -> Result<T, Error>) -> Result<T, Error> {
         self.in_span(unchanged, |reply| read(reply.decode()?)).await
     }
@@ -195,7 +197,7 @@ impl<'a, R: Request> Call<'a, R> {
 }
 
 impl Client {
-    /// Asks until an answer comes that another try would not change, or time is up.
+    /// Retries `ask` until it succeeds, fails with a non-retriable error or times out.
     pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,

@@ -1,4 +1,4 @@
-//! The handle: what every part of a client shares.
+//! The client handle and the state that all parts of a client share.
 
 mod any_broker;
 
@@ -23,16 +23,16 @@ use crate::producer::ProducerBuilder;
 use crate::transport::Transports;
 use crate::unless_dropped::UnlessDropped;
 
-/// First version of Metadata in which a client decides whether topics are created by being asked for.
+/// First version of Metadata in which the client controls automatic topic creation.
 const METADATA_FROM: i16 = 4;
 
-/// First version of DescribeCluster that a controller answers.
+/// First version of DescribeCluster that controllers support.
 const DESCRIBE_CONTROLLERS_FROM: i16 = 1;
 
-/// A handle on a cluster: its connections and what is known of it. Cheap to clone, and all clones share everything.
+/// A handle to a cluster, with its connections and cached metadata. Cheap to clone; clones share all state.
 ///
-/// Connections are made when they are needed, and end when the last handle is dropped; [`close`](Self::close) also waits
-/// for that.
+/// Connections open on demand and close when the last handle is dropped. [`close`](Self::close) also waits for them to
+/// close.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<Inner>);
 
@@ -41,12 +41,12 @@ struct Inner {
     config: Arc<ClientConfig>,
     connections: Connections,
     metadata: ArcSwap<Metadata>,
-    /// Who learns metadata holds it; others wait for what comes.
+    /// Held during a metadata refresh, so that concurrent callers wait for its result.
     learning: tokio::sync::Mutex<()>,
     coordinators: Coordinators,
 }
 
-/// Which topics to ask for.
+/// The topics to include in a Metadata request.
 #[derive(Debug, Clone)]
 enum Asked {
     None,
@@ -55,7 +55,7 @@ enum Asked {
 }
 
 impl Client {
-    /// Settings for a new client.
+    /// Returns a builder for a new client.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -71,22 +71,22 @@ impl Client {
         }))
     }
 
-    /// A request to whoever answers for `target`, tried again as long as that can help and time allows.
+    /// Prepares a request to `target`. Retriable errors are retried until the call times out.
     pub fn call<'a, R: Request>(&'a self, target: Target<'a>, request: &'a R) -> Call<'a, R> {
         Call::new(self, target, request)
     }
 
-    /// Settings for a producer on this client's connections.
+    /// Returns a builder for a producer that shares this client's connections.
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder::new(self.clone())
     }
 
-    /// Settings for a consumer of this client's cluster.
+    /// Returns a builder for a consumer of this client's cluster.
     pub fn consumer(&self) -> ConsumerBuilder {
         ConsumerBuilder::new(self.clone())
     }
 
-    /// What is known of the cluster without asking.
+    /// Returns the cached metadata without sending a request.
     pub fn known(&self) -> Arc<Metadata> {
         self.0.metadata.load_full()
     }
@@ -94,7 +94,7 @@ impl Client {
     /// The cluster's brokers and controller, no older than `metadata.max.age.ms`.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// When no broker responds.
     pub async fn cluster(&self) -> Result<Arc<Metadata>, Error> {
         let (known, oldest) = (self.known(), self.oldest());
         if is_fresh(&known, oldest) {
@@ -103,19 +103,20 @@ impl Client {
         self.learn(Asked::None, move |metadata| is_fresh(metadata, oldest)).await
     }
 
-    /// The cluster with all its topics, asked now.
+    /// Fetches fresh metadata for the cluster and all its topics.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// When no broker responds.
     pub async fn all_topics(&self) -> Result<Arc<Metadata>, Error> {
         self.learn(Asked::All, |_| false).await
     }
 
-    /// A topic, no older than `metadata.max.age.ms` and not known to be out of date. With `create`, it is created if it does
-    /// not exist and the cluster allows that.
+    /// Returns a topic's metadata, refreshed if it is older than `metadata.max.age.ms` or known to be stale. With
+    /// `create`, a missing topic is created if the cluster allows automatic creation.
     ///
     /// # Errors
-    /// The server's code for the topic, such as `UNKNOWN_TOPIC_OR_PARTITION`, or that no broker answers. It is asked once.
+    /// The topic's error code, such as `UNKNOWN_TOPIC_OR_PARTITION`, or when no broker responds. Errors are not
+    /// retried.
     pub async fn topic(&self, name: &str, create: bool) -> Result<Arc<Topic>, Error> {
         let oldest = self.oldest();
         let wanted: Arc<str> = name.into();
@@ -125,7 +126,7 @@ impl Client {
         };
         if !fresh(&self.known()) {
             let mut names = vec![Arc::clone(&wanted)];
-            // What has grown old is asked for with it.
+            // If any topic is stale, refresh the topics in use with the same request.
             let stale = self.known().topics().any(|topic| !topic.is_fresh(oldest));
             if stale {
                 names.extend(self.known().used_topics().into_iter().filter(|other| &**other != name));
@@ -133,7 +134,7 @@ impl Client {
             let learnt = self.learn(Asked::Named { names, create: false }, fresh.clone()).await;
             let is_missing = |error: &Error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             match learnt {
-                // This one only: the others may be missing because somebody has deleted them.
+                // Create only this topic: the others may be missing because they were deleted.
                 Err(error) if create && is_missing(&error) => {
                     self.learn(Asked::Named { names: vec![wanted], create }, fresh).await?;
                 }
@@ -143,10 +144,10 @@ impl Client {
         self.known().topic(name).cloned().ok_or_else(|| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into())
     }
 
-    /// A connection to whoever answers for `target`, made if it is not there.
+    /// Returns a connection to `target`, and opens one if needed.
     ///
     /// # Errors
-    /// When it is not known who that is, or no connection comes about. It is tried once.
+    /// When the target cannot be resolved to a broker, or connecting fails. Errors are not retried.
     pub async fn connection(&self, target: Target<'_>) -> Result<Connection, Error> {
         match self.route(target).await? {
             Some(broker) => self.connection_to(&broker).await,
@@ -158,13 +159,13 @@ impl Client {
         self.0.connections.get(Node::Broker(broker.id), &broker.host, broker.port).await
     }
 
-    /// The broker that answers for `target`; `None` when any broker does.
+    /// Resolves `target` to a broker; `None` if any broker will do.
     pub(crate) async fn route(&self, target: Target<'_>) -> Result<Option<Arc<Broker>>, Error> {
         self.check_open()?;
         let (id, missing) = match target {
             Target::Any if !self.0.config.controllers => return Ok(None),
             Target::Coordinator(kind, key) => return self.coordinator(kind, key).await.map(Some),
-            // Of controllers only the active one answers.
+            // With `bootstrap.controllers`, only the active controller handles requests.
             Target::Any | Target::Controller => (self.cluster().await?.controller, ErrorCode::NOT_CONTROLLER),
             Target::Broker(id) => (Some(id), ErrorCode::BROKER_NOT_AVAILABLE),
             Target::Leader(topic, partition) => {
@@ -176,8 +177,8 @@ impl Client {
         Ok(Some(self.broker(id.ok_or(missing)?).await?.ok_or(missing)?))
     }
 
-    /// Ends all connections, of every clone of this handle, and waits for their tasks. Answers that are under way are waited
-    /// for until `patience` is over; then no task of the client is left.
+    /// Closes the connections of all clones of this handle and waits for their tasks. Waits up to `patience` for
+    /// in-flight responses, then aborts the remaining tasks.
     pub async fn close(&self, patience: Duration) {
         self.0.connections.close(patience).await;
     }
@@ -186,7 +187,7 @@ impl Client {
         &self.0.config
     }
 
-    /// Something went wrong at `target`: what may have caused it is forgotten, so that it is learnt anew.
+    /// Invalidates the cached metadata, coordinator or connections that may have caused `error` at `target`.
     pub(crate) fn note_error(&self, target: Target<'_>, error: &Error) {
         let lost = error.is_of_connection();
         let code = error.code();
@@ -194,7 +195,7 @@ impl Client {
             return self.rebootstrap();
         }
         if target == Target::Any && matches!(error, Error::Timeout { .. }) {
-            // The silent broker may have a second connection, under a bootstrap address.
+            // The unresponsive broker may have a second connection, under a bootstrap address.
             self.0.connections.release(|_| true);
         }
         match target {
@@ -223,7 +224,7 @@ impl Client {
         }
     }
 
-    /// Takes over the leaders that a response has named (KIP-951), and returns the resulting metadata.
+    /// Applies the leader hints from a response (KIP-951), and returns the resulting metadata.
     pub(crate) fn apply_leader_hints(&self, hints: &[LeaderHint], endpoints: &[Broker]) -> Arc<Metadata> {
         self.0.metadata.rcu(|known| known.with_leaders(hints, endpoints));
         self.known()
@@ -233,22 +234,22 @@ impl Client {
         self.0.metadata.rcu(|known| known.expired());
     }
 
-    /// What was learnt before this is too old.
+    /// Metadata fetched before this instant is stale.
     pub(crate) fn oldest(&self) -> Option<Instant> {
         Instant::now().checked_sub(self.0.config.metadata_max_age)
     }
 
-    /// Connections of their own, on which nothing waits for what others have asked.
+    /// Creates a separate connection pool, whose requests do not queue behind those of other users of the client.
     pub(crate) fn own_connections(&self) -> Connections {
         self.0.connections.another()
     }
 
-    /// Whether nobody has closed the client.
+    /// Fails if the client is closed.
     pub(crate) fn check_open(&self) -> Result<(), Error> {
         self.0.connections.check_open()
     }
 
-    /// The connection to a broker among these.
+    /// Returns the connection to broker `id` from the given pool.
     pub(crate) async fn connection_of(&self, connections: &Connections, id: i32) -> Result<Connection, Error> {
         self.check_open()?;
         let broker = self.broker(id).await?.ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
@@ -260,15 +261,15 @@ impl Client {
         if let Some(broker) = self.cluster().await?.broker(id) {
             return Ok(Some(Arc::clone(broker)));
         }
-        // It may be newer than what is known.
+        // The broker may have joined after the last refresh.
         self.expire_cluster();
         Ok(self.cluster().await?.broker(id).cloned())
     }
 
-    /// The broker that coordinates a group or a transactional id, as far as is known. It is asked once.
+    /// Returns the coordinator of a group or transactional id, from the cache if possible. Errors are not retried.
     ///
     /// # Errors
-    /// When no broker answers, or there is no coordinator yet.
+    /// When no broker responds, or there is no coordinator yet.
     pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Arc<Broker>, Error> {
         if let Some(broker) = self.0.coordinators.get(kind, key) {
             return Ok(broker);
@@ -279,8 +280,9 @@ impl Client {
         Ok(broker)
     }
 
-    /// Asks for metadata, unless somebody else has meanwhile learnt what is wanted. That is done by a task, since others wait
-    /// for it who must not depend on whether this future goes on; it ends when this is dropped.
+    /// Refreshes metadata, unless a concurrent refresh has already satisfied `is_known`. Runs in a task, because other
+    /// callers wait for the refresh and must not depend on this future being polled. Dropping this future aborts the
+    /// task.
     async fn learn(
         &self,
         asked: Asked,
@@ -311,7 +313,7 @@ impl Client {
             Arc::clone(&learnt)
         });
         tracing::debug!(brokers = response.brokers.len(), topics = response.topics.len(), "learnt metadata");
-        // The first is the one that is wanted.
+        // The caller wants only the first topic.
         if let Asked::Named { names, .. } = asked {
             let told = response.topics.iter().find(|topic| topic.name.as_deref() == names.first().map(|name| &**name));
             check(told.map_or(0, |topic| topic.error_code), None)?;
@@ -319,7 +321,7 @@ impl Client {
         Ok(learnt)
     }
 
-    /// What a controller tells of the cluster.
+    /// Fetches the cluster's metadata from a controller.
     async fn learn_controllers(&self) -> Result<Arc<Metadata>, Error> {
         let request = |_| DescribeClusterRequest { endpoint_type: self.endpoint_type(), ..Default::default() };
         let reply = self.query_any(DESCRIBE_CONTROLLERS_FROM, request).await?;
@@ -330,7 +332,7 @@ impl Client {
         Ok(learnt)
     }
 
-    /// Which nodes are described: brokers, or controllers.
+    /// The DescribeCluster endpoint type: brokers or controllers.
     pub(crate) fn endpoint_type(&self) -> i8 {
         if self.0.config.controllers { 2 } else { 1 }
     }

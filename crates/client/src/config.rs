@@ -1,4 +1,4 @@
-//! The settings that all parts of a client share: where the cluster is, and how patient to be with it.
+//! Settings that all parts of a client share: bootstrap addresses, timeouts and backoffs.
 
 use std::net::Ipv6Addr;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use crate::transport::{self, Transports};
 /// Default port of an address without one.
 const PORT: u16 = 9092;
 
-/// What a client was built with.
+/// A client's settings.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientConfig {
     pub(crate) bootstrap: Vec<(String, u16)>,
-    /// Whether these are controllers, and all that is asked is asked of them.
+    /// Whether the bootstrap addresses are controllers. If so, all requests go to controllers.
     pub(crate) controllers: bool,
     pub(crate) client_id: String,
     pub(crate) request_timeout: Duration,
@@ -64,22 +64,22 @@ impl Default for ClientConfig {
 ///
 /// | setting | default | meaning |
 /// |---|---|---|
-/// | `bootstrap.servers` | | where to begin: `host:port`, several with commas |
-/// | `bootstrap.controllers` | | the same for a client that asks the controllers themselves; then there are no brokers, and no topics |
-/// | `client.id` | `milena` | who asks, in the server's logs and quotas |
-/// | `request.timeout.ms` | 30000 | how long one request may take before its connection is given up |
-/// | `default.api.timeout.ms` | 60000 | how long a call may take with all its tries |
-/// | `retry.backoff.ms`, `retry.backoff.max.ms` | 100, 1000 | wait between two tries, doubled each time |
-/// | `reconnect.backoff.ms`, `reconnect.backoff.max.ms` | 50, 1000 | the same between two connections to a broker |
+/// | `bootstrap.servers` | | initial brokers, as a comma-separated list of `host:port` |
+/// | `bootstrap.controllers` | | the same for a client that connects directly to the controllers; it sees no brokers or topics |
+/// | `client.id` | `milena` | identifies the client in the server's logs and quotas |
+/// | `request.timeout.ms` | 30000 | timeout for one request, after which its connection is closed |
+/// | `default.api.timeout.ms` | 60000 | timeout for a call, including retries |
+/// | `retry.backoff.ms`, `retry.backoff.max.ms` | 100, 1000 | delay before a retry, doubled each time |
+/// | `reconnect.backoff.ms`, `reconnect.backoff.max.ms` | 50, 1000 | delay before reconnecting to a broker, doubled each time |
 /// | `socket.connection.setup.timeout.ms`, `socket.connection.setup.timeout.max.ms` | 10000, 30000 | how long one address may take to accept a connection and respond, doubled after each failure |
 /// | `client.dns.lookup` | `use_all_dns_ips` | or `resolve_canonical_bootstrap_servers_only`; with both, a name is resolved for each connection and all its addresses are tried |
 /// | `metadata.recovery.strategy` | `rebootstrap` | or `none`: whether the client returns to `bootstrap.servers` when no known broker responds, or a broker requires it |
-/// | `metadata.recovery.rebootstrap.trigger.ms` | 300000 | the longest wait for the known brokers before that |
-/// | `metadata.max.age.ms` | 300000 | how old what is known of the cluster may be |
-/// | `connections.max.idle.ms` | 540000 | when an unused connection is closed |
-/// | `receive.message.max.bytes` | 100000000 | the largest response that is taken |
-/// | `send.buffer.bytes`, `receive.buffer.bytes` | -1 | the socket's buffers; -1 leaves them to the system |
-/// | `security.protocol` | `PLAINTEXT` | how connections are protected |
+/// | `metadata.recovery.rebootstrap.trigger.ms` | 300000 | the longest wait for the known brokers before a rebootstrap |
+/// | `metadata.max.age.ms` | 300000 | maximum age of cached metadata |
+/// | `connections.max.idle.ms` | 540000 | idle time after which a connection is closed |
+/// | `receive.message.max.bytes` | 100000000 | maximum response size |
+/// | `send.buffer.bytes`, `receive.buffer.bytes` | -1 | socket buffer sizes; -1 uses the OS default |
+/// | `security.protocol` | `PLAINTEXT` | the only supported value |
 #[derive(Debug, Clone, Default)]
 pub struct ClientBuilder {
     servers: String,
@@ -87,7 +87,7 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Where to begin: `host:port`, several with commas. The port may be left out when it is 9092.
+    /// Sets the initial brokers, as a comma-separated list of `host:port`. The port defaults to 9092.
     #[must_use]
     pub fn bootstrap_servers(mut self, servers: &str) -> Self {
         servers.clone_into(&mut self.servers);
@@ -95,64 +95,64 @@ impl ClientBuilder {
         self
     }
 
-    /// Who asks, in the server's logs and quotas.
+    /// Sets the id that identifies the client in the server's logs and quotas.
     #[must_use]
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.config.client_id = id.into();
         self
     }
 
-    /// How long one request may take before its connection is given up, and the longest that a broker's throttle time is
-    /// waited for.
+    /// Sets the timeout for one request, after which its connection is closed. It also caps the wait for a broker's
+    /// throttle time.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.config.request_timeout = timeout;
         self
     }
 
-    /// How long a call may take with all its tries.
+    /// Sets the timeout for a call, including retries.
     #[must_use]
     pub fn default_api_timeout(mut self, timeout: Duration) -> Self {
         self.config.api_timeout = timeout;
         self
     }
 
-    /// The first and the longest wait between two tries.
+    /// Sets the initial and the maximum delay before a retry.
     #[must_use]
     pub fn retry_backoff(mut self, first: Duration, max: Duration) -> Self {
         self.config.retry_backoff = Backoff { first, max };
         self
     }
 
-    /// The first and the longest wait between two connections to the same broker.
+    /// Sets the initial and the maximum delay before reconnecting to a broker.
     #[must_use]
     pub fn reconnect_backoff(mut self, first: Duration, max: Duration) -> Self {
         self.config.reconnect_backoff = Backoff { first, max };
         self
     }
 
-    /// How long a connection may take to come about.
+    /// Sets the initial timeout for establishing a connection.
     #[must_use]
     pub fn connection_setup_timeout(mut self, timeout: Duration) -> Self {
         self.config.connect_timeout.first = timeout;
         self
     }
 
-    /// How old what is known of the cluster may be.
+    /// Sets the maximum age of cached metadata.
     #[must_use]
     pub fn metadata_max_age(mut self, age: Duration) -> Self {
         self.config.metadata_max_age = age;
         self
     }
 
-    /// When an unused connection is closed.
+    /// Sets the idle time after which a connection is closed.
     #[must_use]
     pub fn connections_max_idle(mut self, idle: Duration) -> Self {
         self.config.connections_max_idle = idle;
         self
     }
 
-    /// The largest response that is taken, bytes.
+    /// Sets the maximum response size, in bytes.
     #[must_use]
     pub fn max_response(mut self, bytes: usize) -> Self {
         self.config.max_response = bytes;
@@ -161,15 +161,15 @@ impl ClientBuilder {
 
     set_by_name!("client", "a producer's");
 
-    /// Sets one property by Kafka's name, if it is a client's; says whether it is.
+    /// Sets one property by its Kafka name. Returns `false` if it is not a client property.
     ///
     /// # Errors
-    /// [`Error::Config`] for a value that the property can't have.
+    /// [`Error::Config`] for an invalid value.
     pub fn property(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         let value = value.trim_ascii();
         if ["bootstrap.servers", "bootstrap.controllers"].contains(&key) {
             let controllers = key == "bootstrap.controllers";
-            // An empty list is Kafka's default for the one of the two that is not used.
+            // An empty list is Kafka's default for whichever of the two properties is unused.
             if !value.is_empty() || controllers == self.config.controllers {
                 value.clone_into(&mut self.servers);
                 self.config.controllers = controllers;
@@ -179,10 +179,10 @@ impl ClientBuilder {
         self.config.set(key, value)
     }
 
-    /// The client. Connections are made when they are needed.
+    /// Builds the client. Connections open on demand.
     ///
     /// # Errors
-    /// [`Error::Config`] without an address to begin with, or with one that makes no sense.
+    /// [`Error::Config`] if there is no bootstrap address, or one is invalid.
     pub fn build(self) -> Result<Client, Error> {
         self.build_over(Arc::new(transport::Tcp))
     }
@@ -198,7 +198,7 @@ impl ClientBuilder {
 }
 
 impl ClientConfig {
-    /// Whether there is such a property.
+    /// Returns whether the property is known.
     fn set(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         match key {
             "client.id" => self.client_id = value.to_owned(),
@@ -229,8 +229,9 @@ impl ClientConfig {
     }
 }
 
-/// Host and port; the host without the brackets of an IPv6 address. As in Kafka, an empty host is the local one, and the
-/// brackets are optional before a port. But a text that is an IPv6 address as a whole has no port, except for `::1:PORT`.
+/// Parses host and port, and strips the brackets of an IPv6 address. As in Kafka, an empty host means localhost, and
+/// the brackets are optional before a port. But text that is a valid IPv6 address as a whole has no port, except for
+/// `::1:PORT`.
 fn address(text: &str) -> Result<(String, u16), Error> {
     let is_ipv6 = |host: &str| host.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok());
     let rest = text.rsplit_once("://").map_or(text, |(_, rest)| rest);
@@ -251,7 +252,7 @@ fn address(text: &str) -> Result<(String, u16), Error> {
     }
 }
 
-/// Negative is never.
+/// Parses an idle timeout. A negative value disables it.
 fn idle(key: &str, value: &str) -> Result<Duration, Error> {
     let ms: i64 = number(key, value, i64::MIN..=i64::MAX)?;
     Ok(u64::try_from(ms).map_or(Duration::from_secs(u64::from(u32::MAX)), Duration::from_millis))

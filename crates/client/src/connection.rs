@@ -1,5 +1,5 @@
-//! One connection to a broker: a handle that many may hold, and the task behind it (`driver`), which owns the stream.
-//! Requests travel without waiting for one another, and answers come in the same order.
+//! One connection to a broker: a shared handle, and the task (`driver`) that owns the stream. Requests are pipelined,
+//! and responses arrive in request order.
 
 mod driver;
 mod frames;
@@ -35,30 +35,30 @@ use driver::{Command, Driver};
 pub(crate) use kept::KeptConnection;
 pub(crate) use throttle::Throttle;
 
-/// Requests that may wait for the task to take them; further ones make their senders wait.
+/// Capacity of the request queue to the driver task. Senders wait when it is full.
 const QUEUE: usize = 64;
 
-/// What a broker said about itself when the connection began.
+/// The API versions and features that a broker reported during the handshake.
 #[derive(Debug, Clone, Default)]
 pub struct ApiVersions {
     /// Versions by API key.
     pub(crate) apis: BTreeMap<ApiKey, RangeInclusive<i16>>,
-    /// Levels of the cluster's features.
+    /// The finalized feature levels.
     pub(crate) finalized: BTreeMap<String, i16>,
 }
 
 impl ApiVersions {
-    /// What the broker advertises, by key.
+    /// The version ranges that the broker advertises, sorted by API key.
     pub fn iter(&self) -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
         self.apis.iter().map(|(key, versions)| (*key, versions.clone()))
     }
 
-    /// The level of a feature of the cluster, such as `transaction.version`; 0 without it.
+    /// The finalized level of a feature, such as `transaction.version`, or 0 if there is none.
     pub fn feature(&self, name: &str) -> i16 {
         self.finalized.get(name).copied().unwrap_or(0)
     }
 
-    /// The highest version of an API that broker, client and caller have.
+    /// The highest version of an API within `wanted` that both the broker and the client support.
     ///
     /// # Errors
     /// [`Error::UnsupportedVersion`] when there is none.
@@ -73,17 +73,17 @@ impl ApiVersions {
     }
 }
 
-/// A request's bytes, and those which belong into it at places of its own.
+/// An encoded request, with separate buffers to splice in when it is written.
 #[derive(Debug)]
 pub(crate) struct Frame {
-    /// All but the bytes of `gaps`.
+    /// The encoded request without the bytes in `gaps`.
     pub(crate) bytes: Vec<u8>,
-    /// Where in `bytes` others belong, ascending.
+    /// Buffers to insert, each with its position in `bytes`, in ascending order.
     pub(crate) gaps: Vec<(usize, Bytes)>,
 }
 
-/// A connection that is open, or was. Cheap to clone; the stream is closed when the last one is gone and nothing is
-/// waited for.
+/// A handle to a connection, which may have closed. Cheap to clone. The stream closes once the last handle is dropped
+/// and no response is awaited.
 #[derive(Debug, Clone)]
 pub struct Connection(Arc<Shared>);
 
@@ -101,8 +101,8 @@ struct Shared {
 }
 
 impl Connection {
-    /// Connects, learns what the broker serves, and starts the task. Each address of the host gets `setup_timeout` to accept the
-    /// connection and answer ApiVersions.
+    /// Connects, exchanges ApiVersions and starts the driver task. Each address of the host gets `setup_timeout` to
+    /// accept the connection and respond.
     pub(crate) async fn open(
         transports: &dyn Transports,
         host: &str,
@@ -129,32 +129,32 @@ impl Connection {
         Ok((Self(Arc::new(shared)), task))
     }
 
-    /// Where to, as host:port.
+    /// The broker's address, as `host:port`.
     pub fn address(&self) -> &str {
         &self.0.address
     }
 
-    /// What the broker serves.
+    /// The API versions that the broker supports.
     pub fn versions(&self) -> &ApiVersions {
         &self.0.versions
     }
 
-    /// Whether it goes to this host and port.
+    /// Whether the connection is to this host and port.
     pub(crate) fn is_to(&self, host: &str, port: u16) -> bool {
         let rest = self.0.address.strip_prefix(host).and_then(|rest| rest.strip_prefix(':'));
         rest.and_then(|rest| rest.parse().ok()) == Some(port)
     }
 
-    /// Whether it has ended.
+    /// Whether the connection has closed.
     pub fn is_closed(&self) -> bool {
         self.0.commands.is_closed()
     }
 
-    /// Sends a request in the version given; what is returned waits for the answer, which may take so long. While the broker
-    /// wants to hear nothing, it is not sent.
+    /// Sends a request in the given version. The returned future waits up to `timeout` for the response. If the broker
+    /// has throttled the connection, sending waits until the throttle time has passed.
     ///
     /// # Errors
-    /// When the version can't hold the request, or the connection has ended.
+    /// When the request cannot be encoded in this version, or the connection has closed.
     pub async fn send<R: Request>(&self, request: &R, version: i16, timeout: Duration) -> Result<Pending<R>, Error> {
         while let Some(until) = self.0.throttle.until(Instant::now()) {
             sleep_until(until).await;
@@ -167,12 +167,12 @@ impl Connection {
         Ok(Pending { answer, version, request: PhantomData })
     }
 
-    /// Until when the broker wants to hear nothing; those who send frames look at it.
+    /// The connection's throttle state. Callers of `send_frame` must check it themselves.
     pub(crate) fn throttle(&self) -> &Throttle {
         &self.0.throttle
     }
 
-    /// A number for the next request.
+    /// Allocates the next correlation id.
     pub(crate) fn correlation(&self) -> i32 {
         self.0.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX
     }
@@ -181,8 +181,8 @@ impl Connection {
         &self.0.client_id
     }
 
-    /// Sends a frame that has `correlation` in its header. Without `answered`, there is no answer, and an empty one is given
-    /// when the frame was handed to the system.
+    /// Sends a frame that has `correlation` in its header. If `answered` is false, no response is expected, and the
+    /// future yields empty bytes once the frame is written to the socket.
     pub(crate) async fn send_frame(
         &self,
         frame: Frame,
@@ -217,7 +217,7 @@ async fn set_up(
     timeout(within, attempt).await.unwrap_or_else(|_| Err(Error::connect(address, io::ErrorKind::TimedOut.into())))
 }
 
-/// Waits for a response's frame.
+/// A future for a response frame.
 #[derive(Debug)]
 pub(crate) struct Answer {
     receiver: oneshot::Receiver<Result<Bytes, Error>>,
@@ -232,7 +232,7 @@ impl Future for Answer {
     }
 }
 
-/// Waits for the answer to a request. When it is dropped, the answer is thrown away when it comes.
+/// A future for the response to a request. If it is dropped, the response is discarded on arrival.
 #[derive(Debug)]
 pub struct Pending<R> {
     answer: Answer,
@@ -251,7 +251,7 @@ impl<R: Request> Future for Pending<R> {
     }
 }
 
-/// A response as it came.
+/// An undecoded response.
 #[derive(Debug, Clone)]
 pub struct Reply<R> {
     frame: Bytes,
@@ -266,13 +266,13 @@ impl<R: Request> Reply<R> {
         self.version
     }
 
-    /// The response's whole frame, without its size.
+    /// The whole response frame, without its size prefix.
     pub fn frame(&self) -> &Bytes {
         &self.frame
     }
 
-    /// The response; it borrows from the bytes that came. If it says that the broker wants to hear nothing for a while,
-    /// further requests on its connection wait.
+    /// Decodes the response, which borrows from the frame. If the response has a throttle time, later requests on its
+    /// connection wait for it.
     ///
     /// # Errors
     /// [`Error::Malformed`].
@@ -283,7 +283,7 @@ impl<R: Request> Reply<R> {
     }
 }
 
-/// The response in a frame.
+/// Decodes a response frame.
 pub(crate) fn decode<R: Request>(frame: &[u8], version: i16) -> Result<R::Response<'_>, Error> {
     let malformed = |source| Error::Malformed { what: <R::Response<'_> as Message<'_>>::NAME, source };
     let (_, mut body) = decode_response_header(frame, R::KEY, version).map_err(malformed)?;

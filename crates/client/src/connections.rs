@@ -1,4 +1,4 @@
-//! The connections of a client: at most one to each broker, made when it is needed, and not again at once where it failed.
+//! A connection pool: at most one connection per broker, opened on demand, with backoff after a failure.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::error::Error;
 use crate::transport::Transports;
 use crate::unless_dropped::UnlessDropped;
 
-/// Who is at the other end.
+/// The remote end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Node {
-    /// The address with this place in `bootstrap.servers`.
+    /// The address at this index in `bootstrap.servers`.
     Bootstrap(usize),
     /// The broker with this id.
     Broker(i32),
 }
 
-/// Cheap to clone; all clones are the same connections.
+/// Cheap to clone; clones share the pool.
 #[derive(Debug, Clone)]
 pub(crate) struct Connections(Arc<Shared>);
 
@@ -40,11 +40,12 @@ struct Shared {
     closed: watch::Sender<bool>,
 }
 
-/// A node's connection. The task that makes one holds the lock, so that others wait for it instead of making more.
+/// A node's connection. The task that connects holds `attempts`, so that other callers wait instead of opening more
+/// connections.
 #[derive(Debug, Default)]
 struct Slot {
     open: Mutex<Option<Connection>>,
-    /// How many tries have failed at all.
+    /// The total number of failed attempts.
     failed: AtomicU64,
     attempts: tokio::sync::Mutex<Attempts>,
 }
@@ -53,7 +54,7 @@ struct Slot {
 struct Attempts {
     failures: u32,
     not_before: Option<Instant>,
-    /// Why the last one failed.
+    /// The error of the last attempt.
     last: Option<Error>,
 }
 
@@ -71,12 +72,12 @@ impl Connections {
         Self(Arc::new(Shared { config, transports, slots, tasks, all_tasks, closed }))
     }
 
-    /// None yet, but made in the same way.
+    /// Creates an empty pool with the same settings.
     pub(crate) fn another(&self) -> Self {
         Self::sharing(Arc::clone(&self.0.config), Arc::clone(&self.0.transports), Arc::clone(&self.0.all_tasks))
     }
 
-    /// Stops handing out the connections to some nodes. Requests that use them go on.
+    /// Stops handing out the connections to the selected nodes. Requests that already use them continue.
     pub(crate) fn release(&self, which: impl Fn(Node) -> bool) {
         for (_, slot) in self.0.slots.lock().iter().filter(|(node, _)| which(**node)) {
             *slot.open.lock() = None;
@@ -97,8 +98,8 @@ impl Connections {
         slot.get(host, port)
     }
 
-    /// The node's connection, made if it is not there. That is done by a task, since others wait for it who must not depend on
-    /// whether this future goes on; it ends when this is dropped.
+    /// Returns the node's connection, and opens one if needed. Connects in a task, because other callers wait for the
+    /// attempt and must not depend on this future being polled. Dropping this future aborts the task.
     pub(crate) async fn get(&self, node: Node, host: &str, port: u16) -> Result<Connection, Error> {
         let slot = Arc::clone(self.0.slots.lock().entry(node).or_default());
         if let Some(connection) = slot.get(host, port) {
@@ -108,7 +109,7 @@ impl Connections {
         UnlessDropped::spawn(async move { shared.connect_unless_closed(node, &slot, &host, port).await }).await
     }
 
-    /// Whether a try to connect would have to wait, because one has failed a moment ago.
+    /// Whether the node is in reconnect backoff after a recent failure.
     pub(crate) fn is_backing_off(&self, node: Node) -> bool {
         let Some(slot) = self.0.slots.lock().get(&node).cloned() else { return false };
         let attempts = slot.attempts.try_lock();
@@ -119,7 +120,7 @@ impl Connections {
         self.0.check_open()
     }
 
-    /// Lets go of all connections and waits until their tasks have ended; those that go on after `patience` are ended.
+    /// Releases all connections and waits for their tasks. Aborts tasks that still run after `patience`.
     pub(crate) async fn close(&self, patience: Duration) {
         self.0.closed.send_replace(true);
         let until = Instant::now() + patience;
@@ -128,7 +129,7 @@ impl Connections {
         for mut task in tasks {
             if timeout_at(until, &mut task).await.is_err() {
                 task.abort();
-                // Ended, or was aborted; either way it is gone.
+                // The task has finished or was aborted, so the result does not matter.
                 let _ = task.await;
             }
         }
@@ -150,7 +151,7 @@ impl Shared {
         if let Some(connection) = slot.get(host, port) {
             return Ok(connection);
         }
-        // The try that was waited for is this one's too.
+        // If an attempt failed while this caller waited for the lock, return its error.
         if let Some(error) = attempts.last.clone().filter(|_| slot.failed.load(Ordering::Acquire) != failed) {
             return Err(error);
         }

@@ -1,4 +1,4 @@
-//! Which broker coordinates a group or a transactional id.
+//! Coordinator lookup and caching for groups and transactional ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::error::{Error, check};
 use crate::metadata::Broker;
 
-/// What a coordinator coordinates.
+/// The key type of a coordinator lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CoordinatorKind {
     /// A consumer group, by its id.
@@ -20,14 +20,14 @@ pub enum CoordinatorKind {
     Share,
 }
 
-/// First version that asks for several keys at once.
+/// First version of FindCoordinator that takes several keys.
 pub(crate) const SEVERAL: i16 = 4;
 
-/// The coordinators that were found so far.
+/// The coordinator cache.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinators(Mutex<HashMap<(CoordinatorKind, String), Arc<Broker>>>);
 
-/// Coordinators that are remembered; when there are more, all are forgotten and found again as they are needed.
+/// The cache's capacity. A full cache is cleared, and coordinators are looked up again on demand.
 const MAX_REMEMBERED: usize = 10_000;
 
 impl Coordinators {
@@ -52,7 +52,7 @@ impl Coordinators {
     }
 }
 
-/// The request that finds one.
+/// Builds a FindCoordinator request for one key.
 pub(crate) fn request<'a>(kind: CoordinatorKind, key: &'a str, version: i16) -> FindCoordinatorRequest<'a> {
     let key_type = match kind {
         CoordinatorKind::Group => 0,
@@ -66,7 +66,7 @@ pub(crate) fn request<'a>(kind: CoordinatorKind, key: &'a str, version: i16) -> 
     }
 }
 
-/// The broker that a response names.
+/// Extracts the coordinator from a response.
 pub(crate) fn found(response: &FindCoordinatorResponse<'_>, version: i16) -> Result<Broker, Error> {
     if version < SEVERAL {
         check(response.error_code, response.error_message.as_deref())?;

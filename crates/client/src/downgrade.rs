@@ -43,7 +43,7 @@ pub(crate) fn delete_topics<'a>(request: &DeleteTopicsRequest<'a>, version: i16)
     (version < 6).then(|| DeleteTopicsRequest { topics: Vec::new(), ..request.clone() })
 }
 
-/// Before v3 (Kafka 2.5) a producer cannot name its epoch, and gets the next one as a new producer does.
+/// Before v3 (Kafka 2.5) a producer cannot send its current epoch, and gets the next one as a new producer does.
 pub(crate) fn init_producer_id<'a>(
     request: &InitProducerIdRequest<'a>,
     version: i16,

@@ -1,4 +1,4 @@
-//! The cluster: its brokers, and what they serve.
+//! Describing a cluster and its brokers' API versions, and unregistering nodes.
 
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{
@@ -12,40 +12,40 @@ use crate::error::{Error, check};
 /// A cluster and its nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// Its id.
+    /// The cluster id.
     pub id: String,
-    /// The node that decides; of a KRaft cluster some broker that passes on to it.
+    /// The controller's node id. A KRaft cluster reports a broker that forwards to the controller.
     pub controller: Option<i32>,
-    /// Its brokers, in the server's order.
+    /// The brokers, in the order of the response.
     pub brokers: Vec<BrokerDescription>,
 }
 
 /// A broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerDescription {
-    /// Its id.
+    /// The broker id.
     pub id: i32,
-    /// Where clients connect.
+    /// The host that clients connect to.
     pub host: String,
-    /// The port there.
+    /// The port that clients connect to.
     pub port: i32,
-    /// Where it stands, if that was configured.
+    /// The broker's rack, if configured.
     pub rack: Option<String>,
-    /// Whether it is registered, but takes no part.
+    /// Whether the broker is registered but fenced.
     pub fenced: bool,
 }
 
 /// Which nodes of a cluster to describe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Endpoints {
-    /// Brokers that take part.
+    /// Unfenced brokers only.
     #[default]
     Brokers,
-    /// Those too that are fenced.
+    /// All brokers, including fenced ones.
     WithFenced,
 }
 
-/// The versions in which a broker serves an API.
+/// The range of versions that a broker supports for an API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiRange {
     /// The API.
@@ -56,7 +56,7 @@ pub struct ApiRange {
     pub max: i16,
 }
 
-/// Who asks; a broker wants to know before it tells what it serves.
+/// An ApiVersions request with the client's software name and version, which brokers require.
 pub(super) fn introduction() -> ApiVersionsRequest<'static> {
     ApiVersionsRequest {
         client_software_name: "milena".into(),
@@ -66,18 +66,18 @@ pub(super) fn introduction() -> ApiVersionsRequest<'static> {
 }
 
 impl Admin {
-    /// The cluster and its brokers.
+    /// Describes the cluster and its unfenced brokers.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// When no broker responds.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, Error> {
         self.describe_endpoints(Endpoints::Brokers).await
     }
 
-    /// The cluster and those of its nodes that are asked for.
+    /// Describes the cluster and the selected nodes.
     ///
     /// # Errors
-    /// When no broker answers, or is too old to know the difference.
+    /// When no broker responds, or the broker is too old to support the selection.
     pub async fn describe_endpoints(&self, which: Endpoints) -> Result<ClusterDescription, Error> {
         let request = DescribeClusterRequest {
             endpoint_type: self.client.endpoint_type(),
@@ -128,10 +128,10 @@ impl Admin {
         read.await
     }
 
-    /// What a broker serves, by key.
+    /// The API versions that a broker supports, sorted by API key.
     ///
     /// # Errors
-    /// When the broker does not answer.
+    /// When the broker does not respond.
     pub async fn api_versions(&self, broker: i32) -> Result<Vec<ApiRange>, Error> {
         let request = introduction();
         let read = self.client.call(Target::Broker(broker), &request).read(|response| {
@@ -148,10 +148,10 @@ impl Admin {
         read.await
     }
 
-    /// Takes a broker that is gone off the cluster's list.
+    /// Removes the registration of a decommissioned broker.
     ///
     /// # Errors
-    /// When the controller does not answer, or refuses.
+    /// When the controller does not respond or rejects the request.
     pub async fn unregister_broker(&self, id: i32) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: id };
         let read = self
@@ -161,10 +161,10 @@ impl Admin {
         read.await
     }
 
-    /// Takes a controller that is gone off the cluster's list.
+    /// Removes the registration of a decommissioned controller.
     ///
     /// # Errors
-    /// When the controller does not answer, or refuses.
+    /// When the controller does not respond or rejects the request.
     pub async fn unregister_controller(&self, id: i32) -> Result<(), Error> {
         let request = UnregisterControllerRequest { controller_id: id };
         let read = self

@@ -14,16 +14,16 @@ use super::{Admin, Outcomes};
 use crate::call::Target;
 use crate::error::{Error, check};
 
-/// What has configurations.
+/// The type of a config resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResourceType {
     /// A topic.
     Topic,
-    /// A broker; all of them when the name is empty.
+    /// A broker, or the cluster-wide broker default if the name is empty.
     Broker,
     /// The loggers of a broker.
     BrokerLogger,
-    /// A subscription to clients' metrics.
+    /// A client metrics subscription.
     ClientMetrics,
     /// A group.
     Group,
@@ -47,12 +47,12 @@ impl ResourceType {
     }
 }
 
-/// One thing that has configurations.
+/// A resource that has configs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// What it is.
+    /// The resource type.
     pub kind: ResourceType,
-    /// Its name: a topic's, a broker's id, a group's.
+    /// The resource name, such as a topic name, broker id or group id.
     pub name: String,
 }
 
@@ -62,7 +62,7 @@ impl ConfigResource {
         Self { kind: ResourceType::Topic, name: name.into() }
     }
 
-    /// Broker-side answers come from the broker itself.
+    /// Requests for a broker's configs or loggers must go to that broker.
     fn target(&self) -> Target<'static> {
         match (self.kind, self.name.parse()) {
             (ResourceType::Broker | ResourceType::BrokerLogger, Ok(id)) => Target::Broker(id),
@@ -71,26 +71,26 @@ impl ConfigResource {
     }
 }
 
-/// Where a value comes from.
+/// The source of a config value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ConfigSource {
-    /// The topic's own.
+    /// A topic-level override.
     DynamicTopic,
-    /// The broker's own, changed while it runs.
+    /// A dynamic config of one broker.
     DynamicBroker,
-    /// All brokers', changed while they run.
+    /// A dynamic cluster-wide default for all brokers.
     DynamicDefaultBroker,
-    /// The broker's file.
+    /// The broker's properties file.
     StaticBroker,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
-    /// A logger's level.
+    /// A broker logger's level.
     DynamicBrokerLogger,
-    /// The subscription's own.
+    /// A config of a client metrics subscription.
     ClientMetrics,
-    /// The group's own.
+    /// A group-level override.
     Group,
-    /// Something that this client does not know.
+    /// A source that this client does not recognize.
     Unknown,
 }
 
@@ -125,29 +125,29 @@ impl ConfigSource {
     }
 }
 
-/// What a value is.
+/// The data type of a config value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
-    /// Text.
+    /// A string.
     String,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A fraction.
+    /// A floating-point number.
     Double,
-    /// Texts with commas between them.
+    /// A comma-separated list of strings.
     List,
-    /// A Java class.
+    /// A Java class name.
     Class,
     /// A secret.
     Password,
-    /// Something that this client does not know.
+    /// A type that this client does not recognize.
     Unknown,
 }
 
@@ -168,61 +168,61 @@ impl ConfigType {
     }
 }
 
-/// One configuration and its value.
+/// A config and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The config name.
     pub name: String,
-    /// Its value; `None` when there is none or it is secret.
+    /// The value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the value.
     pub source: ConfigSource,
-    /// Whether it can't be changed while the broker runs.
+    /// Whether the config cannot be changed while the broker runs.
     pub read_only: bool,
-    /// Whether its value is secret.
+    /// Whether the value is sensitive, such as a password.
     pub sensitive: bool,
-    /// What the value is.
+    /// The data type of the value.
     pub kind: ConfigType,
-    /// All places that have a value, the one that counts first; empty unless asked for.
+    /// The values from all sources, highest precedence first. Empty unless requested.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
 impl ConfigEntry {
-    /// Whether nobody set it.
+    /// Whether the value is the built-in default.
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
     }
 }
 
-/// A value in one of the places that can have it.
+/// The value of a config in one source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The name there.
+    /// The config's name in this source.
     pub name: String,
-    /// The value there.
+    /// The value in this source.
     pub value: Option<String>,
-    /// The place.
+    /// The source that defines this value.
     pub source: ConfigSource,
 }
 
-/// A change of one configuration.
+/// An incremental change to one config. The fields are the config name and the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// Gives it a value.
+    /// Sets the value.
     Set(String, String),
-    /// Takes its value away.
+    /// Removes the override.
     Delete(String),
-    /// Adds to a list.
+    /// Appends to a list config.
     Append(String, String),
-    /// Takes from a list.
+    /// Removes from a list config.
     Subtract(String, String),
 }
 
 impl Admin {
-    /// The configurations of resources, with what lies below their values if asked.
+    /// Describes the configs of resources. With `synonyms`, each entry also lists its values from all sources.
     ///
     /// # Errors
-    /// When a broker that must be asked does not answer.
+    /// When a required broker does not respond.
     pub async fn describe_configs(
         &self,
         resources: Vec<ConfigResource>,
@@ -254,10 +254,10 @@ impl Admin {
         Ok(found)
     }
 
-    /// Changes configurations, or only says whether they could be changed.
+    /// Alters configs incrementally. With `validate_only`, only validates the changes.
     ///
     /// # Errors
-    /// When a broker that must be asked does not answer.
+    /// When a required broker does not respond.
     pub async fn alter_configs(
         &self,
         changes: Vec<(ConfigResource, Vec<ConfigChange>)>,
@@ -289,10 +289,10 @@ impl Admin {
         Ok(done)
     }
 
-    /// The resources of one kind that have configurations of their own.
+    /// Lists the config resources of one type.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// When no broker responds.
     pub async fn list_config_resources(&self, kind: ResourceType) -> Result<Vec<ConfigResource>, Error> {
         let request = ListConfigResourcesRequest { resource_types: vec![kind.number()].into() };
         let read = self.client.call(Target::Any, &request).read(|response| {
@@ -307,7 +307,7 @@ impl Admin {
     }
 }
 
-/// One request for all that any broker can answer, one for each broker that must answer itself.
+/// Groups resources into one request that any broker can handle, plus one request per broker that must describe itself.
 fn by_target(resources: Vec<ConfigResource>) -> Vec<(Target<'static>, Vec<ConfigResource>)> {
     let mut any = Vec::new();
     let mut brokers = BTreeMap::<i32, Vec<ConfigResource>>::new();

@@ -1,4 +1,4 @@
-//! Features of the cluster: which levels there are, which hold, and how they change.
+//! Describing and updating the cluster's feature levels.
 
 use milena_protocol::messages::api_versions_response::SupportedFeatureKey;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -8,66 +8,66 @@ use super::{Admin, Outcomes};
 use crate::call::Target;
 use crate::error::{Error, check};
 
-/// How long the controller may take, milliseconds.
+/// The controller's timeout for an update, in milliseconds.
 const TIMEOUT: i32 = 60_000;
 
 /// Features of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Features {
-    /// The position in the metadata log of their last change; `None` while unknown.
+    /// The finalized features epoch: the metadata log offset of the last change. `None` if unknown.
     pub epoch: Option<i64>,
-    /// By name.
+    /// The features, sorted by name.
     pub features: Vec<Feature>,
 }
 
-/// A feature: what a broker could do and what the cluster does.
+/// A feature, with the levels that a broker supports and the cluster's finalized level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name.
+    /// The feature name.
     pub name: String,
-    /// The lowest level that the broker can.
+    /// The lowest level that the broker supports.
     pub supported_min: i16,
-    /// The highest level that the broker can.
+    /// The highest level that the broker supports.
     pub supported_max: i16,
-    /// The level that holds; 0 when it is off.
+    /// The finalized level, or 0 if the feature is disabled.
     pub finalized: i16,
 }
 
-/// Which way a level may go.
+/// The permitted direction of a feature update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// Up.
+    /// Raises the level.
     Upgrade,
-    /// Down, as long as nothing that the metadata says is lost.
+    /// Lowers the level, provided that no metadata is lost.
     SafeDowngrade,
-    /// Down, whatever is lost.
+    /// Lowers the level even if metadata is lost.
     UnsafeDowngrade,
 }
 
-/// The level that a feature shall have.
+/// A requested change to a feature's level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeatureUpdate {
     /// The feature's name.
     pub name: String,
-    /// The level; 0 turns the feature off.
+    /// The new level. 0 disables the feature.
     pub level: i16,
-    /// Which way it may go.
+    /// The permitted direction of the change.
     pub kind: UpgradeType,
 }
 
 impl Admin {
-    /// The features that a broker knows, and the levels that hold.
+    /// Describes the features that a broker supports, with their finalized levels.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// When no broker responds.
     pub async fn describe_features(&self) -> Result<Features, Error> {
         self.describe_features_of(None).await
     }
 
-    /// The same, of a certain broker if one is given.
+    /// Like [`describe_features`](Self::describe_features), but queries `broker` if given.
     ///
     /// # Errors
-    /// When the broker does not answer.
+    /// When the broker does not respond.
     pub async fn describe_features_of(&self, broker: Option<i32>) -> Result<Features, Error> {
         let request = introduction();
         let read = self.client.call(broker.map_or(Target::Any, Target::Broker), &request).read(|response| {
@@ -90,10 +90,10 @@ impl Admin {
         read.await
     }
 
-    /// Changes the levels of features, all or none of them, or only says whether they could be changed.
+    /// Updates feature levels atomically. With `validate_only`, only validates the updates.
     ///
     /// # Errors
-    /// When the controller does not answer.
+    /// When the controller does not respond.
     pub async fn update_features(
         &self,
         updates: &[FeatureUpdate],

@@ -1,4 +1,4 @@
-//! Groups: which there are, who is in them, and their end.
+//! Listing, describing and deleting groups, and removing their members.
 
 use milena_protocol::messages::consumer_group_describe_response as described;
 use milena_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -15,10 +15,10 @@ use crate::coordinators::CoordinatorKind;
 use crate::downgrade;
 use crate::error::{Error, check};
 
-/// The protocol type of groups of consumers.
+/// The protocol type of consumer groups.
 const CONSUMER: &str = "consumer";
 
-/// Which member of a group.
+/// Identifies a member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberName {
     /// By its member id.
@@ -27,66 +27,67 @@ pub enum MemberName {
     Instance(String),
 }
 
-/// A group in a list. Kinds and states have Kafka's names.
+/// A summary of a group. Types and states use Kafka's names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// `consumer`, `connect`, …; empty for a group that only keeps offsets.
+    /// `consumer`, `connect`, …; empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Such as `Stable`; empty from servers that do not say.
+    /// The group state, such as `Stable`. Empty if the broker does not report it.
     pub state: String,
-    /// `classic`, `consumer`, `share`, `streams`; empty from servers that do not say.
+    /// The group type: `classic`, `consumer`, `share` or `streams`. Empty if the broker does not report it.
     pub kind: String,
 }
 
 /// A group and its members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its id.
+    /// The group id.
     pub id: String,
     /// `classic` or `consumer`.
     pub kind: &'static str,
-    /// `consumer`, `connect`, …; empty for a group that only keeps offsets.
+    /// `consumer`, `connect`, …; empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Such as `Stable`.
+    /// The group state, such as `Stable`.
     pub state: String,
-    /// Who decides which member has what.
+    /// The name of the partition assignor.
     pub assignor: String,
-    /// How often the group has changed; `None` for a classic group.
+    /// The group epoch; `None` for a classic group.
     pub epoch: Option<i32>,
-    /// The change that the assignment is for; `None` for a classic group.
+    /// The group epoch that the target assignment was computed for; `None` for a classic group.
     pub assignment_epoch: Option<i32>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<GroupMember>,
 }
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// The name that it keeps over restarts, if it has one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Its client id.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the member connects from.
     pub host: String,
-    /// The change of the group that it knows of; `None` in a classic group.
+    /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
-    /// What it has.
+    /// The member's current assignment.
     pub assignment: Vec<TopicPartition>,
-    /// What it shall have; `None` in a classic group.
+    /// The member's target assignment; `None` in a classic group.
     pub target: Option<Vec<TopicPartition>>,
-    /// Whether it speaks the group's own protocol; `None` where the server does not say.
+    /// Whether the member uses the `consumer` protocol rather than the classic one; `None` if the broker does not
+    /// report it.
     pub upgraded: Option<bool>,
 }
 
 impl Admin {
-    /// The groups of all brokers, by id; with lists that are not empty only those of these states and kinds.
+    /// Lists the groups on all brokers, sorted by id. `states` and `kinds` filter the result unless they are empty.
     ///
     /// # Errors
-    /// When a broker does not answer.
+    /// When a broker does not respond.
     pub async fn list_groups(&self, states: &[String], kinds: &[String]) -> Result<Vec<GroupListing>, Error> {
         let request = ListGroupsRequest {
             states_filter: states.iter().map(|state| state.as_str().into()).collect(),
@@ -107,7 +108,7 @@ impl Admin {
             })
         };
         let mut groups = self.of_all_brokers(list).await?;
-        // A broker that reports no types has ignored their filter, and has only classic groups.
+        // A broker that reports no group types has ignored the type filter, and has only classic groups.
         let wants_classic = kinds.is_empty() || kinds.iter().any(|kind| kind.eq_ignore_ascii_case("classic"));
         groups.retain(|group| wants_classic || !group.kind.is_empty());
         groups.sort_by(|one, other| one.id.cmp(&other.id));
@@ -115,10 +116,10 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Describes groups of both protocols.
+    /// Describes classic and consumer groups.
     ///
     /// # Errors
-    /// Never as a whole; a group that does not exist is an error of its own.
+    /// Never. Errors, such as an unknown group, are returned per group.
     pub async fn describe_groups(&self, ids: &[String]) -> Result<Outcomes<String, GroupDescription>, Error> {
         let mut groups = Vec::new();
         for id in ids {
@@ -162,8 +163,8 @@ impl Admin {
         .await
     }
 
-    /// Takes a member out of its group, so that others get its partitions before its session ends. One that still runs joins
-    /// again.
+    /// Removes a member from its group, so that its partitions are reassigned before its session times out. A member
+    /// that is still running rejoins.
     ///
     /// # Errors
     /// `UNKNOWN_MEMBER_ID` when the group has no such member.
@@ -183,10 +184,10 @@ impl Admin {
         read.await
     }
 
-    /// Deletes groups with the offsets that they have committed. A group must be empty.
+    /// Deletes groups and their committed offsets. A group must be empty.
     ///
     /// # Errors
-    /// Never as a whole.
+    /// Never. Errors are returned per group.
     pub async fn delete_groups(&self, ids: &[String]) -> Result<Outcomes<String, ()>, Error> {
         let mut deleted = Vec::new();
         for id in ids {
@@ -201,7 +202,7 @@ impl Admin {
     }
 }
 
-/// Whether a group is to be asked for as a classic one.
+/// Whether this ConsumerGroupDescribe error calls for a fallback to DescribeGroups.
 fn is_classic(error: &Error) -> bool {
     let codes = [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION];
     matches!(error, Error::UnsupportedVersion { .. }) || error.code().is_some_and(|code| codes.contains(&code))
@@ -250,7 +251,7 @@ fn classic(group: &DescribedGroup<'_>) -> GroupDescription {
     }
 }
 
-/// What a consumer was assigned, in the form in which its leader wrote it; nothing if that makes no sense.
+/// Decodes a classic member's assignment as the group leader encoded it. Returns no partitions if it is malformed.
 fn assignment(bytes: &[u8]) -> Vec<TopicPartition> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().unwrap_or(-1).min(ConsumerProtocolAssignment::MAX_VERSION);

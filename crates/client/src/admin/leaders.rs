@@ -1,5 +1,5 @@
-//! Questions about partitions that their leaders answer: one request a leader, and again for those partitions whose
-//! leader was another by then.
+//! Operations on partitions that go to their leaders: one request per leader, with retries for partitions whose leader
+//! has changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::call::Target;
 use crate::error::Error;
 use crate::metadata::Topic;
 
-/// What is asked about partitions.
+/// The requested partitions, each with its argument.
 pub(super) type Asked<V> = Vec<(TopicPartition, V)>;
 
 /// A partition that has no final result yet.
@@ -44,8 +44,9 @@ impl<V, T> Progress<V, T> {
 }
 
 impl Admin {
-    /// Sends a request to all leaders at once with `ask`, which tries once. Partitions that fail go to their leaders of that time
-    /// again, until `default.api.timeout.ms` is over. A partition that the metadata does not list fails at once.
+    /// Calls `ask`, which makes one attempt, for all leaders concurrently. Failed partitions are retried at their
+    /// current leaders until `default.api.timeout.ms` expires. A partition that is not in the metadata fails
+    /// immediately.
     pub(super) async fn of_leaders<V, T, F>(
         &self,
         api: &str,
@@ -92,7 +93,7 @@ impl Admin {
         response: Result<Outcomes<TopicPartition, T>, Error>,
     ) {
         let (mut results, missing) = match response {
-            // What a server leaves out it does not know.
+            // A partition that is missing from the response counts as unknown.
             Ok(results) => (results.into_iter().collect(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
             Err(error) => (BTreeMap::new(), error),
         };
@@ -106,7 +107,7 @@ impl Admin {
         }
     }
 
-    /// The open partitions by leader. Those without one get their error in `progress`.
+    /// Groups the open partitions by leader. Records an error in `progress` for each partition without a leader.
     async fn by_leader<V: Clone, T>(&self, progress: &mut Progress<V, T>) -> BTreeMap<i32, Asked<V>> {
         let mut topics = BTreeMap::<Arc<str>, Asked<V>>::new();
         for (partition, open) in &progress.open {
@@ -114,7 +115,7 @@ impl Admin {
         }
         let known = self.client.known();
         if topics.len() > 1 && topics.keys().any(|topic| known.topic(topic).is_none()) {
-            // One question for all; what goes wrong is told by those that follow.
+            // Fetch all topics in one request. The per-topic lookups below report any error.
             let _ = self.client.all_topics().await;
         }
         let mut by_leader = BTreeMap::<i32, Asked<V>>::new();
@@ -134,7 +135,7 @@ impl Admin {
         by_leader
     }
 
-    /// Waits until a partition has a leader; not for one that does not exist.
+    /// Waits until a partition has a leader. Fails immediately if the partition does not exist.
     pub(super) async fn has_leader(&self, partition: &TopicPartition) -> Result<(), Error> {
         let found = self.patiently("Metadata", || async move {
             let topic = self.client.topic(&partition.topic, false).await;

@@ -1,4 +1,4 @@
-//! Log directories of brokers: what lies in them, and the move of replicas from one to another.
+//! Describing the log directories of brokers, and moving replicas between them.
 
 use std::collections::BTreeMap;
 
@@ -16,45 +16,45 @@ use crate::error::{Error, check};
 pub struct LogDir {
     /// Its path on the broker.
     pub path: String,
-    /// Why it is not in use.
+    /// The error that makes the directory unusable, if any.
     pub error: Option<milena_protocol::ErrorCode>,
-    /// Size of its file system, bytes, if the server says.
+    /// The size of its file system in bytes, if the broker reports it.
     pub total_bytes: Option<i64>,
-    /// What is left there, bytes, if the server says.
+    /// The usable space on its file system in bytes, if the broker reports it.
     pub usable_bytes: Option<i64>,
-    /// Whether it gets no new partitions.
+    /// Whether it is cordoned, and so gets no new partitions.
     pub cordoned: bool,
-    /// The replicas in it, by partition.
+    /// The replicas in it, sorted by partition.
     pub replicas: Vec<(TopicPartition, ReplicaInfo)>,
 }
 
 /// A replica in a log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaInfo {
-    /// Of its segments, bytes.
+    /// The total size of its segments, in bytes.
     pub size: i64,
-    /// How far it is behind the partition's high watermark, or a future one behind the current one.
+    /// Its lag behind the partition's high watermark or, for a future replica, behind the current replica.
     pub offset_lag: i64,
-    /// Whether it will replace the one in another directory.
+    /// Whether it is a future replica, which will replace the replica in another directory.
     pub is_future: bool,
 }
 
-/// A replica and the directory that it shall move to.
+/// A replica and its destination log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaMove {
     /// The partition.
     pub partition: TopicPartition,
     /// The broker that has the replica.
     pub broker: i32,
-    /// The directory's path on the broker.
+    /// The path of the destination directory on the broker.
     pub to: String,
 }
 
 impl Admin {
-    /// The log directories of brokers.
+    /// Describes the log directories of brokers.
     ///
     /// # Errors
-    /// Never as a whole.
+    /// Never. Errors are returned per broker.
     pub async fn describe_log_dirs(&self, brokers: &[i32]) -> Result<Outcomes<i32, Vec<LogDir>>, Error> {
         let request = DescribeLogDirsRequest { topics: None };
         let mut found = Vec::new();
@@ -71,7 +71,7 @@ impl Admin {
     /// Moves replicas to other directories of their brokers.
     ///
     /// # Errors
-    /// When a broker does not answer.
+    /// When a broker does not respond.
     pub async fn alter_replica_log_dirs(&self, moves: Vec<ReplicaMove>) -> Result<Outcomes<TopicPartition, ()>, Error> {
         let mut brokers = BTreeMap::<i32, BTreeMap<String, Vec<TopicPartition>>>::new();
         for wanted in moves {

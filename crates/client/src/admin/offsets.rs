@@ -18,32 +18,32 @@ use crate::coordinators::CoordinatorKind;
 use crate::downgrade;
 use crate::error::{Error, check};
 
-/// The newest version that names topics rather than giving their ids.
+/// The newest version that identifies topics by name rather than by id.
 const WITH_NAMES: i16 = 9;
 
-/// How far a group is in a partition.
+/// A group's committed offset for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The next record that it will read.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// The leader epoch of the record before it, if that was said.
+    /// The leader epoch of the last consumed record, if known.
     pub leader_epoch: Option<i32>,
-    /// What the group noted beside it.
+    /// Application metadata stored with the offset.
     pub metadata: String,
 }
 
 impl CommittedOffset {
-    /// An offset and nothing else.
+    /// An offset without a leader epoch or metadata.
     pub fn at(offset: i64) -> Self {
         Self { offset, leader_epoch: None, metadata: String::new() }
     }
 }
 
 impl Admin {
-    /// All that a group has committed, by partition; nothing for a group that does not exist.
+    /// Returns all committed offsets of a group, sorted by partition. An unknown group has none.
     ///
     /// # Errors
-    /// When the group's coordinator does not answer, or refuses.
+    /// When the group coordinator does not respond or rejects the request.
     pub async fn committed_offsets(&self, group: &str) -> Result<Vec<(TopicPartition, CommittedOffset)>, Error> {
         let request = OffsetFetchRequest {
             groups: vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }],
@@ -65,7 +65,7 @@ impl Admin {
     /// Sets a group's offsets. The group must have no members.
     ///
     /// # Errors
-    /// When the group's coordinator does not answer.
+    /// When the group coordinator does not respond.
     pub async fn alter_offsets(
         &self,
         group: &str,
@@ -101,10 +101,10 @@ impl Admin {
         read.await
     }
 
-    /// Forgets a group's offsets of partitions that none of its members reads.
+    /// Deletes a group's committed offsets for partitions that none of its members consumes.
     ///
     /// # Errors
-    /// When the group's coordinator does not answer, or refuses.
+    /// When the group coordinator does not respond or rejects the request.
     pub async fn delete_offsets(
         &self,
         group: &str,
@@ -164,7 +164,8 @@ pub(crate) fn fetched_offsets(
     Ok(offsets)
 }
 
-/// What became of each partition. A coordinator that is none any more, or not yet, has decided nothing.
+/// Converts error codes to per-partition results. A coordinator that has moved, is unavailable or is loading fails the
+/// whole request.
 fn outcomes(codes: Vec<(TopicPartition, i16)>) -> Result<Outcomes<TopicPartition, ()>, Error> {
     let elsewhere =
         [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];

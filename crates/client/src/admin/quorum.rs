@@ -1,4 +1,4 @@
-//! The controllers: who leads them, how far each has come, and how one comes in or goes.
+//! Describing the KRaft controller quorum, and adding and removing voters.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,23 @@ use super::topics::CONTROLLER_TIMEOUT;
 use crate::call::Target;
 use crate::error::{Error, check};
 
-/// The topic that is the metadata log.
+/// The topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The quorum of controllers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumDescription {
-    /// Who leads it.
+    /// The leader's node id.
     pub leader: i32,
-    /// How often leadership has changed.
+    /// The current leader epoch.
     pub leader_epoch: i32,
-    /// Up to where the metadata log is committed.
+    /// The high watermark of the metadata log.
     pub high_watermark: i64,
-    /// Those that vote.
+    /// The voting replicas.
     pub voters: Vec<QuorumReplica>,
-    /// Those that only follow.
+    /// The replicas that fetch but do not vote.
     pub observers: Vec<QuorumReplica>,
-    /// Where voters are, by id; none from servers that do not say.
+    /// The voters' endpoints by node id. Empty if the server does not report them.
     pub endpoints: BTreeMap<i32, Vec<VoterEndpoint>>,
 }
 
@@ -38,32 +38,32 @@ pub struct QuorumDescription {
 pub struct QuorumReplica {
     /// The node's id.
     pub id: i32,
-    /// The id of the log directory; zero when it is not known.
+    /// The id of the log directory, or zero if unknown.
     pub directory_id: Uuid,
-    /// Where its log ends.
+    /// The replica's log end offset.
     pub log_end_offset: i64,
-    /// When it asked for records last, milliseconds since 1970, if that is known.
+    /// The time of its last fetch in milliseconds since the Unix epoch, if known.
     pub last_fetch: Option<i64>,
-    /// When it had all records last, milliseconds since 1970, if that is known.
+    /// When it was last caught up, in milliseconds since the Unix epoch, if known.
     pub last_caught_up: Option<i64>,
 }
 
-/// Where a controller is.
+/// A listener endpoint of a controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterEndpoint {
     /// The listener's name.
     pub listener: String,
-    /// The host.
+    /// The listener's host.
     pub host: String,
-    /// The port there.
+    /// The listener's port.
     pub port: u16,
 }
 
 impl Admin {
-    /// The quorum of controllers.
+    /// Describes the controller quorum.
     ///
     /// # Errors
-    /// When nobody answers, or does not know the leader.
+    /// When no node responds, or the quorum leader is unknown.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
         let partitions = vec![PartitionData { partition_index: 0 }];
         let request =
@@ -94,10 +94,10 @@ impl Admin {
         read.await
     }
 
-    /// Lets a controller that follows the quorum vote.
+    /// Promotes a controller from observer to voter.
     ///
     /// # Errors
-    /// When the quorum does not answer or refuses.
+    /// When the quorum does not respond or rejects the request.
     pub async fn add_raft_voter(&self, id: i32, directory_id: Uuid, at: &[VoterEndpoint]) -> Result<(), Error> {
         let listener = |endpoint: &VoterEndpoint| Listener {
             name: endpoint.listener.clone().into(),
@@ -116,10 +116,10 @@ impl Admin {
         read.read(|response| check(response.error_code, response.error_message.as_deref())).await
     }
 
-    /// Takes a controller's vote away.
+    /// Removes a controller from the set of voters.
     ///
     /// # Errors
-    /// When the quorum does not answer or refuses.
+    /// When the quorum does not respond or rejects the request.
     pub async fn remove_raft_voter(&self, id: i32, directory_id: Uuid) -> Result<(), Error> {
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: id, voter_directory_id: directory_id };
         let read = self.client.call(Target::Controller, &request);

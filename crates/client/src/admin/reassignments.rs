@@ -1,4 +1,4 @@
-//! Which brokers have a partition, and which of them leads it.
+//! Partition reassignments and leader elections.
 
 use std::collections::BTreeMap;
 
@@ -22,26 +22,26 @@ pub struct Reassignment {
     pub partition: i32,
     /// All replicas, old and new.
     pub replicas: Vec<i32>,
-    /// The new ones.
+    /// The replicas being added.
     pub adding: Vec<i32>,
-    /// Those that will go.
+    /// The replicas being removed.
     pub removing: Vec<i32>,
 }
 
-/// Which replica may become leader.
+/// The type of a leader election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first one, if it is in sync.
+    /// Elects the preferred (first) replica, if it is in the ISR.
     Preferred,
-    /// Where nobody leads, one that may lack records.
+    /// For a partition without a leader, elects a replica even if it may lack records.
     Unclean,
 }
 
 impl Admin {
-    /// Has leaders elected; of all partitions that need it without a list.
+    /// Triggers leader elections for `partitions`, or with `None` for all partitions that need one.
     ///
     /// # Errors
-    /// When the controller does not answer or refuses everything.
+    /// When the controller does not respond or rejects the whole request.
     pub async fn elect_leaders(
         &self,
         kind: ElectionType,
@@ -78,11 +78,11 @@ impl Admin {
         read.await
     }
 
-    /// Moves partitions to the brokers that each names, the preferred leader first; `None` ends a move that goes on. The
-    /// number of replicas changes only if it may.
+    /// Reassigns each partition to the given brokers, the preferred leader first. `None` cancels an ongoing
+    /// reassignment. Changing the number of replicas requires `allow_replication_factor_change`.
     ///
     /// # Errors
-    /// When the controller does not answer or refuses everything.
+    /// When the controller does not respond or rejects the whole request.
     pub async fn alter_reassignments(
         &self,
         wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -114,10 +114,10 @@ impl Admin {
         read.await
     }
 
-    /// The partitions whose replicas are being moved; none where the server cannot move any.
+    /// Lists the ongoing reassignments. Empty if the server does not support the API.
     ///
     /// # Errors
-    /// When the controller does not answer or refuses.
+    /// When the controller does not respond or rejects the request.
     pub async fn list_reassignments(&self) -> Result<Vec<Reassignment>, Error> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: CONTROLLER_TIMEOUT, topics: None };
         let read = self.client.call(Target::Controller, &request).read(|response| {

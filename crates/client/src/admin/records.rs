@@ -1,4 +1,4 @@
-//! Where a partition's records begin and end, and the deletion of those at its beginning.
+//! Listing the offsets of partitions, and deleting records from their start.
 
 use milena_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -11,27 +11,27 @@ use super::{Admin, Outcomes, TopicPartition, by_topic};
 use crate::call::Target;
 use crate::error::{Error, check};
 
-/// Which offset of a partition.
+/// Selects an offset of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum OffsetSpec {
-    /// The first record's.
+    /// The log start offset.
     Earliest,
-    /// The one that the next record will have.
+    /// The offset that the next record will get.
     Latest,
-    /// That of the record with the largest timestamp.
+    /// The offset of the record with the largest timestamp.
     MaxTimestamp,
-    /// The first record's on the broker's own disk.
+    /// The first offset on the broker's local disk.
     EarliestLocal,
-    /// The last record's that is in remote storage.
+    /// The last offset in remote storage.
     LatestTiered,
-    /// The first record's that is still to be brought to remote storage.
+    /// The first offset that is not yet uploaded to remote storage.
     EarliestPendingUpload,
-    /// The first record's whose timestamp is this or later, milliseconds since 1970.
+    /// The offset of the first record with this timestamp or a later one, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
 impl OffsetSpec {
-    /// The number that asks for it, and the first version of the request that knows it.
+    /// The `timestamp` value for the request, and the first ListOffsets version that supports it.
     const fn asked(self) -> (i64, i16) {
         match self {
             Self::Timestamp(timestamp) => (timestamp, 1),
@@ -45,19 +45,19 @@ impl OffsetSpec {
     }
 }
 
-/// An offset that was found.
+/// The result of an offset lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
     /// The offset; `None` when there is no such record.
     pub offset: Option<i64>,
-    /// The record's timestamp, where one was asked for.
+    /// The record's timestamp, for a lookup by timestamp.
     pub timestamp: Option<i64>,
     /// The leader epoch of the record.
     pub leader_epoch: Option<i32>,
 }
 
 impl Admin {
-    /// Offsets of partitions, in the order of the partitions.
+    /// Looks up offsets. The results are sorted by partition.
     pub async fn list_offsets(
         &self,
         asked: Vec<(TopicPartition, OffsetSpec)>,
@@ -65,7 +65,7 @@ impl Admin {
         self.list_offsets_seen(asked, 0).await
     }
 
-    /// As a reader with this isolation level sees them.
+    /// Looks up offsets as a consumer with this isolation level sees them.
     pub(crate) async fn list_offsets_seen(
         &self,
         asked: Vec<(TopicPartition, OffsetSpec)>,
@@ -115,7 +115,7 @@ impl Admin {
         read.await
     }
 
-    /// Deletes the records before these offsets; -1 stands for all. What stays begins at the offsets that come back.
+    /// Deletes the records before the given offsets; -1 deletes all. Returns each partition's new low watermark.
     pub async fn delete_records(&self, before: Vec<(TopicPartition, i64)>) -> Outcomes<TopicPartition, i64> {
         self.of_leaders("DeleteRecords", before, |leader, before| self.delete_records_of(leader, before)).await
     }

@@ -1,4 +1,4 @@
-//! Topics: which there are, what they look like, and their creation, growth and end.
+//! Listing, describing, creating and deleting topics, and adding partitions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,25 +23,25 @@ use crate::call::Target;
 use crate::downgrade;
 use crate::error::{Error, check};
 
-/// How long the controller may take to carry a change out, milliseconds.
+/// The controller's timeout for applying a change, in milliseconds.
 pub(super) const CONTROLLER_TIMEOUT: i32 = 30_000;
-/// First version of CreateTopics that can leave partitions and replicas to the cluster (KIP-464).
+/// First version of CreateTopics that can use the cluster's default partition count and replication factor (KIP-464).
 const CREATE_WITH_DEFAULTS: i16 = 4;
-/// How many partitions one answer about topics may describe.
+/// The maximum number of partitions in one DescribeTopicPartitions response.
 const PARTITIONS_AT_ONCE: i32 = 2000;
 
 /// A topic to be created.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions; the cluster's default when not given.
+    /// The number of partitions, or `None` for the cluster's default.
     pub partitions: Option<i32>,
-    /// How many replicas of each; the cluster's default when not given.
+    /// The replication factor, or `None` for the cluster's default.
     pub replication_factor: Option<i16>,
     /// The brokers of each partition's replicas, the preferred leader first; empty to let the controller choose.
     pub assignments: Vec<Vec<i32>>,
-    /// Configurations of its own, by name.
+    /// Topic-level configs, as name and value.
     pub configs: Vec<(String, String)>,
 }
 
@@ -52,80 +52,81 @@ impl NewTopic {
     }
 }
 
-/// A topic that was created, or could have been.
+/// A topic that was created, or passed validation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id.
+    /// The topic id.
     pub id: Uuid,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: i32,
-    /// How many replicas of each.
+    /// The number of replicas per partition.
     pub replication_factor: i16,
 }
 
-/// What a topic shall grow to.
+/// An increase of a topic's partition count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewPartitions {
-    /// How many partitions in all.
+    /// The new total number of partitions.
     pub count: i32,
-    /// The brokers of the new ones' replicas; `None` to let the controller choose.
+    /// The replica assignment of each new partition, or `None` to let the controller choose.
     pub assignments: Option<Vec<Vec<i32>>>,
 }
 
-/// A topic in a list.
+/// A summary of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicListing {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero from servers that have none.
+    /// The topic id, or zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// Whether it is one of the cluster's own.
+    /// Whether it is an internal topic.
     pub internal: bool,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: usize,
-    /// How many replicas its first partition has.
+    /// The number of replicas of its first partition.
     pub replication_factor: usize,
 }
 
 /// A topic and its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicDescription {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero from servers that have none.
+    /// The topic id, or zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// Whether it is one of the cluster's own.
+    /// Whether it is an internal topic.
     pub internal: bool,
-    /// In order of their numbers.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionDescription>,
 }
 
-/// A partition and its replicas, which are brokers' ids.
+/// A partition and its replicas. Replicas are given as broker ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// Who leads it; `None` while nobody does.
+    /// The leader, or `None` if there is none.
     pub leader: Option<i32>,
-    /// How often leadership has changed; -1 from servers that do not say.
+    /// The leader epoch, or -1 if the broker does not report it.
     pub leader_epoch: i32,
     /// All replicas, the preferred leader first.
     pub replicas: Vec<i32>,
-    /// Those in sync.
+    /// The in-sync replicas (ISR).
     pub in_sync: Vec<i32>,
-    /// Those that are down, or whose log directory is.
+    /// The replicas whose broker or log directory is offline.
     pub offline: Vec<i32>,
-    /// Those that may lead although they are not in sync; `None` from servers that do not say.
+    /// The eligible leader replicas (ELR), which may lead although they are not in the ISR; `None` if the broker does
+    /// not report them.
     pub eligible_leaders: Option<Vec<i32>>,
-    /// Those that were eligible last; `None` from servers that do not say.
+    /// The last known ELR; `None` if the broker does not report it.
     pub last_known_eligible: Option<Vec<i32>>,
 }
 
 impl Admin {
-    /// All topics, the cluster's own too, in the server's order.
+    /// Lists all topics, including internal ones, in the order of the response.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// When no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicListing>, Error> {
         let request = MetadataRequest { topics: None, allow_auto_topic_creation: true, ..Default::default() };
         let read = self.client.call(Target::Any, &request).read(|response| {
@@ -146,7 +147,7 @@ impl Admin {
     /// Describes topics, in the order of the names.
     ///
     /// # Errors
-    /// When no broker answers; a topic that does not exist is an error of its own.
+    /// When no broker responds. An unknown topic is reported in its own result.
     pub async fn describe_topics(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
         let found = match self.describe_in_parts(names).await {
             Err(Error::UnsupportedVersion { .. }) => self.describe_by_metadata(names).await?,
@@ -157,7 +158,7 @@ impl Admin {
         Ok(names.iter().map(|name| (name.clone(), found.remove(name).unwrap_or_else(missing))).collect())
     }
 
-    /// By the request that knows eligible leaders, so many partitions at a time.
+    /// Pages through DescribeTopicPartitions, which also reports eligible leader replicas.
     async fn describe_in_parts(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
         let mut sorted: Vec<&String> = names.iter().collect();
         sorted.sort();
@@ -191,7 +192,7 @@ impl Admin {
             let (topics, next) = read.await?;
             for (name, topic) in topics {
                 match (found.last_mut(), topic) {
-                    // The rest of a topic whose beginning came before.
+                    // Continues a topic from the previous page.
                     (Some((last, Ok(begun))), Ok(topic)) if *last == name => begun.partitions.extend(topic.partitions),
                     (_, topic) => found.push((name, topic)),
                 }
@@ -234,10 +235,10 @@ impl Admin {
         read.await
     }
 
-    /// Creates topics, or only says whether they could be created.
+    /// Creates topics. With `validate_only`, only validates the request.
     ///
     /// # Errors
-    /// When the controller does not answer.
+    /// When the controller does not respond.
     pub async fn create_topics(
         &self,
         topics: Vec<NewTopic>,
@@ -302,7 +303,7 @@ impl Admin {
     /// Deletes topics with all their records.
     ///
     /// # Errors
-    /// When the controller does not answer.
+    /// When the controller does not respond.
     pub async fn delete_topics(&self, names: &[String]) -> Result<Outcomes<String, ()>, Error> {
         let state = |name: &String| DeleteTopicState { name: Some(Cow::Owned(name.clone())), topic_id: Uuid::ZERO };
         let request = DeleteTopicsRequest {
@@ -322,10 +323,10 @@ impl Admin {
         read.await
     }
 
-    /// Lets topics grow, or only says whether they could.
+    /// Adds partitions to topics. With `validate_only`, only validates the request.
     ///
     /// # Errors
-    /// When the controller does not answer.
+    /// When the controller does not respond.
     pub async fn create_partitions(
         &self,
         topics: Vec<(String, NewPartitions)>,
@@ -354,13 +355,13 @@ impl Admin {
     }
 }
 
-/// One that says to be no controller speaks for the whole answer.
+/// Fails the whole response if any item has `NOT_CONTROLLER`, so that the request is retried.
 pub(super) fn again_elsewhere(codes: impl IntoIterator<Item = i16>) -> Result<(), Error> {
     let elsewhere = codes.into_iter().find(|code| *code == ErrorCode::NOT_CONTROLLER.0);
     elsewhere.map_or(Ok(()), |code| check(code, None))
 }
 
-/// The number of partitions and the replication factor that a topic asks for; -1 for a default.
+/// The requested partition count and replication factor; -1 for a default.
 fn requested_size(topic: &NewTopic) -> (i32, i16) {
     match topic.assignments.first() {
         Some(replicas) => (topic.assignments.len() as i32, replicas.len() as i16),

@@ -1,4 +1,4 @@
-//! Transactions: which there are, what they have written to, who writes to a partition, and the end of one that hangs.
+//! Listing, describing and aborting transactions, and describing a partition's producers.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
@@ -17,17 +17,17 @@ use crate::error::{Error, check};
 /// Which transactions to list; all by default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TransactionFilter {
-    /// Only those in one of these states, if there are any, by Kafka's names.
+    /// Matches only these states, by Kafka's names. Empty matches all.
     pub states: Vec<String>,
-    /// Only those of these producers, if there are any.
+    /// Matches only these producer ids. Empty matches all.
     pub producer_ids: Vec<i64>,
-    /// Only those that have been going on for longer, milliseconds.
+    /// Matches only transactions that have run longer than this, in milliseconds.
     pub longer_than: Option<i64>,
-    /// Only those whose id this regular expression matches as a whole.
+    /// Matches only transactional ids that this regular expression matches in full.
     pub id_pattern: Option<String>,
 }
 
-/// A transaction in a list.
+/// A summary of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionListing {
     /// The transactional id.
@@ -36,7 +36,7 @@ pub struct TransactionListing {
     pub coordinator: i32,
     /// The producer's id.
     pub producer_id: i64,
-    /// Such as `Ongoing`.
+    /// The transaction state, such as `Ongoing`.
     pub state: String,
 }
 
@@ -47,42 +47,42 @@ pub struct TransactionDescription {
     pub id: String,
     /// The broker that coordinates it.
     pub coordinator: i32,
-    /// Such as `Ongoing`.
+    /// The transaction state, such as `Ongoing`.
     pub state: String,
     /// The producer's id.
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// How long it may take, milliseconds.
+    /// The transaction timeout, in milliseconds.
     pub timeout: i32,
-    /// When it began, milliseconds since 1970; `None` when none is going on.
+    /// The start time in milliseconds since the Unix epoch; `None` if no transaction is in progress.
     pub started: Option<i64>,
-    /// What it has written to, in order.
+    /// The partitions in the transaction, sorted.
     pub partitions: Vec<TopicPartition>,
 }
 
 /// A producer that writes to a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerState {
-    /// Its id.
+    /// The producer id.
     pub id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: i32,
     /// The epoch of the coordinator that ended its last transaction.
     pub coordinator_epoch: Option<i32>,
-    /// The number of its last record.
+    /// The sequence number of its last record.
     pub last_sequence: i32,
-    /// When it wrote last, milliseconds since 1970.
+    /// The timestamp of its last write, in milliseconds since the Unix epoch.
     pub last_timestamp: i64,
-    /// Where the transaction that is going on begins.
+    /// The first offset of its open transaction, if any.
     pub transaction_start: Option<i64>,
 }
 
 impl Admin {
-    /// The transactional ids of all brokers.
+    /// Lists the matching transactions on all brokers.
     ///
     /// # Errors
-    /// When a broker does not answer, or is too old for the filter.
+    /// When a broker does not respond, or is too old to support the filter.
     pub async fn list_transactions(&self, filter: &TransactionFilter) -> Result<Vec<TransactionListing>, Error> {
         let request = ListTransactionsRequest {
             state_filters: filter.states.iter().map(|state| state.as_str().into()).collect(),
@@ -115,7 +115,7 @@ impl Admin {
     /// Describes the transactions of transactional ids.
     ///
     /// # Errors
-    /// Never as a whole; an id that is not known is an error of its own.
+    /// Never. Errors, such as an unknown id, are returned per id.
     pub async fn describe_transactions(
         &self,
         ids: &[String],
@@ -153,10 +153,10 @@ impl Admin {
         Ok(TransactionDescription { coordinator, ..described })
     }
 
-    /// The producers that write to a partition, as its leader knows them, or a broker that has a replica.
+    /// Describes a partition's active producers. Queries the replica on `broker` if given, otherwise the leader.
     ///
     /// # Errors
-    /// When the broker does not answer, or refuses.
+    /// When the broker does not respond or rejects the request.
     pub async fn describe_producers(
         &self,
         partition: &TopicPartition,
@@ -178,10 +178,10 @@ impl Admin {
         read.await
     }
 
-    /// Aborts the transaction of a transactional id, and keeps its producer from going on.
+    /// Aborts the transaction of a transactional id and fences its producer.
     ///
     /// # Errors
-    /// When the coordinator does not answer, or refuses.
+    /// When the coordinator does not respond or rejects the request.
     pub async fn terminate_transaction(&self, id: &str) -> Result<(), Error> {
         let request = InitProducerIdRequest {
             transactional_id: Some(id.into()),
@@ -192,10 +192,10 @@ impl Admin {
         call.read(|response| check(response.error_code, None)).await
     }
 
-    /// Ends a transaction on one partition, of a producer that nobody coordinates any more.
+    /// Aborts a hanging transaction, which no coordinator tracks any more, by writing an abort marker to one partition.
     ///
     /// # Errors
-    /// When the leader does not answer, or refuses.
+    /// When the leader does not respond or rejects the request.
     pub async fn abort_transaction(
         &self,
         partition: &TopicPartition,

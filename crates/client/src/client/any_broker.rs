@@ -1,4 +1,4 @@
-//! Requests that any broker can answer: the choice of the broker, failover to the next one, and rebootstrap (KIP-899, KIP-1102).
+//! Requests that any broker can handle: broker selection, failover, and rebootstrap (KIP-899, KIP-1102).
 
 use std::future::{pending, ready};
 use std::io;
@@ -29,8 +29,8 @@ impl Client {
         self.on_any(CONNECT_DELAY, |connection| ready(Ok(connection))).await
     }
 
-    /// Sends a read-only request in a version from `oldest` on, and returns the first response. A silent broker delays it by
-    /// [`QUERY_DELAY`], not by a request timeout.
+    /// Sends a read-only request in version `oldest` or later, and returns the first response. An unresponsive broker
+    /// delays it by [`QUERY_DELAY`], not by a request timeout.
     pub(super) async fn query_any<R: Request>(
         &self,
         oldest: i16,
@@ -122,8 +122,8 @@ impl Client {
         }
     }
 
-    /// Waits for a request to `broker`, but fails it with a retriable error when the broker has left the cluster. A cluster
-    /// replaces a silent broker long before a request times out.
+    /// Waits for a request to `broker`, but fails it with a retriable error if the broker leaves the cluster. A cluster
+    /// replaces an unresponsive broker long before a request times out.
     pub(crate) async fn unless_gone<T>(
         &self,
         broker: &Broker,

@@ -1,5 +1,5 @@
-//! The task behind a connection. It owns the stream, writes what is asked of it in order, and gives the answers to those
-//! who wait; when anything goes wrong, all of them hear of it and the task ends.
+//! The task that drives a connection. It owns the stream, writes requests in order and hands responses to their
+//! callers. Any error fails all pending requests and ends the task.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -21,29 +21,29 @@ use crate::error::Error;
 use crate::metrics::{ConnectionMetrics, Open, ms};
 use crate::transport::Transport;
 
-/// What is wrong with an answer that has another request's number.
+/// The error message for a response with an unexpected correlation id.
 pub(super) const UNASKED: &str = "an answer to nothing that was asked";
-/// Requests on their way at once; further ones wait in the queue.
+/// The maximum number of in-flight requests. Further requests wait in the queue.
 const MAX_IN_FLIGHT: usize = 1024;
-/// Bytes that wait to be written before no further request is taken.
+/// The number of unwritten bytes at which the driver stops taking requests from the queue.
 const MAX_UNWRITTEN: usize = 1 << 20;
-/// Pieces handed to the system in one call.
+/// The maximum number of slices in one vectored write.
 const MAX_PIECES: usize = 64;
 
 /// A request to send.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) frame: Frame,
-    /// As in the frame's header.
+    /// The correlation id in the frame's header.
     pub(super) correlation: i32,
-    /// How long the answer may take.
+    /// The timeout for the response.
     pub(super) timeout: Duration,
-    /// Whether there is an answer at all.
+    /// Whether a response is expected.
     pub(super) answered: bool,
     pub(super) reply: oneshot::Sender<Result<Bytes, Error>>,
 }
 
-/// A request that waits for its answer, or for being written where there is none.
+/// A request that waits for its response or, if it expects none, for its write to complete.
 struct Waiting {
     correlation: i32,
     until: Instant,
@@ -51,18 +51,18 @@ struct Waiting {
     reply: oneshot::Sender<Result<Bytes, Error>>,
 }
 
-/// A frame that is not wholly written.
+/// A frame that is not completely written.
 struct Unwritten {
     pieces: VecDeque<Bytes>,
-    /// The request, where there is no answer.
+    /// Set if the request expects no response.
     unanswered: Option<Waiting>,
 }
 
 /// Why the task ends.
 enum End {
-    /// Nobody needs the connection any more.
+    /// The connection is idle, or no longer has any users.
     Unused,
-    /// Something is wrong.
+    /// An I/O error, protocol error or timeout.
     Failed(Error),
 }
 
@@ -74,16 +74,16 @@ pub(super) struct Driver {
     no_more_commands: bool,
     unwritten: VecDeque<Unwritten>,
     unwritten_bytes: usize,
-    /// What was written may still be in the transport.
+    /// Whether written bytes may still be buffered in the transport.
     unflushed: bool,
     in_flight: VecDeque<Waiting>,
     frames: Frames,
-    /// What the stream was last told to wait for, bytes.
+    /// The stream's current receive low-water mark, in bytes.
     low_water: usize,
     metrics: Open,
     max_idle: Duration,
     last_use: Instant,
-    /// Goes off no later than anything is due.
+    /// Fires no later than the next request deadline or idle timeout.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -113,7 +113,7 @@ impl Driver {
         }
     }
 
-    /// Works until the connection ends.
+    /// Runs until the connection closes.
     pub(super) async fn run(mut self) {
         let end = poll_fn(|cx| self.poll(cx)).await;
         self.commands.close();
@@ -124,7 +124,7 @@ impl Driver {
         tracing::debug!(address = %self.address, %error, "connection ended");
         let unwritten = self.unwritten.into_iter().filter_map(|frame| frame.unanswered);
         for request in self.in_flight.into_iter().chain(unwritten) {
-            // Whoever does not wait any more does not hear of it.
+            // The caller may have dropped its receiver.
             let _ = request.reply.send(Err(error.clone()));
         }
         while let Ok(command) = self.commands.try_recv() {
@@ -152,7 +152,7 @@ impl Driver {
         self.unwritten.is_empty() && !self.unflushed
     }
 
-    /// Takes requests while there is room; whether all were taken.
+    /// Takes requests from the queue. Returns `false` if a limit stopped it.
     fn take_commands(&mut self, cx: &mut Context<'_>) -> bool {
         while !self.no_more_commands {
             if self.in_flight.len() >= MAX_IN_FLIGHT || self.unwritten_bytes >= MAX_UNWRITTEN {
@@ -187,7 +187,7 @@ impl Driver {
         self.unwritten.push_back(Unwritten { pieces, unanswered });
     }
 
-    /// Writes what the system takes; whether it took anything.
+    /// Writes as much as the socket accepts. Returns whether it wrote anything.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut wrote = false;
         while !self.unwritten.is_empty() {
@@ -212,7 +212,7 @@ impl Driver {
         Ok(wrote)
     }
 
-    /// Forgets bytes that were written.
+    /// Removes written bytes from the write queue.
     fn written(&mut self, mut bytes: usize) {
         self.unwritten_bytes -= bytes;
         self.metrics.outgoing_byte_total.increment(bytes as u64);
@@ -234,7 +234,7 @@ impl Driver {
         }
     }
 
-    /// Reads what is there and hands on the answers; whether anything came.
+    /// Reads the available bytes and dispatches complete responses. Returns whether it read anything.
     fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut came = false;
         loop {
@@ -253,7 +253,7 @@ impl Driver {
         }
     }
 
-    /// A long response comes in many pieces, and being woken for each costs nearly as much as reading it.
+    /// Avoids a wakeup for each chunk of a large response, which costs nearly as much as reading the chunk.
     fn set_low_water(&mut self) -> io::Result<()> {
         let bytes = self.frames.low_water();
         if std::mem::replace(&mut self.low_water, bytes) != bytes {
@@ -273,12 +273,12 @@ impl Driver {
         Ok(())
     }
 
-    /// All requests that are under way.
+    /// All pending requests.
     fn waiting(&self) -> impl Iterator<Item = &Waiting> {
         self.in_flight.iter().chain(self.unwritten.iter().filter_map(|frame| frame.unanswered.as_ref()))
     }
 
-    /// Ends the connection when an answer is late, or nobody has used it for long.
+    /// Ends the connection when a request times out or the idle timeout expires.
     fn check_time(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         while self.timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
@@ -291,7 +291,7 @@ impl Driver {
                 return Poll::Ready(End::Unused);
             }
             let due = self.waiting().map(|request| request.until).min();
-            // Not idle while something is under way: looked at again when that is over.
+            // The connection is not idle while requests are pending, so check again later.
             let idle_at = if idle_at <= now { now + self.max_idle } else { idle_at };
             self.timer.as_mut().reset(due.map_or(idle_at, |due| due.min(idle_at)));
         }
@@ -299,7 +299,7 @@ impl Driver {
     }
 }
 
-/// The frame as it is written: its own bytes around those of the gaps.
+/// Splits a frame into the slices to write, with the gap buffers spliced in.
 fn pieces(frame: Frame) -> VecDeque<Bytes> {
     let mut rest = Bytes::from(frame.bytes);
     let mut pieces = VecDeque::with_capacity(2 * frame.gaps.len() + 1);

@@ -1,37 +1,38 @@
-//! Responses out of a stream of bytes: the size in front of each, checked before memory is taken for it.
+//! Splits a byte stream into response frames. Each size prefix is validated before memory is allocated for the frame.
 //!
-//! Whoever gets a response keeps its bytes as long as needed. A buffer that nobody looks at any more is read into again: memory
-//! that is new for each response would cost more than the copy out of the socket.
+//! A caller may hold a response's bytes as long as it needs. A buffer is reused once nothing references it, because
+//! allocating fresh memory for each response would cost more than the copy from the socket.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Buffers are multiples of this.
+/// Buffer sizes are multiples of this.
 const UNIT: usize = 64 << 10;
-/// Room without which a response is not begun.
+/// The minimum free space for starting to read a response.
 const LEAST: usize = 4 << 10;
-/// Bytes for which memory is taken at once while a large response comes in.
+/// Limits how far ahead memory is allocated for a large response, until more than this has arrived.
 const MOST_AHEAD: usize = 1 << 20;
-/// Bytes of all buffers that wait to be read into again.
+/// The maximum total size of the buffers kept for reuse.
 const MOST_KEPT: usize = 32 << 20;
-/// Bytes of a long response that are worth being woken for: the least that pay for saying so, and the most.
+/// Bounds of the receive low-water mark for a large response: the smallest that is worth the system call, and the
+/// largest.
 const LOW_WATER: (usize, usize) = (64 << 10, 512 << 10);
 
-/// What has been read and not yet been handed on.
+/// Bytes that have been read but not yet returned as frames.
 #[derive(Debug)]
 pub(crate) struct Frames {
     buffer: BytesMut,
-    /// Bytes of the whole buffer, of which a part may have been handed on.
+    /// The size of the whole allocation behind `buffer`, including parts already returned.
     size: usize,
-    /// Earlier buffers with their sizes, empty: read into again when nobody looks at what came in them.
+    /// Earlier buffers, emptied, with their sizes. Each is reused once its frames are dropped.
     kept: VecDeque<(BytesMut, usize)>,
-    /// Bytes of the last response: the next one is likely to be no larger.
+    /// The size of the last response. The next one is likely to be no larger.
     expected: usize,
     max: usize,
 }
 
-/// A response larger than the client takes, or of no size at all.
+/// A response size that is negative or exceeds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a response of {size} bytes, where at most {max} are taken (receive.message.max.bytes)")]
 pub(crate) struct BadSize {
@@ -44,10 +45,10 @@ impl Frames {
         Self { buffer: BytesMut::new(), size: 0, kept: VecDeque::new(), expected: LEAST, max }
     }
 
-    /// Where to read to: there is room.
+    /// Returns the buffer to read into, with spare capacity.
     pub(crate) fn room(&mut self) -> &mut BytesMut {
         let come = self.buffer.len();
-        // As much again as has come, so that a size alone takes no memory.
+        // Grow in proportion to the bytes received, so that a size prefix alone cannot force a large allocation.
         let more = self.missing().map_or(self.expected, |missing| missing.clamp(1, MOST_AHEAD.max(come)));
         if !self.buffer.try_reclaim(more) {
             self.change_buffer(come + more);
@@ -55,20 +56,20 @@ impl Frames {
         &mut self.buffer
     }
 
-    /// Bytes that the next response lacks, if its size is there.
+    /// The number of bytes missing from the next response, if its size prefix has arrived.
     fn missing(&self) -> Option<usize> {
         self.size().map(|size| (4 + size.unsigned_abs() as usize).saturating_sub(self.buffer.len()))
     }
 
-    /// How many bytes to wait for before reading on: never more than are sure to come.
+    /// How many bytes to wait for before the next read. Never more than are certain to arrive.
     pub(crate) fn low_water(&self) -> usize {
         self.missing().filter(|missing| *missing >= LOW_WATER.0).map_or(1, |missing| missing.min(LOW_WATER.1))
     }
 
-    /// Goes on in a buffer of this size at least: one that was kept and is free again, or a new one.
+    /// Switches to a buffer of at least `least` bytes: a kept buffer that is free again, or a new one.
     fn change_buffer(&mut self, least: usize) {
         let least = least.next_multiple_of(UNIT);
-        // The last one to come free is the one that the processor's caches may still have.
+        // Prefer the most recently used buffer, which may still be in the CPU cache.
         let free = self.kept.iter_mut().rposition(|(kept, _)| kept.try_reclaim(least));
         let free = free.and_then(|place| self.kept.remove(place));
         let (mut buffer, size) = free.unwrap_or_else(|| (BytesMut::with_capacity(least), least));
@@ -84,12 +85,12 @@ impl Frames {
         }
     }
 
-    /// The size in front of the next response, if it is there.
+    /// The size prefix of the next response, if it has arrived.
     fn size(&self) -> Option<i32> {
         self.buffer.first_chunk::<4>().map(|size| i32::from_be_bytes(*size))
     }
 
-    /// The next whole response, without its size.
+    /// The next complete response, without its size prefix.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, BadSize> {
         let Some(size) = self.size() else { return Ok(None) };
         let Some(len) = usize::try_from(size).ok().filter(|len| *len <= self.max) else {
@@ -101,7 +102,7 @@ impl Frames {
         self.buffer.advance(4);
         self.expected = (4 + len).clamp(LEAST, MOST_KEPT);
         if self.expected == LEAST {
-            // Large responses no longer come: what was kept for them goes, one by one.
+            // Responses are small now, so release the kept buffers one by one.
             self.kept.pop_front();
         }
         Ok(Some(self.buffer.split_to(len).freeze()))
@@ -130,7 +131,7 @@ mod tests {
         assert_eq!(frames.next().unwrap().unwrap(), [1, 2, 3][..]);
     }
 
-    /// Reads one response of so many bytes in pieces, as a socket gives them.
+    /// Reads one response of `len` bytes in chunks, as from a socket.
     fn response(frames: &mut Frames, len: usize) -> Bytes {
         let mut left = [&u32::try_from(len).unwrap().to_be_bytes()[..], &vec![7; len]].concat();
         loop {
@@ -152,7 +153,7 @@ mod tests {
         let mut held = VecDeque::new();
         let mut places = HashSet::new();
         for number in 0..50 {
-            // Three at a time are looked at; sizes differ a little.
+            // Three responses are held at a time. Their sizes differ slightly.
             let frame = response(&mut frames, (1 << 20) + number % 7 * 100);
             assert!(held.iter().all(|other: &Bytes| other.as_ptr() != frame.as_ptr()));
             if number >= 10 {

@@ -1,4 +1,4 @@
-//! The first exchange of a connection: ApiVersions, in the newest version that both sides have.
+//! The first exchange on a connection: ApiVersions, in the newest version that both sides support.
 
 use std::io;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use crate::config::ClientConfig;
 use crate::error::{Error, check};
 use crate::transport::Transport;
 
-/// The newest version that every broker can be asked in; one that does not know it answers in version 0.
+/// The version of the first request. A broker that does not support it responds in version 0.
 const NEWEST: i16 = 4;
 
-/// Asks what the broker serves.
+/// Requests the API versions that the broker supports.
 pub(crate) async fn learn_versions(
     stream: &mut dyn Transport,
     address: &Arc<str>,
@@ -28,7 +28,7 @@ pub(crate) async fn learn_versions(
     if code != ErrorCode::UNSUPPORTED_VERSION {
         return understood(&frame, NEWEST);
     }
-    // The answer is in version 0; newer brokers say in it which versions they would understand.
+    // The response is in version 0. Newer brokers list the ApiVersions versions that they support in it.
     let known = decoded(&frame, 0)?
         .api_keys
         .iter()
@@ -51,7 +51,7 @@ async fn exchange(stream: &mut dyn Transport, version: i16, config: &ClientConfi
     let mut frames = Frames::new(config.max_response);
     loop {
         if let Some(frame) = frames.next().map_err(io::Error::other)? {
-            // The request's correlation id is 0, and so is the answer's.
+            // The request's correlation id is 0, so the response's must be too.
             return if frame.starts_with(&[0; 4]) { Ok(frame) } else { Err(io::Error::other(driver::UNASKED)) };
         }
         if stream.read_buf(frames.room()).await? == 0 {

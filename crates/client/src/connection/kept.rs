@@ -1,4 +1,4 @@
-//! A connection that is kept: the one that is open, or the try to make one.
+//! A connection that its owner keeps and reopens on demand.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use crate::error::Error;
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>>;
 
-/// Either, or neither.
+/// An open connection, a connection attempt, or neither.
 #[derive(Default)]
 pub(crate) struct KeptConnection {
     open: Option<Connection>,
@@ -27,12 +27,12 @@ impl KeptConnection {
         self.open.is_some()
     }
 
-    /// Whether one is being made.
+    /// Whether a connection attempt is in progress.
     pub(crate) fn is_connecting(&self) -> bool {
         self.connecting.is_some()
     }
 
-    /// The connection, if it is open; if not, one begins to be made.
+    /// Returns the connection if it is open. Otherwise starts a connection attempt, unless one is in progress.
     pub(crate) fn get<F>(&mut self, connect: impl FnOnce() -> F) -> Option<&Connection>
     where
         F: Future<Output = Result<Connection, Error>> + Send + 'static,
@@ -46,7 +46,7 @@ impl KeptConnection {
         self.open.as_ref()
     }
 
-    /// What came of the try to make one.
+    /// Polls the connection attempt.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         let Some(connecting) = &mut self.connecting else { return Poll::Pending };
         let connected = ready!(connecting.as_mut().poll(cx));

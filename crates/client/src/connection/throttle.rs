@@ -1,4 +1,4 @@
-//! A broker that wants to hear nothing for a while (KIP-219): whoever sends on its connection waits until then.
+//! Client-side throttling (KIP-219): requests on a connection wait until the broker's throttle time has passed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use crate::metrics::ms;
 
-/// Until when; shared by all that concern a connection.
+/// A connection's throttle deadline, shared by all users of the connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Throttle(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     until: Mutex<Option<Instant>>,
-    /// One response silences a connection no longer than this; it could ask for 24 days.
+    /// Caps the throttle time of one response, which could otherwise be 24 days.
     longest: Duration,
     times: Histogram,
 }
@@ -27,7 +27,7 @@ impl Throttle {
         Self(Arc::new(Shared { until: Mutex::default(), longest, times }))
     }
 
-    /// A response may ask for a while, which it is returned; a shorter one does not cut short what was asked for before.
+    /// Records and returns a response's throttle time, if any. Never shortens an earlier throttle.
     pub(crate) fn note<'a>(&self, response: &impl Message<'a>) -> Option<Duration> {
         let wait = u64::try_from(response.throttle_time_ms()).ok().filter(|ms| *ms > 0).map(Duration::from_millis)?;
         let wait = wait.min(self.0.longest);
@@ -38,7 +38,7 @@ impl Throttle {
         Some(wait)
     }
 
-    /// Until when nothing may be sent, if that is later than now.
+    /// The throttle deadline, if it is after `now`.
     pub(crate) fn until(&self, now: Instant) -> Option<Instant> {
         self.0.until.lock().filter(|until| *until > now)
     }
