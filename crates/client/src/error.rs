@@ -1,4 +1,4 @@
-//! What can go wrong, as one type.
+//! The client's error type.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -10,79 +10,79 @@ use milena_records::{BatchError, BuildError, RecordError};
 
 use crate::topic_partition::TopicPartition;
 
-/// Why something did not work. Cheap to clone: one cause may concern many records.
+/// A client error. Cheap to clone, because one error may fail many records.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A setting has a value that it can't have.
+    /// A setting has an invalid value.
     #[error("{key}: {reason}")]
     Config {
         /// Kafka's name of the setting.
         key: String,
-        /// What is wrong with the value.
+        /// Why the value is invalid.
         reason: String,
     },
-    /// No connection came about.
+    /// Connecting failed.
     #[error("no connection to {address}: {source}")]
     Connect {
-        /// Where to, as host:port.
+        /// The broker's address, as `host:port`.
         address: Arc<str>,
-        /// What the system said.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
-    /// The connection ended before the answer came; whether the request was carried out is not known.
+    /// The connection closed before the response arrived. The request may or may not have been processed.
     #[error("the connection to {address} was lost: {source}")]
     Disconnected {
-        /// Where to, as host:port.
+        /// The broker's address, as `host:port`.
         address: Arc<str>,
-        /// What the system said.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
-    /// It was not done in time.
+    /// An operation timed out.
     #[error("{what} was not done within {} ms{}", after.as_millis(), because(last.as_deref()))]
     Timeout {
-        /// What was waited for.
+        /// The operation.
         what: String,
-        /// How long.
+        /// The timeout that expired.
         after: Duration,
-        /// What went wrong last, before the time was up.
+        /// The last error before the timeout, if any.
         last: Option<Box<Error>>,
     },
-    /// The server has no version of an API that the client can use.
+    /// The server supports no version of an API that the client can use.
     #[error("{api} is needed in versions {} to {}, and the server has {}", wanted.start(), wanted.end(), versions(served))]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
-        /// What the client can use.
+        /// The versions that the request needs.
         wanted: RangeInclusive<i16>,
-        /// What the server has; `None` when it does not have the API.
+        /// The versions that the server supports; `None` if it does not support the API.
         served: Option<RangeInclusive<i16>>,
     },
-    /// Bytes of the server make no sense.
+    /// A response cannot be decoded.
     #[error("the server's {what} can't be read: {source}")]
     Malformed {
-        /// What they should have been.
+        /// The name of the expected message.
         what: &'static str,
-        /// What is wrong with them.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// The request does not fit into the version that the server has.
+    /// The request cannot be encoded in the version that the server supports.
     #[error("the request can't be written: {0}")]
     Request(#[from] EncodeError),
-    /// The server refused.
+    /// The server returned an error code.
     #[error("{}{}", code.name(), message.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
     Broker {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// What the server said beyond the code.
+        /// The server's error message, if any.
         message: Option<Arc<str>>,
     },
-    /// A record takes more bytes than a setting allows.
+    /// A record exceeds a configured size limit.
     #[error("a record of {size} bytes, where {key} allows {limit}")]
     RecordTooLarge {
-        /// Bytes of a batch with this record alone.
+        /// The size in bytes of a batch with only this record.
         size: usize,
-        /// Bytes that are allowed.
+        /// The limit, in bytes.
         limit: usize,
         /// Kafka's name of the setting.
         key: &'static str,
@@ -90,63 +90,63 @@ pub enum Error {
     /// A partitioner has chosen a partition that the topic does not have.
     #[error("the partitioner chose partition {partition} of {of}")]
     NoSuchPartition {
-        /// What it chose.
+        /// The chosen partition.
         partition: i32,
-        /// How many partitions there are.
+        /// The topic's partition count.
         of: usize,
     },
-    /// A batch can't be written.
+    /// A batch cannot be encoded.
     #[error("the batch can't be written: {0}")]
     Batch(#[from] BuildError),
-    /// A transaction can't be committed, or the producer can't have any more.
+    /// A transaction cannot be committed, or the producer cannot run any more transactions.
     #[error("{}: {cause}", if *fatal { "the producer must be replaced" } else { "the transaction must be aborted" })]
     Transaction {
-        /// Whether the producer is of no more use: another has its transactional id, or it may not have it. Otherwise the
-        /// transaction is aborted, and the next can begin.
+        /// Whether the producer is unusable, for example because it was fenced or is not authorized to use its
+        /// transactional id. Otherwise the transaction is aborted, and the next one can begin.
         fatal: bool,
-        /// What went wrong.
+        /// The underlying error.
         cause: Box<Error>,
     },
-    /// A partition can't be read on. It is tried again later; a seek goes on elsewhere.
+    /// Consuming a partition failed. The consumer retries it later, or continues from another offset after a seek.
     #[error("{partition}{}: {cause}", offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default())]
     Partition {
         /// The partition.
         partition: TopicPartition,
-        /// Where the consumer is in it, if it is anywhere.
+        /// The consumer's position in the partition, if it has one.
         offset: Option<i64>,
-        /// What went wrong.
+        /// The underlying error.
         cause: Box<Error>,
     },
-    /// Fetched bytes are no sound records.
+    /// Fetched records are corrupt.
     #[error("the records can't be read: {0}")]
     Corrupt(#[from] Corruption),
-    /// There is no offset to begin at, and `auto.offset.reset` chooses none.
+    /// There is no committed offset to start from, and `auto.offset.reset` is `none`.
     #[error("no offset is committed, and auto.offset.reset is none")]
     NoOffset,
-    /// The leader no longer has what was read, and `auto.offset.reset` chooses no other offset.
+    /// The leader's log no longer has records that were consumed, and `auto.offset.reset` is `none`.
     #[error("the log was truncated{}", to.map(|to| format!(" to offset {to}")).unwrap_or_default())]
     Truncated {
-        /// Up to where the leader's log is as it was, if it tells.
+        /// The offset at which the leader's log diverges, if the leader reports it.
         to: Option<i64>,
     },
-    /// A consumer was asked for records, and there are no partitions that it could read.
+    /// A consumer was polled without any assigned partitions.
     #[error("no partition is assigned")]
     NothingAssigned,
     /// A record was not sent because its transaction was aborted.
     #[error("the transaction was aborted")]
     Aborted,
-    /// The client, or what was made of it, was closed.
+    /// The client, or a producer or consumer built from it, is closed.
     #[error("the client is closed")]
     Closed,
 }
 
-/// Why bytes are no sound records.
+/// The kind of corruption in fetched records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Corruption {
-    /// A batch does not hold together.
+    /// A batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The records in a batch do not.
+    /// The records in a batch are invalid.
     #[error(transparent)]
     Records(#[from] RecordError),
 }
@@ -160,7 +160,7 @@ fn versions(served: &Option<RangeInclusive<i16>>) -> String {
 }
 
 impl Error {
-    /// Whether trying again, later or elsewhere, can help.
+    /// Whether a retry, later or at another broker, can succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout { .. } => true,
@@ -170,7 +170,7 @@ impl Error {
         }
     }
 
-    /// The server's code, if it refused.
+    /// The error code, if the server returned one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Broker { code, .. } => Some(*code),
@@ -179,7 +179,7 @@ impl Error {
         }
     }
 
-    /// Whether the connection was at fault rather than what was asked.
+    /// Whether this is a connection failure or timeout rather than a problem with the request.
     pub(crate) fn is_of_connection(&self) -> bool {
         matches!(self, Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout { .. })
     }
@@ -213,12 +213,12 @@ impl From<ErrorCode> for Error {
     }
 }
 
-/// The error that a response's code and message stand for; nothing for code 0.
+/// Converts a response's error code and message to a `Result`. Code 0 is `Ok`.
 ///
 /// # Errors
 /// [`Error::Broker`].
 pub fn check(code: i16, message: Option<&str>) -> Result<(), Error> {
-    // An empty message says nothing.
+    // Treat an empty message as absent.
     let message = message.filter(|message| !message.is_empty()).map(Into::into);
     if code == 0 { Ok(()) } else { Err(Error::Broker { code: ErrorCode(code), message }) }
 }

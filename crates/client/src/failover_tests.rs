@@ -22,7 +22,7 @@ async fn within<T>(seconds: u32, work: impl Future<Output = T>) -> T {
     timeout(seconds * SECOND, work).await.expect("it ends in time")
 }
 
-/// The offset of a new record.
+/// Sends a record and returns its offset.
 async fn send(producer: &Producer, partition: i32) -> Result<i64, Error> {
     let delivery = producer.send(&Record::to(TOPIC).partition(partition).value("v")).await?;
     Ok(delivery.await?.offset.unwrap())
@@ -369,7 +369,7 @@ async fn a_group_reads_commits_and_leaves_on_kafka_2_1() {
         append(&cluster).await;
         let mut consumer = member(&client);
         assert_eq!(next_offset(&mut consumer).await, offset);
-        // Its OffsetForLeaderEpoch is only for brokers, so a new leader cannot validate the position.
+        // In Kafka 2.1, OffsetForLeaderEpoch is only for brokers, so a new leader cannot validate the position.
         move_leader(&cluster, 2 + offset as i32);
         assert!(consumer.poll(2 * SECOND).await.unwrap().is_none());
         consumer.close(SECOND).await.unwrap();

@@ -1,8 +1,9 @@
-//! A client of Apache Kafka and of Milena, in Rust alone.
+//! A pure Rust client for Apache Kafka and Milena.
 //!
-//! [`Client`] is a cheap handle on the connections to a cluster and on what is known of it; everything else is built on
-//! it. It needs a tokio runtime with I/O and time, and keeps one task for each connection, and one while it learns
-//! metadata. A [`Producer`] has another, a [`Consumer`] one while it commits offsets and two while it is a member of a group.
+//! [`Client`] is a cheap handle to a cluster's connections and cached metadata. Everything else is built on it. It
+//! needs a tokio runtime with I/O and time enabled. It runs one task per connection, and one during a metadata refresh.
+//! A [`Producer`] adds one task. A [`Consumer`] adds one while it commits offsets and two while it is a member of a
+//! group.
 //!
 //! ```no_run
 //! use milena_client::{Client, Target};
@@ -23,12 +24,12 @@
 //! # }
 //! ```
 //!
-//! `examples/` has a program for each main use, to be run in this order: `admin`, `produce`, `consume`, `transaction`.
+//! `examples/` has a program for each main use. Run them in this order: `admin`, `produce`, `consume`, `transaction`.
 //!
-//! What happens is told to `tracing`, in spans of connections, calls, producers and members, and counted by way of the crate
-//! `metrics`: a program that installs a recorder before it builds a client, such as an exporter for Prometheus, sees these, with
-//! the label `client_id`. They are Kafka's with `kafka_` and the group in front; times are in milliseconds, and those of throttling
-//! are of answers that asked for it.
+//! The client logs through `tracing`, with spans for connections, calls, producers and group members. It reports
+//! metrics through the `metrics` crate. To collect them, install a recorder, such as a Prometheus exporter, before
+//! building the client. Each metric has the label `client_id`. The names are Kafka's, prefixed with `kafka_` and the
+//! metric group. Times are in milliseconds. Throttle times cover only throttled responses.
 //!
 //! | counters, gauges and histograms | begin with |
 //! |---|---|
@@ -38,50 +39,52 @@
 //!
 //! Brokers from Apache Kafka 2.1 on are supported. A call that needs a newer broker fails with [`Error::UnsupportedVersion`].
 //!
-//! Settings have Kafka's names and defaults; see [`ClientBuilder`]. Errors are one type, [`Error`], which knows whether
-//! trying again can help. Every future may be dropped at any time: what was not sent by then is not sent.
+//! Settings use Kafka's names and defaults; see [`ClientBuilder`]. All operations fail with [`Error`], and
+//! [`Error::is_retriable`] indicates whether a retry can succeed. Every future may be dropped at any time: a request or
+//! record that it has not sent by then is not sent. Dropping a [`Delivery`] or the future of [`Transaction::commit`]
+//! cancels nothing.
 
 /// Administration of a cluster.
 pub mod admin;
-/// How long to wait before the next try.
+/// Exponential backoff.
 mod backoff;
-/// One request with all its tries.
+/// One request and its retries.
 mod call;
-/// The handle: what every part of a client shares.
+/// The client handle and its shared state.
 mod client;
 /// The settings that all parts of a client share.
 mod config;
 /// One connection to a broker.
 mod connection;
-/// At most one connection to each broker.
+/// The connection pool.
 mod connections;
-/// Reading records, alone or as a member of a group.
+/// Consuming records, standalone or in a group.
 mod consumer;
-/// Which broker coordinates a group or a transactional id.
+/// Coordinator lookup and caching.
 mod coordinators;
 /// Requests in the form that older brokers understand.
 mod downgrade;
-/// What can go wrong, as one type.
+/// The error type.
 mod error;
 #[cfg(test)]
 mod failover_tests;
-/// What is known of the cluster.
+/// Cached cluster metadata.
 mod metadata;
-/// What is counted.
+/// Client metrics.
 mod metrics;
-/// Sending records, in transactions too.
+/// Producing records, including transactions.
 mod producer;
 /// Staggered attempts, of which the first success wins.
 mod race;
-/// Texts of Kafka's properties as values.
+/// Parsers for Kafka property values.
 mod settings;
 #[cfg(test)]
 mod test_peer;
-/// The name of a partition.
+/// A topic name and partition index.
 mod topic_partition;
-/// What a connection runs on.
+/// The byte streams under connections.
 mod transport;
-/// Work that goes on as long as somebody waits for it.
+/// Tasks that are aborted on drop.
 mod unless_dropped;
 
 pub use admin::{Admin, CommittedOffset};

@@ -1,4 +1,5 @@
-//! What is known of the cluster: brokers, topics, leaders. A snapshot that everybody may keep; it is replaced as a whole.
+//! Cached cluster metadata: brokers, topics and leaders. Each update replaces the whole snapshot, so callers may keep
+//! one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ const RELIABLE_EPOCHS: i16 = 9;
 pub struct Broker {
     /// `node.id`.
     pub id: i32,
-    /// Where clients connect.
+    /// The host that clients connect to.
     pub host: String,
-    /// Where clients connect.
+    /// The port that clients connect to.
     pub port: u16,
     /// `broker.rack`.
     pub rack: Option<String>,
@@ -35,7 +36,7 @@ impl Broker {
 /// The new leader of a partition, as a Produce or Fetch response names it (KIP-951).
 #[derive(Debug)]
 pub(crate) struct LeaderHint {
-    /// The topic as the request knew it.
+    /// The topic's metadata when the request was sent.
     pub(crate) topic: Arc<Topic>,
     pub(crate) partition: i32,
     pub(crate) leader: i32,
@@ -53,30 +54,30 @@ impl LeaderHint {
 /// A partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
     /// The broker that leads it; `None` while there is none.
     pub leader: Option<i32>,
-    /// Epoch of that leader, -1 where the server does not tell.
+    /// The leader epoch, or -1 if the broker reports no reliable one.
     pub leader_epoch: i32,
     /// Brokers that have a replica, the preferred leader first.
     pub replicas: Vec<i32>,
-    /// Those of them that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
-    /// Those of them that are offline.
+    /// The offline replicas.
     pub offline: Vec<i32>,
 }
 
-/// A topic that exists.
+/// The metadata of an existing topic.
 #[derive(Debug)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its id; zero where the server does not tell.
+    /// The topic id, or zero if the broker does not report one.
     pub id: Uuid,
-    /// Whether it belongs to the servers.
+    /// Whether it is an internal topic.
     pub is_internal: bool,
-    /// By number, without a gap.
+    /// The partitions, sorted by index and without gaps.
     pub partitions: Vec<Partition>,
     fetched: Instant,
     used: AtomicBool,
@@ -84,7 +85,7 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// One without partitions.
+    /// A topic without partitions.
     #[cfg(test)]
     pub(crate) fn of(name: &str, id: Uuid) -> Self {
         let told = MetadataResponseTopic { topic_id: id, ..Default::default() };
@@ -96,12 +97,12 @@ impl Topic {
         self.partition(partition)?.leader
     }
 
-    /// A partition by its number.
+    /// Looks up a partition by index.
     pub fn partition(&self, partition: i32) -> Option<&Partition> {
         self.partitions.get(usize::try_from(partition).ok()?)
     }
 
-    /// Somebody has found this topic's leaders to be wrong, or not there.
+    /// Marks the topic as stale, because a leader turned out to be wrong or missing.
     pub(crate) fn expire(&self) {
         self.expired.store(true, Ordering::Relaxed);
     }
@@ -110,18 +111,18 @@ impl Topic {
         self.expired.load(Ordering::Relaxed)
     }
 
-    /// Whether it was learnt after `oldest` and nobody found it wrong since.
+    /// Whether the topic was fetched no earlier than `oldest` and has not been marked stale.
     pub(crate) fn is_fresh(&self, oldest: Option<Instant>) -> bool {
         !self.expired.load(Ordering::Relaxed) && oldest.is_none_or(|oldest| self.fetched >= oldest)
     }
 }
 
-/// What was known of the cluster at some moment.
+/// A snapshot of the cluster's metadata.
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
-    /// The cluster's id, if the server told.
+    /// The cluster id, if the broker reported one.
     pub cluster_id: Option<String>,
-    /// Where to send what the controller decides.
+    /// The node to send controller requests to.
     pub controller: Option<i32>,
     brokers: HashMap<i32, Arc<Broker>>,
     topics: HashMap<Arc<str>, Arc<Topic>>,
@@ -129,7 +130,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// The brokers that are alive, in no order.
+    /// The live brokers, in arbitrary order.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers.values()
     }
@@ -139,36 +140,37 @@ impl Metadata {
         self.brokers.get(&id)
     }
 
-    /// The topics that were asked for so far, in no order.
+    /// The cached topics, in arbitrary order.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values()
     }
 
-    /// A topic, if it was asked for before.
+    /// Looks up a cached topic.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         let topic = self.topics.get(name)?;
         topic.used.store(true, Ordering::Relaxed);
         Some(topic)
     }
 
-    /// Names of the topics that somebody has looked up since they were learnt.
+    /// The names of the topics that were looked up since they were fetched.
     pub(crate) fn used_topics(&self) -> Vec<Arc<str>> {
         let used = self.topics.values().filter(|topic| topic.used.load(Ordering::Relaxed));
         used.map(|topic| Arc::clone(&topic.name)).collect()
     }
 
-    /// The same, known to be out of date about brokers.
+    /// A copy whose broker list is marked stale.
     pub(crate) fn expired(&self) -> Self {
         Self { fetched: None, ..self.clone() }
     }
 
-    /// The same without brokers and with every topic expired, so that the next request goes to `bootstrap.servers`.
+    /// A copy without brokers and with every topic expired, so that the next request goes to `bootstrap.servers`.
     pub(crate) fn without_brokers(&self) -> Self {
         self.topics.values().for_each(|topic| topic.expire());
         Self { topics: self.topics.clone(), ..Self::default() }
     }
 
-    /// The same with newer leaders and their endpoints. A changed topic is expired, because a hint has no replicas and no ISR.
+    /// A copy with newer leaders and their endpoints. A changed topic is expired, because a hint has no replicas and no
+    /// ISR.
     pub(crate) fn with_leaders(&self, hints: &[LeaderHint], endpoints: &[Broker]) -> Self {
         let mut updated = self.clone();
         updated.brokers.extend(endpoints.iter().map(|broker| (broker.id, Arc::new(broker.clone()))));
@@ -193,7 +195,7 @@ impl Metadata {
         updated
     }
 
-    /// What is known after an answer about controllers.
+    /// Builds metadata from a DescribeCluster response that lists controllers.
     pub(crate) fn of_controllers(response: &DescribeClusterResponse<'_>, now: Instant) -> Self {
         let controllers = response.brokers.iter().map(|controller| {
             let id = controller.broker_id;
@@ -208,8 +210,8 @@ impl Metadata {
         }
     }
 
-    /// What is known after a response. Topics that it does not tell of stay when they were learnt since `keep_since` or are
-    /// in use, unless it tells of `all`; those that do not exist go.
+    /// Merges a Metadata response into a copy. Topics missing from the response are kept if they were fetched since
+    /// `keep_since` or are in use, unless the response covers `all` topics. Topics reported as unknown are removed.
     pub(crate) fn with(
         &self,
         (response, version): (&MetadataResponse<'_>, i16),
@@ -254,7 +256,7 @@ fn topic(name: &str, told: &MetadataResponseTopic<'_>, before: Option<&Topic>, n
     let mut partitions: Vec<_> = told.partitions.iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
     for partition in &mut partitions {
-        // A broker that is behind must not undo what another has told.
+        // Stale metadata from a lagging broker must not replace a newer leader epoch.
         if let Some(newer) = before.and_then(|topic| topic.partition(partition.index))
             && newer.leader_epoch > partition.leader_epoch
             && partition.leader_epoch >= 0
@@ -262,7 +264,7 @@ fn topic(name: &str, told: &MetadataResponseTopic<'_>, before: Option<&Topic>, n
             partition.clone_from(newer);
         }
     }
-    // Numbers begin at 0 and have no gap; what follows one can't be addressed.
+    // Partitions are looked up by position, so drop any that follow a gap in the indexes.
     let known = (0..).zip(&partitions).take_while(|(index, partition)| *index == partition.index).count();
     partitions.truncate(known);
     Topic {

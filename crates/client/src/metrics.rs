@@ -1,5 +1,5 @@
-//! What the client counts, by way of the crate `metrics`: to nobody until the program installs a recorder. Whoever counts has its
-//! handles from its beginning on; nothing is looked up, and nothing is counted for each record.
+//! Client metrics, reported through the `metrics` crate. They are no-ops unless the program installs a recorder. Each
+//! component creates its handles up front, so recording needs no lookup. Nothing is recorded per record.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use crate::topic_partition::TopicPartition;
 
-/// Handles by field, each named by its prefix and its field.
+/// Defines a struct of metric handles. Each metric's name is the prefix followed by the field name.
 macro_rules! handles {
     ($(#[$doc:meta])* $name:ident, $prefix:literal { $($field:ident: $kind:ident $make:ident,)* }) => {
         $(#[$doc])*
@@ -27,7 +27,7 @@ macro_rules! handles {
 }
 
 handles! {
-    /// Of connections.
+    /// Connection metrics.
     ConnectionMetrics, "kafka_client_" {
         connection_creation_total: Counter counter,
         connection_close_total: Counter counter,
@@ -40,7 +40,7 @@ handles! {
     }
 }
 
-/// A connection while it is open: both its ends are counted, however they come.
+/// A guard that counts a connection's creation and, on drop, its close.
 #[derive(Debug)]
 pub(crate) struct Open(ConnectionMetrics);
 
@@ -66,7 +66,7 @@ impl Deref for Open {
 }
 
 handles! {
-    /// Of a producer.
+    /// Producer metrics.
     ProducerMetrics, "kafka_producer_" {
         record_send_total: Counter counter,
         record_retry_total: Counter counter,
@@ -83,7 +83,7 @@ handles! {
 }
 
 handles! {
-    /// Of a consumer.
+    /// Consumer metrics.
     ConsumerMetrics, "kafka_consumer_" {
         records_consumed_total: Counter counter,
         bytes_consumed_total: Counter counter,
@@ -93,7 +93,7 @@ handles! {
     }
 }
 
-/// How many records a consumer is behind in a partition. A gauge can't be taken back, so it shows 0 when this is dropped.
+/// A consumer's lag in a partition, in records. A gauge cannot be unregistered, so dropping this sets it to 0.
 #[derive(Debug)]
 pub(crate) struct Lag(Gauge);
 
@@ -118,12 +118,12 @@ impl Drop for Lag {
     }
 }
 
-/// A time as histograms have it.
+/// Converts a duration to milliseconds for a histogram.
 pub(crate) fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// A recorder for tests: it has what the thread's code counts while its guard lives.
+/// A recorder for tests. It captures the current thread's metrics while its guard lives.
 #[cfg(test)]
 pub(crate) mod seen {
     use std::collections::BTreeMap;
@@ -135,7 +135,7 @@ pub(crate) mod seen {
     };
     use parking_lot::Mutex;
 
-    /// What came, by name.
+    /// The recorded values, by metric name.
     #[derive(Debug, Default)]
     pub(crate) struct Seen(Mutex<BTreeMap<String, Arc<Values>>>);
 
@@ -143,7 +143,7 @@ pub(crate) mod seen {
     struct Values(Mutex<Vec<f64>>);
 
     impl Seen {
-        /// All that was counted, or shown one after the other, under a name.
+        /// All values recorded for a metric, in order.
         pub(crate) fn values(&self, name: &str) -> Vec<f64> {
             self.0.lock().get(name).map(|values| values.0.lock().clone()).unwrap_or_default()
         }

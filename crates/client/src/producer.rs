@@ -1,8 +1,8 @@
 //! Sending records: [`Producer`].
 //!
-//! A record is written once, by whoever sends it, into the batch of its partition (`accumulator`); one task takes the batches
-//! that are ready, sends them, and settles what is answered (`sender`). There is no task, no message and no allocation for a
-//! record: those who wait for the records of a batch share what is known of it (`delivery`).
+//! The caller encodes each record directly into its partition's batch (`accumulator`). One task takes ready batches,
+//! sends them and handles the responses (`sender`). A record needs no task, channel message or allocation of its own,
+//! because all records of a batch share one result (`delivery`).
 
 mod accumulator;
 mod batch;
@@ -39,7 +39,7 @@ use config::ProducerConfig;
 use sender::Sender;
 use transaction::Transactions;
 
-/// Sends records. Cheap to clone, and all clones share batches, memory and settings.
+/// Sends records. Cheap to clone; clones share batches, buffer memory and settings.
 ///
 /// ```no_run
 /// use milena_client::{Client, Record};
@@ -62,7 +62,7 @@ use transaction::Transactions;
 /// # }
 /// ```
 ///
-/// When the last clone is dropped, what was sent still goes out; [`close`](Self::close) waits for that.
+/// Buffered records are still sent after the last clone is dropped. [`close`](Self::close) waits for them.
 #[derive(Debug, Clone)]
 pub struct Producer(Arc<Handle>);
 
@@ -93,12 +93,13 @@ impl Producer {
         Self(Arc::new(Handle { client, config, accumulator, transactions, task }))
     }
 
-    /// Gives a record to the producer, and says how to hear of its end. Waits while `buffer.memory` is used up, and for a
-    /// topic that is new to the producer, up to `max.block.ms`. A future that is dropped before has sent nothing.
+    /// Appends a record to its batch, and returns a [`Delivery`] that resolves to the result. Waits up to
+    /// `max.block.ms` while `buffer.memory` is exhausted or the topic's metadata is missing. If this future is dropped
+    /// before it completes, the record is not sent.
     ///
     /// # Errors
-    /// When the record is too large, the topic can't be had, or time is up. What goes wrong later is told by the
-    /// [`Delivery`].
+    /// When the record is too large, the topic is unavailable, or `max.block.ms` expires. The [`Delivery`] reports
+    /// later errors.
     pub async fn send(&self, record: &Record<'_>) -> Result<Delivery, Error> {
         if self.0.transactions.is_some() {
             return Err(Error::config("transactional.id", "records of this producer are sent in a transaction"));
@@ -106,8 +107,8 @@ impl Producer {
         self.send_any(record).await
     }
 
-    /// Begins a transaction of a producer with a `transactional.id`. Waits until the one before has its end; the first time,
-    /// also until transactions of an earlier producer with this id have.
+    /// Begins a transaction on a producer with a `transactional.id`. Waits until the previous transaction has ended.
+    /// The first call also waits for the transactions of an earlier producer with this id to end.
     ///
     /// ```no_run
     /// use milena_client::{Client, Record};
@@ -125,8 +126,9 @@ impl Producer {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Transaction`] when the producer can't have any more transactions. [`Error::Timeout`] when no coordinator gives
-    /// it an epoch within the longer of `max.block.ms` and `default.api.timeout.ms`; the call can then be repeated.
+    /// [`Error::Transaction`] when the producer cannot run any more transactions. [`Error::Timeout`] when no
+    /// coordinator assigns an epoch within the longer of `max.block.ms` and `default.api.timeout.ms`; the call can then
+    /// be retried.
     pub async fn begin(&self) -> Result<Transaction, Error> {
         Transaction::begin(self).await
     }
@@ -144,13 +146,13 @@ impl Producer {
         &self.0.client
     }
 
-    /// Lets the sender see what has changed, and send what is there.
+    /// Wakes the sender to see a state change, and flushes the buffered batches.
     fn wake_sender(&self) {
         drop(self.0.accumulator.flush());
     }
 
     async fn send_any(&self, record: &Record<'_>) -> Result<Delivery, Error> {
-        // Who sends record after record must let the sender have its turn.
+        // Yield periodically, so that a tight send loop does not starve the sender task.
         consume_budget().await;
         let timestamp = record.timestamp.unwrap_or_else(now_ms);
         match self.0.accumulator.append(record, timestamp) {
@@ -195,7 +197,8 @@ impl Producer {
         }
     }
 
-    /// Learns the record's topic; what was learnt before and was not enough is not looked at again.
+    /// Fetches the metadata of the record's topic. Expires it if it lacks the partition, so that the next attempt
+    /// refreshes it.
     async fn learn(&self, record: &Record<'_>, failures: u32) -> Result<(), Error> {
         let client = &self.0.client;
         if failures > 0 {
@@ -211,24 +214,24 @@ impl Producer {
         if enough { Ok(()) } else { Err(milena_protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()) }
     }
 
-    /// The number of partitions of a topic, which is learnt if it is new to the producer.
+    /// Returns a topic's partition count, and fetches its metadata if needed.
     ///
     /// # Errors
-    /// When the topic can't be had.
+    /// When the topic is unavailable.
     pub async fn partitions(&self, topic: &str) -> Result<usize, Error> {
         Ok(self.0.client.topic(topic, self.0.config.create_topics).await?.partitions.len())
     }
 
-    /// Sends what is there without waiting for more, and waits until every record given so far has its end. What the end is,
-    /// their [`Delivery`] tells.
+    /// Sends the buffered records without lingering, and waits until every record sent so far has succeeded or failed.
+    /// Each record's [`Delivery`] reports its result.
     pub async fn flush(&self) {
         for completion in self.0.accumulator.flush() {
             completion.ended().await;
         }
     }
 
-    /// Takes no more records from any clone, sends what is there, and waits for the ends of all. Records that have none when
-    /// `patience` is over fail with [`Error::Closed`]; then the producer's task is gone.
+    /// Rejects further records from all clones, sends the buffered ones and waits for their results. Records still
+    /// pending after `patience` fail with [`Error::Closed`]. The producer's task has ended when this returns.
     pub async fn close(&self, patience: Duration) {
         let until = Instant::now() + patience;
         self.0.accumulator.end(Error::Closed);
@@ -236,7 +239,7 @@ impl Producer {
         let Some(mut task) = task else { return };
         if timeout_at(until, &mut task).await.is_err() {
             task.abort();
-            // Ended, or was aborted; either way it is gone.
+            // The task has finished or was aborted, so the result does not matter.
             let _ = task.await;
         }
     }

@@ -1,4 +1,4 @@
-//! Texts of Kafka's properties as values, for every part of the client that has settings.
+//! Parsers for Kafka property values, shared by all builders.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -37,7 +37,7 @@ pub(crate) fn either(key: &str, text: &str, [first, second]: [&str; 2]) -> Resul
     }
 }
 
-/// The setters of a builder that take properties by Kafka's names, over its method `property`.
+/// Defines a builder's `set` and `properties` methods on top of its `property` method.
 macro_rules! set_by_name {
     ($what:literal, $others:literal) => {
         /// Sets one property by Kafka's name.
@@ -52,7 +52,7 @@ macro_rules! set_by_name {
         #[doc = concat!("Sets those of the properties that are a ", $what, "'s; others, such as ", $others, ", are left alone.")]
         ///
         /// # Errors
-        /// [`Error::Config`] for a value that the property can't have.
+        /// [`Error::Config`] for an invalid value.
         pub fn properties<K: AsRef<str>, V: AsRef<str>>(
             mut self,
             properties: impl IntoIterator<Item = (K, V)>,

@@ -1,4 +1,4 @@
-//! Connections over a pipe inside the process, for tests; the other end is the test.
+//! In-process connections for tests. The test plays the broker.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,15 +15,15 @@ use crate::config::ClientConfig;
 use crate::transport::{Opening, Transport, Transports};
 use crate::{Client, ClientBuilder};
 
-/// Longer than anything takes that comes at all.
+/// A timeout longer than any expected event takes.
 const SOON: Duration = Duration::from_secs(20);
 
-/// Where connections end that a client opens: those made beforehand come first.
+/// Prepared pipes, handed out in order as the client opens connections.
 #[derive(Debug, Default)]
 pub(crate) struct Pipes(Mutex<VecDeque<DuplexStream>>);
 
 impl Pipes {
-    /// A connection that will be opened; its other end.
+    /// Prepares a connection and returns the broker's end.
     pub(crate) fn expect(&self) -> Peer {
         let (ours, theirs) = duplex(1 << 16);
         self.0.lock().push_back(ours);
@@ -40,13 +40,13 @@ impl Transports for Pipes {
     }
 }
 
-/// Settings of a client that does not wait long before it tries again.
+/// A client builder with short backoffs.
 pub(crate) fn quick() -> ClientBuilder {
     let quick = Duration::from_millis(1);
     Client::builder().bootstrap_servers("pipe:1").retry_backoff(quick, quick).reconnect_backoff(quick, quick)
 }
 
-/// A client whose connections lead to these ends.
+/// A client, and the broker's ends of its first `N` connections.
 pub(crate) fn client<const N: usize>(with: impl FnOnce(ClientBuilder) -> ClientBuilder) -> (Client, [Peer; N]) {
     let pipes = Pipes::default();
     let ends = std::array::from_fn(|_| pipes.expect());
@@ -56,7 +56,7 @@ pub(crate) fn client<const N: usize>(with: impl FnOnce(ClientBuilder) -> ClientB
 /// The broker's end.
 pub(crate) struct Peer(pub(crate) DuplexStream);
 
-/// A request that came.
+/// A received request.
 #[derive(Debug, Clone)]
 pub(crate) struct Came {
     pub(crate) api: ApiKey,
@@ -66,7 +66,7 @@ pub(crate) struct Came {
 }
 
 impl Came {
-    /// The request itself.
+    /// Decodes the request body.
     pub(crate) fn body<'a, M: Message<'a>>(&'a self) -> M {
         let (_, mut body) = decode_request_header(&self.frame).unwrap();
         M::decode(&mut body, self.version).unwrap()
@@ -89,7 +89,7 @@ impl Peer {
         self.try_next().await.unwrap()
     }
 
-    /// Answers a request. Who does not listen any more does not hear it.
+    /// Sends a response. Ignores a closed connection.
     pub(crate) async fn answer<'a, M: Message<'a>>(&mut self, id: i32, version: i16, body: &M) {
         let mut writer = Writer::new();
         encode_response(&mut writer, id, version, body).unwrap();

@@ -1,4 +1,4 @@
-//! The name of a partition: its topic and its number.
+//! A topic name and partition index.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub struct TopicPartition {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// The partition's number in the topic.
+    /// The partition's index in the topic.
     pub partition: i32,
 }
 

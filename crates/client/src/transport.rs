@@ -1,5 +1,5 @@
-//! What a connection runs on: a stream of bytes to an address. Plain TCP lives here; whatever protects a stream wraps it
-//! in the same trait.
+//! The byte streams under connections. Plain TCP is implemented here. A security layer would wrap a stream in the same
+//! trait.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -13,9 +13,10 @@ use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
 use crate::config::ClientConfig;
 
-/// A stream of bytes in both directions.
+/// A bidirectional byte stream.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
-    /// From now on, who waits to read need not be woken before so many bytes are there, or the stream ends.
+    /// Sets the receive low-water mark: a reader need not be woken until `bytes` bytes are available or the stream
+    /// ends.
     fn set_low_water(&mut self, _bytes: usize) -> io::Result<()> {
         Ok(())
     }
@@ -23,7 +24,8 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
 
 impl Transport for TcpStream {
     fn set_low_water(&mut self, bytes: usize) -> io::Result<()> {
-        // Linux also wakes when the socket's buffer can't take so many; others are not known to.
+        // Linux also wakes the reader when the socket buffer cannot hold that many bytes. Other systems are not known
+        // to.
         if cfg!(target_os = "linux") {
             setsockopt(self, option::ReceiveLowWater, &bytes)?;
         }
@@ -31,14 +33,14 @@ impl Transport for TcpStream {
     }
 }
 
-/// The socket option that nix has no name for.
+/// `SO_RCVLOWAT`, which nix does not provide.
 mod option {
     use nix::{libc, setsockopt_impl, sockopt_impl};
 
     sockopt_impl!(ReceiveLowWater, SetOnly, libc::SOL_SOCKET, libc::SO_RCVLOWAT, usize);
 }
 
-/// A stream that comes about.
+/// The pending result of opening a stream.
 pub(crate) type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + 'a>>;
 
 /// The pending result of a name lookup.

@@ -1,4 +1,4 @@
-//! Work that goes on whether or not who waits for it is polled, and no longer than somebody waits.
+//! A task that progresses whether or not its handle is polled, and is aborted when the handle is dropped.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use tracing::Instrument;
 
 use crate::error::Error;
 
-/// A task that is ended when this is dropped. What it gives is [`Error::Closed`] when its runtime has ended.
+/// A task handle that aborts the task on drop. Resolves to [`Error::Closed`] if the runtime has shut down.
 #[derive(Debug)]
 pub(crate) struct UnlessDropped<T>(JoinHandle<Result<T, Error>>);
 

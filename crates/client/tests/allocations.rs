@@ -1,6 +1,6 @@
-//! What a record costs the client in memory, counted and not timed: nothing of its own, neither when it is sent nor when it is
-//! received. A batch and a response cost a few allocations, and a long response no memory that is new. Whoever makes the path longer
-//! changes a number here.
+//! Counts the client's allocations. Sending or receiving a record allocates nothing per record. A batch or a response
+//! costs a few allocations, and a large response reuses a buffer. A change that adds allocations must update the limits
+//! here.
 #![allow(unreachable_pub, reason = "nothing of a test is reachable")]
 
 use std::alloc::System;
@@ -29,20 +29,21 @@ static MEMORY: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const TOPIC: &str = "t";
 const TOPIC_ID: Uuid = Uuid::from_bytes([1; 16]);
-/// How often it is counted. The least counts: what is kept for later may grow now and then.
+/// The number of measurements. The minimum is used, because reusable buffers grow occasionally.
 const ROUNDS: usize = 5;
 
-/// What is counted is counted for the whole process.
+/// Serializes the tests, because allocations are counted for the whole process.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Answers each kind of request always alike, from the second time on without an allocation; only the offsets of fetched records go on.
+/// A fake broker with one fixed response per API, which it repeats without allocating. Only the offsets of fetched
+/// records advance.
 struct Broker {
     port: u16,
     _alone: MutexGuard<'static, ()>,
 }
 
 impl Broker {
-    /// `batch` is what each fetch finds, of so many records.
+    /// Each fetch returns `batch`, which has `records` records.
     fn start(batch: Vec<u8>, records: i64) -> Self {
         let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
@@ -131,7 +132,7 @@ fn metadata(port: u16) -> MetadataResponse<'static> {
     MetadataResponse { brokers: vec![broker], topics: vec![topic], controller_id: 1, ..Default::default() }
 }
 
-/// Demands that a turn costs no more than so many allocations and bytes; `turns` are done by `go`.
+/// Asserts that one turn costs at most `most` allocations and bytes. Each call of `go` runs `turns` turns.
 async fn costs(what: &str, turns: usize, most: (usize, usize), mut go: impl AsyncFnMut()) {
     go().await;
     let mut least = (usize::MAX, usize::MAX);
@@ -147,12 +148,12 @@ async fn costs(what: &str, turns: usize, most: (usize, usize), mut go: impl Asyn
     assert!(least.1 <= most.1, "{what}: {} bytes a turn, not {}", least.1, most.1);
 }
 
-/// Batches that are sent in a round, as far as they can't be compressed.
+/// Batches sent per round, without compression.
 const BATCHES: usize = 50;
 const BATCH_SIZE: usize = 16 << 10;
 
 async fn send(producer: &Producer, value: &[u8]) {
-    // What a record takes in a batch beside its value is less than 10 bytes here.
+    // The per-record overhead in a batch is less than 10 bytes here.
     for _ in 0..BATCHES * BATCH_SIZE / (value.len() + 10) {
         producer.send(&Record::to(TOPIC).value(value)).await.unwrap();
     }
@@ -163,7 +164,7 @@ async fn send(producer: &Producer, value: &[u8]) {
 async fn a_batch_that_is_sent_allocates_a_few_times_and_never_for_its_records() {
     let broker = Broker::start(Vec::new(), 0);
     for (codec, most) in [(Compression::None, (32, 24 << 10)), (Compression::Lz4, (12, 40 << 10))] {
-        // Only what is full goes out.
+        // Send only full batches.
         let settings = [("linger.ms", "60000"), ("batch.size", "16384")];
         let builder = broker.client().producer().properties(settings).unwrap().compression(codec);
         let producer = builder.build().unwrap();

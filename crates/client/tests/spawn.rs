@@ -1,4 +1,4 @@
-//! Every future of the client can be spawned, on a runtime with many threads too. That it compiles is the test.
+//! Checks that every future of the client can be spawned on a multi-threaded runtime. The test passes if it compiles.
 
 #![allow(unreachable_pub)] // Nothing of a test is reachable.
 

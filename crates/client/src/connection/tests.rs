@@ -1,4 +1,4 @@
-//! Connections over a pipe inside the process; the other end is the test.
+//! Connection tests over in-process pipes. The test plays the broker.
 
 use std::io;
 use std::pin::Pin;
@@ -29,7 +29,7 @@ impl Peer {
         self.answer(came.id, version, &ApiVersionsResponse { api_keys, error_code, ..Default::default() }).await;
     }
 
-    /// Answers the first exchange.
+    /// Responds to the ApiVersions handshake.
     async fn greet(&mut self) {
         let came = self.next().await;
         assert_eq!(came.api, ApiKey::API_VERSIONS);
@@ -276,7 +276,7 @@ async fn who_stops_waiting_without_giving_up_keeps_nobody_from_learning_metadata
         }
     };
     let mut first = Box::pin(client.all_topics());
-    // It is polled once, and neither again nor dropped before the other has its answer.
+    // Poll it once, then neither poll nor drop it until the second call has its response.
     assert!(std::future::poll_fn(|cx| Poll::Ready(first.as_mut().poll(cx).is_pending())).await);
     let second = timeout(Duration::from_secs(20), async { tokio::join!(client.all_topics(), serve).0 }).await;
     assert!(second.expect("it is not kept from learning").is_ok());
@@ -287,7 +287,7 @@ async fn who_stops_waiting_without_giving_up_keeps_nobody_from_learning_metadata
 async fn who_stops_waiting_without_giving_up_keeps_nobody_from_connecting() {
     let (client, [mut peer]) = client(|builder| builder);
     let mut first = Box::pin(client.connection(Target::Any));
-    // It is polled once, and neither again nor dropped before the other has its connection.
+    // Poll it once, then neither poll nor drop it until the second call has its connection.
     assert!(std::future::poll_fn(|cx| Poll::Ready(first.as_mut().poll(cx).is_pending())).await);
     let second = async { tokio::join!(client.connection(Target::Any), peer.greet()).0 };
     let second = timeout(Duration::from_secs(20), second).await;
@@ -317,7 +317,7 @@ async fn a_request_without_an_answer_that_is_not_taken_in_time_ends_the_connecti
     assert!(connection.is_closed());
 }
 
-/// A stream that keeps what is written until it is flushed, which it is not at the first try.
+/// A stream that buffers writes until a flush. Each flush returns `Pending` once first.
 struct Buffered {
     stream: DuplexStream,
     kept: Vec<u8>,
@@ -345,7 +345,7 @@ impl AsyncWrite for Buffered {
             return Poll::Pending;
         }
         let kept = std::mem::take(&mut self.kept);
-        // It is less than the pipe holds.
+        // The data fits into the pipe.
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &kept))?;
         assert_eq!(written, kept.len());
         Poll::Ready(Ok(()))
@@ -381,7 +381,7 @@ async fn what_a_transport_holds_back_is_flushed_as_soon_as_it_can_be() {
     assert_eq!(answer.unwrap(), 1);
 }
 
-/// Takes a moment to refuse a connection, and counts.
+/// Refuses each connection after a short delay, and counts the attempts.
 #[derive(Debug, Default)]
 struct Refusing(AtomicUsize);
 
@@ -428,7 +428,7 @@ async fn long_and_short_responses_and_the_end_within_one_come_through_a_socket_o
             if sent < size {
                 peer.0.shutdown().await.unwrap();
             }
-            // Less than the request's own time, whose end would wake the connection.
+            // Shorter than the request timeout, whose expiry would wake the connection.
             timeout(Duration::from_secs(30), pending).await.expect("it is woken")
         };
         for size in SIZES {

@@ -54,7 +54,7 @@ pub(super) struct Partition {
     /// -1 without a leader.
     pub(super) leader: i32,
     pub(super) epoch: i32,
-    /// Of one record each.
+    /// Each batch has one record.
     pub(super) batches: Vec<Vec<u8>>,
 }
 
@@ -326,7 +326,7 @@ impl State {
         ProduceResponse { responses: vec![topic], node_endpoints, ..Default::default() }
     }
 
-    /// Without sessions. `logs` has the bytes of each partition.
+    /// Serves a fetch without fetch sessions. `logs` has the bytes of each partition.
     fn fetch<'a>(&self, id: i32, request: &FetchRequest<'_>, logs: &'a [Vec<u8>]) -> FetchResponse<'a> {
         use fetch_response::{FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
         let (mut partitions, mut node_endpoints) = (Vec::new(), Vec::new());

@@ -1,5 +1,5 @@
-//! Records that wait to be sent, in batches by partition. Whoever sends a record writes it straight into the batch under
-//! construction; the sender takes batches away when they are full or have waited long enough.
+//! Buffers unsent records in per-partition batches. The caller encodes each record directly into the open batch. The
+//! sender takes a batch when it is full or its linger time has passed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,30 +18,30 @@ use crate::error::Error;
 use crate::metadata::Topic;
 use crate::metrics::ProducerMetrics;
 
-/// A topic of the accumulator, by its place, and a partition of it.
+/// A topic's index in the accumulator, and a partition.
 pub(super) type Key = (usize, i32);
 
-/// How much more than estimated a compressed batch may take.
+/// Safety factor on the estimated size of a compressed batch.
 const ESTIMATE_MARGIN: f32 = 1.05;
-/// How fast the estimate of compression follows what is seen: quickly to the worse, slowly to the better.
+/// Step sizes for the estimated compression ratio, which worsens quickly and improves slowly.
 const RATIO_WORSE: f32 = 0.05;
 const RATIO_BETTER: f32 = 0.005;
 
-/// Why a record was not taken at once.
+/// Why a record could not be appended immediately.
 #[derive(Debug)]
 pub(super) enum Refusal {
-    /// The topic, or the partition asked for, is not known.
+    /// The topic or the requested partition is unknown.
     Unknown,
-    /// `buffer.memory` is used up.
+    /// `buffer.memory` is exhausted.
     NoRoom,
-    /// It never will be.
+    /// A permanent error.
     Failed(Error),
 }
 
-/// A batch under construction, or waiting.
+/// A batch that is being filled or waits to be sent.
 #[derive(Debug)]
 pub(super) struct OpenBatch {
-    /// Batches are numbered as they are begun.
+    /// Increases in order of batch creation.
     pub(super) number: u64,
     pub(super) key: Key,
     pub(super) builder: BatchBuilder,
@@ -55,9 +55,9 @@ pub(super) struct Accumulator {
     template: BatchBuilder,
     pub(super) metrics: ProducerMetrics,
     state: Mutex<State>,
-    /// The sender has something to do.
+    /// Notifies the sender that it has work.
     pub(super) work: Notify,
-    /// There may be room again.
+    /// Notifies blocked callers that buffer memory may be available.
     room: Notify,
 }
 
@@ -67,17 +67,17 @@ struct State {
     names: FxHashMap<Arc<str>, usize>,
     /// Partitions that have batches.
     active: Vec<Key>,
-    /// Bytes of all batches that have not ended.
+    /// The total size of all unfinished batches, in bytes.
     used: usize,
-    /// Somebody waits for room, so that every batch is sent as it is.
+    /// Whether a caller is waiting for buffer memory. If so, batches are sent without lingering.
     starved: bool,
-    /// Why no more records are taken.
+    /// The error that rejects new records, once the producer has closed or failed.
     ended: Option<Error>,
     next_number: u64,
-    /// Batches before this number are sent as they are.
+    /// Batches with a lower number are sent without lingering.
     flush_before: u64,
     unfinished: BTreeMap<u64, Arc<Completion>>,
-    /// When the sender looks again by itself.
+    /// When the sender's timer next wakes it.
     sender_looks_at: Option<Instant>,
 }
 
@@ -86,7 +86,7 @@ struct TopicState {
     topic: Arc<Topic>,
     queues: Vec<Queue>,
     sticky: Sticky,
-    /// Compressed bytes for each byte, as far as is known.
+    /// The estimated ratio of compressed to uncompressed size.
     ratio: f32,
 }
 
@@ -96,11 +96,11 @@ struct Queue {
     is_active: bool,
 }
 
-/// What the sender found.
+/// The result of [`Accumulator::take_ready`].
 #[derive(Debug, Default)]
 pub(super) struct Ready {
     pub(super) batches: Vec<OpenBatch>,
-    /// When a batch that was not yet ready will be.
+    /// When the next lingering batch becomes ready.
     pub(super) look_at: Option<Instant>,
 }
 
@@ -164,7 +164,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// The record's partition, and whether nothing but the producer chose it.
+    /// Returns the record's partition, and whether the sticky partitioner chose it.
     fn partition(&self, topic: &mut TopicState, record: &Record<'_>) -> Result<(i32, bool), Refusal> {
         let count = topic.topic.partitions.len();
         if count == 0 {
@@ -194,7 +194,8 @@ impl Accumulator {
         Ok((sticky.current(choose), true))
     }
 
-    /// Sees to it that the partition's last batch has room. Whether it was begun now, and whether one became full by that.
+    /// Ensures that the partition's last batch can hold `size` more bytes. Returns whether a new batch was started, and
+    /// whether that closed a full one.
     fn ensure_batch(&self, state: &mut State, key: Key, size: usize) -> (bool, bool) {
         let topic = &mut state.topics[key.0];
         let margin = if self.config.compression == Compression::None { 1.0 } else { ESTIMATE_MARGIN };
@@ -211,7 +212,7 @@ impl Accumulator {
         state.next_number += 1;
         state.unfinished.insert(number, Arc::clone(&completion));
         let mut builder = self.template.clone();
-        // A busy partition fills its batches: no need to grow them step by step.
+        // A busy partition fills its batches, so allocate the full size up front.
         builder.reserve(if full { self.config.batch_size.max(size + BATCH_OVERHEAD) } else { size + BATCH_OVERHEAD });
         queue.batches.push_back(OpenBatch { number, key, builder, completion, begun: Instant::now() });
         if !queue.is_active {
@@ -221,7 +222,7 @@ impl Accumulator {
         (true, full)
     }
 
-    /// Learns of a topic, or what is new of it. A topic keeps its place, and partitions that are gone keep their batches.
+    /// Adds or updates a topic's metadata. The topic keeps its index, and removed partitions keep their batches.
     pub(super) fn put_topic(&self, topic: Arc<Topic>) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -238,17 +239,17 @@ impl Accumulator {
         known.topic = topic;
     }
 
-    /// The most partitions that a topic has had.
+    /// The largest partition count that a topic has had.
     pub(super) fn partition_queues(&self, place: usize) -> usize {
         self.state.lock().topics[place].queues.len()
     }
 
-    /// A topic by its place.
+    /// Looks up a topic by index.
     pub(super) fn topic(&self, place: usize) -> Arc<Topic> {
         Arc::clone(&self.state.lock().topics[place].topic)
     }
 
-    /// Where batches begin from.
+    /// The empty builder that new batches are cloned from.
     pub(super) fn template(&self) -> &BatchBuilder {
         &self.template
     }
@@ -264,8 +265,8 @@ impl Accumulator {
         led.map(|(place, known)| (place, Arc::clone(&known.topic))).collect()
     }
 
-    /// Takes batches that are ready and that `may_take` wants, at most one a partition. What is asked is the batch's place,
-    /// what is known of its topic, and its size before compression.
+    /// Takes the ready batches that `may_take` accepts, at most one per partition. `may_take` receives the batch's key,
+    /// its topic's metadata and its uncompressed size.
     pub(super) fn take_ready(&self, now: Instant, mut may_take: impl FnMut(Key, &Arc<Topic>, usize) -> bool) -> Ready {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -294,7 +295,7 @@ impl Accumulator {
             }
             true
         });
-        // The same partitions must not always come first.
+        // Rotate, so that the same partitions do not always come first.
         if let Some(middle) = state.active.len().checked_sub(1).filter(|last| *last > 0) {
             state.active.rotate_left(1 + fastrand::usize(..middle));
         }
@@ -303,12 +304,12 @@ impl Accumulator {
         ready
     }
 
-    /// The sender waits, and looks again at this time if nobody wakes it.
+    /// Records that the sender sleeps until `until` unless it is woken.
     pub(super) fn sender_waits(&self, until: Instant) {
         self.state.lock().sender_looks_at = Some(until);
     }
 
-    /// A batch was compressed: from so many bytes to so many.
+    /// Updates a topic's estimated compression ratio after a batch was compressed from `from` to `to` bytes.
     pub(super) fn note_ratio(&self, place: usize, from: usize, to: usize) {
         let seen = to as f32 / from.max(1) as f32;
         let topic = &mut self.state.lock().topics[place];
@@ -319,13 +320,13 @@ impl Accumulator {
         };
     }
 
-    /// Batches of this topic are too large for the broker: nothing is hoped of compression.
+    /// Resets the estimate to no compression, after the broker rejected a batch of this topic as too large.
     pub(super) fn forget_ratio(&self, place: usize) {
         let ratio = &mut self.state.lock().topics[place].ratio;
         *ratio = ratio.max(1.0);
     }
 
-    /// A number for a part of a batch that was split.
+    /// Registers a part of a split batch and returns its number.
     pub(super) fn number_part(&self, completion: &Arc<Completion>) -> u64 {
         let mut state = self.state.lock();
         let number = state.next_number;
@@ -334,7 +335,7 @@ impl Accumulator {
         number
     }
 
-    /// A batch has ended, and gives back so many bytes.
+    /// Removes a completed batch and releases its buffer memory.
     pub(super) fn finished(&self, number: u64, memory: usize) {
         let mut state = self.state.lock();
         state.unfinished.remove(&number);
@@ -351,7 +352,7 @@ impl Accumulator {
         self.metrics.buffer_available_bytes.set(self.config.buffer_memory.saturating_sub(state.used) as f64);
     }
 
-    /// Ends batches that were begun before `oldest` and not yet taken.
+    /// Takes the queued batches that were created no later than `oldest`.
     pub(super) fn take_older_than(&self, oldest: Instant) -> Vec<OpenBatch> {
         let mut state = self.state.lock();
         let State { active, topics, .. } = &mut *state;
@@ -365,7 +366,7 @@ impl Accumulator {
         old
     }
 
-    /// Takes all batches of some partitions.
+    /// Takes all batches of the selected partitions.
     pub(super) fn take_where(&self, which: impl Fn(&Key) -> bool) -> Vec<OpenBatch> {
         let mut state = self.state.lock();
         let State { active, topics, .. } = &mut *state;
@@ -375,19 +376,20 @@ impl Accumulator {
             .collect()
     }
 
-    /// When the oldest batch that was not yet taken was begun.
+    /// The creation time of the oldest queued batch.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let state = self.state.lock();
         let first = |&(place, partition): &Key| state.topics[place].queues[partition as usize].batches.front();
         state.active.iter().filter_map(first).map(|batch| batch.begun).min()
     }
 
-    /// Waits until [`append`](Self::append) may find room. To be made before the append that finds none.
+    /// Resolves when [`append`](Self::append) may find free memory. Create it before the append, or the notification
+    /// can be missed.
     pub(super) fn room(&self) -> tokio::sync::futures::Notified<'_> {
         self.room.notified()
     }
 
-    /// Sends what is there as it is; the ends of all batches so far.
+    /// Makes all current batches ready, and returns the completions of all unfinished batches.
     pub(super) fn flush(&self) -> Vec<Arc<Completion>> {
         let mut state = self.state.lock();
         state.flush_before = state.next_number;
@@ -397,14 +399,14 @@ impl Accumulator {
         unfinished
     }
 
-    /// Takes no more records: those who try are told this. What is there is sent as it is.
+    /// Rejects further records with `error`. Buffered batches are sent without lingering.
     pub(super) fn end(&self, error: Error) {
         self.state.lock().ended.get_or_insert(error);
         self.room.notify_waiters();
         self.work.notify_one();
     }
 
-    /// Nobody sends any more: all batches end with this error.
+    /// Fails all unfinished batches with `error`, because the sender has stopped.
     pub(super) fn abandon(&self, error: &Error) {
         self.end(error.clone());
         let unfinished = std::mem::take(&mut self.state.lock().unfinished);
@@ -413,12 +415,12 @@ impl Accumulator {
         }
     }
 
-    /// Whether there are batches without an end.
+    /// Whether any batch is unfinished.
     pub(super) fn has_unfinished(&self) -> bool {
         !self.state.lock().unfinished.is_empty()
     }
 
-    /// Whether no more records come and all batches have ended.
+    /// Whether the accumulator rejects new records and all batches have completed.
     pub(super) fn is_over(&self) -> bool {
         let state = self.state.lock();
         state.ended.is_some() && state.unfinished.is_empty()
@@ -426,9 +428,9 @@ impl Accumulator {
 }
 
 impl State {
-    /// Whether the sender must be woken to do something at `at`, or at once.
+    /// Whether the sender must be woken for work that is due at `at`, or immediately if `None`.
     fn wakes_sender(&mut self, at: Option<Instant>) -> bool {
-        // It may have looked already and be about to wait.
+        // The sender may have scanned the queues already and be about to sleep.
         let Some(looks_at) = self.sender_looks_at else { return true };
         if at.is_some_and(|at| at >= looks_at) {
             return false;

@@ -1,4 +1,4 @@
-//! A batch on its way: whole bytes that are sent until the broker has them.
+//! A sealed batch: encoded bytes that are sent, and resent, until the broker has them.
 
 use std::sync::Arc;
 
@@ -11,31 +11,31 @@ use super::delivery::{Completion, Outcome};
 use super::sequences::Identity;
 use crate::error::Error;
 
-/// Most bytes that a batch of our own may decompress to.
+/// The limit on the decompressed size of the producer's own batches.
 const MAX_DECOMPRESSED: usize = i32::MAX as usize;
 
 #[derive(Debug)]
 pub(super) struct SealedBatch {
     pub(super) number: u64,
-    /// Its place among all of its partition: number of the batch that it was begun as, and of its first record in that.
+    /// Its order in its partition: the number of the original batch, and the index of its first record in that batch.
     pub(super) order: (u64, i32),
     pub(super) key: Key,
     pub(super) completion: Arc<Completion>,
     pub(super) begun: Instant,
-    /// Bytes that it gives back when it has ended.
+    /// The buffer memory that it releases on completion, in bytes.
     pub(super) memory: usize,
     pub(super) bytes: Bytes,
     pub(super) records: i32,
-    /// Of its first record; without meaning where the producer is not idempotent.
+    /// The base sequence. Meaningless unless the producer is idempotent.
     pub(super) sequence: i32,
-    /// How often it was sent.
+    /// The number of send attempts.
     pub(super) sent: u32,
-    /// It was sent, and no answer came, so that the broker may have it.
+    /// Whether an attempt got no response, so that the broker may have the batch.
     pub(super) in_doubt: bool,
 }
 
 impl SealedBatch {
-    /// Compresses a batch, with its place among those of its producer.
+    /// Encodes and compresses a batch, with the producer identity and base sequence in `place`.
     pub(super) fn seal(
         mut open: OpenBatch,
         place: Option<(Identity, i32)>,
@@ -55,7 +55,7 @@ impl SealedBatch {
         Ok(Self { number, order, key, completion, begun, memory, bytes, records, sequence, sent: 0, in_doubt: false })
     }
 
-    /// Gives the batch another place among those of its producer.
+    /// Rewrites the batch's producer id, epoch and base sequence.
     pub(super) fn place(&mut self, identity: Identity, sequence: i32) {
         let mut bytes: Vec<u8> = std::mem::take(&mut self.bytes).into();
         if let Ok(mut batch) = BatchMut::parse(&mut bytes) {
@@ -66,7 +66,8 @@ impl SealedBatch {
         self.sequence = sequence;
     }
 
-    /// Splits a batch of more than one record, which was too large for the broker, into several of `batch_size` bytes.
+    /// Splits a batch that the broker rejected as too large into batches of about `batch_size` bytes. It must have more
+    /// than one record.
     pub(super) fn split(
         self,
         accumulator: &Accumulator,
@@ -90,7 +91,7 @@ impl SealedBatch {
             }
             first += records;
         }
-        // Together they give back what the whole would have.
+        // Together, the parts release no more memory than the original batch held.
         let mut left = self.memory;
         for (first, part) in &mut parts {
             part.order = (self.order.0, self.order.1 + *first);
@@ -108,7 +109,7 @@ impl SealedBatch {
         let unreadable = |_| Error::from(milena_protocol::ErrorCode::CORRUPT_MESSAGE);
         let batch = Batch::parse(&self.bytes).map_err(|_| Error::from(milena_protocol::ErrorCode::CORRUPT_MESSAGE))?;
         let mut decompressor = Decompressor::new(MAX_DECOMPRESSED);
-        // At least two, also where all of it would fit into one.
+        // Create at least two parts, even if all records would fit into one.
         let limit = batch_size.min(self.memory / 2);
         let mut parts = vec![template.clone()];
         for record in batch.records(&mut decompressor).map_err(unreadable)? {

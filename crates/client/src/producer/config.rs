@@ -12,14 +12,14 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::settings::{boolean, millis, number, set_by_name};
 
-/// Which answer a produced batch waits for.
+/// The acknowledgement that a producer requires for a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
-    /// None at all.
+    /// No acknowledgement (`acks=0`).
     None,
-    /// That the leader has written it.
+    /// The leader has written the batch (`acks=1`).
     Leader,
-    /// That all replicas in sync have it.
+    /// All in-sync replicas have the batch (`acks=all`).
     All,
 }
 
@@ -33,7 +33,7 @@ impl Acks {
     }
 }
 
-/// What a producer was built with.
+/// A producer's settings.
 #[derive(Debug, Clone)]
 pub(super) struct ProducerConfig {
     pub(super) acks: Acks,
@@ -56,44 +56,44 @@ pub(super) struct ProducerConfig {
     pub(super) create_topics: bool,
 }
 
-/// Tokio rounds a deadline up to a millisecond, and its wait for it once more.
+/// Tokio rounds a deadline up to a millisecond, and then rounds its sleep up again.
 const TIMER_LATENESS: Duration = Duration::from_millis(2);
 
 impl ProducerConfig {
-    /// The age from which a batch that is not full is sent. `linger.ms` is an upper bound, so the timer is set earlier by what it
-    /// may be late; a short linger keeps its half.
+    /// The age at which a batch that is not full is sent. `linger.ms` is an upper bound, so this subtracts the timer's
+    /// possible lateness, but at most half of the linger time.
     pub(super) fn ready_after(&self) -> Duration {
         self.linger.saturating_sub(TIMER_LATENESS).max(self.linger / 2)
     }
 }
 
-/// Builds a [`Producer`]. Each common setting has a method; all have Kafka's name for [`set`](Self::set) and
-/// [`properties`](Self::properties), and Kafka's default.
+/// Builds a [`Producer`]. Common settings have a method. All settings have Kafka's default, and can be set by Kafka's
+/// name with [`set`](Self::set) and [`properties`](Self::properties).
 ///
 /// | setting | default | meaning |
 /// |---|---|---|
-/// | `acks` | `all` | which answer a record waits for: `all`, `1`, `0` |
-/// | `enable.idempotence` | `true` | a record that is sent again is not written again |
+/// | `acks` | `all` | required acknowledgement: `all`, `1`, `0` |
+/// | `enable.idempotence` | `true` | whether retries are prevented from writing duplicates |
 /// | `linger.ms` | 5 | how long a batch waits for more records, or up to 2 ms less |
-/// | `batch.size` | 16384 | bytes of a batch, as they are sent |
-/// | `buffer.memory` | 33554432 | bytes of records that wait, beyond which [`Producer::send`] waits |
-/// | `max.block.ms` | 60000 | how long it waits, for memory and for the topic to be known |
-/// | `max.request.size` | 1048576 | the largest record, and the largest request with more than one batch |
+/// | `batch.size` | 16384 | target batch size in bytes, after compression |
+/// | `buffer.memory` | 33554432 | limit on buffered records in bytes, at which [`Producer::send`] waits |
+/// | `max.block.ms` | 60000 | how long `send` waits for buffer memory and topic metadata |
+/// | `max.request.size` | 1048576 | maximum size of a record, and of a request with more than one batch |
 /// | `compression.type` | `none` | `none`, `gzip`, `snappy`, `lz4`, `zstd` |
-/// | `compression.gzip.level`, `compression.lz4.level`, `compression.zstd.level` | -1, 9, 3 | how hard |
-/// | `retries` | 2147483647 | how often a batch is tried again, within the next |
-/// | `delivery.timeout.ms` | 120000 | how long a record may take until its fate is known |
-/// | `max.in.flight.requests.per.connection` | 5 | requests that wait for answers of one broker; with idempotence the first batch of a partition is answered before its second leaves |
-/// | `partitioner.class` | | `RoundRobinPartitioner`, with or without its package, or as [`partitioner`](Self::partitioner) says; without it keys decide |
-/// | `partitioner.ignore.keys` | `false` | whether keys have no say in the partition |
-/// | `partitioner.adaptive.partitioning.enable` | `true` | whether partitions that are behind get fewer records |
+/// | `compression.gzip.level`, `compression.lz4.level`, `compression.zstd.level` | -1, 9, 3 | compression level |
+/// | `retries` | 2147483647 | maximum retries per batch, within `delivery.timeout.ms` |
+/// | `delivery.timeout.ms` | 120000 | time limit for a record to succeed or fail |
+/// | `max.in.flight.requests.per.connection` | 5 | maximum unacknowledged requests per broker; with idempotence, a partition's first batch is acknowledged before its second is sent |
+/// | `partitioner.class` | | `RoundRobinPartitioner`, with or without its package; see [`partitioner`](Self::partitioner) for custom ones; by default the key selects the partition |
+/// | `partitioner.ignore.keys` | `false` | whether partitioning ignores keys |
+/// | `partitioner.adaptive.partitioning.enable` | `true` | whether partitions with a backlog get fewer records |
 /// | `transactional.id` | | makes the producer transactional |
-/// | `transaction.timeout.ms` | 60000 | when the broker gives a transaction up |
+/// | `transaction.timeout.ms` | 60000 | time after which the coordinator aborts an open transaction |
 #[derive(Debug, Clone)]
 pub struct ProducerBuilder {
     client: Client,
     config: ProducerConfig,
-    /// What was set rather than left at its default.
+    /// The properties that were set explicitly.
     set: BTreeSet<String>,
     levels: [Option<i32>; 5],
 }
@@ -124,57 +124,57 @@ impl ProducerBuilder {
         Self { client, config, set: BTreeSet::new(), levels: [None; 5] }
     }
 
-    /// Which answer a record waits for. Less than all is not idempotent.
+    /// Sets the required acknowledgement. Anything but [`Acks::All`] excludes idempotence.
     #[must_use]
     pub fn acks(mut self, acks: Acks) -> Self {
         self.config.acks = acks;
         self
     }
 
-    /// How long a batch waits for more records. Timers are up to 2 ms late, so it is ready 2 ms before; of a linger below 4 ms, which
-    /// may be exceeded, after the half.
+    /// Sets how long a batch waits for more records. Timers fire up to 2 ms late, so the batch is ready 2 ms early.
+    /// With a linger below 4 ms, it is ready after half the time, and the linger may be exceeded.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.config.linger = linger;
         self
     }
 
-    /// Bytes of a batch, as they are sent.
+    /// Sets the target batch size in bytes, after compression.
     #[must_use]
     pub fn batch_size(mut self, bytes: usize) -> Self {
         self.config.batch_size = bytes;
         self
     }
 
-    /// Bytes of records that may wait.
+    /// Sets the limit on buffered records, in bytes.
     #[must_use]
     pub fn buffer_memory(mut self, bytes: usize) -> Self {
         self.config.buffer_memory = bytes;
         self
     }
 
-    /// The codec of batches, at its default level.
+    /// Sets the compression codec, at its default level.
     #[must_use]
     pub fn compression(mut self, codec: Compression) -> Self {
         self.config.compression = codec;
         self
     }
 
-    /// How long a record may take until its fate is known.
+    /// Sets the time limit for a record to succeed or fail.
     #[must_use]
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.config.delivery_timeout = timeout;
         self
     }
 
-    /// How long [`Producer::send`] waits for memory and for the topic to be known.
+    /// Sets how long [`Producer::send`] waits for buffer memory and topic metadata.
     #[must_use]
     pub fn max_block(mut self, time: Duration) -> Self {
         self.config.max_block = time;
         self
     }
 
-    /// Who chooses the partitions of records that name none, instead of their keys and the producer.
+    /// Sets a custom partitioner for records without an explicit partition. It replaces partitioning by key.
     #[must_use]
     pub fn partitioner(mut self, partitioner: impl Partitioner + 'static) -> Self {
         self.config.partitioner = Some(Arc::new(partitioner));
@@ -188,8 +188,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Whether the cluster may create a topic that does not exist, or no longer does. It may by default, as for Kafka's producer.
-    /// Otherwise the records wait for the topic until they time out.
+    /// Sets whether the cluster may create a missing or deleted topic. The default is `true`, as for Kafka's producer.
+    /// With `false`, records wait for the topic until they time out.
     #[must_use]
     pub fn auto_create_topics(mut self, allowed: bool) -> Self {
         self.config.create_topics = allowed;
@@ -198,7 +198,7 @@ impl ProducerBuilder {
 
     set_by_name!("producer", "the client's");
 
-    /// The producer. It needs to be inside a tokio runtime, where it starts its task.
+    /// Builds the producer and spawns its task. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// [`Error::Config`] for settings that contradict each other.
@@ -220,7 +220,7 @@ impl ProducerBuilder {
         Ok(Producer::start(self.client, self.config))
     }
 
-    /// As in Kafka: idempotence that nobody asked for gives way to settings that exclude it.
+    /// As in Kafka, conflicting settings disable idempotence unless it was requested explicitly.
     fn settle_idempotence(&mut self) -> Result<(), Error> {
         let config = &mut self.config;
         let wanted = self.set.contains("enable.idempotence") && config.idempotence || config.transactional_id.is_some();
@@ -245,10 +245,10 @@ impl ProducerBuilder {
         Ok(())
     }
 
-    /// Sets one property by Kafka's name, if it is a producer's; says whether it is.
+    /// Sets one property by its Kafka name. Returns `false` if it is not a producer property.
     ///
     /// # Errors
-    /// [`Error::Config`] for a value that the property can't have.
+    /// [`Error::Config`] for an invalid value.
     pub fn property(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         let (config, value) = (&mut self.config, value.trim_ascii());
         let size = |min: usize| number(key, value, min..=i32::MAX as usize);

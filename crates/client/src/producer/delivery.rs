@@ -1,5 +1,4 @@
-//! What is known of records that were given to a producer: one [`Completion`] a batch, shared by all who wait for a record
-//! of it.
+//! Delivery results: one [`Completion`] per batch, shared by the futures of all its records.
 
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
@@ -12,18 +11,18 @@ use parking_lot::Mutex;
 use super::record::RecordMetadata;
 use crate::error::Error;
 
-/// What became of a batch.
+/// The result of a batch.
 #[derive(Debug, Clone)]
 pub(super) enum Outcome {
-    /// It is written; the offset of its first record, and the broker's time where the topic wants that.
+    /// The batch was written. `append_time` is set if the topic uses `LogAppendTime`.
     Written { base_offset: Option<i64>, append_time: Option<i64> },
-    /// It is not, or nobody knows; some records may have reasons of their own, by their place in the batch.
+    /// The batch failed, or its result is unknown. `records` has per-record errors, by index in the batch.
     Failed { error: Error, records: Option<Arc<HashMap<i32, Error>>> },
-    /// It was too large and went on as several, each from this place of its first record on.
+    /// The batch was too large and was split. Each part comes with the index of its first record.
     Split(Arc<[(i32, Arc<Completion>)]>),
 }
 
-/// The end of one batch, for all who wait for it.
+/// The shared result of one batch.
 #[derive(Debug)]
 pub(super) struct Completion {
     pub(super) topic: Arc<str>,
@@ -42,7 +41,7 @@ impl Completion {
         Self { topic, partition, state: Mutex::new(State::Waiting(Vec::new())) }
     }
 
-    /// Ends the batch, unless it has ended before, and wakes who waits.
+    /// Sets the outcome and wakes all waiters. Does nothing if the batch has already completed.
     pub(super) fn complete(&self, outcome: Outcome) {
         let mut state = self.state.lock();
         if let State::Waiting(wakers) = &mut *state {
@@ -57,7 +56,7 @@ impl Completion {
         matches!(*self.state.lock(), State::Done(_))
     }
 
-    /// The outcome; until there is one, `cx` is woken when there is. `place` is who asks, among those who wait.
+    /// Returns the outcome, or registers the waker of `cx`. `place` is the caller's slot in the list of wakers.
     fn poll(&self, cx: &mut Context<'_>, place: &mut Option<usize>) -> Poll<Outcome> {
         match &mut *self.state.lock() {
             State::Done(outcome) => Poll::Ready(outcome.clone()),
@@ -74,7 +73,7 @@ impl Completion {
         }
     }
 
-    /// Waits until the batch, and all that it was split into, has ended.
+    /// Waits until the batch, and all parts that it was split into, have completed.
     pub(super) async fn ended(self: Arc<Self>) {
         let mut left = vec![self];
         while let Some(completion) = left.pop() {
@@ -86,7 +85,7 @@ impl Completion {
     }
 }
 
-/// Waits for a record to be written; see [`Producer::send`](super::Producer::send). Dropping it changes nothing for the
+/// A future for the result of a record; see [`Producer::send`](super::Producer::send). Dropping it does not cancel the
 /// record.
 #[derive(Debug)]
 pub struct Delivery {

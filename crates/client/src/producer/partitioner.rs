@@ -1,5 +1,6 @@
-//! Which partition a record goes to: by the hash of its key, or, without one, to one partition for about a batch's bytes and
-//! then to another, less often to those that are behind (KIP-794). Or as a [`Partitioner`] says.
+//! Partition selection. A record with a key is partitioned by the key's hash. Records without one stick to a partition
+//! for about one batch and then switch, favouring partitions with a short queue (KIP-794). A [`Partitioner`] overrides
+//! this.
 
 use std::fmt::Debug;
 
@@ -8,7 +9,8 @@ use rustc_hash::FxHashMap;
 
 use crate::metadata::Topic;
 
-/// Chooses the partitions of records that name none. It is asked while the producer's batches are locked: it must not wait.
+/// Chooses the partition of records without an explicit one. It runs while the producer's batches are locked, so it
+/// must not block.
 ///
 /// ```
 /// use milena_client::{Partitioner, Topic, partition_of_key};
@@ -26,12 +28,13 @@ use crate::metadata::Topic;
 /// }
 /// ```
 pub trait Partitioner: Debug + Send + Sync {
-    /// The partition of a record with this key and value, of those that the topic has; it has at least one. `None` leaves it to
-    /// the producer, as for a record without a key.
+    /// Returns one of the topic's partitions for a record with this key and value. The topic has at least one
+    /// partition. `None` lets the producer choose, as for a record without a key.
     fn partition(&self, topic: &Topic, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<i32>;
 }
 
-/// Each record goes to the next partition of its topic that has a leader, whatever its key: Kafka's `RoundRobinPartitioner`.
+/// Sends each record to the next partition of its topic that has a leader, regardless of its key, like Kafka's
+/// `RoundRobinPartitioner`.
 #[derive(Debug, Default)]
 pub struct RoundRobin {
     /// Records so far, by topic.
@@ -76,34 +79,34 @@ pub(crate) fn murmur2(key: &[u8]) -> i32 {
     (hash ^ hash >> 15).cast_signed()
 }
 
-/// The partition that Kafka's clients, and this one, choose for a key among so many, of which there is at least one.
+/// The partition that Kafka's clients, and this one, choose for a key. `partitions` must be at least 1.
 pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
     (murmur2(key) & i32::MAX) % partitions as i32
 }
 
-/// The partition that records without a key go to at the moment.
+/// The current partition for records without a key.
 #[derive(Debug, Default)]
 pub(super) struct Sticky {
     current: Option<i32>,
-    /// Bytes since it became so.
+    /// Bytes appended since the last switch.
     bytes: usize,
 }
 
 impl Sticky {
-    /// The partition for the next record; a new one is chosen by `choose` where there is none.
+    /// The partition for the next record. Calls `choose` if there is no current one.
     pub(super) fn current(&mut self, choose: impl FnOnce() -> i32) -> i32 {
         *self.current.get_or_insert_with(choose)
     }
 
-    /// Has the next record choose a new partition if the current one is unavailable.
+    /// Makes the next record choose a new partition if the current one is unavailable.
     pub(super) fn leave_if(&mut self, is_unavailable: impl FnOnce(i32) -> bool) {
         if self.current.is_some_and(is_unavailable) {
             *self = Self::default();
         }
     }
 
-    /// A record of so many bytes went there. After a batch's worth of bytes another partition's turn comes, but not in the
-    /// middle of a batch, unless it is long overdue.
+    /// Accounts for a record of `bytes` bytes. Switches partitions after `batch_size` bytes at a batch boundary, or
+    /// after twice that in any case.
     pub(super) fn added(&mut self, bytes: usize, batch_size: usize, batch_is_full: bool) {
         self.bytes += bytes;
         if self.bytes >= batch_size && batch_is_full || self.bytes >= 2 * batch_size {
@@ -112,8 +115,8 @@ impl Sticky {
     }
 }
 
-/// A partition by chance, from those given with the number of batches that wait for each: the shorter the queue, the more
-/// likely. `random` gives a number below its argument. `None` when there are none.
+/// Picks a random partition from pairs of partition and queue length, favouring short queues. `random` returns a number
+/// below its argument. Returns `None` if `queues` is empty.
 pub(super) fn weighted(
     queues: impl Iterator<Item = (i32, usize)> + Clone,
     random: impl FnOnce(usize) -> usize,

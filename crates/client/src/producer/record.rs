@@ -1,4 +1,4 @@
-//! What a producer is given, and what it gives back.
+//! A record to produce, and the metadata returned for it.
 
 use std::sync::Arc;
 
@@ -24,42 +24,43 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// A record of a topic, with neither key nor value.
+    /// Creates a record for a topic, without a key or value.
     pub fn to(topic: &'a str) -> Self {
         Self { topic, ..Self::default() }
     }
 
-    /// The partition. Without one, the key decides, or the producer if there is none.
+    /// Sets the partition. By default the key determines it, or the producer chooses one if there is no key.
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// The stamp, ms since 1970. Without one, it is the time at which the record is given to the producer.
+    /// Sets the timestamp, in milliseconds since the Unix epoch. The default is the time at which the record is passed
+    /// to the producer.
     pub fn timestamp(mut self, timestamp: i64) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// The key.
+    /// Sets the key.
     pub fn key<B: AsRef<[u8]> + ?Sized>(mut self, key: &'a B) -> Self {
         self.key = Some(key.as_ref());
         self
     }
 
-    /// The value.
+    /// Sets the value.
     pub fn value<B: AsRef<[u8]> + ?Sized>(mut self, value: &'a B) -> Self {
         self.value = Some(value.as_ref());
         self
     }
 
-    /// The headers, in their order.
+    /// Sets the headers, which keep their order.
     pub fn headers(mut self, headers: &'a [Header<'a>]) -> Self {
         self.headers = headers;
         self
     }
 
-    /// At least as many bytes as the record takes in a batch, that of the batch's header not counted.
+    /// An upper bound on the record's encoded size, excluding the batch header.
     pub(crate) fn size_bound(&self) -> usize {
         let field = |bytes: Option<&[u8]>| MAX_VARINT + bytes.map_or(0, <[u8]>::len);
         let headers = self.headers.iter().map(|(key, value)| field(Some(key.as_bytes())) + field(*value));
@@ -68,7 +69,7 @@ impl<'a> Record<'a> {
 }
 
 const MAX_VARINT: usize = 5;
-/// Most bytes of size, attributes, timestamp delta, offset delta and number of headers.
+/// The maximum encoded size of the length, attributes, timestamp delta, offset delta and header count.
 const MAX_OVERHEAD: usize = 5 + 1 + 10 + 5 + 5;
 
 /// Where a record was written.
@@ -79,8 +80,9 @@ pub struct RecordMetadata {
     pub topic: Arc<str>,
     /// Its partition.
     pub partition: i32,
-    /// Its offset; `None` when the broker does not tell: with `acks=0`, and for a record that it had already.
+    /// Its offset, or `None` if the broker reports none: with `acks=0`, or for a duplicate.
     pub offset: Option<i64>,
-    /// Its stamp, ms since 1970: the record's own, or the broker's where the topic wants that.
+    /// Its timestamp in milliseconds since the Unix epoch: the record's own, or the broker's if the topic uses
+    /// `LogAppendTime`.
     pub timestamp: i64,
 }

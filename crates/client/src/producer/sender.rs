@@ -1,5 +1,5 @@
-//! The task behind a producer: takes batches that are ready, sends them to their leaders, and settles what is answered. All
-//! that it waits for it waits for at once, and nothing it does blocks.
+//! The producer's background task. It takes ready batches, sends them to their leaders and handles the responses. It
+//! polls all its futures together and never blocks.
 
 mod link;
 mod metadata;
@@ -44,11 +44,11 @@ impl Drop for Sender {
     }
 }
 
-/// What is sent at once: a request for each broker, with one batch a partition.
+/// One round of sends: a request per broker, with at most one batch per partition.
 struct Round {
     now: Instant,
     requests: HashMap<i32, Vec<(Arc<Topic>, SealedBatch)>>,
-    /// Bytes for each broker.
+    /// The size of each broker's batches, in bytes.
     sizes: HashMap<i32, usize>,
 }
 
@@ -60,16 +60,16 @@ pub(super) struct Sender {
     compressor: Compressor,
     links: HashMap<i32, Link>,
     partitions: HashMap<Key, Partition>,
-    /// Partitions with batches to be sent again.
+    /// Partitions with batches to retry.
     again: HashSet<Key>,
-    /// Of an idempotent producer, once it has one.
+    /// The producer id and epoch of an idempotent producer, once assigned.
     identity: Option<Identity>,
     identifying: Option<Waiting<Result<(Identity, bool), Error>>>,
     transactional: Option<Transactional>,
-    /// There is no more use in going on.
+    /// Whether a fatal error has occurred.
     failed: bool,
     refresh: Refresh,
-    /// No new try of anything that has just failed before this.
+    /// The end of the backoff after a failed InitProducerId or EndTxn.
     not_before: Option<Instant>,
     failures: u32,
     /// No batch expires before this.
@@ -107,7 +107,7 @@ impl Sender {
         }
     }
 
-    /// Works until no more records come and all have their end.
+    /// Runs until the producer is closed and all records have completed.
     pub(super) async fn run(mut self) {
         loop {
             let now = Instant::now();
@@ -132,13 +132,13 @@ impl Sender {
         }
     }
 
-    /// Whether nothing is left to do: no more records come, all have their end, and so has the transaction.
+    /// Whether the producer is closed, all records have completed and no transaction is ending.
     fn is_over(&self) -> bool {
         let ending = |transactional: &Transactional| matches!(transactional.shared.phase(), Phase::Ending { .. });
         self.accumulator.is_over() && !self.transactional.as_ref().is_some_and(ending)
     }
 
-    /// Waits until anything has happened, and settles it.
+    /// Waits for an event or for `until`, and handles all events that are ready.
     async fn wait(&mut self, until: Instant) {
         let accumulator = Arc::clone(&self.accumulator);
         let mut work = pin!(accumulator.work.notified());
@@ -165,7 +165,7 @@ impl Sender {
         for (broker, event) in events {
             match event {
                 Event::NotConnected(error) => self.not_connected(broker, &error),
-                // With acks=0, closing the connection is the broker's only way to say that it is not the leader.
+                // With acks=0, closing the connection is the broker's only way to signal that it is not the leader.
                 Event::Closed if self.config.acks.code() == 0 => self.refresh_topics_led_by(broker),
                 Event::Connected | Event::Closed => {}
                 Event::Answered(request, answer) => self.answered(request, answer),
@@ -198,7 +198,7 @@ impl Sender {
         self.not_before.is_none_or(|not_before| not_before <= now)
     }
 
-    /// Sends all that is ready and may be sent; when to look again.
+    /// Sends all batches that are ready and may be sent. Returns when the next batch becomes ready.
     fn send_ready(&mut self, now: Instant) -> Option<Instant> {
         loop {
             let mut round = Round { now, requests: HashMap::new(), sizes: HashMap::new() };
@@ -213,7 +213,7 @@ impl Sender {
         }
     }
 
-    /// Batches that failed and whose time has come again.
+    /// Adds the batches whose retry is due to the round.
     fn take_again(&mut self, round: &mut Round) {
         let keys: Vec<Key> = self.again.iter().copied().collect();
         for key in keys {
@@ -233,12 +233,12 @@ impl Sender {
         }
     }
 
-    /// New batches that are ready; when others will be.
+    /// Adds new ready batches to the round. Returns when the next batch becomes ready.
     fn take_ready(&mut self, round: &mut Round) -> Option<Instant> {
         let accumulator = Arc::clone(&self.accumulator);
         let mut brokers = Vec::new();
         let ready = accumulator.take_ready(round.now, |key, topic, size| {
-            // One batch a partition: those that are sent again have come first.
+            // One batch per partition, and retries take precedence.
             let again = || round.requests.values().flatten().any(|(_, batch)| batch.key == key);
             if !self.again.is_empty() && again() {
                 return false;
@@ -299,14 +299,14 @@ impl Sender {
         Some(broker)
     }
 
-    /// Whether the partition's sequences are in order; begins a new epoch where they need one.
+    /// Whether the partition's sequence numbers allow sending. Bumps the producer epoch if they need it.
     fn settle_sequences(&mut self, key: Key) -> bool {
         let Some(identity) = self.identity else { return false };
         let partition = self.partitions.entry(key).or_default();
         if !partition.is_idle() {
             return partition.sequences.allow_pipelining(identity);
         }
-        // A transactional producer has its new epoch when the transaction is aborted.
+        // A transactional producer gets its new epoch when the transaction is aborted.
         if partition.settle(identity) || self.transactional.is_some() {
             return partition.sequences.are_sound(identity);
         }
@@ -315,7 +315,7 @@ impl Sender {
         self.identity.is_some_and(|identity| self.partitions.entry(key).or_default().settle(identity))
     }
 
-    /// Compresses a batch and gives it its sequence.
+    /// Compresses a batch and assigns its base sequence.
     fn seal(&mut self, open: OpenBatch) -> Option<SealedBatch> {
         let (key, size) = (open.key, open.builder.uncompressed_size());
         let partition = self.partitions.entry(key).or_default();
@@ -340,7 +340,7 @@ impl Sender {
 
     fn send(&mut self, broker: i32, mut batches: Vec<(Arc<Topic>, SealedBatch)>) {
         let timeout = self.client.config().request_timeout;
-        // Topics together: the request has each once.
+        // Group the batches by topic, because the request lists each topic once.
         batches.sort_by_key(|(_, batch)| batch.key);
         for (_, batch) in &mut batches {
             batch.sent += 1;
@@ -384,7 +384,7 @@ impl Sender {
         metrics.records_per_request.record(f64::from(records));
     }
 
-    /// Asks for a producer id where one is needed.
+    /// Requests a producer id if one is needed.
     fn identify(&mut self, now: Instant) {
         if self.failed
             || !self.config.idempotence

@@ -1,42 +1,43 @@
-//! The sequence numbers of one partition, for an idempotent producer: what is sent next, what the broker has, and how the
-//! two are brought together again after something went wrong (KIP-360).
+//! An idempotent producer's sequence numbers for one partition: the next to assign, the next that the broker expects,
+//! and their recovery after a failure (KIP-360).
 
 use milena_records::add_sequence;
 
-/// Who a producer is for the brokers.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) id: i64,
     pub(super) epoch: i16,
 }
 
-/// What must happen before the partition goes on, once nothing of it is on its way any more.
+/// The repair needed before the partition can send again. It is applied once nothing is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 enum Repair {
     #[default]
     Nothing,
-    /// Records were refused that others were to follow: these move up.
+    /// A batch was rejected, so later batches must be renumbered to close the gap.
     Renumber,
-    /// The broker's state is not known, or not what it should be: a new epoch begins at 0.
+    /// The broker's producer state is unknown or inconsistent, so a new epoch must start at sequence 0.
     NewEpoch,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sequences {
     identity: Option<Identity>,
-    /// Of the next batch that has none yet.
+    /// The base sequence for the next new batch.
     next: i32,
-    /// What follows the last record that the broker has.
+    /// The sequence that follows the last record that the broker has acknowledged.
     expected: i32,
     repair: Repair,
-    /// A batch was given up that the broker may have or not.
+    /// Whether an abandoned batch may or may not have been written.
     in_doubt: bool,
-    /// The broker has a batch of this producer id. Until then it takes any sequence, also one that has overtaken the first.
+    /// Whether the broker has a batch with this producer id. Until then it accepts any sequence, even from a batch that
+    /// overtook the first.
     is_known: bool,
 }
 
 impl Sequences {
-    /// Gives a batch of so many records its place.
+    /// Assigns the base sequence for a batch of `records` records.
     pub(super) fn assign(&mut self, records: i32) -> i32 {
         let sequence = self.next;
         self.next = add_sequence(sequence, records);
@@ -48,51 +49,52 @@ impl Sequences {
         self.identity
     }
 
-    /// The broker has a batch; `next` follows it.
+    /// Records that the broker has written a batch. `next` is the sequence after it.
     pub(super) fn written(&mut self, next: i32) {
         self.expected = next;
         self.in_doubt = false;
         self.is_known = true;
     }
 
-    /// The broker has refused a batch for good.
+    /// Records that the broker has permanently rejected a batch.
     pub(super) fn refused(&mut self) {
         self.repair = self.repair.max(Repair::Renumber);
     }
 
-    /// A batch that was sent is given up, and the broker may have it or not.
+    /// Records that a sent batch was abandoned, and may or may not have been written.
     pub(super) fn given_up(&mut self) {
         self.in_doubt = true;
     }
 
-    /// The broker does not agree about the first batch that is on its way.
+    /// Records that the broker rejected the sequence of the oldest unacknowledged batch.
     pub(super) fn lost(&mut self) {
         self.repair = Repair::NewEpoch;
     }
 
-    /// Whether a new epoch is needed: nothing of the partition is on its way, and nothing waits to be sent again if
-    /// `is_idle`.
+    /// Whether a new epoch is needed. Call it only when nothing is in flight. `is_idle` means that no batch waits for a
+    /// retry either.
     pub(super) fn needs_epoch(&self, is_idle: bool) -> bool {
-        // What moves up must not take the place of a batch that the broker may have.
+        // A renumbered batch must not reuse the sequence of a batch that the broker may have.
         self.repair == Repair::NewEpoch || self.in_doubt && (is_idle || self.repair == Repair::Renumber)
     }
 
-    /// Whether batches may go on as `current`.
+    /// Whether batches can be sent as `current` without a repair.
     pub(super) fn are_sound(&self, current: Identity) -> bool {
         self.identity == Some(current) && self.repair == Repair::Nothing
     }
 
-    /// Whether they may while others are on their way: the broker would refuse those that follow one that it refuses.
+    /// Whether a batch may be sent while others are in flight. That is safe once the broker would reject the batches
+    /// that follow a rejected one.
     pub(super) fn allow_pipelining(&self, current: Identity) -> bool {
         self.is_known && self.are_sound(current)
     }
 
-    /// Whether batches that wait must be numbered anew before they are sent again. Nothing of the partition is on its way.
+    /// Whether queued batches must be renumbered before a retry. Call it only when nothing is in flight.
     pub(super) fn needs_renumbering(&self, current: Identity) -> bool {
         self.repair != Repair::Nothing || self.identity != Some(current)
     }
 
-    /// Goes on as `current`. What comes first is numbered by [`assign`](Self::assign) again.
+    /// Resumes as `current`. Queued batches must then be renumbered with [`assign`](Self::assign).
     pub(super) fn restart(&mut self, current: Identity) {
         if self.identity != Some(current) {
             self.is_known &= self.identity.is_some_and(|identity| identity.id == current.id);

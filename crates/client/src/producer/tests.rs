@@ -1,5 +1,5 @@
-//! The producer against a broker that loses connections and refuses requests by a seed, and that checks sequences as Apache
-//! Kafka does: whatever goes wrong, its log has each record once and in order.
+//! The producer against a fake broker that drops connections and rejects requests, driven by a seed. It checks
+//! sequences as Apache Kafka does. Despite the faults, its log must have each record once and in order.
 
 mod transactions;
 
@@ -31,7 +31,7 @@ use crate::{Client, Compression, Partitioner, Record, Topic};
 
 const PARTITIONS: i32 = 3;
 const TOPIC: &str = "t";
-/// Batches of a producer that a broker remembers.
+/// How many batches per producer a broker retains for duplicate detection.
 const REMEMBERED: usize = 5;
 
 /// A partition of the broker.
@@ -39,12 +39,12 @@ const REMEMBERED: usize = 5;
 struct Log {
     values: Vec<u32>,
     epoch: i16,
-    /// First sequence, next sequence and offset of the last batches.
+    /// The first sequence, next sequence and base offset of the most recent batches.
     batches: VecDeque<(i32, i32, i64)>,
 }
 
 impl Log {
-    /// As a leader does it: duplicates are told from gaps.
+    /// Appends as a leader does, distinguishing duplicates from sequence gaps.
     fn append(&mut self, batch: &Batch<'_>, limit: usize) -> Result<i64, ErrorCode> {
         if batch.size() > limit {
             return Err(ErrorCode::MESSAGE_TOO_LARGE);
@@ -59,7 +59,7 @@ impl Log {
         if let Some(known) = self.batches.iter().find(|known| (known.0, known.1) == (first, next)) {
             return Ok(known.2);
         }
-        // A producer that the partition has never heard of may begin anywhere.
+        // A producer that is new to the partition may start at any sequence.
         if !self.values.is_empty() && first != self.batches.back().map_or(0, |last| last.1) {
             return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
         }
@@ -78,22 +78,22 @@ impl Log {
     }
 }
 
-/// What the broker does to a request.
+/// The fault that the broker injects for a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fate {
-    /// Nothing unusual.
+    /// No fault.
     Sound,
-    /// The connection ends before the request is looked at.
+    /// The connection closes before the request is processed.
     LostBefore,
-    /// The request is carried out, and the connection ends instead of an answer.
+    /// The request is processed, but the connection closes before the response.
     LostAfter,
-    /// Each of its partitions is refused with this code.
+    /// Each of its partitions is rejected with this code.
     Refused(ErrorCode),
-    /// The partition has just got another leader.
+    /// The partition's leader has just changed.
     Moved,
 }
 
-/// How many brokers there are; they share their logs, and a partition is written to by way of its leader.
+/// The number of brokers. They share their logs, but only a partition's leader accepts writes.
 const BROKERS: i32 = 2;
 
 #[derive(Debug)]
@@ -101,14 +101,14 @@ struct State {
     leaders: [i32; PARTITIONS as usize],
     logs: HashMap<i32, Log>,
     random: Rng,
-    /// Requests in a hundred that go wrong.
+    /// The percentage of requests that get a fault.
     trouble: u32,
     limit: usize,
-    /// Where there are transactions.
+    /// Set in tests with transactions.
     coordinator: Option<transactions::Coordinator>,
-    /// Now and then, a batch is refused for good.
+    /// Whether some batches are rejected with a non-retriable error.
     harsh: bool,
-    /// What answers to Produce say, and when the requests came.
+    /// The throttle time in Produce responses. `came` has the arrival times of the requests.
     throttle_time_ms: i32,
     came: Vec<Instant>,
 }
@@ -274,7 +274,7 @@ fn client(broker: &FakeBroker) -> Client {
     quick().build_over(Arc::new(broker.clone())).unwrap()
 }
 
-/// Sends numbers to the partitions in turn, with pauses by the seed; the offsets that were told.
+/// Sends numbers to random partitions with random pauses, then checks the reported offsets and the logs.
 async fn send_numbers(broker: &FakeBroker, seed: u64, count: u32, codec: Compression) {
     let mut random = Rng::with_seed(seed);
     let producer = client(broker).producer().batch_size(200).compression(codec).build().unwrap();
@@ -320,7 +320,7 @@ async fn each_record_is_written_once_and_in_order_whatever_goes_wrong() {
 #[tokio::test(start_paused = true)]
 async fn batches_that_are_split_keep_their_order_whatever_goes_wrong() {
     for seed in 0..60 * milena_testkit::rounds() {
-        // A third of a batch, and with one record it fits.
+        // The limit is about a third of a batch, and admits a batch of one record.
         let broker = FakeBroker::new(seed, seed as u32 % 30, 90);
         send_numbers(&broker, seed, 300, Compression::None).await;
     }
@@ -402,7 +402,7 @@ async fn a_batch_is_ready_two_milliseconds_before_its_linger_ends_but_not_before
     }
 }
 
-/// Chooses what it was made with.
+/// A partitioner that always returns the same result.
 #[derive(Debug)]
 struct Always(Option<i32>);
 
@@ -483,7 +483,7 @@ async fn what_a_producer_does_is_counted() {
     let lost = producer.send(&Record::to(TOPIC).partition(0).value("4")).await.unwrap();
     lost.await.unwrap_err();
     assert_eq!(seen.sum("kafka_producer_record_error_total"), 1.0);
-    // The last time that it was to be sent again may not have come.
+    // The last scheduled retry may not have been sent.
     let again = seen.sum("kafka_producer_record_retry_total");
     let sent = seen.sum("kafka_producer_record_send_total") - 3.0;
     assert!(again > 1.0 && (again..=again + 1.0).contains(&sent), "{sent} {again}");

@@ -1,5 +1,5 @@
-//! Transactions: the guard that callers hold, and what they share with the sender, which does the work. So a transaction comes
-//! to its end whatever happens to the futures of its holder.
+//! Transactions: the guard that callers hold, and the state that it shares with the sender. The sender does the work,
+//! so a transaction ends even if the caller's futures are dropped.
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::txn_offset_commit_request::{
@@ -20,29 +20,29 @@ use crate::coordinators::CoordinatorKind;
 use crate::error::{Error, check};
 use crate::topic_partition::TopicPartition;
 
-/// Last version of TxnOffsetCommit in which the group's partition must have been added to the transaction before.
+/// Last version of TxnOffsetCommit that requires AddOffsetsToTxn first.
 const OFFSETS_ADDED_BEFORE: i16 = 4;
 /// First version of TxnOffsetCommit that can fence a group member (KIP-447).
 const OFFSETS_OF_MEMBERS: i16 = 3;
 /// Last version of TxnOffsetCommit with topic names.
 const OFFSETS_BY_NAME: i16 = 5;
 
-/// Where a transaction stands.
+/// The producer's transaction state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Nothing was begun yet.
+    /// No transaction has begun yet.
     New,
     /// The producer has no id yet, or needs a new epoch.
     Starting,
     /// A transaction can begin.
     Ready,
-    /// One is under way.
+    /// A transaction is in progress.
     Open,
-    /// It is to be committed, or aborted.
+    /// The transaction is being committed or aborted.
     Ending { commit: bool },
 }
 
-/// What the holder of a transaction and the sender share.
+/// State shared by the transaction guard and the sender.
 #[derive(Debug)]
 pub(super) struct Transactions {
     inner: Mutex<Inner>,
@@ -52,15 +52,15 @@ pub(super) struct Transactions {
 #[derive(Debug)]
 struct Inner {
     phase: Phase,
-    /// Who the producer is, and whether the cluster has transactions of version 2 (KIP-890).
+    /// The producer id and epoch, and whether the cluster uses transaction version 2 (KIP-890).
     identity: Option<(Identity, bool)>,
-    /// Whether the coordinator has, or may have, a transaction under way.
+    /// Whether the coordinator has, or may have, an ongoing transaction.
     started: bool,
-    /// Why the transaction can't be committed.
+    /// The abortable error that prevents a commit.
     failed: Option<Error>,
-    /// Why there can't be any more.
+    /// The fatal error that prevents further transactions.
     fatal: Option<Error>,
-    /// How the last one ended, until somebody has heard of it.
+    /// The result of the last transaction, until a caller takes it.
     ended: Option<Result<(), Error>>,
 }
 
@@ -74,7 +74,7 @@ impl Transactions {
         self.inner.lock().phase
     }
 
-    /// The producer has an id and an epoch.
+    /// Records the assigned producer id and epoch.
     pub(super) fn identified(&self, identity: Identity, version_2: bool) {
         let mut inner = self.inner.lock();
         inner.identity = Some((identity, version_2));
@@ -89,7 +89,7 @@ impl Transactions {
         self.inner.lock().identity.is_some_and(|(_, version_2)| version_2)
     }
 
-    /// From here on the coordinator may have a transaction under way.
+    /// Records that the coordinator may now have an ongoing transaction.
     pub(super) fn start(&self) {
         self.inner.lock().started = true;
     }
@@ -98,7 +98,7 @@ impl Transactions {
         self.inner.lock().started
     }
 
-    /// The transaction can't be committed any more.
+    /// Records an abortable error, which prevents a commit.
     pub(super) fn fail(&self, error: &Error) {
         let mut inner = self.inner.lock();
         if matches!(inner.phase, Phase::Open | Phase::Ending { commit: true }) {
@@ -106,7 +106,7 @@ impl Transactions {
         }
     }
 
-    /// There can't be any more transactions.
+    /// Records a fatal error, which prevents further transactions.
     pub(super) fn fail_for_ever(&self, error: &Error) {
         let mut inner = self.inner.lock();
         let fatal =
@@ -120,21 +120,21 @@ impl Transactions {
         self.changed.notify_waiters();
     }
 
-    /// Why the transaction can't be committed.
+    /// The error that prevents a commit, if any.
     pub(super) fn failure(&self) -> Option<Error> {
         let inner = self.inner.lock();
         let abortable = inner.failed.clone().map(|cause| Error::Transaction { fatal: false, cause: Box::new(cause) });
         inner.fatal.clone().or(abortable)
     }
 
-    /// The next transaction has this identity.
+    /// Sets the identity for the next transaction.
     pub(super) fn goes_on_as(&self, identity: Identity) {
         if let Some((before, _)) = &mut self.inner.lock().identity {
             *before = identity;
         }
     }
 
-    /// The transaction is over; `ready` says whether the next can begin as it is.
+    /// Completes the transaction. `ready` is whether the next one can begin without InitProducerId.
     pub(super) fn ended(&self, ready: bool) {
         let failure = self.failure();
         let mut inner = self.inner.lock();
@@ -146,7 +146,7 @@ impl Transactions {
         self.changed.notify_waiters();
     }
 
-    /// Whether the transaction was open and now is to end.
+    /// Requests a commit or abort. Returns whether a transaction was open.
     fn end(&self, commit: bool) -> bool {
         let mut inner = self.inner.lock();
         let open = inner.phase == Phase::Open;
@@ -157,7 +157,7 @@ impl Transactions {
         open
     }
 
-    /// Waits for what `look` finds.
+    /// Waits until `look` returns `Some`.
     async fn wait_for<T>(&self, mut look: impl FnMut(&mut Inner) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
@@ -172,7 +172,7 @@ impl Transactions {
         self.wait_for(|inner| inner.ended.take().or_else(|| inner.fatal.clone().map(Err))).await
     }
 
-    /// Whether this is the first transaction to begin, for which the sender has to get an id.
+    /// Whether this is the first transaction, for which the sender must request a producer id.
     fn is_first(&self) -> bool {
         let mut inner = self.inner.lock();
         let first = inner.phase == Phase::New;
@@ -196,27 +196,27 @@ impl Transactions {
     }
 }
 
-/// The group that offsets are committed for in a transaction, and who in it asks.
+/// The group, and the member of it, for which a transaction commits offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMetadata {
     /// `group.id`.
     pub group: String,
-    /// Generation, or epoch of the member; -1 without membership.
+    /// The generation or member epoch; -1 for a non-member.
     pub generation: i32,
-    /// The member's id; empty without membership.
+    /// The member id; empty for a non-member.
     pub member: String,
     /// `group.instance.id`.
     pub instance: Option<String>,
 }
 
 impl GroupMetadata {
-    /// A group that is used without being a member.
+    /// Metadata for committing to a group without being a member.
     pub fn of(group: impl Into<String>) -> Self {
         Self { group: group.into(), generation: -1, member: String::new(), instance: None }
     }
 }
 
-/// A transaction under way; see [`Producer::begin`]. It is aborted when it is dropped.
+/// An open transaction; see [`Producer::begin`]. Dropping it aborts the transaction.
 #[derive(Debug)]
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction(Producer);
@@ -240,16 +240,16 @@ impl Transaction {
                 Err(_) if transactions.phase() == Phase::Starting => {
                     return Err(Error::timeout("InitProducerId at the transaction coordinator", within, None));
                 }
-                // The previous transaction may take any time.
+                // The wait for the previous transaction has no time limit.
                 Err(_) => {}
             }
         }
     }
 
-    /// Sends a record as a part of the transaction; as [`Producer::send`].
+    /// Sends a record in the transaction, like [`Producer::send`].
     ///
     /// # Errors
-    /// As there, and [`Error::Transaction`] when the transaction can't be committed any more.
+    /// The errors of [`Producer::send`], and [`Error::Transaction`] when the transaction can no longer be committed.
     pub async fn send(&self, record: &Record<'_>) -> Result<Delivery, Error> {
         if let Some(failure) = self.0.transactions()?.failure() {
             return Err(failure);
@@ -257,8 +257,8 @@ impl Transaction {
         self.0.send_any(record).await
     }
 
-    /// Commits offsets of a group as a part of the transaction, each that of the next record to read. Brokers before
-    /// Kafka 2.5 cannot check a member's generation, and need [`GroupMetadata::of`].
+    /// Commits a group's offsets as part of the transaction. Each is the offset of the next record to consume. Brokers
+    /// before Kafka 2.5 cannot check a member's generation, and need [`GroupMetadata::of`].
     ///
     /// ```no_run
     /// # use milena_client::{Consumer, Error, Producer, Record};
@@ -274,7 +274,7 @@ impl Transaction {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Transaction`]; the transaction can't be committed then.
+    /// [`Error::Transaction`], after which the transaction cannot be committed.
     pub async fn send_offsets(
         &self,
         offsets: &[(TopicPartition, CommittedOffset)],
@@ -336,10 +336,12 @@ impl Transaction {
         commit.await
     }
 
-    /// Waits until all records are written, and commits the transaction. It goes on to its end when this future is dropped.
+    /// Waits until all records are written, and commits the transaction. The commit continues if this future is
+    /// dropped.
     ///
     /// # Errors
-    /// [`Error::Transaction`]: nothing of it is committed, it is aborted instead.
+    /// [`Error::Transaction`]. Unless the error is fatal, the transaction was aborted instead. After a fatal error,
+    /// such as closing the producer during the commit, the result may be unknown.
     pub async fn commit(self) -> Result<(), Error> {
         self.0.end_transaction(true);
         self.0.transactions()?.end_of_last().await
@@ -348,7 +350,7 @@ impl Transaction {
     /// Aborts the transaction and waits until that is done.
     ///
     /// # Errors
-    /// [`Error::Transaction`] when the producer can't go on.
+    /// [`Error::Transaction`] when the producer is unusable.
     pub async fn abort(self) -> Result<(), Error> {
         self.0.end_transaction(false);
         self.0.transactions()?.end_of_last().await
@@ -379,7 +381,7 @@ fn by_topic(offsets: &[(TopicPartition, CommittedOffset)]) -> Vec<TxnOffsetCommi
     topics.into_iter().map(topic).collect()
 }
 
-/// Whether a producer with this error can't have any more transactions.
+/// Whether this error is fatal for a transactional producer.
 pub(super) fn is_fatal(error: &Error) -> bool {
     match error {
         Error::Broker { code, .. } => matches!(

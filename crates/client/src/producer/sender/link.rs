@@ -1,4 +1,4 @@
-//! A broker as the sender sees it: its connection, or the try to make one, and the requests that wait for its answers.
+//! The sender's state for one broker: its connection or connection attempt, and its in-flight requests.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,12 +16,12 @@ use crate::error::Error;
 use crate::metadata::Topic;
 use crate::producer::batch::SealedBatch;
 
-/// A request on its way.
+/// An in-flight Produce request.
 pub(super) struct InFlight {
     answer: Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send>>,
     pub(super) version: i16,
     pub(super) batches: Vec<(Arc<Topic>, SealedBatch)>,
-    /// Of the connection that it is sent on.
+    /// The throttle state of the connection that it was sent on.
     pub(super) throttle: Throttle,
 }
 
@@ -35,20 +35,20 @@ pub(super) struct Link {
     pub(super) not_before: Option<Instant>,
 }
 
-/// What came of something that the sender waits for.
+/// An event on a link.
 pub(super) enum Event {
-    /// There is a connection.
+    /// The connection attempt succeeded.
     Connected,
-    /// There is none.
+    /// The connection attempt failed.
     NotConnected(Error),
-    /// The connection was found closed, and a new one is being made.
+    /// The connection was found closed, and a reconnect has started.
     Closed,
-    /// A request was answered, or will not be.
+    /// A request got its response or failed.
     Answered(InFlight, Result<Bytes, Error>),
 }
 
 impl Link {
-    /// The connection, if it is open; if not, one begins to be made.
+    /// Returns the connection if it is open. Otherwise starts a connection attempt.
     pub(super) fn connection(&mut self, client: &Client, broker: i32) -> Option<&Connection> {
         let was_connected = self.connection.is_held();
         self.connection.get(|| {
@@ -58,7 +58,7 @@ impl Link {
         })
     }
 
-    /// Sends a request. Its place among others is certain once it was polled.
+    /// Queues a request. Its order on the connection is fixed once its future has been polled.
     pub(super) fn send(
         &mut self,
         answer: impl Future<Output = Result<Bytes, Error>> + Send + 'static,
@@ -69,7 +69,7 @@ impl Link {
         self.in_flight.push_back(InFlight { answer: Box::pin(answer), version, batches, throttle });
     }
 
-    /// Until when nothing is sent, because the broker throttles or a connection has failed.
+    /// The time until which sending is paused, because the broker throttles or connecting has failed.
     pub(super) fn paused_until(&self, now: Instant) -> Option<Instant> {
         match self.connection.open() {
             Some(connection) => connection.throttle().until(now),
@@ -77,7 +77,7 @@ impl Link {
         }
     }
 
-    /// The next thing that happened.
+    /// Polls for the next event.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         if std::mem::take(&mut self.closed) {
             return Poll::Ready(Event::Closed);
@@ -85,7 +85,7 @@ impl Link {
         if let Poll::Ready(connected) = self.connection.poll(cx) {
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));
         }
-        // In their order: so they are handed to the connection, and so they are answered.
+        // Poll in order, so that requests reach the connection, and complete, in that order.
         for place in 0..self.in_flight.len() {
             if let Poll::Ready(answer) = self.in_flight[place].answer.as_mut().poll(cx)
                 && let Some(request) = self.in_flight.remove(place)

@@ -11,7 +11,7 @@ use super::{Sender, Waiting};
 use crate::error::Error;
 use crate::metadata::{Broker, LeaderHint, Topic};
 
-/// The result of a refresh for each topic, by its place in the accumulator.
+/// The result of a refresh for each topic, by its index in the accumulator.
 type Refreshed = Vec<(usize, Result<Arc<Topic>, Error>)>;
 
 /// The topics that need new metadata, and the request for it.
@@ -19,7 +19,7 @@ type Refreshed = Vec<(usize, Result<Arc<Topic>, Error>)>;
 pub(super) struct Refresh {
     stale: HashSet<usize>,
     in_flight: Option<Waiting<Refreshed>>,
-    /// Refreshes in a row that failed or left a partition without a leader.
+    /// Consecutive refreshes that failed or left a partition without a leader.
     failures: u32,
     pub(super) not_before: Option<Instant>,
 }
@@ -58,7 +58,7 @@ impl Sender {
         for (place, topic) in refreshed {
             match topic {
                 Ok(topic) => {
-                    // A topic that was created again may lack partitions for which batches wait.
+                    // A recreated topic may lack partitions that have queued batches.
                     failed |= topic.partitions.len() < self.accumulator.partition_queues(place);
                     failed |= topic.partitions.iter().any(|partition| partition.leader.is_none());
                     self.accumulator.put_topic(topic);
@@ -73,7 +73,8 @@ impl Sender {
         true
     }
 
-    /// Retries rejected batches at their new leaders, without backoff. `places` has the place of each hint's topic.
+    /// Retries rejected batches at their new leaders, without backoff. `places` has the accumulator index of each
+    /// hint's topic.
     pub(super) fn follow_leader_hints(
         &mut self,
         places: &[usize],

@@ -1,4 +1,4 @@
-//! A partition as the sender sees it: what is on its way, what waits to be sent again, and the sequences.
+//! The sender's state for one partition: in-flight batches, batches to retry, and sequence numbers.
 
 use std::collections::VecDeque;
 
@@ -9,21 +9,21 @@ use crate::producer::sequences::{Identity, Sequences};
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// Batches to be sent again, by number.
+    /// Batches to retry, in their original order.
     pub(super) again: VecDeque<SealedBatch>,
-    /// When they may be.
+    /// The end of the retry backoff.
     pub(super) not_before: Option<Instant>,
-    /// Failures in a row.
+    /// Consecutive failures.
     pub(super) failures: u32,
-    /// Batches on their way, and the broker that they go to.
+    /// The number of in-flight batches. They all go to `broker`.
     on_their_way: usize,
     broker: i32,
     pub(super) sequences: Sequences,
 }
 
 impl Partition {
-    /// Whether a batch may be sent to this broker: what went wrong before is sent again first, when nothing of the partition
-    /// is on its way any more, and a new leader waits until the old one has answered.
+    /// Whether a batch may be sent to this broker. Retries go first, once the partition has nothing in flight. A new
+    /// leader gets no batches until the requests to the old one have completed.
     pub(super) fn may_send(&self, broker: i32, again: bool, now: Instant) -> bool {
         let idle = self.on_their_way == 0;
         if again {
@@ -36,29 +36,29 @@ impl Partition {
         self.on_their_way == 0
     }
 
-    /// A batch leaves for this broker.
+    /// Records that a batch is in flight to this broker.
     pub(super) fn sending(&mut self, broker: i32) {
         self.on_their_way += 1;
         self.broker = broker;
     }
 
-    /// A batch has come back; it was the first of those on their way.
+    /// Records that the oldest in-flight batch has returned.
     pub(super) fn came_back(&mut self) {
         self.on_their_way -= 1;
     }
 
-    /// Whether a batch that has come back is the first of all that are not written.
+    /// Whether a returned batch precedes all batches that wait for a retry.
     pub(super) fn is_first(&self, batch: &SealedBatch) -> bool {
         self.again.front().is_none_or(|first| batch.order < first.order)
     }
 
-    /// A batch waits to be sent again, in its place.
+    /// Queues a batch for a retry, in its original order.
     pub(super) fn send_again(&mut self, batch: SealedBatch) {
         let place = self.again.partition_point(|other| other.order < batch.order);
         self.again.insert(place, batch);
     }
 
-    /// Before the first batch after a pause: brings the sequences in order. `false` when a new epoch is needed for that.
+    /// Repairs the sequence numbers while nothing is in flight. Returns `false` if that needs a new epoch.
     pub(super) fn settle(&mut self, current: Identity) -> bool {
         if self.sequences.needs_epoch(self.again.is_empty()) && self.sequences.identity() == Some(current) {
             return false;

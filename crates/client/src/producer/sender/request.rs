@@ -1,4 +1,4 @@
-//! Produce requests and their answers, as bytes.
+//! Encodes Produce requests and extracts the results from their responses.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::producer::config::ProducerConfig;
 
 /// First version with topic ids instead of names.
 const TOPIC_IDS: i16 = 13;
-/// First version that takes zstd.
+/// First version that supports zstd.
 const ZSTD: i16 = 7;
 
-/// What one partition was answered.
+/// The response for one partition.
 #[derive(Debug, Clone)]
 pub(super) struct Answered {
     pub(super) code: ErrorCode,
@@ -32,10 +32,10 @@ pub(super) struct Answered {
     pub(super) records: Vec<(i32, Option<Arc<str>>)>,
 }
 
-/// First version whose transactional batches join the transaction by themselves.
+/// First version in which a transactional batch adds its partition to the transaction implicitly.
 const JOINS: i16 = 12;
 
-/// The version to use with a broker; `version_2` is that of transactions.
+/// The Produce version to use with a broker. `version_2` is whether the cluster uses transaction version 2.
 pub(super) fn version(
     versions: &ApiVersions,
     config: &ProducerConfig,
@@ -52,7 +52,7 @@ pub(super) fn version(
     versions.highest(ApiKey::PRODUCE, &(first..=last))
 }
 
-/// A request with these batches, each of a partition of its own; batches of one topic follow each other.
+/// Encodes a request. Each batch must be for a different partition, and the batches of a topic must be adjacent.
 pub(super) fn encode(
     batches: &[(Arc<Topic>, SealedBatch)],
     config: &ProducerConfig,
@@ -86,7 +86,7 @@ pub(super) fn encode(
     Ok(Frame { bytes: writer.buf, gaps })
 }
 
-/// The answers of a response's partitions: by topic, as `place` knows its name or id, and partition.
+/// Collects a response's results by topic index and partition. `place` maps a topic's name or id to its index.
 pub(super) fn answers(
     response: &ProduceResponse<'_>,
     place: impl Fn(&str, Uuid) -> Option<usize>,

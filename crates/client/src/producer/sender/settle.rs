@@ -1,4 +1,4 @@
-//! What becomes of batches: written, sent again, split, or failed.
+//! Handles the result of each batch: completes, retries, splits or fails it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::producer::batch::SealedBatch;
 use crate::producer::delivery::Outcome;
 
 impl Sender {
-    /// A request has its answer, or never will.
+    /// Handles a request's response or failure.
     pub(super) fn answered(&mut self, request: InFlight, answer: Result<Bytes, Error>) {
         let InFlight { version, batches, throttle, .. } = request;
         let frame = match answer {
@@ -66,7 +66,7 @@ impl Sender {
         }
     }
 
-    /// Nothing is known of these batches: each is sent again if that can help.
+    /// Handles batches whose result is unknown. Retries them if the error is retriable.
     fn unanswered(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
         for (topic, mut batch) in batches {
             self.refresh.request(batch.key.0, &topic);
@@ -76,7 +76,7 @@ impl Sender {
         }
     }
 
-    /// These batches have not left.
+    /// Handles batches that were not sent.
     pub(super) fn not_sent(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
         for (_, batch) in batches {
             self.came_back(&batch);
@@ -88,7 +88,7 @@ impl Sender {
         self.partitions.entry(batch.key).or_default().came_back();
     }
 
-    /// The broker has answered for one batch.
+    /// Handles the broker's response for one batch.
     fn settle(&mut self, topic: &Topic, batch: SealedBatch, answer: Answered) {
         self.came_back(&batch);
         let error = || Error::Broker { code: answer.code, message: answer.message.clone() };
@@ -108,7 +108,7 @@ impl Sender {
                 self.retry_or_fail(batch, error(), !first || !transactional);
             }
             ErrorCode::INVALID_PRODUCER_EPOCH if self.config.idempotence && self.transactional.is_none() => {
-                // Somebody else has this id, or its state was taken over: begin with another.
+                // Another producer has this id, or its state was taken over. Request a new id.
                 self.identity = None;
                 self.retry_or_fail(batch, error(), false);
             }
@@ -144,7 +144,7 @@ impl Sender {
         self.retry_or(batch, Outcome::Failed { error, records: None }, can_help);
     }
 
-    /// Sends a batch again, if that can help and it has tries and time left.
+    /// Retries a batch if `can_help` and it has retries and time left. Otherwise fails it.
     fn retry_or(&mut self, batch: SealedBatch, failed: Outcome, can_help: bool) {
         let partition = self.partitions.entry(batch.key).or_default();
         if can_help && batch.sent <= self.config.retries && !batch.completion.is_done() {
@@ -165,7 +165,7 @@ impl Sender {
         self.finish(batch, failed);
     }
 
-    /// A batch of so many records has failed, and with it the transaction that it is of.
+    /// Counts the records of a failed batch, and fails its transaction.
     fn batch_failed(&mut self, failed: &Outcome, records: i32) {
         self.accumulator.metrics.record_error_total.increment(records.unsigned_abs().into());
         if let Outcome::Failed { error, .. } = failed
@@ -175,7 +175,7 @@ impl Sender {
         }
     }
 
-    /// Sends a batch that was too large for the broker as several.
+    /// Splits a batch that the broker rejected as too large, and queues the parts.
     fn split(&mut self, batch: SealedBatch) {
         self.accumulator.metrics.batch_split_total.increment(1);
         tracing::debug!(bytes = batch.bytes.len(), "a batch is too large for the broker and is split");
@@ -198,7 +198,7 @@ impl Sender {
         }
     }
 
-    /// Ends batches that have waited for longer than `delivery.timeout.ms`.
+    /// Fails the batches that are older than `delivery.timeout.ms`.
     pub(super) fn expire(&mut self, now: Instant) {
         let Some(oldest) = now.checked_sub(self.config.delivery_timeout) else { return };
         let error = Error::timeout("the delivery of a record", self.config.delivery_timeout, None);
@@ -215,7 +215,7 @@ impl Sender {
         for batch in expired {
             self.retry_or_fail(batch, error.clone(), false);
         }
-        // Those on their way keep their place until they come back.
+        // In-flight batches fail now, but stay tracked until their requests complete.
         let on_their_way = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
         for (_, batch) in on_their_way.filter(|(_, batch)| batch.begun <= oldest) {
             batch.completion.complete(Outcome::Failed { error: error.clone(), records: None });
@@ -231,13 +231,13 @@ impl Sender {
         oldest.map(|begun| begun + self.config.delivery_timeout)
     }
 
-    /// When the next batch may be sent again.
+    /// When the next retry is due.
     pub(super) fn next_retry(&self, now: Instant) -> Option<Instant> {
         let due = self.again.iter().filter_map(|key| self.partitions.get(key)?.not_before);
         due.filter(|at| *at > now).min()
     }
 
-    /// Ends a batch that was never sent.
+    /// Fails a batch that was never sent.
     pub(super) fn fail_open(&mut self, open: OpenBatch, error: Error) {
         let memory = open.builder.uncompressed_size();
         let failed = Outcome::Failed { error, records: None };
@@ -246,19 +246,19 @@ impl Sender {
         self.accumulator.finished(open.number, memory);
     }
 
-    /// Ends all batches of a topic that can't be written to.
+    /// Fails the queued batches of a topic that cannot be written to.
     pub(super) fn fail_topic(&mut self, place: usize, error: &Error) {
         let open = self.accumulator.take_where(|key| key.0 == place);
         self.fail_waiting(open, |key| key.0 == place, error);
     }
 
-    /// Ends all batches that are not on their way.
+    /// Fails all batches that are not in flight.
     pub(super) fn fail_unsent(&mut self, error: &Error) {
         let open = self.accumulator.take_where(|_| true);
         self.fail_waiting(open, |_| true, error);
     }
 
-    /// Ends all batches, and takes no more records.
+    /// Handles a fatal error: fails all batches that are not in flight, and rejects new records.
     pub(super) fn fail_all(&mut self, error: &Error) {
         if std::mem::replace(&mut self.failed, true) {
             return;
@@ -284,7 +284,7 @@ impl Sender {
     }
 }
 
-/// Whether a producer whose batch was refused with this can't have any more transactions; otherwise an abort is enough.
+/// Whether this batch error is fatal for a transactional producer. Other errors only require an abort.
 fn is_fatal_for_batch(error: &Error) -> bool {
     let codes = [
         ErrorCode::PRODUCER_FENCED,
@@ -295,7 +295,7 @@ fn is_fatal_for_batch(error: &Error) -> bool {
     matches!(error, Error::UnsupportedVersion { .. }) || error.code().is_some_and(|code| codes.contains(&code))
 }
 
-/// Whether the code says that somebody else leads the partition, or that the topic is not what it was.
+/// Whether the code indicates stale metadata: another leader, or a changed topic.
 fn is_about_leaders(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -311,7 +311,7 @@ fn is_about_leaders(code: ErrorCode) -> bool {
     )
 }
 
-/// The reasons of the records that made the broker refuse a batch; the others failed with them.
+/// The per-record errors of a rejected batch. Its other records failed only because of these.
 fn own_reasons(answer: &Answered) -> HashMap<i32, Error> {
     let error = |message: &Option<Arc<str>>| {
         let message = message.clone().or_else(|| answer.message.clone());

@@ -1,5 +1,5 @@
-//! What the sender does for transactions: adds partitions to them where the client has to (version 1), and ends them when all
-//! of their records have come to an end.
+//! The sender's transaction handling. It adds partitions to a transaction where the client must (transaction version
+//! 1), and ends the transaction once all its records have completed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,29 +21,29 @@ use crate::producer::transaction::{Phase, Transactions, is_fatal};
 
 /// The last version of AddPartitionsToTxn that clients send.
 const ADD_BY_CLIENT: i16 = 3;
-/// First version of EndTxn that begins a new epoch.
+/// First version of EndTxn that bumps the producer epoch.
 const END_WITH_EPOCH: i16 = 5;
-/// The feature whose level 2 lets partitions join a transaction by being written to.
+/// The feature whose level 2 lets a Produce request add partitions to a transaction implicitly.
 const FEATURE: &str = "transaction.version";
 
-/// Partitions that were to be added, and whether they were.
+/// The partitions of an AddPartitionsToTxn request, and its result.
 type Added = (Vec<Key>, Result<(), Error>);
-/// The identity of the next transaction, where the coordinator gives one.
+/// The result of EndTxn: the identity for the next transaction, if the coordinator returns one.
 type Next = Result<Option<Identity>, Error>;
 
 /// The sender's part of a transactional producer.
 pub(super) struct Transactional {
     pub(super) shared: Arc<Transactions>,
     id: String,
-    /// Partitions that are a part of the transaction.
+    /// The partitions that have been added to the transaction.
     added: HashSet<Key>,
     to_add: HashSet<Key>,
     adding: Option<Waiting<Added>>,
-    /// The request that ends it, and whether that commits.
+    /// Whether the in-flight EndTxn request commits, and its future.
     ending: Option<(bool, Waiting<Next>)>,
-    /// Something failed, so that the epoch is of no more use once the transaction is aborted.
+    /// Whether a failure requires a new epoch after the transaction is aborted.
     needs_epoch: bool,
-    /// The identity to go on from.
+    /// The previous identity, to send in the next InitProducerId.
     before: Option<Identity>,
 }
 
@@ -61,7 +61,8 @@ impl Transactional {
         }
     }
 
-    /// Whether a batch of the partition may be sent; it is added to the transaction first where that is needed.
+    /// Whether a batch of the partition may be sent. If the partition must first be added to the transaction, schedules
+    /// that.
     pub(super) fn may_send(&mut self, key: Key) -> bool {
         if self.added.contains(&key) {
             return true;
@@ -74,7 +75,7 @@ impl Transactional {
         false
     }
 
-    /// Asks for the producer's id and next epoch; with that comes whether the cluster has version 2.
+    /// Requests the producer id and the next epoch. Also returns whether the cluster uses transaction version 2.
     pub(super) fn identify(&self, client: &Client, timeout_ms: i32) -> Waiting<Result<(Identity, bool), Error>> {
         let (client, id, before) = (client.clone(), self.id.clone(), self.before);
         Box::pin(async move {
@@ -98,7 +99,7 @@ impl Transactional {
 }
 
 impl Sender {
-    /// Does what the transaction needs next.
+    /// Starts the transaction's next step.
     pub(super) fn go_on_with_transaction(&mut self, now: Instant) {
         let Some(transactional) = &mut self.transactional else { return };
         if transactional.adding.is_none() && !transactional.to_add.is_empty() {
@@ -153,7 +154,7 @@ impl Sender {
         }))
     }
 
-    /// Tells the coordinator, if it has to be told.
+    /// Sends EndTxn, unless the transaction never started at the coordinator.
     fn end(&mut self, commit: bool) {
         let Some(transactional) = &mut self.transactional else { return };
         let identity = self.identity.filter(|_| transactional.shared.is_started());
@@ -179,17 +180,17 @@ impl Sender {
         transactional.ending = Some((commit, Box::pin(ending)));
     }
 
-    /// The coordinator has answered, or did not have to be asked.
+    /// Handles the result of EndTxn, or the end of a transaction that needed none.
     fn ended(&mut self, commit: bool, ended: Next) {
         let Some(transactional) = &mut self.transactional else { return };
         match ended {
             Ok(next) => (self.identity, self.failures) = (next.or(self.identity), 0),
             Err(error) if is_fatal(&error) => return self.fail_all(&error),
-            // Asked again until it is known.
+            // Retry until the result is known.
             Err(error) if error.is_retriable() => return self.back_off(),
-            // Aborted next.
+            // The commit failed, so the next step aborts.
             Err(error) if commit => return transactional.shared.fail(&error),
-            // The coordinator does not know the producer any more.
+            // The coordinator no longer knows the producer.
             Err(_) => self.identity = None,
         }
         (transactional.added, transactional.to_add) = (HashSet::new(), HashSet::new());
@@ -206,7 +207,7 @@ impl Sender {
         transactional.shared.ended(self.identity.is_some());
     }
 
-    /// Whether anything that the transaction waits for has happened.
+    /// Polls the in-flight transaction requests. Returns whether one has completed.
     pub(super) fn poll_transaction(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(transactional) = &mut self.transactional else { return false };
         let mut happened = false;
@@ -232,7 +233,7 @@ impl Sender {
         happened
     }
 
-    /// The transaction can't be committed because of this; the producer may be of no more use.
+    /// Prevents the transaction from committing. A `fatal` error also makes the producer unusable.
     pub(super) fn fail_transaction(&mut self, error: &Error, fatal: bool) {
         let Some(transactional) = &mut self.transactional else { return };
         transactional.needs_epoch = true;
@@ -244,7 +245,7 @@ impl Sender {
     }
 }
 
-/// Partitions of the same topic together.
+/// Merges entries for the same topic.
 fn merged<'a>(topics: impl Iterator<Item = AddPartitionsToTxnTopic<'a>>) -> Vec<AddPartitionsToTxnTopic<'a>> {
     let mut merged: Vec<AddPartitionsToTxnTopic<'a>> = Vec::new();
     for topic in topics {

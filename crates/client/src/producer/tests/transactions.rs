@@ -1,4 +1,5 @@
-//! Transactions against the same broker, which is the coordinator too: what is committed is what the producer says it is.
+//! Transactions against the same fake broker, which is also the coordinator. The committed records must match the
+//! commits that the producer reports.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use super::{FakeBroker, Fate, PARTITIONS, TOPIC, client, versions};
 use crate::test_peer::{Came, Peer};
 use crate::{Error, Producer, Record};
 
-/// The one producer's state, and what became of its records.
+/// The state of the only producer, with its pending and committed records.
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     version_2: bool,
@@ -28,7 +29,7 @@ pub(super) struct Coordinator {
     is_old: bool,
     epoch: i16,
     open: bool,
-    /// How the last one ended.
+    /// Whether the last transaction committed.
     committed_last: Option<bool>,
     added: HashSet<i32>,
     pub(super) pending: Vec<u32>,
@@ -86,7 +87,7 @@ impl Coordinator {
 }
 
 impl FakeBroker {
-    /// Does what is asked other than to produce; `false` ends the connection.
+    /// Handles every request but Produce. Returns `false` to close the connection.
     pub(super) async fn coordinate(&self, id: i32, came: &Came, peer: &mut Peer) -> bool {
         let fate = match came.api {
             ApiKey::API_VERSIONS | ApiKey::METADATA | ApiKey::FIND_COORDINATOR => Fate::Sound,
@@ -149,7 +150,7 @@ impl FakeBroker {
         ApiVersionsResponse { finalized_features: vec![feature], ..versions }
     }
 
-    /// A new epoch, with which a transaction that is under way is aborted.
+    /// Bumps the epoch, which aborts an open transaction.
     fn init(&self, sound: bool) -> i16 {
         let mut state = self.0.lock();
         let coordinator = state.coordinator.as_mut().unwrap();
@@ -187,7 +188,7 @@ fn found(came: &Came, id: i32) -> FindCoordinatorResponse<'static> {
     FindCoordinatorResponse { coordinators: vec![found], ..Default::default() }
 }
 
-/// One transaction with the numbers given; whether the producer says that it is committed.
+/// Runs one transaction with the given numbers. Returns whether the producer reports it as committed.
 async fn transact(producer: &Producer, numbers: std::ops::Range<u32>, random: &mut Rng) -> bool {
     let transaction = producer.begin().await.unwrap();
     for number in numbers {
@@ -216,7 +217,7 @@ async fn transact(producer: &Producer, numbers: std::ops::Range<u32>, random: &m
 async fn run(seed: u64, coordinator: Coordinator) {
     let broker = FakeBroker::new(seed, seed as u32 % 40, usize::MAX);
     broker.0.lock().coordinator = Some(coordinator);
-    // What is refused for good makes transactions fail.
+    // Non-retriable errors make transactions fail.
     broker.0.lock().harsh = true;
     let builder = client(&broker).producer().transactional_id("id").batch_size(100);
     let producer = builder.build().unwrap();
