@@ -1,6 +1,6 @@
 //! The `milena` command. This file parses the arguments; each subcommand has its own file.
 
-#![allow(unreachable_pub)] // Nothing of a binary is reachable; `pub` says what a module offers to the others.
+#![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
 mod commands;
 mod connect;

@@ -7,7 +7,7 @@ use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
-/// A broker with the topic `t`, whose timeouts may be short.
+/// Starts a broker that has the topic `t` and allows short timeouts.
 fn broker(levels: &str) -> Server {
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
         .under(&["env", &format!("MILENA_LOG={levels}")])
@@ -38,7 +38,7 @@ fn eventually<T>(server: &Server, wanted: &str, mut find: impl FnMut() -> Option
     }
 }
 
-/// Sends a request, again while its coordinator is not ready.
+/// Sends a request, retrying while its coordinator is not ready.
 fn call(server: &Server, api: &str, version: i16, request: &Value) -> Value {
     eventually(server, api, || {
         let response = server.client().unwrap().call(api, version, request).unwrap();

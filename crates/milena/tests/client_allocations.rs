@@ -1,4 +1,4 @@
-//! What sending a record costs in memory, counted and not timed: the bytes of a batch, and nothing for each record.
+//! Counts the allocations of sending records: only the batch buffer allocates, not each record.
 
 use std::alloc::System;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static MEMORY: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const RECORDS: usize = 10_000;
-/// A batch grows by doubling; threads in the background allocate now and then.
+/// Allows for a batch that grows by doubling and for occasional allocations by background threads.
 const MOST: usize = 200;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The client's spans. Who listens to them is decided for a whole process, so this test has one of its own.
+//! The client's tracing spans. The subscriber is global, so this test has its own process.
 
 use milena::testing::Broker;
 use milena_client::Client;

@@ -1,5 +1,6 @@
-//! The image's entry point, `docker/run`, in a plain folder that is laid out as the image is: what test containers and compose files
-//! say in the environment becomes a running broker. And what the broker prints, which is all that is seen of a container.
+//! Runs the image's entry point, `docker/run`, in a directory with the image's layout. Checks that the environment from
+//! test containers and compose files starts a broker. Also checks the broker's output, which is all that a container
+//! shows.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -17,15 +18,16 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// What test containers wait for.
+/// The log line that test containers wait for.
 const READY: &str = "Transitioning from RECOVERY to RUNNING";
 
-/// Copies a program by another process: a file that this one has open while some thread forks can't be run (ETXTBSY).
+/// Copies a program in a child process. If another thread forked while this process had the file open, running it would
+/// fail with ETXTBSY.
 fn install(from: &Path, to: &Path) {
     assert!(Command::new("install").args([from, to]).status().unwrap().success());
 }
 
-/// The image's folders.
+/// The image's directory tree.
 struct Image {
     root: TempDir,
 }
@@ -48,7 +50,7 @@ impl Image {
         self.root.path().join(name)
     }
 
-    /// A command with nothing in its environment but what a container has.
+    /// A command with only the environment that a container has.
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
@@ -61,14 +63,14 @@ impl Image {
     }
 }
 
-/// A running entry point and what it has printed.
+/// A running entry point and its output so far.
 struct Running {
     child: Child,
     lines: Vec<String>,
 }
 
 impl Running {
-    /// Starts it, and waits until it is ready or has ended.
+    /// Starts the command, and waits until the broker is ready or has exited.
     fn start(command: &mut Command) -> Self {
         let mut child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -80,7 +82,7 @@ impl Running {
                 break;
             }
         }
-        // What it says later is read too: it must not be stopped by a full pipe.
+        // Drain later output, so that a full pipe does not block the broker.
         std::thread::spawn(move || output.for_each(drop));
         Self { child, lines }
     }
@@ -89,7 +91,7 @@ impl Running {
         self.lines.last().is_some_and(|line| line.contains(READY))
     }
 
-    /// Where clients find the broker: the address that it printed.
+    /// The client address of a listener, from the broker's output.
     fn address(&self, listener: &str) -> String {
         let front = format!("milena: {listener} listens on ");
         let port =
@@ -97,7 +99,7 @@ impl Running {
         format!("localhost:{}", port.unwrap_or_else(|| panic!("{:?}", self.lines)))
     }
 
-    /// As `docker stop` does.
+    /// Sends SIGTERM, as `docker stop` does.
     fn stop(mut self) -> ExitStatus {
         kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
         self.child.wait().unwrap()
@@ -106,7 +108,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // A script that waits for the broker does not pass on what ends it.
+        // Kill the process group, because a script that waits for the broker does not forward signals.
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.child.wait();
     }
@@ -117,7 +119,7 @@ async fn cluster_id(bootstrap: &str) -> String {
     client.admin().describe_cluster().await.unwrap().id
 }
 
-/// What a test container sets.
+/// Sets the environment of a test container.
 fn as_test_containers(command: &mut Command) -> &mut Command {
     command.envs([
         ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
@@ -142,7 +144,7 @@ async fn a_script_that_comes_later_sets_what_clients_are_told() {
     let script = image.path("tmp/start.sh");
     let wait = format!("while [ ! -x {0} ]; do sleep 0.1; done; {0}", script.display());
     let mut command = image.command("sh");
-    // What is mapped is decided before the broker starts.
+    // The port mapping is chosen before the broker starts.
     let port = ports::free();
     let listeners = format!("PLAINTEXT://:{port},BROKER://:0,CONTROLLER://:9094");
     as_test_containers(command.args(["-c", &wait])).env("KAFKA_LISTENERS", listeners);
@@ -264,7 +266,7 @@ fn broker() -> Server {
     server
 }
 
-/// Asks until this part of the answer has no error; the only ones on the way are those of a coordinator that is not there yet.
+/// Sends a request until `part` of the response has no error. Only coordinator-not-ready errors are retried.
 fn ask(server: &Server, api: &str, version: i16, body: &Value, part: &str) {
     let mut client = server.client().unwrap();
     loop {
@@ -277,7 +279,7 @@ fn ask(server: &Server, api: &str, version: i16, body: &Value, part: &str) {
     }
 }
 
-/// Exactly one line has all these parts.
+/// Asserts that exactly one log line contains all of `parts`.
 #[track_caller]
 fn assert_says_once(server: &Server, parts: &[&str]) {
     let log = server.log();

@@ -1,5 +1,6 @@
-//! `kafka-storage` beside Kafka's own. `kafka_storage.txt` has standard output and exit codes of `kafka.tools.StorageTool` of
-//! Apache Kafka 4.4.0, run from top to bottom with these settings, with `DIR` for the folder and `ID` for the directory's id.
+//! Compares `kafka-storage` with Kafka's tool. `kafka_storage.txt` has the standard output and exit codes of
+//! `kafka.tools.StorageTool` from Apache Kafka 4.4.0, run from top to bottom with these settings. `DIR` replaces the
+//! directory and `ID` its id.
 
 use std::process::Command;
 

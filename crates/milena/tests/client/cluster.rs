@@ -11,7 +11,7 @@ use milena_client::{Admin, Client, CoordinatorKind, Error, Target, check};
 
 use crate::common::{Cluster, create_topic, eventually, unique};
 
-/// The log end offset of a partition that is empty.
+/// Fetches a partition's log end offset from its leader.
 async fn ask_leader(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
     let partitions = vec![ListOffsetsPartition { partition_index: partition, timestamp: -1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
@@ -77,7 +77,7 @@ async fn level(admin: &Admin, name: &str) -> i16 {
     found.iter().find(|feature| feature.name == name).unwrap().finalized
 }
 
-/// Older than registrations of controllers, log directories and eligible leaders.
+/// The metadata version predates controller registration, log directory ids and eligible leader replicas.
 #[tokio::test]
 async fn a_cluster_of_an_older_release_is_raised_while_it_runs() {
     let mut broker = Broker::options().feature("metadata.version", 14).start();

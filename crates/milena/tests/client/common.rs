@@ -1,4 +1,4 @@
-//! The broker under test, and names that no other test uses.
+//! The broker under test, and unique names for test resources.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -8,10 +8,10 @@ use milena_client::protocol::messages::CreateTopicsRequest;
 use milena_client::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_client::{Client, ClientBuilder, Error, Target, check};
 
-/// Keeps records that say that they are old.
+/// Disables time-based retention, for records with old timestamps.
 pub const KEPT: (&str, &str) = ("retention.ms", "-1");
 
-/// A broker for one test; another process's if there is one to test against.
+/// An in-process broker for one test, or the external one in `MILENA_TEST_BOOTSTRAP`.
 pub struct Cluster {
     bootstrap: String,
     _broker: Option<Broker>,
@@ -35,14 +35,14 @@ impl Cluster {
     }
 }
 
-/// A name that begins so and that nobody else has.
+/// A unique name with this prefix.
 pub fn unique(prefix: &str) -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     format!("{prefix}-{}-{}-{}", std::process::id(), now.as_millis(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// A new topic; its leaders may be elected a moment later.
+/// Creates a topic. Its leaders may be elected slightly later.
 pub async fn create_topic(client: &Client, partitions: i32, configs: &[(&'static str, &'static str)]) -> String {
     let name = unique("topic");
     let config = |(name, value): &(&'static str, &'static str)| CreatableTopicConfig {
@@ -65,7 +65,7 @@ pub async fn create_topic(client: &Client, partitions: i32, configs: &[(&'static
     name
 }
 
-/// Tries until it is done; fails with the last error when that takes longer than anything that happens at all.
+/// Retries until the attempt succeeds. Panics with the last error after 60 seconds.
 pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, Error>) {
     let until = Instant::now() + Duration::from_secs(60);
     while let Err(error) = attempt().await {

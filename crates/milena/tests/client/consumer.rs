@@ -1,4 +1,4 @@
-//! Consuming what was produced, committed, deleted, compressed and aborted.
+//! Consuming produced, committed, deleted, compressed and aborted records.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ fn consumer(client: &Client, topic: &str) -> Consumer {
     consumer
 }
 
-/// The values of the next records, as many as that.
+/// Receives at least `count` records and returns their values.
 async fn values(consumer: &mut Consumer, count: usize) -> Vec<usize> {
     let mut values = Vec::new();
     while values.len() < count {
@@ -162,7 +162,7 @@ async fn a_paused_partition_gives_nothing_and_loses_nothing() {
             assert_eq!(record.offset, counts[partition.partition as usize]);
             counts[partition.partition as usize] += 1;
         }
-        // One after the other.
+        // Pause the partitions alternately.
         if let Some(paused) = paused.take() {
             consumer.resume([&paused]).unwrap();
             assert!(consumer.paused().is_empty());
@@ -196,7 +196,7 @@ async fn a_group_goes_on_where_it_has_committed() {
     let offset = CommittedOffset { offset: 40, leader_epoch: None, metadata: "note".to_owned() };
     first.commit_offsets(&[(partition.clone(), offset.clone())]).await.unwrap();
     assert_eq!(first.committed(std::slice::from_ref(&partition)).await.unwrap(), [(partition.clone(), Some(offset))]);
-    // What was not committed is read again by the next.
+    // The next consumer reads the uncommitted records again.
     first.close(PATIENCE).await.unwrap();
     let mut second = member();
     assert_eq!(second.position(&partition).await.unwrap(), 40);
@@ -233,7 +233,7 @@ async fn what_was_received_is_committed_by_itself_when_the_consumer_is_closed_an
     assert_eq!(values(&mut second, 10).await, (10..20).collect::<Vec<_>>());
     let mut watcher = member("3600000");
     loop {
-        // While it waits for more, what was received is committed.
+        // Auto-commit runs while the consumer waits for more records.
         assert!(second.poll(Duration::from_millis(10)).await.unwrap().is_none());
         let committed = watcher.committed(std::slice::from_ref(&partition)).await.unwrap();
         if committed[0].1.as_ref().is_some_and(|committed| committed.offset == 20) {
@@ -260,7 +260,7 @@ async fn records_of_aborted_and_open_transactions_are_not_received_by_those_who_
             transaction.abort().await.unwrap();
         }
     }
-    // Markers are written after the end of a transaction is answered; this waits for them.
+    // Markers are written after the EndTxn response, so wait for them.
     read_committed(&client, &topic, 0).await;
     let producer = client.producer().transactional_id(unique("id")).build().unwrap();
     let open = producer.begin().await.unwrap();
@@ -324,9 +324,10 @@ async fn a_topic_that_is_created_anew_is_read_from_its_beginning() {
     admin.delete_topics(std::slice::from_ref(&topic)).await.unwrap()[0].1.as_ref().unwrap();
     assert!(consumer.poll(Duration::from_millis(50)).await.unwrap().is_none());
     let anew = NewTopic { partitions: Some(1), ..NewTopic::named(&topic) };
-    // It is gone a moment after it was deleted.
+    // The deletion completes asynchronously.
     eventually(async || admin.create_topics(vec![anew.clone()], false).await?.remove(0).1).await;
-    // The broker serves the old one until it has followed the controller, as it has when it leads a later topic.
+    // The broker serves the old topic until it catches up with the metadata log. Leading a later topic shows that it
+    // has.
     read_all(&client, &create_topic(&client, 1, &[]).await, 0).await;
     let producer = client.producer().build().unwrap();
     produce(&producer, &topic, 100..105).await;
@@ -398,7 +399,7 @@ async fn many_partitions_are_read_each_in_its_order() {
                 next[records.partition() as usize] += 1;
             }
         }
-        // Half of them once more.
+        // Read half of the partitions again.
         consumer.assign((50..100).map(|partition| at(&topic, partition)));
         for partition in 50..100 {
             consumer.seek(&at(&topic, partition), SeekTo::Beginning).unwrap();

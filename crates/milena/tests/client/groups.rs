@@ -1,4 +1,4 @@
-//! Members of groups that come, go, hang and come back, with both protocols and every assignor.
+//! Group members that join, leave, hang and rejoin, with both protocols and every assignor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::common::{Cluster, create_topic, unique};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Settings of each way in which a group can agree.
+/// The configs for each classic assignor and for the consumer protocol.
 const WAYS: [&[(&str, &str)]; 5] = [
     &[("partition.assignment.strategy", "range")],
     &[("partition.assignment.strategy", "roundrobin")],
@@ -27,7 +27,7 @@ const WAYS: [&[(&str, &str)]; 5] = [
     &[("group.protocol", "consumer")],
 ];
 
-/// What a member has seen.
+/// The partitions and values that a member has received.
 #[derive(Debug, Default)]
 struct Seen {
     owned: BTreeSet<i32>,
@@ -36,7 +36,7 @@ struct Seen {
     values: Vec<u64>,
 }
 
-/// Notes what comes and goes.
+/// A rebalance listener that records assigned, revoked and lost partitions.
 struct Notes(Arc<Mutex<Seen>>);
 
 impl RebalanceListener for Notes {
@@ -121,7 +121,7 @@ fn join(client: &Client, group: &str, topic: &str, settings: &[(&str, &str)]) ->
     Running::start(consumer)
 }
 
-/// Waits until the members have all partitions, none of them twice, and as many each as they should.
+/// Waits until every partition has exactly one owner and the assignment is balanced.
 async fn settle(members: &[&Running], partitions: usize) {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -146,7 +146,7 @@ async fn produce(client: &Client, topic: &str, partitions: i32, numbers: std::op
     producer.flush().await;
 }
 
-/// Waits until the members together have received these many different numbers.
+/// Waits until the members together have received `count` distinct numbers.
 async fn received(members: &[&Running], count: usize) {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -174,7 +174,7 @@ async fn members_share_the_partitions_and_no_record_is_missed_while_they_come_an
         settle(&[&first, &second, &third], 7).await;
         produce(&client, &topic, 7, 700..1400).await;
         received(&[&first, &second, &third], 1400).await;
-        // What was committed by itself before is not received again.
+        // Auto-committed records are not received again.
         for other in [&second, &third] {
             assert!(other.seen.lock().unwrap().values.iter().all(|value| *value >= 700), "{way:?}");
         }
@@ -388,7 +388,7 @@ async fn a_subscription_changes_and_ends() {
     }
 }
 
-/// Reads numbers, and writes each once, with the offsets in the same transaction, until it is stopped.
+/// Copies each number exactly once, committing the offsets in the same transaction, until it is stopped.
 async fn copy(mut consumer: Consumer, producer: Producer, to: String, mut stopped: oneshot::Receiver<()>) {
     loop {
         let records = tokio::select! {
@@ -406,7 +406,7 @@ async fn copy(mut consumer: Consumer, producer: Producer, to: String, mut stoppe
             transaction.commit().await.unwrap();
             continue;
         }
-        // The group has gone on without this member: what it has read is read again by whom it belongs to now.
+        // The group rebalanced without this member, so the partitions' new owners read these records again.
         transaction.abort().await.unwrap();
         for partition in consumer.assignment() {
             consumer.seek(&partition, SeekTo::Committed).unwrap();

@@ -1,6 +1,6 @@
-//! The client against a broker inside this process, or against the one that `MILENA_TEST_BOOTSTRAP` names.
+//! Tests the client against an in-process broker, or the one in `MILENA_TEST_BOOTSTRAP`.
 
-#![allow(unreachable_pub)] // Nothing of a test is reachable; `pub` says what a module offers to the others.
+#![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
 mod cluster;
 mod common;

@@ -80,7 +80,7 @@ async fn every_kind_of_acks_gets_records_written() {
     let client = cluster.client();
     for acks in [Acks::None, Acks::Leader, Acks::All] {
         let topic = create_topic(&client, 1, &[]).await;
-        // Without acks, what comes before the leader is ready is lost.
+        // With acks=0, records sent before the leader is ready are lost.
         assert!(read_all(&client, &topic, 0).await.is_empty());
         let producer = client.producer().acks(acks).build().unwrap();
         let sent = send_numbers(&producer, &topic, 0..100).await;
@@ -89,7 +89,7 @@ async fn every_kind_of_acks_gets_records_written() {
             let told = delivery.await.unwrap().offset;
             assert_eq!(told, if acks == Acks::None { None } else { Some(offset) });
         }
-        // Without acks, nobody says when the broker has them.
+        // With acks=0, no response confirms the append, so poll for it.
         while read_all(&client, &topic, 0).await.len() < 100 {
             tokio::task::yield_now().await;
         }
@@ -211,7 +211,7 @@ async fn a_topic_or_partition_that_does_not_exist_is_told_in_time() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
-    // With the topic known, no answer has to come within the time.
+    // Cache the topic's metadata first, so that no response has to arrive within the short timeout.
     read_all(&client, &topic, 0).await;
     let hasty = client.producer().max_block(Duration::from_millis(300)).build().unwrap();
     let error = hasty.send(&Record::to(&topic).partition(1)).await.unwrap_err();

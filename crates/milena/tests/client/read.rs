@@ -1,4 +1,4 @@
-//! Reading a partition back, request by request.
+//! Reads a partition back with raw Fetch requests.
 
 use std::collections::HashSet;
 
@@ -17,12 +17,12 @@ pub struct Read {
     pub headers: Vec<(String, Option<String>)>,
 }
 
-/// All records of a partition. The checksum of each batch is looked at.
+/// All records of a partition. Verifies the CRC of each batch.
 pub async fn read_all(client: &Client, topic: &str, partition: i32) -> Vec<Read> {
     read_all_with(client, topic, partition, 0).await
 }
 
-/// All records of a partition that are committed.
+/// All committed records of a partition.
 pub async fn read_committed(client: &Client, topic: &str, partition: i32) -> Vec<Read> {
     read_all_with(client, topic, partition, 1).await
 }
@@ -40,7 +40,7 @@ async fn read_all_with(client: &Client, topic: &str, partition: i32, isolation_l
     }
 }
 
-/// Records from an offset on, the offset that follows, and where the partition ends.
+/// Fetches from an offset. Returns the records, the next offset and the high watermark.
 async fn read_from(
     client: &Client,
     topic: &str,
@@ -59,7 +59,7 @@ async fn read_from(
         let aborted = data.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
         let (records, next) = decode(bytes, offset, aborted);
-        // Also where a transaction is about to end: its markers are waited for.
+        // Use the high watermark, not the last stable offset, so that the caller waits for pending transaction markers.
         Ok((records, next, data.high_watermark))
     });
     fetch.await.unwrap()
@@ -70,7 +70,7 @@ fn decode(bytes: &[u8], from: i64, mut aborted: Vec<(i64, i64)>) -> (Vec<Read>, 
     let mut decompressor = Decompressor::new(64 << 20);
     let (mut all, mut next) = (Vec::new(), from);
     let mut skipped = HashSet::new();
-    // A batch that is cut off is fetched again.
+    // A partial last batch is fetched again.
     for batch in batches(bytes).map_while(Result::ok) {
         batch.verify_crc().unwrap();
         next = batch.next_offset();

@@ -1,4 +1,4 @@
-//! Transactions, and what readers of committed records see of them.
+//! Transactions, and their visibility to `read_committed` consumers.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -94,7 +94,7 @@ async fn records_that_were_not_sent_fail_when_their_transaction_is_aborted() {
     transaction.abort().await.unwrap();
     assert!(matches!(delivery.await, Err(Error::Aborted)));
     assert!(read_all(&client, &topic, 0).await.is_empty());
-    // An empty transaction needs nobody.
+    // An empty transaction needs no coordinator.
     producer.begin().await.unwrap().commit().await.unwrap();
 }
 
@@ -198,7 +198,7 @@ async fn offsets_of_transactions(client: &Client) {
     }
 }
 
-/// What is committed for partition 0; while a transaction is about to end, it is asked again.
+/// The committed offset of partition 0. The request is retried while a transactional commit is pending.
 async fn fetch_offset(client: &Client, group: &str, topic: &str) -> i64 {
     let topics = vec![OffsetFetchRequestTopic { name: topic.into(), partition_indexes: vec![0].into() }];
     let request =

@@ -1,10 +1,10 @@
-//! `milena doctor` against a broker that is in trouble.
+//! `milena doctor` against an unhealthy broker.
 
 use super::*;
 
 #[test]
 fn a_partition_that_rejects_writes_is_an_error_until_a_write_succeeds() {
-    // Beyond this file size a write fails with EFBIG, which takes no log directory offline.
+    // Beyond this file size a write fails with EFBIG, which does not take the log directory offline.
     let limited = ["sh", "-c", "trap '' XFSZ; ulimit -f 200; exec \"$@\"", "sh"];
     let server = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&limited).start().unwrap();
     topic(&server, "t", 2, "one\n");

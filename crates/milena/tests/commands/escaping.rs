@@ -1,11 +1,11 @@
-//! Names and values with control characters, in everything that prints them.
+//! Escaping of control characters in every output that prints names and values.
 
 use super::*;
 
 const NAME: &str = "a\nb\t\x1b[2J\u{9b}\u{202e}";
 const ESCAPED: &str = r"a\nb\t\u001b[2J\u009b\u202e";
 
-/// Both outputs of a command in which `{name}` stands for [`NAME`].
+/// Standard output and standard error of a command, with `{name}` replaced by [`NAME`].
 fn outputs(server: &Server, line: &str) -> String {
     let template = command(server, line);
     let mut command = command(server, "");

@@ -9,8 +9,8 @@ fn powershell(text: &str) -> Vec<u8> {
     format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Runs a command with `content` as its standard input, a regular file that `{file}` also names. Gives the exit code, and both
-/// outputs with `FILE` for the path.
+/// Runs a command with `content` as its standard input, a regular file that `{file}` also names. Returns the exit code
+/// and both outputs, with the path replaced by `FILE`.
 fn with_file(server: &Server, line: &str, content: &[u8]) -> (i32, String) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, content).expect("space");

@@ -1,4 +1,4 @@
-//! Commands and tools that go on until somebody stops them: what they have done by then, and what they leave.
+//! Runs commands and tools against a broker, including long-running ones that a signal stops.
 
 mod doctor;
 mod escaping;
@@ -14,10 +14,10 @@ use milena_testkit::server::{Kind, Options, Server};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-/// Longer than anything takes that happens at all.
+/// A timeout that only a hang reaches.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Whether it comes true.
+/// Whether the condition becomes true before the timeout.
 fn eventually(mut is_true: impl FnMut() -> bool) -> bool {
     let until = Instant::now() + PATIENCE;
     while !is_true() {
@@ -33,7 +33,7 @@ fn server() -> Server {
     Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).start().expect("a broker")
 }
 
-/// A command line, in which `{at}` is where the broker is.
+/// Builds a command, with `{at}` replaced by the `--bootstrap-server` option.
 fn command(server: &Server, line: &str) -> Command {
     let address = server.addr().to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
@@ -43,14 +43,14 @@ fn command(server: &Server, line: &str) -> Command {
     command
 }
 
-/// What a command that ends by itself prints.
+/// Runs a command that must succeed, and returns its standard output.
 fn run(server: &Server, line: &str) -> String {
     let output = command(server, line).output().expect("the binary was built");
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// A topic with one record for each line.
+/// Creates a topic and produces one record for each line.
 fn topic(server: &Server, name: &str, partitions: u32, lines: &str) {
     run(server, &format!("topic create {name} -p {partitions}"));
     produce(server, &format!("{name} -p 0"), lines);
@@ -63,7 +63,7 @@ fn produce(server: &Server, arguments: &str, lines: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// The first lines that a command prints; it goes on.
+/// Reads the first lines of a command's output and leaves it running.
 fn lines(child: &mut Child, count: usize) -> Vec<String> {
     let mut out = child.stdout.take().expect("a pipe");
     let mut text = BufReader::with_capacity(1, &mut out);
@@ -124,7 +124,7 @@ fn a_consumer_that_is_terminated_commits_and_leaves_its_group() {
 #[test]
 fn a_second_signal_ends_a_consumer_whose_standard_output_is_blocked() {
     let server = server();
-    // One record, of which a pipe holds only a part.
+    // One record that is larger than the pipe buffer.
     topic(&server, "t", 1, &"x".repeat(900_000));
     for line in ["consume t --from beginning", "kafka-console-consumer {at} --topic t --from-beginning"] {
         let mut consumer = command(&server, line).spawn().expect("built");
@@ -169,7 +169,7 @@ fn a_message_that_cannot_be_printed_is_the_last_that_is_committed() {
 fn a_console_producer_that_is_terminated_writes_what_it_has_read() {
     let server = server();
     topic(&server, "t", 1, "");
-    // A batch that is full goes out; the last line waits for more.
+    // A full batch is sent at once; the last line lingers in the next batch.
     let line = "kafka-console-producer {at} --topic t --timeout 600000 --batch-size 1000";
     let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("built");
     let mut input = producer.stdin.take().expect("a pipe");
@@ -261,7 +261,7 @@ fn what_a_newcomer_tries_is_answered_with_what_to_do() {
     topic(&server, "t", 1, "one\n");
     run(&server, "consume t -g g --from beginning -c 1");
     for (line, code, hint) in [
-        // Kafka's ends with 1 too.
+        // Kafka's tool also exits with 1.
         ("kafka-cluster --help", 1, "Unregister a broker."),
         ("produce t:0", 2, "`milena produce t -p 0`"),
         ("start server.properties", 2, "--config server.properties"),
@@ -461,9 +461,9 @@ fn a_consumer_does_not_create_the_topic_that_it_asks_for() {
     let server = options.set("auto.create.topics.enable", "true").start().expect("a broker");
     topic(&server, "t", 1, "one\n");
     assert_eq!(command(&server, "consume none -e").output().expect("built").status.code(), Some(4));
-    // A group waits for a topic that is missing; the record of the other one ends it.
+    // A group member waits for the missing topic. The record from the other topic ends the command.
     assert_eq!(run(&server, "consume none t -g g --from beginning -c 1"), "one\n");
-    // This is refused where the topic exists.
+    // This would fail if the topic had been auto-created.
     run(&server, "topic create none");
 }
 

@@ -9,7 +9,7 @@ fn server_on_copy_of(name: &str, dir: &Path) -> Server {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1").join(name);
     assert!(Command::new("cp").arg("-R").arg(source).arg(dir.join("data")).status().unwrap().success());
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).dir(dir);
-    // The committed offset gets older with every year.
+    // Keep the fixture's committed offset from expiring as it ages.
     options.set("offsets.retention.minutes", "2000000000").start().unwrap()
 }
 

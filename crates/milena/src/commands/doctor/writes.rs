@@ -37,7 +37,7 @@ pub(super) async fn check(
     rejecting.into_iter().map(|(partition, _)| partition).collect()
 }
 
-/// Sends DescribeProducers to a leader. The request is read-only, and fails if a log is missing or cannot be written.
+/// Sends `DescribeProducers` to a leader. The request is read-only, and fails if a log is missing or unwritable.
 async fn failed_on(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> Result<Rejecting, Error> {
     let all = topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition)));
     let led: Vec<_> = all.filter(|(_, partition)| partition.leader == Some(broker)).collect();
