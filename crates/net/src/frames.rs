@@ -32,7 +32,7 @@ impl Head {
     }
 }
 
-/// Shut when a reply prevents serving more frames for now. [`Frames`] then yields none.
+/// Shut while a reply prevents serving more frames. [`Frames`] then yields none.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     shut: Cell<bool>,
