@@ -1,7 +1,5 @@
 //! A randomness trait, with the kernel's generator and a deterministic seeded one.
 
-use std::io;
-
 /// A source of random numbers.
 pub trait Rng: Send {
     /// 64 uniform bits.
@@ -24,20 +22,6 @@ pub trait Rng: Send {
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealRng;
 
-impl RealRng {
-    fn try_fill(buf: &mut [u8]) -> io::Result<()> {
-        let mut done = 0;
-        while done < buf.len() {
-            match rustix::rand::getrandom(&mut buf[done..], rustix::rand::GetRandomFlags::empty()) {
-                Ok(read) => done += read,
-                Err(rustix::io::Errno::INTR) => {}
-                Err(errno) => return Err(errno.into()),
-            }
-        }
-        Ok(())
-    }
-}
-
 impl Rng for RealRng {
     fn next_u64(&mut self) -> u64 {
         let mut bytes = [0; 8];
@@ -48,8 +32,8 @@ impl Rng for RealRng {
     /// # Panics
     /// If `getrandom` fails: ids and secrets must not fall back to a weaker source.
     fn fill(&mut self, buf: &mut [u8]) {
-        if let Err(error) = Self::try_fill(buf) {
-            panic!("the kernel gives no random numbers: {error}");
+        if let Err(error) = getrandom::fill(buf) {
+            panic!("the kernel provides no random numbers: {error}");
         }
     }
 }

@@ -1,0 +1,111 @@
+//! The environment that a node is started with.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
+use parking_lot::Mutex;
+
+use crate::fatal::FatalErrors;
+use crate::task::{Shutdown, Task};
+use crate::thread_pool::ThreadPool;
+
+/// One node's clock, disk, random numbers and executors. Clones share them.
+#[derive(Clone)]
+pub struct Env {
+    clock: Arc<dyn Clock>,
+    disk: Arc<dyn Disk>,
+    fatal: FatalErrors,
+    rng: EnvRng,
+    /// Whether tasks and jobs run on the caller's thread.
+    simulated: bool,
+}
+
+impl Env {
+    /// The machine's clock, disk and random numbers, with real threads.
+    pub fn real() -> Self {
+        Self::threaded(Arc::new(RealClock::new()), Arc::new(RealDisk::new()))
+    }
+
+    /// Real threads and random numbers, with the given clock and disk.
+    pub fn threaded(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Self {
+        Self { clock, disk, fatal: FatalErrors::default(), rng: EnvRng(None), simulated: false }
+    }
+
+    /// Runs every task and job as a local task of the calling thread's tokio runtime, with seeded random numbers.
+    pub fn simulated(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>, seed: u64) -> Self {
+        let rng = EnvRng(Some(Arc::new(Mutex::new(SimRng::new(seed)))));
+        Self { rng, simulated: true, ..Self::threaded(clock, disk) }
+    }
+
+    /// The clock.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
+    /// The wall clock, in ms since 1970.
+    pub fn now_ms(&self) -> i64 {
+        self.clock.now_ms()
+    }
+
+    /// The monotonic clock.
+    pub fn monotonic(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// The disk.
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
+    /// A source of random numbers. Each draw is a system call in production, so seed a [`SimRng`] from it on hot paths.
+    pub fn rng(&self) -> EnvRng {
+        self.rng.clone()
+    }
+
+    /// The node's fatal error.
+    pub fn fatal(&self) -> &FatalErrors {
+        &self.fatal
+    }
+
+    /// How many threads can run at once.
+    pub fn cores(&self) -> usize {
+        if self.simulated { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
+    }
+
+    /// Starts a background loop on a thread of its own, where it may block on the disk. A panic in it is fatal to the
+    /// node.
+    ///
+    /// # Errors
+    /// When no thread can be started.
+    pub fn spawn<F>(&self, name: &str, run: impl FnOnce(Shutdown) -> F + Send + 'static) -> io::Result<Task<F::Output>>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let guard = self.fatal.guard(name.to_owned());
+        if self.simulated { Ok(Task::local(guard, run)) } else { Task::thread(name, guard, run) }
+    }
+
+    /// A pool of up to `max_threads` threads with this name, for jobs that block.
+    pub fn pool(&self, name: &'static str, max_threads: usize) -> ThreadPool {
+        ThreadPool::new(name, max_threads, self.simulated.then(|| SimRng::new(self.rng().next_u64())))
+    }
+}
+
+/// The kernel's random numbers, or the seeded ones of a simulated node.
+#[derive(Clone)]
+pub struct EnvRng(Option<Arc<Mutex<SimRng>>>);
+
+impl Rng for EnvRng {
+    fn next_u64(&mut self) -> u64 {
+        self.0.as_ref().map_or_else(|| RealRng.next_u64(), |seeded| seeded.lock().next_u64())
+    }
+
+    fn fill(&mut self, buf: &mut [u8]) {
+        match &self.0 {
+            Some(seeded) => seeded.lock().fill(buf),
+            None => RealRng.fill(buf),
+        }
+    }
+}

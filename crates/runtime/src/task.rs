@@ -1,0 +1,132 @@
+//! Background loops: async tasks that have a thread each in production and share one in the simulator.
+
+use std::io;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
+use tokio::sync::{oneshot, watch};
+
+use crate::fatal::PanicGuard;
+
+/// A running background loop. Dropping it requests shutdown without waiting.
+pub struct Task<T = ()> {
+    shutdown: watch::Sender<()>,
+    output: oneshot::Receiver<T>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Tells a task when to stop.
+#[derive(Clone)]
+pub struct Shutdown(watch::Receiver<()>);
+
+impl Shutdown {
+    /// Whether the task should stop.
+    pub fn is_requested(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+
+    /// Returns when the task should stop.
+    pub async fn requested(&self) {
+        // Nothing is ever sent, so this returns when the sender is dropped.
+        let _ = self.0.clone().changed().await;
+    }
+
+    /// Runs `work` to its end, or returns `None` as soon as the task should stop.
+    pub async fn unless_requested<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.requested() => None,
+            output = work => Some(output),
+        }
+    }
+
+    /// Sleeps. Returns false, possibly early, if the task should stop.
+    pub async fn sleep(&self, duration: Duration) -> bool {
+        self.unless_requested(tokio::time::sleep(duration)).await.is_some()
+    }
+}
+
+impl<T: Send + 'static> Task<T> {
+    pub(crate) fn thread<F: Future<Output = T>>(
+        name: &str,
+        guard: PanicGuard,
+        run: impl FnOnce(Shutdown) -> F + Send + 'static,
+    ) -> io::Result<Self> {
+        let (shutdown, signal) = watch::channel(());
+        let (done, output) = oneshot::channel();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            // The guard is dropped first, so that a panic is reported before `stop` returns.
+            let (done, _guard) = (done, guard);
+            let _ = done.send(runtime().block_on(async move { run(Shutdown(signal)).await }));
+        })?;
+        Ok(Self { shutdown, output, thread: Some(thread) })
+    }
+
+    pub(crate) fn local<F: Future<Output = T> + 'static>(
+        guard: PanicGuard,
+        run: impl FnOnce(Shutdown) -> F + 'static,
+    ) -> Self {
+        let (shutdown, signal) = watch::channel(());
+        let (done, output) = oneshot::channel();
+        tokio::task::spawn_local(async move {
+            let _guard = guard;
+            let _ = done.send(run(Shutdown(signal)).await);
+        });
+        Self { shutdown, output, thread: None }
+    }
+
+    /// Requests shutdown and waits for the task's output; `None` if it panicked, which was reported as fatal.
+    pub async fn stop(self) -> Option<T> {
+        drop(self.shutdown);
+        let output = self.output.await.ok();
+        // The thread has only its exit left.
+        let _ = self.thread.map(JoinHandle::join);
+        output
+    }
+}
+
+/// A runtime with timers only, which needs no file descriptor.
+fn runtime() -> LocalRuntime {
+    let built = Builder::new_current_thread().enable_time().build_local(LocalOptions::default());
+    built.expect("only the I/O driver can fail to start")
+}
+
+/// Runs a future to completion and blocks until then. It may be called from inside another tokio runtime.
+pub fn block_on<F: Future<Output: Send>>(start: impl FnOnce() -> F + Send) -> F::Output {
+    let run = || runtime().block_on(async { start().await });
+    if tokio::runtime::Handle::try_current().is_err() {
+        return run();
+    }
+    thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Env, Fatal};
+
+    #[test]
+    fn a_task_runs_on_its_named_thread_until_it_is_stopped() {
+        let env = Env::real();
+        let task = env.spawn("maintenance", |shutdown| async move {
+            assert!(!shutdown.sleep(Duration::from_secs(3600)).await && shutdown.is_requested());
+            thread::current().name().map(str::to_owned)
+        });
+        assert_eq!(block_on(|| task.unwrap().stop()), Some(Some("maintenance".to_owned())));
+        assert_eq!(env.fatal().check(), Ok(()));
+    }
+
+    #[test]
+    fn a_panic_in_a_task_is_fatal() {
+        let env = Env::real();
+        let task = env.spawn("controller", |_| async { panic!("on purpose") }).unwrap();
+        assert_eq!(block_on(|| task.stop()), None::<()>);
+        assert_eq!(env.fatal().check(), Err(Fatal::Panic { thread: "controller".into() }));
+    }
+
+    #[tokio::test]
+    async fn block_on_works_inside_a_runtime() {
+        assert_eq!(block_on(|| async { 7 }), 7);
+    }
+}
