@@ -16,6 +16,7 @@ mod replay;
 mod security;
 mod snapshot;
 mod topics;
+mod update;
 mod version;
 
 pub use cluster::{Broker, Cluster, Controller, Endpoint, VersionRange};
@@ -37,4 +38,5 @@ pub use replay::ImageBuilder;
 pub use security::{Acl, Acls, DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
 pub use snapshot::VersionedRecord;
 pub use topics::{Topic, Topics};
+pub use update::Update;
 pub use version::{MetadataVersion, MetadataVersionError};
