@@ -196,3 +196,9 @@ pub trait FileExt: File {
 }
 
 impl<F: File + ?Sized> FileExt for F {}
+
+/// The owner of a file that another component reads from, such as the network layer.
+pub trait FileOwner: Send + Sync + std::fmt::Debug {
+    /// Reports that part of the file could not be read from disk.
+    fn unreadable(&self, error: io::Error);
+}

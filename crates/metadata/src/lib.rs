@@ -3,6 +3,7 @@
 //! This crate is pure: it turns records into an immutable [`Image`] and a [`Delta`]. The quorum reads and writes logs
 //! and snapshot files. The controller decides which records to write.
 
+mod api_error;
 mod cluster;
 mod configs;
 mod delta;
@@ -15,10 +16,12 @@ mod quotas;
 mod replay;
 mod security;
 mod snapshot;
+mod topic_name;
 mod topics;
 mod update;
 mod version;
 
+pub use api_error::ApiError;
 pub use cluster::{Broker, Cluster, Controller, Endpoint, VersionRange};
 pub use configs::{ConfigMap, ConfigResource, ConfigResourceType, Configs};
 pub use delta::{Delta, TopicsDelta};
@@ -37,6 +40,7 @@ pub use quotas::{ClientQuotas, QuotaEntity, QuotaValues};
 pub use replay::ImageBuilder;
 pub use security::{Acl, Acls, DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
 pub use snapshot::VersionedRecord;
+pub use topic_name::{MAX_NAME_LENGTH, is_internal, validate_topic_name};
 pub use topics::{Topic, Topics};
 pub use update::Update;
 pub use version::{MetadataVersion, MetadataVersionError};

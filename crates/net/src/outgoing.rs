@@ -1,18 +1,12 @@
 //! The output buffer: bytes and file ranges in sending order. The connection sends them.
 
+use std::io;
 use std::sync::Arc;
-use std::{fmt, io};
 
-use milena_io::File;
+use milena_io::{File, FileOwner};
 
 use crate::frames::PREFIX_BYTES;
 use crate::spare;
-
-/// The owner of a file that replies are sent from.
-pub trait FileOwner: Send + Sync + fmt::Debug {
-    /// Reports that part of the file could not be read from disk.
-    fn unreadable(&self, error: io::Error);
-}
 
 /// A range of a file.
 #[derive(Debug)]

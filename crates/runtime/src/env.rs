@@ -69,6 +69,11 @@ impl Env {
         &self.fatal
     }
 
+    /// Whether everything runs on one thread, so that a task must not block for time to pass or start threads.
+    pub fn is_simulated(&self) -> bool {
+        self.simulated
+    }
+
     /// How many threads can run at once.
     pub fn cores(&self) -> usize {
         if self.simulated { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
