@@ -153,7 +153,7 @@ impl Arguments {
     ///
     /// # Errors
     /// `work` fails, or the cluster is unreachable.
-    pub fn ask<T>(&self, work: impl AsyncFnOnce(&Admin) -> Result<T>) -> Result<T> {
+    pub fn with_admin<T>(&self, work: impl AsyncFnOnce(&Admin) -> Result<T>) -> Result<T> {
         run(&self.connection(Properties::new())?, work)
     }
 }

@@ -43,7 +43,7 @@ use std::process::ExitCode;
 use milena_client::{Admin, Error};
 use milena_io::{Clock, RealClock};
 
-use self::options::{Flag, Misuse, Options};
+use self::options::{Flag, OptionError, Options};
 use crate::connect::{self, Connection, Properties, properties_in};
 use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
@@ -99,20 +99,20 @@ pub fn called(line: &[String]) -> Option<ExitCode> {
 
 /// Why a tool exits early.
 #[derive(Debug)]
-enum Ended {
+enum ToolError {
     /// A usage error. The message and the option list are printed to standard error.
     Usage(String),
     /// `--version` was given.
     Version,
     /// An exception in Java.
-    Thrown(Thrown),
+    Exception(JavaException),
     /// A signal arrived, and the tool shut down cleanly.
     Stopped(Signal),
 }
 
 /// An exception: its class and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Thrown {
+struct JavaException {
     class: Cow<'static, str>,
     message: String,
     /// Whether an admin client future threw it, wrapped in an `ExecutionException`.
@@ -121,7 +121,7 @@ struct Thrown {
     location: Option<String>,
 }
 
-impl Thrown {
+impl JavaException {
     /// Escapes the message, which may quote names and values.
     fn new(class: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
         Self { class: class.into(), message: escape(&message.into()).into_owned(), of_future: false, location: None }
@@ -161,62 +161,67 @@ impl Thrown {
     }
 }
 
-impl From<Thrown> for Ended {
-    fn from(thrown: Thrown) -> Self {
-        Self::Thrown(thrown)
+impl From<JavaException> for ToolError {
+    fn from(exception: JavaException) -> Self {
+        Self::Exception(exception)
     }
 }
 
-impl From<Misuse> for Ended {
-    fn from(misuse: Misuse) -> Self {
-        Self::Thrown(Thrown::new(misuse.class, misuse.message))
+impl From<OptionError> for ToolError {
+    fn from(misuse: OptionError) -> Self {
+        Self::Exception(JavaException::new(misuse.class, misuse.message))
     }
 }
 
-impl From<Error> for Ended {
+impl From<Error> for ToolError {
     fn from(error: Error) -> Self {
-        Self::Thrown(java::thrown(&error))
+        Self::Exception(java::exception(&error))
     }
 }
 
 /// Parses the options. No arguments, `--help` and `--version` end the tool early.
-fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, Ended> {
+fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, ToolError> {
     let options = Options::parse(flags, arguments)?;
     if arguments.is_empty() || options.has("help") {
-        return Err(Ended::Usage(about.to_owned()));
+        return Err(ToolError::Usage(about.to_owned()));
     }
     if options.has("version") {
-        return Err(Ended::Version);
+        return Err(ToolError::Version);
     }
     Ok(options)
 }
 
 /// Like [`read`], but also checks the `required` options and prints the usage with every error.
-fn read_with(required: &[&str], flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, Ended> {
+fn read_with(
+    required: &[&str],
+    flags: &'static [Flag],
+    about: &str,
+    arguments: &[String],
+) -> Result<Options, ToolError> {
     let options = match read(flags, about, arguments) {
-        Err(Ended::Thrown(misuse)) => return Err(Ended::Usage(misuse.message)),
+        Err(ToolError::Exception(misuse)) => return Err(ToolError::Usage(misuse.message)),
         other => other?,
     };
     let missing: Vec<&str> = required.iter().filter(|name| !options.has(name)).copied().collect();
     match missing[..] {
         [] => Ok(options),
-        _ => Err(Ended::Usage(format!("Missing required option(s) [{}]", missing.join(", ")))),
+        _ => Err(ToolError::Usage(format!("Missing required option(s) [{}]", missing.join(", ")))),
     }
 }
 
 /// Rejects servers that are not host:port, as Kafka's producer and consumer tools do.
-fn check_servers(servers: Option<&str>) -> Result<(), Ended> {
+fn check_servers(servers: Option<&str>) -> Result<(), ToolError> {
     let is_port = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_server = |text: &str| text.rsplit_once(':').is_some_and(|(_, port)| is_port(port));
     match servers.filter(|servers| !servers.trim().is_empty()) {
-        None => Err(Ended::Usage("Error while validating the bootstrap address\n".to_owned())),
+        None => Err(ToolError::Usage("Error while validating the bootstrap address\n".to_owned())),
         Some(servers) if servers.split(',').all(is_server) => Ok(()),
-        Some(_) => Err(Ended::Usage("Please provide valid host:port like host1:9091,host2:9092\n".to_owned())),
+        Some(_) => Err(ToolError::Usage("Please provide valid host:port like host1:9091,host2:9092\n".to_owned())),
     }
 }
 
 /// Collects configs from the options that name properties files, then from the `key=value` options.
-fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Properties, Ended> {
+fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Properties, ToolError> {
     let mut properties = Properties::new();
     for name in files {
         if let Some(path) = options.value(name)? {
@@ -228,10 +233,10 @@ fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Prop
 }
 
 /// Reads a properties file that is not a client config, without resolving config provider references.
-fn literal_properties(path: &str) -> Result<Properties, Thrown> {
+fn literal_properties(path: &str) -> Result<Properties, JavaException> {
     let entries = milena_config::properties::read(Path::new(path)).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => Thrown::new(java::NO_SUCH_FILE, path),
-        _ => Thrown::new(java::IO_EXCEPTION, format!("{path}: {error}")),
+        ErrorKind::NotFound => JavaException::new(java::NO_SUCH_FILE, path),
+        _ => JavaException::new(java::IO_EXCEPTION, format!("{path}: {error}")),
     })?;
     Ok(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
 }
@@ -246,51 +251,53 @@ fn pairs(texts: &[&str]) -> Properties {
 }
 
 /// Fails if any of these options is missing.
-fn need(options: &Options, names: &[&str]) -> Result<(), Ended> {
+fn need(options: &Options, names: &[&str]) -> Result<(), ToolError> {
     match names.iter().find(|name| !options.has(name)) {
-        Some(name) => Err(Ended::Usage(format!("Missing required argument \"[{name}]\""))),
+        Some(name) => Err(ToolError::Usage(format!("Missing required argument \"[{name}]\""))),
         None => Ok(()),
     }
 }
 
 /// Requires exactly one of two options.
-fn one_of(options: &Options, [one, other]: [&str; 2]) -> Result<(), Ended> {
+fn one_of(options: &Options, [one, other]: [&str; 2]) -> Result<(), ToolError> {
     match options.has(one) == options.has(other) {
-        true => Err(Ended::Usage(format!("Exactly one of the following arguments is required: [{one}], [{other}]"))),
+        true => {
+            Err(ToolError::Usage(format!("Exactly one of the following arguments is required: [{one}], [{other}]")))
+        }
         false => Ok(()),
     }
 }
 
 /// Rejects `used` in combination with any of `others`.
-fn refuse(options: &Options, used: &str, others: &[&str]) -> Result<(), Ended> {
+fn refuse(options: &Options, used: &str, others: &[&str]) -> Result<(), ToolError> {
     match others.iter().find(|other| options.has(used) && options.has(other)) {
-        Some(other) => Err(Ended::Usage(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))),
+        Some(other) => Err(ToolError::Usage(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))),
         None => Ok(()),
     }
 }
 
-/// Converts a tool's outcome to an exit code. `thrown` prints an exception in the tool's format and returns its code.
-fn end(outcome: Result<(), Ended>, flags: &[Flag], thrown: impl FnOnce(Thrown) -> u8) -> ExitCode {
+/// Converts a tool's outcome to an exit code. `report` prints an exception in the tool's format and returns its code.
+fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaException) -> u8) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Ended::Usage(message)) => {
+        Err(ToolError::Usage(message)) => {
             print_error(&format!("{message}\n{}", options::usage(flags)));
             ExitCode::FAILURE
         }
-        Err(Ended::Version) => {
+        Err(ToolError::Version) => {
             print(&format!("{VERSION}\n"));
             ExitCode::SUCCESS
         }
-        Err(Ended::Thrown(mut exception)) => {
+        Err(ToolError::Exception(mut exception)) => {
             let location = exception.location.take();
-            let code = thrown(exception);
+            let code = report(exception);
             // Printed in place of Java's stack trace, so that the message stays identical to Kafka's for scripts.
             if let Some(location) = location {
                 print_error(&format!("\tat {}\n", escape(&location)));
             }
             code.into()
         }
-        Err(Ended::Stopped(signal)) => signal.code().into(),
+        Err(ToolError::Stopped(signal)) => signal.code().into(),
     }
 }
 
@@ -301,13 +308,13 @@ fn now_ms() -> i64 {
 
 /// Runs `work` with an admin client configured by `--bootstrap-server` or `--bootstrap-controller`, and
 /// `--command-config`.
-fn ask<T>(options: &Options, work: impl AsyncFnOnce(&Admin) -> Result<T, Ended>) -> Result<T, Ended> {
+fn with_admin<T>(options: &Options, work: impl AsyncFnOnce(&Admin) -> Result<T, ToolError>) -> Result<T, ToolError> {
     let file = options.value("command-config")?.or(options.value("admin.config")?);
     connect::run(&connection(options, file)?, work)
 }
 
 /// Builds the connection config from the bootstrap options and `file`.
-fn connection(options: &Options, file: Option<&str>) -> Result<Connection, Ended> {
+fn connection(options: &Options, file: Option<&str>) -> Result<Connection, ToolError> {
     let bootstrap = match options.value("bootstrap-controller")? {
         Some(controllers) => ("bootstrap.controllers", controllers),
         None => ("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default()),

@@ -44,7 +44,7 @@ enum Command {
 /// Runs one of the cluster commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    arguments.at.ask(async |admin| match &arguments.command {
+    arguments.at.with_admin(async |admin| match &arguments.command {
         None | Some(Command::Describe) => describe(admin, output).await.context("describing the cluster"),
         Some(Command::LogDirs) => log_dirs(admin, output).await.context("describing log directories"),
         Some(Command::Features) => features(admin, output).await.context("describing features"),

@@ -112,7 +112,7 @@ impl Of {
 /// Runs one of the config commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    arguments.at.ask(async |admin| match &arguments.command {
+    arguments.at.with_admin(async |admin| match &arguments.command {
         Command::Describe { of, all } => describe(admin, output, of, *all).await.with_context(|| of.label()),
         Command::Set { of, values, dry_run } => {
             let set = |(name, value)| ConfigChange::Set(name, value);

@@ -31,34 +31,34 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut findings = Findings::default();
     if arguments.config.is_some() || arguments.data_dir.is_some() {
-        node::look(arguments.config.clone(), arguments.data_dir.clone(), &mut findings)?;
+        node::check(arguments.config.clone(), arguments.data_dir.clone(), &mut findings)?;
     } else {
-        arguments.at.ask(async |admin| cluster::look(admin, &mut findings).await)?;
+        arguments.at.with_admin(async |admin| cluster::check(admin, &mut findings).await)?;
     }
     findings.report(arguments.at.output());
-    Ok(if findings.count(Level::Wrong) > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if findings.count(Level::Error) > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Level {
     /// The check passed.
-    Good,
+    Ok,
     /// Informational.
     Note,
     /// Works now, but may fail soon.
     Warning,
     /// Does not work.
-    Wrong,
+    Error,
 }
 
 impl Level {
     const fn name(self) -> &'static str {
         match self {
-            Self::Good => "ok",
+            Self::Ok => "ok",
             Self::Note => "note",
             Self::Warning => "warning",
-            Self::Wrong => "error",
+            Self::Error => "error",
         }
     }
 }
@@ -68,7 +68,7 @@ impl Level {
 struct Finding {
     level: Level,
     check: &'static str,
-    what: String,
+    message: String,
     advice: Option<String>,
 }
 
@@ -79,13 +79,13 @@ struct Findings {
 }
 
 impl Findings {
-    fn good(&mut self, check: &'static str, what: impl Into<String>) {
-        self.all.push(Finding { level: Level::Good, check, what: what.into(), advice: None });
+    fn ok(&mut self, check: &'static str, message: impl Into<String>) {
+        self.all.push(Finding { level: Level::Ok, check, message: message.into(), advice: None });
     }
 
     /// Adds a finding with a suggested fix.
-    fn add(&mut self, level: Level, check: &'static str, what: impl Into<String>, advice: impl Into<String>) {
-        self.all.push(Finding { level, check, what: what.into(), advice: Some(advice.into()) });
+    fn add(&mut self, level: Level, check: &'static str, message: impl Into<String>, advice: impl Into<String>) {
+        self.all.push(Finding { level, check, message: message.into(), advice: Some(advice.into()) });
     }
 
     /// Adds a warning that a check could not be run.
@@ -105,7 +105,12 @@ impl Findings {
         }
         let mut table = Table::new(["level", "check", "finding", "advice"]);
         for finding in &self.all {
-            table.row([json!(finding.level.name()), json!(finding.check), json!(finding.what), json!(finding.advice)]);
+            table.row([
+                json!(finding.level.name()),
+                json!(finding.check),
+                json!(finding.message),
+                json!(finding.advice),
+            ]);
         }
         output.table(&table);
     }
@@ -114,21 +119,21 @@ impl Findings {
     fn lines(&self) -> Vec<String> {
         let width = self.all.iter().map(|finding| finding.check.len()).max().unwrap_or(0);
         let mut lines = Vec::new();
-        for Finding { level, check, what, advice } in &self.all {
-            lines.push(format!("{:<7}  {check:<width$}  {what}", level.name()));
+        for Finding { level, check, message, advice } in &self.all {
+            lines.push(format!("{:<7}  {check:<width$}  {message}", level.name()));
             lines.extend(advice.iter().map(|advice| format!("{:<7}  {:<width$}  {advice}", "", "")));
         }
         let many = |level: Level, one: &str| match self.count(level) {
             1 => format!("1 {one}"),
             count => format!("{count} {one}s"),
         };
-        lines.push(format!("{}, {}", many(Level::Wrong, "error"), many(Level::Warning, "warning")));
+        lines.push(format!("{}, {}", many(Level::Error, "error"), many(Level::Warning, "warning")));
         lines
     }
 }
 
 /// Joins the first few names and counts the rest.
-fn names<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
+fn abbreviate<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
     const SHOWN: usize = 5;
     let all: Vec<String> = things.into_iter().map(|thing| thing.to_string()).collect();
     let shown = all[..all.len().min(SHOWN)].join(", ");
@@ -136,18 +141,18 @@ fn names<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
 }
 
 /// Reports the free space on the file system of a log directory.
-fn fullness(findings: &mut Findings, place: &str, usable: u64, total: u64) {
+fn check_disk_space(findings: &mut Findings, location: &str, usable: u64, total: u64) {
     /// Free space in percent below which a warning (`LITTLE`) or an error (`NOTHING`) is reported.
     const LITTLE: u64 = 10;
     const NOTHING: u64 = 2;
     let left = usable.saturating_mul(100).checked_div(total).unwrap_or(100);
-    let what = format!("{place}: {left} % of {} MiB are left", total >> 20);
+    let message = format!("{location}: {left} % of {} MiB are left", total >> 20);
     let advice =
         "Shorter retention.ms or retention.bytes, or `milena topic delete`, make room; a full disk stops all writing.";
     match left {
-        _ if left < NOTHING => findings.add(Level::Wrong, "disk space", what, advice),
-        _ if left < LITTLE => findings.add(Level::Warning, "disk space", what, advice),
-        _ => findings.good("disk space", what),
+        _ if left < NOTHING => findings.add(Level::Error, "disk space", message, advice),
+        _ if left < LITTLE => findings.add(Level::Warning, "disk space", message, advice),
+        _ => findings.ok("disk space", message),
     }
 }
 
@@ -158,9 +163,9 @@ mod tests {
     #[test]
     fn advice_stands_below_what_was_found_and_the_sum_at_the_end() {
         let mut findings = Findings::default();
-        findings.good("cluster", "is there");
-        fullness(&mut findings, "/data", 5 << 20, 100 << 20);
-        fullness(&mut findings, "/other", 1 << 20, 100 << 20);
+        findings.ok("cluster", "is there");
+        check_disk_space(&mut findings, "/data", 5 << 20, 100 << 20);
+        check_disk_space(&mut findings, "/other", 1 << 20, 100 << 20);
         let lines = findings.lines();
         assert_eq!(lines[0], "ok       cluster     is there");
         assert_eq!(lines[1], "warning  disk space  /data: 5 % of 100 MiB are left");
@@ -171,7 +176,7 @@ mod tests {
 
     #[test]
     fn of_many_names_the_first_are_told() {
-        assert_eq!(names(["a", "b"]), "a, b");
-        assert_eq!(names(1..=7), "1, 2, 3, 4, 5 and 2 more");
+        assert_eq!(abbreviate(["a", "b"]), "a, b");
+        assert_eq!(abbreviate(1..=7), "1, 2, 3, 4, 5 and 2 more");
     }
 }

@@ -100,7 +100,7 @@ struct Reset {
 /// Runs one of the group commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    arguments.at.ask(async |admin| match &arguments.command {
+    arguments.at.with_admin(async |admin| match &arguments.command {
         Command::List { state, kind } => list(admin, output, state, kind).await.context("listing groups"),
         Command::Describe { groups, members } => describe(admin, output, groups, *members).await,
         Command::Reset(reset) => reset.run(admin, output).await,

@@ -35,7 +35,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         ago.unwrap_or_else(|| reset::datetime(text)).map_err(|why| usage!("--time: {why}"))
     });
     let time = time.transpose()?;
-    arguments.at.ask(async |admin| {
+    arguments.at.with_admin(async |admin| {
         let partitions = partitions(admin, &arguments.topics).await?;
         match time {
             Some(time) => at_time(admin, output, partitions, time).await,

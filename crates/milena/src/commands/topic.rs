@@ -98,7 +98,7 @@ struct Create {
 /// Runs one of the topic commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    arguments.at.ask(async |admin| match &arguments.command {
+    arguments.at.with_admin(async |admin| match &arguments.command {
         Command::List { internal } => list(admin, output, *internal).await.context("listing topics"),
         Command::Describe { topics } => describe(admin, output, topics).await.context("describing topics"),
         Command::Create(create) => create.run(admin, output).await.context("creating topics"),

@@ -62,7 +62,7 @@ enum Command {
 /// Runs one of the transaction commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    arguments.at.ask(async |admin| match &arguments.command {
+    arguments.at.with_admin(async |admin| match &arguments.command {
         Command::List { state, longer_than, matching } => {
             let filter = TransactionFilter {
                 states: state.clone(),

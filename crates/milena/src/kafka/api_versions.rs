@@ -7,7 +7,7 @@ use milena_client::admin::{ApiRange, BrokerDescription};
 use milena_protocol::{api_info, apis};
 
 use super::options::Flag;
-use super::{Ended, ask, end, java, need, read};
+use super::{ToolError, end, java, need, read, with_admin};
 use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to retrieve broker version information.";
@@ -21,24 +21,24 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("{}\n", thrown.message));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("{}\n", exception.message));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     need(&options, &["bootstrap-server"])?;
-    ask(&options, print_all)
+    with_admin(&options, print_all)
 }
 
 /// Prints the API versions of each broker.
-pub async fn print_all(admin: &Admin) -> Result<(), Ended> {
+pub async fn print_all(admin: &Admin) -> Result<(), ToolError> {
     for broker in admin.describe_cluster().await?.brokers {
         let told = match admin.api_versions(broker.id).await {
             Ok(served) => versions(&served),
-            Err(error) => format!("ERROR: {}", java::thrown(&error).text()),
+            Err(error) => format!("ERROR: {}", java::exception(&error).text()),
         };
         print(&format!("{} -> {told}\n", escape(&node(&broker))));
     }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::options::{Flag, Options, usage};
-use super::{Ended, Thrown, VERSION};
+use super::{JavaException, ToolError, VERSION};
 use crate::output::{print, print_error};
 
 /// A subcommand of a tool.
@@ -32,14 +32,14 @@ pub fn check_bootstrap(options: &Options, names: [&str; 2]) -> Result<(), String
     }
 }
 
-/// Runs a tool. `common` are the options before the subcommand, and `thrown` prints an exception.
+/// Runs a tool. `common` are the options before the subcommand, and `report` prints an exception.
 pub fn run(
     tool: &str,
     common: &'static [Flag],
     commands: &'static [Command],
     arguments: &[String],
-    execute: impl FnOnce(&str, &Options) -> Result<(), Ended>,
-    thrown: impl FnOnce(&Thrown),
+    execute: impl FnOnce(&str, &Options) -> Result<(), ToolError>,
+    report: impl FnOnce(&JavaException),
 ) -> ExitCode {
     let names = commands.iter().map(|command| command.name).collect::<Vec<_>>().join(",");
     let refuse = |message: &str| {
@@ -76,13 +76,13 @@ pub fn run(
     }
     match execute(name, &options) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Ended::Usage(message)) => refuse(&message),
-        Err(Ended::Version) => ExitCode::SUCCESS,
-        Err(Ended::Thrown(exception)) => {
-            thrown(&exception);
+        Err(ToolError::Usage(message)) => refuse(&message),
+        Err(ToolError::Version) => ExitCode::SUCCESS,
+        Err(ToolError::Exception(exception)) => {
+            report(&exception);
             ExitCode::FAILURE
         }
-        Err(Ended::Stopped(signal)) => signal.code().into(),
+        Err(ToolError::Stopped(signal)) => signal.code().into(),
     }
 }
 

@@ -89,7 +89,7 @@ pub enum Stop {
     /// `-h` or `--help` was given.
     Help,
     /// The command line is invalid.
-    Misuse(String),
+    Invalid(String),
 }
 
 impl Values {
@@ -123,11 +123,11 @@ impl Parser {
             if ["-h", "--help"].contains(&word) {
                 return Err(Stop::Help);
             }
-            let unknown = || Stop::Misuse(format!("unrecognized arguments: '{word}'"));
+            let unknown = || Stop::Invalid(format!("unrecognized arguments: '{word}'"));
             let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let argument = name.strip_prefix("--").map(|name| self.find(name)).transpose()?.flatten();
             let argument = argument.ok_or_else(unknown)?;
-            let expected = |what: &str| Stop::Misuse(format!("argument --{}: expected {what}", argument.name));
+            let expected = |what: &str| Stop::Invalid(format!("argument --{}: expected {what}", argument.name));
             match (argument.kind, value) {
                 (Kind::Switch, _) => values.0.push((argument.name, String::new())),
                 (Kind::Many, value) => {
@@ -166,7 +166,7 @@ impl Parser {
             [one] => Ok(Some(one)),
             _ => {
                 let names: Vec<String> = matching.iter().map(|argument| format!("--{}", argument.name)).collect();
-                Err(Stop::Misuse(format!("ambiguous option: --{name} could match {}", names.join(", "))))
+                Err(Stop::Invalid(format!("ambiguous option: --{name} could match {}", names.join(", "))))
             }
         }
     }
@@ -175,7 +175,7 @@ impl Parser {
         let is_one = self.one_of.contains(&name);
         let other = self.one_of.iter().find(|other| is_one && **other != name && values.has(other));
         match other {
-            Some(other) => Err(Stop::Misuse(format!("argument --{name}: not allowed with argument --{other}"))),
+            Some(other) => Err(Stop::Invalid(format!("argument --{name}: not allowed with argument --{other}"))),
             None => Ok(()),
         }
     }
@@ -183,13 +183,13 @@ impl Parser {
     fn check_required(&self, values: &Values) -> Result<(), Stop> {
         let missing = self.arguments.iter().find(|argument| argument.required && !values.has(argument.name));
         if let Some(missing) = missing {
-            return Err(Stop::Misuse(format!("argument --{} is required", missing.name)));
+            return Err(Stop::Invalid(format!("argument --{} is required", missing.name)));
         }
         if self.one_of.is_empty() || self.one_of.iter().any(|name| values.has(name)) {
             return Ok(());
         }
         let names: Vec<String> = self.one_of.iter().map(|name| format!("--{name}")).collect();
-        Err(Stop::Misuse(format!("one of the arguments {} is required", names.join(" "))))
+        Err(Stop::Invalid(format!("one of the arguments {} is required", names.join(" "))))
     }
 
     /// Prints the usage and an error message, and returns the failure exit code.
@@ -250,14 +250,14 @@ impl Argument {
             false => {
                 let name = self.name;
                 let why = format!("could not convert '{value}' to {class} (For input string: \"{value}\")");
-                Err(Stop::Misuse(format!("argument --{name}: {why}")))
+                Err(Stop::Invalid(format!("argument --{name}: {why}")))
             }
         };
         let chosen = |choices: &[&str]| match choices.contains(&value) {
             true => Ok(()),
             false => {
                 let (name, choices) = (self.name, choices.join(","));
-                Err(Stop::Misuse(format!("argument --{name}: invalid choice: '{value}' (choose from {{{choices}}})")))
+                Err(Stop::Invalid(format!("argument --{name}: invalid choice: '{value}' (choose from {{{choices}}})")))
             }
         };
         match self.kind {
@@ -302,7 +302,7 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         PARSER.parse(&words).map_err(|stop| match stop {
             Stop::Help => "help".to_owned(),
-            Stop::Misuse(message) => message,
+            Stop::Invalid(message) => message,
         })
     }
 

@@ -8,7 +8,7 @@ use milena_client::admin::{BrokerDescription, Endpoints};
 
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, api_versions, connection};
+use super::{JavaException, ToolError, api_versions, connection};
 use crate::connect;
 use crate::output::{Cell, column_width, escape, print, print_error};
 
@@ -44,15 +44,16 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-cluster", &[HELP], COMMANDS, arguments, execute, |thrown| {
-        print_error(&format!("{}\n", thrown.caught().0));
+    argparse::run("kafka-cluster", &[HELP], COMMANDS, arguments, execute, |exception| {
+        print_error(&format!("{}\n", exception.caught().0));
     })
 }
 
-fn execute(command: &str, options: &Options) -> Result<(), Ended> {
-    argparse::check_bootstrap(options, ["--bootstrap-server/-b", "--bootstrap-controller/-C"]).map_err(Ended::Usage)?;
+fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
+    argparse::check_bootstrap(options, ["--bootstrap-server/-b", "--bootstrap-controller/-C"])
+        .map_err(ToolError::Usage)?;
     if options.has("config") && options.has("command-config") {
-        return Err(Thrown::argument("--config and --command-config cannot be specified together.").into());
+        return Err(JavaException::argument("--config and --command-config cannot be specified together.").into());
     }
     if options.has("config") {
         print(
@@ -73,7 +74,7 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
             let fenced = options.has("include-fenced-brokers");
             if fenced && controllers {
                 let message = "The option --include-fenced-brokers is only supported with --bootstrap-server option";
-                return Err(Thrown::argument(message).into());
+                return Err(JavaException::argument(message).into());
             }
             let which = if fenced { Endpoints::WithFenced } else { Endpoints::Brokers };
             print(&endpoints(&admin.describe_endpoints(which).await?.brokers, controllers));
@@ -83,7 +84,7 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
     })
 }
 
-fn unregistered(what: &str, id: i32, outcome: Result<(), Error>) -> Result<(), Ended> {
+fn unregistered(what: &str, id: i32, outcome: Result<(), Error>) -> Result<(), ToolError> {
     match outcome {
         Err(Error::UnsupportedVersion { .. }) => {
             let what = what.to_lowercase();

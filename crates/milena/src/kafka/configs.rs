@@ -7,7 +7,7 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSour
 use milena_client::{Admin, Error};
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, literal_properties, read, refuse};
+use super::{JavaException, ToolError, end, java, literal_properties, read, refuse, with_admin};
 use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
@@ -65,14 +65,14 @@ const DEFAULTS: [(&str, &str); 4] = [
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
+    end(execute(arguments), FLAGS, |exception| {
         let plain = [java::ILLEGAL_ARGUMENT, java::INVALID_CONFIG, java::UNSUPPORTED_VERSION];
-        let is_plain = plain.contains(&thrown.class.as_ref()) || thrown.class.starts_with(java::OPTIONS);
-        if is_plain && !thrown.of_future {
-            print_error(&format!("{}\n", thrown.message));
+        let is_plain = plain.contains(&exception.class.as_ref()) || exception.class.starts_with(java::OPTIONS);
+        if is_plain && !exception.of_future {
+            print_error(&format!("{}\n", exception.message));
         } else {
             let line = arguments.join(" ");
-            let (_, text) = thrown.caught();
+            let (_, text) = exception.caught();
             print_error(&format!("Error while executing config command with args '{}'\n{text}\n", escape(&line)));
         }
         1
@@ -86,7 +86,7 @@ struct Entity {
 }
 
 impl Entity {
-    fn new(options: &Options) -> Result<Self, Ended> {
+    fn new(options: &Options) -> Result<Self, ToolError> {
         let flags = || NAMED.iter().chain(&DEFAULTS).filter(|(flag, _)| options.has(flag));
         let mut types: Vec<String> = options.values("entity-type").into_iter().map(str::to_owned).collect();
         types.extend(flags().map(|(_, kind)| (*kind).to_owned()));
@@ -112,7 +112,7 @@ impl Entity {
         &kind[..kind.len().saturating_sub(1)]
     }
 
-    fn resource_type(&self) -> Result<ResourceType, Thrown> {
+    fn resource_type(&self) -> Result<ResourceType, JavaException> {
         Ok(match self.kind() {
             "topics" => ResourceType::Topic,
             "brokers" => ResourceType::Broker,
@@ -121,33 +121,33 @@ impl Entity {
             "groups" => ResourceType::Group,
             other => {
                 let message = format!("The configurations of {other} are not among those that this tool knows");
-                return Err(Thrown::new(java::UNSUPPORTED_VERSION, message));
+                return Err(JavaException::new(java::UNSUPPORTED_VERSION, message));
             }
         })
     }
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     let entity = check(&options)?;
     let kind = entity.resource_type()?;
     if options.has("describe") {
-        return ask(&options, async |admin| describe(admin, &options, &entity, kind).await);
+        return with_admin(&options, async |admin| describe(admin, &options, &entity, kind).await);
     }
     if entity.types.len() != entity.names.len() {
-        return Err(Thrown::argument("An entity name must be specified for every entity type").into());
+        return Err(JavaException::argument("An entity name must be specified for every entity type").into());
     }
     let added = added(&options)?;
-    ask(&options, async |admin| alter(admin, &options, &entity, kind, added).await)
+    with_admin(&options, async |admin| alter(admin, &options, &entity, kind, added).await)
 }
 
-fn check(options: &Options) -> Result<Entity, Ended> {
+fn check(options: &Options) -> Result<Entity, ToolError> {
     if ["alter", "describe"].iter().filter(|action| options.has(action)).count() != 1 {
-        return Err(Ended::Usage("Command must include exactly one action: --describe, --alter".to_owned()));
+        return Err(ToolError::Usage("Command must include exactly one action: --describe, --alter".to_owned()));
     }
     refuse(options, "describe", &["alter", "add-config", "delete-config"])?;
     let entity = Entity::new(options)?;
-    let argument = |message: String| Err(Thrown::argument(message).into());
+    let argument = |message: String| Err(JavaException::argument(message).into());
     let mut seen = BTreeSet::new();
     let twice: Vec<&str> = entity.types.iter().filter(|kind| !seen.insert(*kind)).map(String::as_str).collect();
     if !twice.is_empty() {
@@ -184,8 +184,8 @@ fn check(options: &Options) -> Result<Entity, Ended> {
     Ok(entity)
 }
 
-fn check_names(options: &Options, entity: &Entity) -> Result<(), Ended> {
-    let argument = |message: String| Err(Thrown::argument(message).into());
+fn check_names(options: &Options, entity: &Entity) -> Result<(), ToolError> {
+    let argument = |message: String| Err(JavaException::argument(message).into());
     let kind = entity.kind();
     let named = entity.names.iter().find(|name| !name.is_empty());
     let defaults = entity.names.iter().any(String::is_empty);
@@ -225,7 +225,7 @@ fn check_names(options: &Options, entity: &Entity) -> Result<(), Ended> {
 }
 
 /// The configs to set, by name.
-fn added(options: &Options) -> Result<BTreeMap<String, String>, Ended> {
+fn added(options: &Options) -> Result<BTreeMap<String, String>, ToolError> {
     let mut added = BTreeMap::new();
     if let Some(path) = options.value("add-config-file")? {
         added.extend(literal_properties(path)?);
@@ -235,13 +235,13 @@ fn added(options: &Options) -> Result<BTreeMap<String, String>, Ended> {
     }
     let fits = |c: char| c.is_ascii_alphanumeric() || "$._-".contains(c);
     match added.keys().find(|key| !key.chars().all(fits)) {
-        Some(key) => Err(Thrown::argument(format!("Invalid character found for config key: {key}")).into()),
+        Some(key) => Err(JavaException::argument(format!("Invalid character found for config key: {key}")).into()),
         None => Ok(added),
     }
 }
 
 /// Parses `a=1,b=[2,3]`. Commas within brackets are part of a value.
-fn pairs(text: &str) -> Result<Vec<(String, String)>, Thrown> {
+fn pairs(text: &str) -> Result<Vec<(String, String)>, JavaException> {
     let mut pairs = vec![String::new()];
     let mut inside = false;
     for c in text.chars() {
@@ -261,14 +261,14 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, Thrown> {
         _ => None,
     };
     pairs.iter().map(pair).collect::<Option<Vec<_>>>().ok_or_else(|| {
-        Thrown::argument(
+        JavaException::argument(
             "Invalid entity config: all configs to be added must be in the format \"key=val\" or  \"key=[val1,val2]\" to \
              group values which contain commas.",
         )
     })
 }
 
-async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Result<Vec<ConfigEntry>, Ended> {
+async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Result<Vec<ConfigEntry>, ToolError> {
     let resource = ConfigResource { kind, name: name.to_owned() };
     let mut entries = Vec::new();
     for (_, described) in admin.describe_configs(vec![resource], true).await? {
@@ -288,7 +288,7 @@ async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Re
 }
 
 /// The sorted names of the existing resources of a type.
-async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, Ended> {
+async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, ToolError> {
     let resources = async |kind| {
         let found = admin.list_config_resources(kind).await;
         found.map(|found| found.into_iter().map(|resource| resource.name))
@@ -311,7 +311,7 @@ async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, En
     })
 }
 
-async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: ResourceType) -> Result<(), Ended> {
+async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: ResourceType) -> Result<(), ToolError> {
     let all = options.has("all");
     let asked = match entity.names.first() {
         Some(name) => {
@@ -365,7 +365,7 @@ async fn alter(
     entity: &Entity,
     kind: ResourceType,
     added: BTreeMap<String, String>,
-) -> Result<(), Ended> {
+) -> Result<(), ToolError> {
     let name = entity.names.first().cloned().unwrap_or_default();
     let deleted: Vec<&str> = options.values("delete-config").into_iter().map(str::trim).collect();
     let existing: BTreeSet<String> = entries(admin, kind, &name, true).await?.into_iter().map(|e| e.name).collect();
@@ -376,7 +376,7 @@ async fn alter(
     }
     if !wrong.is_empty() {
         let what = if is_logger { "broker logger" } else { "config" };
-        return Err(Thrown::new(java::INVALID_CONFIG, format!("Invalid {what}(s): {}", wrong.join(","))).into());
+        return Err(JavaException::new(java::INVALID_CONFIG, format!("Invalid {what}(s): {}", wrong.join(","))).into());
     }
     let deleted = deleted.into_iter().map(|name| ConfigChange::Delete(name.to_owned()));
     let changes = deleted.chain(added.into_iter().map(|(name, value)| ConfigChange::Set(name, value))).collect();
@@ -430,9 +430,9 @@ mod tests {
     fn a_thing_is_named_by_its_own_option_or_by_its_type() {
         let check = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let entity = Options::parse(FLAGS, &words).map_err(Ended::from).and_then(|options| check(&options));
+            let entity = Options::parse(FLAGS, &words).map_err(ToolError::from).and_then(|options| check(&options));
             entity.map(|entity| (entity.types, entity.names)).map_err(|ended| match ended {
-                Ended::Thrown(thrown) => thrown.message,
+                ToolError::Exception(exception) => exception.message,
                 other => format!("{other:?}"),
             })
         };

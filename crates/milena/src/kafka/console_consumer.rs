@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::options::{Flag, Options};
-use super::{Ended, end, java, literal_properties, need, one_of, pairs, properties, read_with};
+use super::{ToolError, end, java, literal_properties, need, one_of, pairs, properties, read_with};
 use crate::connect::{Connection, Properties, run_client};
 use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
@@ -55,22 +55,22 @@ const CLOSING: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        if thrown.class.starts_with(java::OPTIONS) {
-            print_error(&format!("Exception in thread \"main\" {}\n", thrown.text()));
+    end(execute(arguments), FLAGS, |exception| {
+        if exception.class.starts_with(java::OPTIONS) {
+            print_error(&format!("Exception in thread \"main\" {}\n", exception.text()));
         } else {
-            print_error(&format!("ERROR Unknown error when running consumer: {}\n", thrown.text()));
+            print_error(&format!("ERROR Unknown error when running consumer: {}\n", exception.text()));
         }
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
     check(&options)?;
     let renamed = [("consumer-property", "command-property"), ("consumer.config", "command-config")];
     if let Some((old, new)) = renamed.iter().find(|(old, new)| options.has(old) && options.has(new)) {
-        return Err(Ended::Usage(format!("Options --{old} and --{new} cannot be specified together.")));
+        return Err(ToolError::Usage(format!("Options --{old} and --{new} cannot be specified together.")));
     }
     for (old, new) in renamed {
         if options.has(old) {
@@ -104,7 +104,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
         let mut consumer = client.consumer().properties(connection.properties())?.build()?;
         let outcome = tokio::select! {
             outcome = reader.run(client, &mut consumer) => outcome,
-            signal = Signal::to_end() => Err(Ended::Stopped(signal)),
+            signal = Signal::to_end() => Err(ToolError::Stopped(signal)),
         };
         if let Err(error) = consumer.close(CLOSING).await {
             print_error(&format!("ERROR {}\n", java::send_error(&error, "").text()));
@@ -119,8 +119,8 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
 }
 
 /// Rejects incompatible options.
-fn check(options: &Options) -> Result<(), Ended> {
-    let usage = |message: &str| Err(Ended::Usage(message.to_owned()));
+fn check(options: &Options) -> Result<(), ToolError> {
+    let usage = |message: &str| Err(ToolError::Usage(message.to_owned()));
     one_of(options, ["topic", "include"])?;
     if options.has("partition") {
         if !options.has("topic") {
@@ -136,7 +136,7 @@ fn check(options: &Options) -> Result<(), Ended> {
 }
 
 /// Rejects conflicting group ids, and a group combined with `--partition`.
-fn check_group(options: &Options, properties: &Properties) -> Result<(), Ended> {
+fn check_group(options: &Options, properties: &Properties) -> Result<(), ToolError> {
     let mut groups: Vec<&str> = properties.iter().filter(|(key, _)| key == "group.id").map(|(_, id)| &**id).collect();
     groups.extend(options.value("group")?);
     groups.sort_unstable();
@@ -144,12 +144,12 @@ fn check_group(options: &Options, properties: &Properties) -> Result<(), Ended> 
     match groups[..] {
         [] => Ok(()),
         [_] if options.has("partition") => {
-            Err(Ended::Usage("Options group and partition cannot be specified together.".to_owned()))
+            Err(ToolError::Usage("Options group and partition cannot be specified together.".to_owned()))
         }
         [_] => Ok(()),
         _ => {
             let ids = groups.iter().map(|id| format!("'{}'", escape(id))).collect::<Vec<_>>().join(", ");
-            Err(Ended::Usage(format!(
+            Err(ToolError::Usage(format!(
                 "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
                  '--consumer.config') do not match. Detected group ids: {ids}"
             )))
@@ -158,10 +158,10 @@ fn check_group(options: &Options, properties: &Properties) -> Result<(), Ended> 
 }
 
 /// Sets `auto.offset.reset` unless a property already does.
-fn set_reset(options: &Options, properties: &mut Properties) -> Result<(), Ended> {
+fn set_reset(options: &Options, properties: &mut Properties) -> Result<(), ToolError> {
     let from_beginning = options.has("from-beginning");
     match properties.iter().rfind(|(key, _)| key == "auto.offset.reset") {
-        Some((_, reset)) if from_beginning && reset != "earliest" => Err(Ended::Usage(format!(
+        Some((_, reset)) if from_beginning && reset != "earliest" => Err(ToolError::Usage(format!(
             "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one option"
         ))),
         Some(_) => Ok(()),
@@ -174,10 +174,10 @@ fn set_reset(options: &Options, properties: &mut Properties) -> Result<(), Ended
 }
 
 /// Creates the formatter from its class and properties.
-fn formatter(options: &Options) -> Result<Formatter, Ended> {
+fn formatter(options: &Options) -> Result<Formatter, ToolError> {
     if options.has("property") && options.has("formatter-property") {
         let message = "Options --property and --formatter-property cannot be specified together.";
-        return Err(Ended::Usage(message.to_owned()));
+        return Err(ToolError::Usage(message.to_owned()));
     }
     if options.has("property") {
         print(
@@ -194,7 +194,7 @@ fn formatter(options: &Options) -> Result<Formatter, Ended> {
     properties.extend(pairs(&options.values("formatter-property")));
     properties.extend(pairs(&options.values("property")));
     let class = options.value("formatter")?.unwrap_or(formatter::CLASS);
-    Formatter::new(class, &properties).ok_or_else(|| Ended::Usage(class.to_owned()))
+    Formatter::new(class, &properties).ok_or_else(|| ToolError::Usage(class.to_owned()))
 }
 
 #[cfg(test)]
@@ -204,7 +204,7 @@ mod tests {
     fn refused(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         match execute(&words) {
-            Err(Ended::Usage(message)) => message,
+            Err(ToolError::Usage(message)) => message,
             other => panic!("{line}: {other:?}"),
         }
     }

@@ -8,7 +8,7 @@ use milena_client::{Error, Producer};
 
 use super::line_reader;
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, check_servers, end, java, literal_properties, need, properties, read_with};
+use super::{JavaException, ToolError, check_servers, end, java, literal_properties, need, properties, read_with};
 use crate::connect::{Connection, Properties, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::input::lines::Layout;
@@ -79,15 +79,15 @@ const DEPRECATED: [(&str, &str, &str); 4] = [
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        let (_, text) = thrown.caught();
-        let of_options = thrown.class.starts_with(java::OPTIONS);
-        print_error(&format!("{}\n", if of_options { thrown.message } else { text }));
+    end(execute(arguments), FLAGS, |exception| {
+        let (_, text) = exception.caught();
+        let of_options = exception.class.starts_with(java::OPTIONS);
+        print_error(&format!("{}\n", if of_options { exception.message } else { text }));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
     need(&options, &["topic"])?;
     check_servers(options.value("bootstrap-server")?)?;
@@ -96,7 +96,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     let topic = options.value("topic")?.unwrap_or_default();
     let reader = options.value("line-reader")?.unwrap_or(line_reader::CLASS);
     if reader != line_reader::CLASS {
-        return Err(Thrown::new("java.lang.ClassNotFoundException", reader).into());
+        return Err(JavaException::new("java.lang.ClassNotFoundException", reader).into());
     }
     let layout = line_reader::layout(&reader_properties(&options)?)?;
     let connection = Connection::of_properties("console-producer", properties).map_err(|error| java::config(&error))?;
@@ -112,14 +112,14 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
 }
 
 /// Rejects a deprecated option combined with its replacement, and warns about deprecated options.
-fn check_deprecated(options: &Options) -> Result<(), Ended> {
+fn check_deprecated(options: &Options) -> Result<(), ToolError> {
     for (new, old) in [
         ("command-config", "producer.config"),
         ("command-property", "producer-property"),
         ("reader-property", "property"),
     ] {
         if options.has(new) && options.has(old) {
-            return Err(Ended::Usage(format!("Options --{new} and --{old} cannot be specified together.")));
+            return Err(ToolError::Usage(format!("Options --{new} and --{old} cannot be specified together.")));
         }
     }
     for (old, new, until) in DEPRECATED.iter().filter(|(old, ..)| options.has(old)) {
@@ -128,13 +128,13 @@ fn check_deprecated(options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-fn reader_properties(options: &Options) -> Result<Properties, Ended> {
+fn reader_properties(options: &Options) -> Result<Properties, ToolError> {
     let file = options.value("reader-config")?.map(literal_properties).transpose()?.unwrap_or_default();
     Ok([file, properties(options, &[], &["reader-property", "property"])?].concat())
 }
 
 /// The producer configs. An option overrides a property, and a property overrides the option's default.
-fn client_properties(options: &Options) -> Result<Properties, Ended> {
+fn client_properties(options: &Options) -> Result<Properties, ToolError> {
     let mut properties =
         properties(options, &["command-config", "producer.config"], &["command-property", "producer-property"])?;
     let mut set = |key: &str, value: &str| properties.push((key.to_owned(), value.to_owned()));
@@ -172,7 +172,7 @@ struct Console<'c> {
 
 impl Console<'_> {
     /// Sends each line of standard input until EOF or a signal, then waits for the outcome of every record.
-    async fn all_lines(&self, producer: &Producer) -> Result<(), Ended> {
+    async fn all_lines(&self, producer: &Producer) -> Result<(), ToolError> {
         let mut arrived = |sizes, outcome: Outcome| {
             if let Err(error) = outcome {
                 self.log(&error, sizes);
@@ -181,7 +181,7 @@ impl Console<'_> {
         let work = async {
             tokio::select! {
                 outcome = self.lines() => outcome,
-                signal = Signal::to_end() => Err(Ended::Stopped(signal)),
+                signal = Signal::to_end() => Err(ToolError::Stopped(signal)),
             }
         };
         let outcome = self.waiting.during(work, &mut arrived).await;
@@ -189,7 +189,7 @@ impl Console<'_> {
         outcome
     }
 
-    async fn lines(&self) -> Result<(), Ended> {
+    async fn lines(&self) -> Result<(), ToolError> {
         let prompt = stdin().is_terminal() && stdout().is_terminal();
         let mut input = LineReader::new(tokio::io::stdin(), Mode::Text, self.max_line);
         let mut number = 0;
@@ -199,28 +199,28 @@ impl Console<'_> {
             }
             let block = input.next_block().await;
             let block =
-                block.map_err(|error| Thrown::new(java::KAFKA_EXCEPTION, format!("standard input: {error}")))?;
+                block.map_err(|error| JavaException::new(java::KAFKA_EXCEPTION, format!("standard input: {error}")))?;
             let Some(block) = block else { return Ok(()) };
             for (_, bytes) in block.lines() {
                 for line in line_reader::lines(&String::from_utf8_lossy(bytes)) {
                     number += 1;
                     let draft = self.layout.read(line.as_bytes());
-                    self.send(draft.map_err(|flaw| line_reader::thrown(flaw, &self.layout, line, number))?).await?;
+                    self.send(draft.map_err(|flaw| line_reader::exception(flaw, &self.layout, line, number))?).await?;
                 }
             }
         }
     }
 
-    async fn send(&self, draft: Draft<'_>) -> Result<(), Ended> {
+    async fn send(&self, draft: Draft<'_>) -> Result<(), ToolError> {
         let length = |bytes: &Option<std::borrow::Cow<'_, [u8]>>| bytes.as_ref().map(|bytes| bytes.len());
         let sizes = (length(&draft.key), length(&draft.value));
         let sent = draft.send(&self.sink, self.topic).await;
-        let thrown = |error: Error| Thrown { of_future: true, ..java::send_error(&error, self.topic) };
+        let exception = |error: Error| JavaException { of_future: true, ..java::send_error(&error, self.topic) };
         match sent {
-            Ok(delivery) if self.sync => drop(delivery.await.map_err(thrown)?),
+            Ok(delivery) if self.sync => drop(delivery.await.map_err(exception)?),
             Ok(delivery) => self.waiting.add(delivery, sizes),
             Err(error @ Error::Config { .. }) => return Err(java::config(&error.into()).into()),
-            Err(error) if self.sync => return Err(thrown(error).into()),
+            Err(error) if self.sync => return Err(exception(error).into()),
             Err(error) => self.log(&error, sizes),
         }
         Ok(())

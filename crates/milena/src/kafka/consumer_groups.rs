@@ -13,8 +13,8 @@ use milena_client::admin::{GroupListing, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
-use super::options::{Flag, Misuse, Options};
-use super::{Ended, Thrown, connection, end, java, need, read, refuse};
+use super::options::{Flag, OptionError, Options};
+use super::{JavaException, ToolError, connection, end, java, need, read, refuse};
 use crate::connect;
 use crate::output::{Cell, column_width, escape, print, print_error};
 
@@ -71,26 +71,26 @@ pub fn run(arguments: &[String]) -> ExitCode {
     let options = match read(FLAGS, ABOUT, arguments).and_then(|options| check(&options).map(|()| options)) {
         Ok(options) => options,
         refused => {
-            return end(refused.map(drop), FLAGS, |thrown| {
-                print_error(&format!("Exception in thread \"main\" {}\n", thrown.text()));
+            return end(refused.map(drop), FLAGS, |exception| {
+                print_error(&format!("Exception in thread \"main\" {}\n", exception.text()));
                 1
             });
         }
     };
     // An illegal argument is a usage error. Any other error is printed, but the exit code is 0.
-    end(execute(&options), FLAGS, |thrown| {
-        if thrown.class == java::ILLEGAL_ARGUMENT {
-            print_error(&format!("{}\n{}", thrown.message, super::options::usage(FLAGS)));
+    end(execute(&options), FLAGS, |exception| {
+        if exception.class == java::ILLEGAL_ARGUMENT {
+            print_error(&format!("{}\n{}", exception.message, super::options::usage(FLAGS)));
             return 1;
         }
-        let (message, text) = thrown.caught();
+        let (message, text) = exception.caught();
         print(&format!("\nError: Executing consumer group command failed due to {message}\n"));
         print_error(&format!("{text}\n"));
         0
     })
 }
 
-fn execute(options: &Options) -> Result<(), Ended> {
+fn execute(options: &Options) -> Result<(), ToolError> {
     if let Some(regex) = options.value("validate-regex")? {
         print(&java::validate_regex(regex));
         return Ok(());
@@ -107,16 +107,16 @@ fn execute(options: &Options) -> Result<(), Ended> {
     })
 }
 
-fn check(options: &Options) -> Result<(), Ended> {
+fn check(options: &Options) -> Result<(), ToolError> {
     for (option, with) in ONLY_WITH {
         if options.has(option) && !with.iter().any(|action| options.has(action)) {
-            return Err(Misuse::unavailable(option).into());
+            return Err(OptionError::unavailable(option).into());
         }
     }
     if !options.has("validate-regex") {
         need(options, &["bootstrap-server"])?;
     }
-    let takes = |action: &str, what: &str| Err(Ended::Usage(format!("Option [{action}] takes {what}")));
+    let takes = |action: &str, what: &str| Err(ToolError::Usage(format!("Option [{action}] takes {what}")));
     let scoped = options.has("group") || options.has("all-groups");
     for action in ["describe", "delete", "reset-offsets"] {
         if options.has(action) && !scoped {
@@ -128,12 +128,12 @@ fn check(options: &Options) -> Result<(), Ended> {
             return takes("describe", "at most one of these options: [members], [offsets], [state]");
         }
         if options.value("state")?.is_some() {
-            return Err(Ended::Usage("Option [describe] does not take a value for [state]".to_owned()));
+            return Err(ToolError::Usage("Option [describe] does not take a value for [state]".to_owned()));
         }
     }
     if options.has("delete") && options.has("topic") {
         let message = "The consumer does not support topic-specific offset deletion from a consumer group.";
-        return Err(Ended::Usage(message.to_owned()));
+        return Err(ToolError::Usage(message.to_owned()));
     }
     if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
         return takes("delete-offsets", "the following options: [group], [topic]");
@@ -145,19 +145,19 @@ fn check(options: &Options) -> Result<(), Ended> {
     refuse(options, "topic", &["list", "describe"])?;
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
-        return Err(Ended::Usage(format!("Command must include exactly one action: {actions}")));
+        return Err(ToolError::Usage(format!("Command must include exactly one action: {actions}")));
     }
     Ok(())
 }
 
 /// Parses an option's comma-separated values, each of which must be in `valid`.
-fn words(options: &Options, option: &str, of: &str, valid: &[&str]) -> Result<Vec<String>, Ended> {
+fn words(options: &Options, option: &str, of: &str, valid: &[&str]) -> Result<Vec<String>, ToolError> {
     let Some(text) = options.value(option)?.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
     let find = |word: &str| valid.iter().find(|valid| valid.eq_ignore_ascii_case(word.trim()));
     let words: Option<Vec<String>> = text.split(',').map(|word| find(word).map(|word| (*word).to_owned())).collect();
     words.ok_or_else(|| {
         let many = format!("{}s", of.trim_end_matches('s'));
-        Thrown::argument(format!("Invalid {of} list '{text}'. Valid {many} are: {}", valid.join(", "))).into()
+        JavaException::argument(format!("Invalid {of} list '{text}'. Valid {many} are: {}", valid.join(", "))).into()
     })
 }
 
@@ -171,7 +171,7 @@ async fn consumer_groups(admin: &Admin, states: &[String], kinds: &[String]) -> 
 }
 
 /// The groups selected by the options.
-async fn chosen(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> {
+async fn chosen(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolError> {
     if options.has("all-groups") {
         return Ok(consumer_groups(admin, &[], &[]).await?.into_iter().map(|group| group.id).collect());
     }
@@ -181,7 +181,7 @@ async fn chosen(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> 
     Ok(groups)
 }
 
-async fn list(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn list(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let states = words(options, "state", "state", &java::CONSUMER_GROUP_STATES)?;
     let kinds = words(options, "type", "types", &["Classic", "Consumer"])?;
     let groups = consumer_groups(admin, &states, &kinds).await?;
@@ -213,7 +213,7 @@ fn listing(groups: &[GroupListing], with_type: bool, with_state: bool) -> String
     text
 }
 
-async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn delete(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let groups = chosen(admin, options).await?;
     let (mut deleted, mut failed) = (Vec::new(), String::new());
     for (group, outcome) in admin.delete_groups(&groups).await? {
@@ -221,7 +221,7 @@ async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
         match outcome {
             Ok(()) => deleted.push(format!("'{group}'")),
             Err(error) => {
-                let why = java::thrown(&error).text();
+                let why = java::exception(&error).text();
                 let _ = writeln!(failed, "* Group '{group}' could not be deleted due to: {why}");
             }
         }
@@ -241,15 +241,15 @@ async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
 /// The error, if any, for each partition. Partition -1 represents a topic that could not be described.
 type Deleted = BTreeMap<TopicPartition, Option<String>>;
 
-async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let group = options.value("group")?.unwrap_or_default();
     let mut results = Deleted::new();
     let mut partitions = Vec::new();
     for topic in options.values("topic") {
         match reset::partitions_of(admin, topic).await {
             Ok(found) => partitions.extend(found),
-            Err(Ended::Thrown(thrown)) if thrown.class != java::ILLEGAL_ARGUMENT => {
-                results.insert(TopicPartition::new(topic, -1), Some(thrown.text()));
+            Err(ToolError::Exception(exception)) if exception.class != java::ILLEGAL_ARGUMENT => {
+                results.insert(TopicPartition::new(topic, -1), Some(exception.text()));
             }
             Err(other) => return Err(other),
         }
@@ -260,12 +260,12 @@ async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), Ended> {
             for (partition, outcome) in outcomes {
                 let failed = outcome.err();
                 first = first.or(failed.as_ref().and_then(Error::code));
-                results.insert(partition, failed.map(|error| java::thrown(&error).text()));
+                results.insert(partition, failed.map(|error| java::exception(&error).text()));
             }
         }
         Err(error) => {
             first = Some(error.code().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
-            let why = java::thrown(&error).text();
+            let why = java::exception(&error).text();
             results.extend(partitions.into_iter().map(|partition| (partition, Some(why.clone()))));
         }
     }
@@ -340,11 +340,11 @@ mod tests {
     fn options_have_their_actions() {
         let parse = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            match Options::parse(FLAGS, &words).map_err(Ended::from).and_then(|options| check(&options)) {
+            match Options::parse(FLAGS, &words).map_err(ToolError::from).and_then(|options| check(&options)) {
                 Ok(()) => String::new(),
-                Err(Ended::Usage(message)) => message,
-                Err(Ended::Thrown(thrown)) => thrown.message,
-                Err(Ended::Version | Ended::Stopped(_)) => unreachable!("nobody asked"),
+                Err(ToolError::Usage(message)) => message,
+                Err(ToolError::Exception(exception)) => exception.message,
+                Err(ToolError::Version | ToolError::Stopped(_)) => unreachable!("nobody asked"),
             }
         };
         assert_eq!(parse("--bootstrap-server a --list"), "");

@@ -11,7 +11,7 @@ use milena_io::{RealRng, Rng};
 use parking_lot::Mutex;
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, end, java, metrics, need, now_ms, one_of, properties, read_with, refuse};
+use super::{JavaException, ToolError, end, java, metrics, need, now_ms, one_of, properties, read_with, refuse};
 use crate::connect::{Connection, Properties, run_client};
 use crate::output::{print, print_error};
 use dates::DateFormat;
@@ -56,13 +56,13 @@ const CLOSING: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("{}\n", thrown.message));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("{}\n", exception.message));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
     need(&options, &["bootstrap-server"])?;
     one_of(&options, ["topic", "include"])?;
@@ -91,7 +91,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
 }
 
 /// The consumer configs. Options override properties.
-fn consumer_properties(options: &Options) -> Result<Properties, Ended> {
+fn consumer_properties(options: &Options) -> Result<Properties, ToolError> {
     let mut properties = properties(options, &["command-config", "consumer.config"], &["command-property"])?;
     let group = match options.value("group")? {
         Some(group) => group.to_owned(),
@@ -101,7 +101,7 @@ fn consumer_properties(options: &Options) -> Result<Properties, Ended> {
             format!("perf-consumer-{}", u32::from_be_bytes(drawn) % 100_000)
         }
     };
-    let number = |name, default: i32| Ok::<_, Ended>(options.number(name)?.unwrap_or(default).to_string());
+    let number = |name, default: i32| Ok::<_, ToolError>(options.number(name)?.unwrap_or(default).to_string());
     let reset = if options.has("from-latest") { "latest" } else { "earliest" };
     let given = [
         ("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default().to_owned()),
@@ -145,20 +145,20 @@ impl Read {
 }
 
 impl Test {
-    fn new(options: &Options) -> Result<Self, Ended> {
-        let text = |name| Ok::<_, Ended>(options.value(name)?.map(str::to_owned));
+    fn new(options: &Options) -> Result<Self, ToolError> {
+        let text = |name| Ok::<_, ToolError>(options.value(name)?.map(str::to_owned));
         let records = options.number("messages")?.or(options.number("num-records")?).unwrap_or_default();
         let timeout = options.number("timeout")?.unwrap_or(10_000);
         let interval = options.number("reporting-interval")?.unwrap_or(5000);
         if interval <= 0 {
-            return Err(Thrown::argument("Reporting interval must be greater than 0.").into());
+            return Err(JavaException::argument("Reporting interval must be greater than 0.").into());
         }
         let dates = DateFormat::new(options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
         let (topic, include) = (text("topic")?, text("include")?);
         Ok(Self { topic, include, records, timeout, interval, dates })
     }
 
-    async fn run(&self, mut consumer: Consumer, detailed: bool, print_metrics: bool) -> Result<(), Ended> {
+    async fn run(&self, mut consumer: Consumer, detailed: bool, print_metrics: bool) -> Result<(), ToolError> {
         let start = now_ms();
         let joins = Joins::new(start);
         consumer.on_rebalance(joins.clone());
@@ -188,7 +188,7 @@ impl Test {
     }
 
     /// Consumes until the record count is reached or no records arrive within the timeout.
-    async fn read(&self, consumer: &mut Consumer, joins: &Joins, detailed: bool) -> Result<Read, Ended> {
+    async fn read(&self, consumer: &mut Consumer, joins: &Joins, detailed: bool) -> Result<Read, ToolError> {
         let mut now = now_ms();
         let (mut consumed, mut reported) = (now, (now, Read::default()));
         let mut joining = None;
@@ -306,8 +306,8 @@ mod tests {
     fn refused(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         match execute(&words) {
-            Err(Ended::Usage(message)) => message,
-            Err(Ended::Thrown(thrown)) => thrown.message,
+            Err(ToolError::Usage(message)) => message,
+            Err(ToolError::Exception(exception)) => exception.message,
             other => panic!("{line}: {other:?}"),
         }
     }

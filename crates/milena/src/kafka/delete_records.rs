@@ -7,7 +7,7 @@ use milena_client::admin::TopicPartition;
 
 use super::json::JsonFile;
 use super::options::Flag;
-use super::{Ended, Thrown, ask, end, java, need, read};
+use super::{JavaException, ToolError, end, java, need, read, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to delete records of the given partitions down to the specified offset.";
@@ -25,32 +25,32 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("{}\n{}\n", thrown.message, thrown.text()));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("{}\n{}\n", exception.message, exception.text()));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     need(&options, &["bootstrap-server", "offset-json-file"])?;
     let file = options.value("offset-json-file")?.unwrap_or_default();
     let wanted = parse(&JsonFile::read(file)?)?;
-    ask(&options, async |admin| {
+    with_admin(&options, async |admin| {
         print("Executing records delete operation\n");
         let outcomes = admin.delete_records(wanted).await;
         print("Records delete operation completed:\n");
         for (partition, outcome) in outcomes {
             match outcome {
                 Ok(start) => print(&format!("partition: {partition}\tlow_watermark: {start}\n")),
-                Err(error) => print(&format!("partition: {partition}\terror: {}\n", java::thrown(&error).text())),
+                Err(error) => print(&format!("partition: {partition}\terror: {}\n", java::exception(&error).text())),
             }
         }
         Ok(())
     })
 }
 
-fn parse(file: &JsonFile) -> Result<Vec<(TopicPartition, i64)>, Thrown> {
+fn parse(file: &JsonFile) -> Result<Vec<(TopicPartition, i64)>, JavaException> {
     let root = file.root(|_| "The input string is not a valid JSON".to_owned())?;
     let object = root.object()?;
     object.check_version()?;

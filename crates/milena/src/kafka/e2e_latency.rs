@@ -8,7 +8,7 @@ use milena_client::{Client, ConsumerRecord, ConsumerRecords, Error, Header, Reco
 
 use super::options::{Flag, Options};
 use super::random::SplittableRandom;
-use super::{Ended, Thrown, end, java, need, now_ms, properties, read_with};
+use super::{JavaException, ToolError, end, java, need, now_ms, properties, read_with};
 use crate::connect::{Connection, run_client};
 use crate::java_text;
 use crate::output::{print, print_error};
@@ -41,13 +41,13 @@ const CLOSING: Duration = Duration::from_secs(1);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("{}\n", thrown.caught().0));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("{}\n", exception.caught().0));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, &named(arguments)?)?;
     need(&options, &REQUIRED)?;
     let test = Test::new(&options)?;
@@ -67,13 +67,13 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
 }
 
 /// Converts Kafka's deprecated positional arguments to named options.
-fn named(arguments: &[String]) -> Result<Vec<String>, Ended> {
+fn named(arguments: &[String]) -> Result<Vec<String>, ToolError> {
     let by_name = |argument: &String| REQUIRED.iter().any(|name| argument.strip_prefix("--") == Some(name));
     if arguments.is_empty() || arguments.iter().any(by_name) {
         return Ok(arguments.to_vec());
     }
     if ![5, 6].contains(&arguments.len()) {
-        return Err(Thrown::argument(format!(
+        return Err(JavaException::argument(format!(
             "Invalid number of arguments. Expected 5 or 6 positional arguments, but got {}. Usage: bootstrap-server topic \
              num-records producer-acks record-size [optional] command-config",
             arguments.len()
@@ -102,9 +102,9 @@ struct Test {
 }
 
 impl Test {
-    fn new(options: &Options) -> Result<Self, Ended> {
-        let number = |name| Ok::<i32, Ended>(options.number(name)?.unwrap_or_default());
-        let wrong = |message: String| Ended::Usage(message);
+    fn new(options: &Options) -> Result<Self, ToolError> {
+        let number = |name| Ok::<i32, ToolError>(options.number(name)?.unwrap_or_default());
+        let wrong = |message: String| ToolError::Usage(message);
         let size = |name: &'static str| {
             let size = number(name)?;
             usize::try_from(size).map_err(|_| wrong(format!("Value for --{name} must be a non-negative integer.")))
@@ -133,7 +133,7 @@ impl Test {
         Ok(Self { topic, records, acks, value, key, headers: size("num-headers")?, header_key, header_value })
     }
 
-    async fn run(&self, client: &Client, connection: &Connection) -> Result<(), Ended> {
+    async fn run(&self, client: &Client, connection: &Connection) -> Result<(), ToolError> {
         let topics = client.admin().list_topics().await.map_err(of_consumer)?;
         if !topics.iter().any(|topic| topic.name == self.topic) {
             self.create(client).await?;
@@ -146,7 +146,7 @@ impl Test {
         outcome
     }
 
-    async fn create(&self, client: &Client) -> Result<(), Ended> {
+    async fn create(&self, client: &Client) -> Result<(), ToolError> {
         print(&format!(
             "Topic \"{}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1\n",
             self.topic
@@ -156,11 +156,11 @@ impl Test {
         let created = created.and_then(|outcomes| outcomes.into_iter().try_for_each(|(_, outcome)| outcome.map(drop)));
         created.map_err(|error| {
             print(&format!("Creation of topic {} failed\n", self.topic));
-            Thrown::new(java::RUNTIME, java::thrown(&error).caught().1).into()
+            JavaException::new(java::RUNTIME, java::exception(&error).caught().1).into()
         })
     }
 
-    async fn measure(&self, trips: &mut RoundTrips) -> Result<(), Ended> {
+    async fn measure(&self, trips: &mut RoundTrips) -> Result<(), ToolError> {
         let mut random = SplittableRandom::new(0);
         let (mut total, mut latencies) = (0.0, Vec::new());
         for number in 0..self.records {
@@ -178,7 +178,7 @@ impl Test {
                 trips.send(&record, PATIENCE, |_| true).await.map_err(|error| java::send_error(&error, &self.topic))?;
             if let Err(message) = check(records.as_ref(), &key, &value, &headers) {
                 trips.commit().await?;
-                return Err(Thrown::new(java::RUNTIME, message).into());
+                return Err(JavaException::new(java::RUNTIME, message).into());
             }
             let millis = latency.as_nanos() as f64 / 1000.0 / 1000.0;
             if number.is_multiple_of(STEP) {
@@ -246,9 +246,9 @@ fn check_headers(record: &ConsumerRecord<'_>, sent: &[Header<'_>]) -> Result<(),
 }
 
 /// The exception that Java's consumer would throw.
-fn of_consumer(error: Error) -> Thrown {
+fn of_consumer(error: Error) -> JavaException {
     match error {
-        Error::Timeout { .. } => Thrown::new(java::TIMEOUT, "Timeout expired while fetching topic metadata"),
+        Error::Timeout { .. } => JavaException::new(java::TIMEOUT, "Timeout expired while fetching topic metadata"),
         other => java::send_error(&other, ""),
     }
 }
@@ -267,9 +267,9 @@ mod tests {
         assert_eq!(named(&words("b:1 t 5 1 20")).unwrap().join(" "), expected);
         assert_eq!(named(&words("b:1 t 5 1 20 f")).unwrap().join(" "), format!("{expected} --command-config f"));
         assert_eq!(named(&words(expected)).unwrap(), words(expected));
-        let Err(Ended::Thrown(thrown)) = named(&words("--help")) else { panic!("it is one place") };
+        let Err(ToolError::Exception(exception)) = named(&words("--help")) else { panic!("it is one place") };
         assert!(
-            thrown
+            exception
                 .message
                 .starts_with("Invalid number of arguments. Expected 5 or 6 positional arguments, but got 1. ")
         );
@@ -280,7 +280,7 @@ mod tests {
         let refused = |more: &str| {
             let line = format!("--bootstrap-server b:1 --topic t {more}");
             match execute(&words(&line)) {
-                Err(Ended::Usage(message)) => message,
+                Err(ToolError::Usage(message)) => message,
                 other => panic!("{line}: {other:?}"),
             }
         };

@@ -10,7 +10,7 @@ use milena_quorum::DependencyError;
 
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, java};
+use super::{JavaException, ToolError, java, with_admin};
 use crate::output::{print, print_error};
 
 const COMMON: &[Flag] = &[
@@ -69,23 +69,23 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-features", COMMON, COMMANDS, arguments, execute, |thrown| {
-        print_error(&format!("{}\n", thrown.caught().0));
+    argparse::run("kafka-features", COMMON, COMMANDS, arguments, execute, |exception| {
+        print_error(&format!("{}\n", exception.caught().0));
     })
 }
 
 /// An error that is printed as its message only.
-fn terse(message: impl ToString) -> Ended {
-    Thrown::argument(message.to_string()).into()
+fn terse(message: impl ToString) -> ToolError {
+    JavaException::argument(message.to_string()).into()
 }
 
-fn execute(command: &str, options: &Options) -> Result<(), Ended> {
-    let misuse = |what: &str| terse(format!("Command line error: {what}. Type --help for help."));
+fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
+    let usage_error = |reason: &str| terse(format!("Command line error: {reason}. Type --help for help."));
     if !options.has("bootstrap-server") && !options.has("bootstrap-controller") {
-        return Err(misuse("You must specify either --bootstrap-controller or --bootstrap-server."));
+        return Err(usage_error("You must specify either --bootstrap-controller or --bootstrap-server."));
     }
     let names = ["--bootstrap-server", "--bootstrap-controller"];
-    argparse::check_bootstrap(options, names).map_err(|message| misuse(&message))?;
+    argparse::check_bootstrap(options, names).map_err(|message| usage_error(&message))?;
     let down = if options.has("unsafe") { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade };
     let updates = match command {
         "version-mapping" => {
@@ -95,15 +95,15 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
         "feature-dependencies" => {
             let levels = options.values("feature").into_iter().map(milena_quorum::parse_feature);
             let levels = levels.collect::<Result<Vec<_>, _>>().map_err(terse)?;
-            let told = milena_quorum::feature_dependencies(&levels).map_err(|error| match error {
+            let dependencies = milena_quorum::feature_dependencies(&levels).map_err(|error| match error {
                 DependencyError::Level { name, level } => terse(FeatureError::Level { name, level }),
                 other => terse(other),
             });
-            print(&told?);
+            print(&dependencies?);
             return Ok(());
         }
-        "describe" => return ask(options, async |admin| describe(admin, options).await),
-        "disable" => named(options.values("feature").into_iter().map(|name| Ok((name.to_owned(), 0))))?,
+        "describe" => return with_admin(options, async |admin| describe(admin, options).await),
+        "disable" => collect_levels(options.values("feature").into_iter().map(|name| Ok((name.to_owned(), 0))))?,
         "upgrade" => levels(options, UpgradeType::Upgrade)?,
         _ => levels(options, down)?,
     };
@@ -113,10 +113,10 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
     }
     let update = |(name, level): (String, i16)| FeatureUpdate { name, level, kind };
     let updates: Vec<FeatureUpdate> = updates.into_iter().map(update).collect();
-    ask(options, async |admin| change(admin, command, &updates, options.has("dry-run")).await)
+    with_admin(options, async |admin| update_features(admin, command, &updates, options.has("dry-run")).await)
 }
 
-async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let node: Option<i32> = options.number("node-id")?;
     if let Some(node) = node.filter(|node| *node < 0) {
         return Err(terse(format!("Invalid node id {node}: must be non-negative.")));
@@ -142,7 +142,7 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
 }
 
 /// The feature levels selected by `--release-version`, or by `--metadata` and `--feature`.
-fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>, Ended> {
+fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>, ToolError> {
     let (metadata, release) = (options.value("metadata")?, options.value("release-version")?);
     if release.is_some() && (metadata.is_some() || options.has("feature")) {
         return Err(terse("Can not specify `release-version` with other feature flags."));
@@ -162,11 +162,13 @@ fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>,
         given.push(Ok(metadata_version(MetadataVersion::from_name(metadata).map_err(terse)?)));
     }
     given.extend(options.values("feature").into_iter().map(milena_quorum::parse_feature));
-    named(given.into_iter())
+    collect_levels(given.into_iter())
 }
 
 /// Collects the levels, rejecting duplicate features.
-fn named(given: impl Iterator<Item = Result<(String, i16), String>>) -> Result<BTreeMap<String, i16>, Ended> {
+fn collect_levels(
+    given: impl Iterator<Item = Result<(String, i16), String>>,
+) -> Result<BTreeMap<String, i16>, ToolError> {
     let mut levels = BTreeMap::new();
     for level in given {
         let (name, level) = level.map_err(terse)?;
@@ -178,7 +180,12 @@ fn named(given: impl Iterator<Item = Result<(String, i16), String>>) -> Result<B
 }
 
 /// Sends the update and prints the result for each feature.
-async fn change(admin: &Admin, command: &str, updates: &[FeatureUpdate], dry_run: bool) -> Result<(), Ended> {
+async fn update_features(
+    admin: &Admin,
+    command: &str,
+    updates: &[FeatureUpdate],
+    dry_run: bool,
+) -> Result<(), ToolError> {
     let outcomes = match admin.update_features(updates, dry_run).await {
         Ok(outcomes) => outcomes,
         Err(error) => updates.iter().map(|update| (update.name.clone(), Err(error.clone()))).collect(),
@@ -196,7 +203,7 @@ async fn change(admin: &Admin, command: &str, updates: &[FeatureUpdate], dry_run
             Err(error) => {
                 let verb = if dry_run { "Can not" } else { "Could not" };
                 let rest = if command == "disable" { String::new() } else { format!(" to {level}") };
-                print(&format!("{verb} {command} {name}{rest}. {}\n", java::thrown(error).message));
+                print(&format!("{verb} {command} {name}{rest}. {}\n", java::exception(error).message));
                 failed += 1;
             }
         }
@@ -214,18 +221,18 @@ mod tests {
     fn read(line: &str, kind: UpgradeType) -> Result<String, String> {
         const FLAGS: &[Flag] = &[METADATA, RELEASE, FEATURE];
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let options = Options::parse(FLAGS, &words).map_err(|misuse| misuse.message)?;
+        let options = Options::parse(FLAGS, &words).map_err(|usage_error| usage_error.message)?;
         match levels(&options, kind) {
             Ok(levels) => {
                 Ok(levels.iter().map(|(name, level)| format!("{name}={level}")).collect::<Vec<_>>().join(" "))
             }
-            Err(Ended::Thrown(thrown)) => Err(thrown.message),
+            Err(ToolError::Exception(exception)) => Err(exception.message),
             Err(_) => Err(String::new()),
         }
     }
 
     #[test]
-    fn a_release_stands_for_the_levels_of_all_its_features() {
+    fn a_release_selects_the_levels_of_all_its_features() {
         let up = read("--release-version 3.9", UpgradeType::Upgrade).unwrap();
         assert_eq!(up, "kraft.version=1 metadata.version=21");
         let down = read("--release-version 3.9", UpgradeType::SafeDowngrade).unwrap();
@@ -233,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feature_is_named_once_and_not_beside_a_release() {
+    fn a_feature_cannot_be_repeated_or_combined_with_a_release() {
         let up = |line| read(line, UpgradeType::Upgrade);
         assert_eq!(up("--feature a=1 --feature b=2"), Ok("a=1 b=2".to_owned()));
         assert_eq!(up("--feature a=1 --feature a=2"), Err("Feature a was specified more than once.".to_owned()));

@@ -8,7 +8,7 @@ use milena_client::admin::{OffsetSpec, TopicPartition};
 use regex_lite::Regex;
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, need, read};
+use super::{JavaException, ToolError, end, java, need, read, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
@@ -30,24 +30,24 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("Error occurred: {}\n", thrown.message));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("Error occurred: {}\n", exception.message));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     need(&options, &["bootstrap-server"])?;
     if options.has("topic-partitions") && (options.has("topic") || options.has("partitions")) {
-        return Err(Thrown::argument("--topic-partitions cannot be used with --topic or --partitions").into());
+        return Err(JavaException::argument("--topic-partitions cannot be used with --topic or --partitions").into());
     }
     let spec = offset_spec(options.value("time")?.unwrap_or("latest"))?;
     let filters = filters(&options)?;
-    ask(&options, async |admin| offsets(admin, spec, &filters, options.has("exclude-internal-topics")).await)
+    with_admin(&options, async |admin| offsets(admin, spec, &filters, options.has("exclude-internal-topics")).await)
 }
 
-async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: bool) -> Result<(), Ended> {
+async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: bool) -> Result<(), ToolError> {
     let mut asked = Vec::new();
     for topic in admin.list_topics().await?.into_iter().filter(|topic| !(own_only && topic.internal)) {
         let partitions = (0..).take(topic.partitions);
@@ -55,7 +55,7 @@ async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: 
         asked.extend(chosen.map(|partition| (TopicPartition::new(&*topic.name, partition), spec)));
     }
     if asked.is_empty() {
-        return Err(Thrown::argument("Could not match any topic-partitions with the specified filters").into());
+        return Err(JavaException::argument("Could not match any topic-partitions with the specified filters").into());
     }
     let mut lines = Vec::new();
     for (partition, listed) in admin.list_offsets(asked).await {
@@ -63,7 +63,7 @@ async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: 
             Ok(listed) => lines.extend(listed.offset.map(|offset| (partition.to_string(), partition, offset))),
             Err(error) => print_error(&format!(
                 "Skip getting offsets for topic-partition {partition} due to error: {}\n",
-                java::thrown(&error).text()
+                java::exception(&error).text()
             )),
         }
     }
@@ -77,7 +77,7 @@ async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: 
     Ok(())
 }
 
-fn offset_spec(text: &str) -> Result<OffsetSpec, Thrown> {
+fn offset_spec(text: &str) -> Result<OffsetSpec, JavaException> {
     Ok(match text {
         "latest" | "-1" => OffsetSpec::Latest,
         "earliest" | "-2" => OffsetSpec::Earliest,
@@ -86,7 +86,7 @@ fn offset_spec(text: &str) -> Result<OffsetSpec, Thrown> {
         "latest-tiered" | "-5" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" | "-6" => OffsetSpec::EarliestPendingUpload,
         other => OffsetSpec::Timestamp(other.parse().map_err(|_| {
-            Thrown::argument(format!(
+            JavaException::argument(format!(
                 "Malformed time argument {other}. Please use -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or \
                  earliest-local / -5 or latest-tiered / -6 or earliest-pending-upload, or a specified long format timestamp"
             ))
@@ -120,7 +120,7 @@ impl Filter {
     }
 }
 
-fn filters(options: &Options) -> Result<Vec<Filter>, Ended> {
+fn filters(options: &Options) -> Result<Vec<Filter>, ToolError> {
     if let Some(list) = options.value("topic-partitions")? {
         return list.split(',').map(rule).collect();
     }
@@ -131,9 +131,11 @@ fn filters(options: &Options) -> Result<Vec<Filter>, Ended> {
         Some(Some(numbers)) => Partitions::These(numbers),
         Some(None) => {
             let message = "--partitions expects a comma separated list of numeric partition ids, but received: ";
-            return Err(
-                Thrown::argument(format!("{message}{}", options.value("partitions")?.unwrap_or_default())).into()
-            );
+            return Err(JavaException::argument(format!(
+                "{message}{}",
+                options.value("partitions")?.unwrap_or_default()
+            ))
+            .into());
         }
     };
     let topic = options.value("topic")?.map(java::topic_filter).transpose()?;
@@ -141,10 +143,10 @@ fn filters(options: &Options) -> Result<Vec<Filter>, Ended> {
 }
 
 /// Parses `topic`, `topic:1`, `topic:1-3`, `topic:1-` or `topic:-3`. The topic may be omitted.
-fn rule(text: &str) -> Result<Filter, Ended> {
+fn rule(text: &str) -> Result<Filter, ToolError> {
     let bad = || {
         let message = format!("Invalid rule specification: {text}");
-        Ended::from(Thrown::argument(message))
+        ToolError::from(JavaException::argument(message))
     };
     let (topic, numbers) = text.split_once(':').unwrap_or((text, ""));
     let topic = if topic.is_empty() { None } else { Some(java::topic_filter(topic)?) };

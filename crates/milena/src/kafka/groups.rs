@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use milena_client::admin::GroupListing;
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, read_with, refuse};
+use super::{JavaException, ToolError, end, java, read_with, refuse, with_admin};
 use crate::output::{Cell, column_width, print, print_error};
 
 const ABOUT: &str = "This tool helps to list groups of all types.";
@@ -27,26 +27,26 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        if thrown.class == java::ILLEGAL_ARGUMENT {
-            print_error(&format!("{}\n", thrown.message));
+    end(execute(arguments), FLAGS, |exception| {
+        if exception.class == java::ILLEGAL_ARGUMENT {
+            print_error(&format!("{}\n", exception.message));
         } else {
-            print(&format!("Error while executing groups command : {}\n", thrown.message));
+            print(&format!("Error while executing groups command : {}\n", exception.message));
         }
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&["bootstrap-server"], FLAGS, ABOUT, arguments)?;
     if !options.has("list") {
-        return Err(Ended::Usage("Command must include exactly one action: --list.".to_owned()));
+        return Err(ToolError::Usage("Command must include exactly one action: --list.".to_owned()));
     }
     let filter = Filter::new(&options)?;
     refuse(&options, "consumer", &["group-type", "protocol", "share", "streams"])?;
     refuse(&options, "share", &["consumer", "group-type", "protocol", "streams"])?;
     refuse(&options, "streams", &["consumer", "group-type", "protocol", "share"])?;
-    ask(&options, async |admin| {
+    with_admin(&options, async |admin| {
         let mut groups = admin.list_groups(&[], &[]).await?;
         groups.retain(|group| filter.takes(group));
         print(&table(&groups));
@@ -64,10 +64,10 @@ struct Filter {
 }
 
 impl Filter {
-    fn new(options: &Options) -> Result<Self, Ended> {
+    fn new(options: &Options) -> Result<Self, ToolError> {
         let kind = options.value("group-type")?.map(str::to_lowercase);
         if kind.as_deref().is_some_and(|kind| !TYPES.contains(&kind)) {
-            return Err(Thrown::argument("--group-type must be a valid group type.").into());
+            return Err(JavaException::argument("--group-type must be a valid group type.").into());
         }
         Ok(Self {
             kind,

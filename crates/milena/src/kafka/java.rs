@@ -7,7 +7,7 @@ use milena_io::{RealRng, Rng};
 use milena_protocol::{ErrorCode, Uuid};
 use regex_lite::Regex;
 
-use super::{Ended, Thrown};
+use super::{JavaException, ToolError};
 use crate::output::print_error;
 
 pub const ADMIN_COMMAND_FAILED: &str = "org.apache.kafka.server.common.AdminCommandFailedException";
@@ -45,37 +45,37 @@ pub fn class(code: ErrorCode) -> String {
 }
 
 /// The exception that an admin client's future throws.
-pub fn thrown(error: &Error) -> Thrown {
-    let thrown = match error {
-        Error::Broker { code, message } => Thrown::new(class(*code), message.as_deref().unwrap_or(code.text())),
+pub fn exception(error: &Error) -> JavaException {
+    let exception = match error {
+        Error::Broker { code, message } => JavaException::new(class(*code), message.as_deref().unwrap_or(code.text())),
         Error::Timeout { what, .. } => {
-            Thrown::new(TIMEOUT, format!("Timed out waiting for a node assignment. Call: {}", call(what)))
+            JavaException::new(TIMEOUT, format!("Timed out waiting for a node assignment. Call: {}", call(what)))
         }
         Error::UnsupportedVersion { api, .. } => {
-            Thrown::new(UNSUPPORTED_VERSION, format!("The broker does not support {}", api.name()))
+            JavaException::new(UNSUPPORTED_VERSION, format!("The broker does not support {}", api.name()))
         }
-        other => Thrown::new(KAFKA_EXCEPTION, other.to_string()),
+        other => JavaException::new(KAFKA_EXCEPTION, other.to_string()),
     };
-    Thrown { of_future: true, ..thrown }
+    JavaException { of_future: true, ..exception }
 }
 
 /// The exception for a failed producer send.
-pub fn send_error(error: &Error, topic: &str) -> Thrown {
+pub fn send_error(error: &Error, topic: &str) -> JavaException {
     match error {
-        Error::Broker { code, message } => Thrown::new(class(*code), message.as_deref().unwrap_or(code.text())),
+        Error::Broker { code, message } => JavaException::new(class(*code), message.as_deref().unwrap_or(code.text())),
         Error::Timeout { what, after, .. } if what.starts_with("metadata") => {
             let message = format!("Topic {topic} not present in metadata after {} ms.", after.as_millis());
-            Thrown::new(TIMEOUT, message)
+            JavaException::new(TIMEOUT, message)
         }
-        Error::Timeout { .. } => Thrown::new(TIMEOUT, error.to_string()),
-        Error::RecordTooLarge { size, limit, key } => Thrown::new(
+        Error::Timeout { .. } => JavaException::new(TIMEOUT, error.to_string()),
+        Error::RecordTooLarge { size, limit, key } => JavaException::new(
             "org.apache.kafka.common.errors.RecordTooLargeException",
             format!(
                 "The message is {size} bytes when serialized which is larger than {limit}, which is the value of the \
                  {key} configuration."
             ),
         ),
-        other => Thrown::new(KAFKA_EXCEPTION, other.to_string()),
+        other => JavaException::new(KAFKA_EXCEPTION, other.to_string()),
     }
 }
 
@@ -100,11 +100,13 @@ pub fn hash_order<T>(things: &mut [T], name: impl Fn(&T) -> &str) {
 }
 
 /// Handles an uncaught exception or a signal like the JVM, and returns the exit code.
-pub fn uncaught(ended: Ended) -> ExitCode {
+pub fn uncaught(ended: ToolError) -> ExitCode {
     match ended {
-        Ended::Thrown(thrown) => print_error(&format!("Exception in thread \"main\" {}\n", thrown.caught().1)),
-        Ended::Stopped(signal) => return signal.code().into(),
-        Ended::Usage(_) | Ended::Version => {}
+        ToolError::Exception(exception) => {
+            print_error(&format!("Exception in thread \"main\" {}\n", exception.caught().1))
+        }
+        ToolError::Stopped(signal) => return signal.code().into(),
+        ToolError::Usage(_) | ToolError::Version => {}
     }
     ExitCode::FAILURE
 }
@@ -124,15 +126,16 @@ pub fn fixed(value: f64, digits: usize) -> String {
 }
 
 /// The exception for an invalid client configuration.
-pub fn config(error: &anyhow::Error) -> Thrown {
-    Thrown::new(KAFKA_EXCEPTION, format!("{error:#}"))
+pub fn config(error: &anyhow::Error) -> JavaException {
+    JavaException::new(KAFKA_EXCEPTION, format!("{error:#}"))
 }
 
 /// Compiles a topic filter: a regular expression that must match the whole name, in which a comma means `|`.
-pub fn topic_filter(text: &str) -> Result<Regex, Thrown> {
+pub fn topic_filter(text: &str) -> Result<Regex, JavaException> {
     let text = text.trim().replace(',', "|").replace(' ', "");
     let text = text.trim_matches(['"', '\'']);
-    Regex::new(&format!("^(?:{text})$")).map_err(|_| Thrown::new(RUNTIME, format!("{text} is an invalid regex.")))
+    Regex::new(&format!("^(?:{text})$"))
+        .map_err(|_| JavaException::new(RUNTIME, format!("{text} is an invalid regex.")))
 }
 
 /// Capitalizes a group type for printing, as in `Classic`.
@@ -162,15 +165,15 @@ mod tests {
 
     #[test]
     fn a_refusal_has_the_servers_words_or_the_codes() {
-        let refused = thrown(&Error::from(ErrorCode::TOPIC_ALREADY_EXISTS));
+        let refused = exception(&Error::from(ErrorCode::TOPIC_ALREADY_EXISTS));
         assert_eq!(
             refused.text(),
             "org.apache.kafka.common.errors.TopicExistsException: Topic with this name already exists."
         );
         let told = milena_client::check(36, Some("Topic 't' already exists.")).unwrap_err();
-        assert_eq!(thrown(&told).message, "Topic 't' already exists.");
+        assert_eq!(exception(&told).message, "Topic 't' already exists.");
         let quoting = milena_client::check(69, Some("Group a\nb not found.")).unwrap_err();
-        assert_eq!(thrown(&quoting).message, r"Group a\nb not found.");
+        assert_eq!(exception(&quoting).message, r"Group a\nb not found.");
     }
 
     #[test]

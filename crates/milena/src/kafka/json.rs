@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{Thrown, java};
+use super::{JavaException, java};
 use crate::input::json::Fields;
 use crate::input::text;
 
@@ -35,14 +35,12 @@ pub struct Object<'f> {
 
 impl JsonFile {
     /// Reads a file, or standard input for `-`.
-    pub fn read(path: &str) -> Result<Self, Thrown> {
+    pub fn read(path: &str) -> Result<Self, JavaException> {
         let name = text::name(Path::new(path));
         match text::read(Path::new(path)) {
             Ok(text) => Ok(Self { name, text }),
-            Err(error) => {
-                Err(Thrown::new(java::IO_EXCEPTION, format!("Unable to read file {path}"))
-                    .at(format!("{name}: {error}")))
-            }
+            Err(error) => Err(JavaException::new(java::IO_EXCEPTION, format!("Unable to read file {path}"))
+                .at(format!("{name}: {error}"))),
         }
     }
 
@@ -53,10 +51,10 @@ impl JsonFile {
     }
 
     /// The top-level value. `invalid` gives the tool's message for a syntax error.
-    pub fn root(&self, invalid: impl FnOnce(&serde_json::Error) -> String) -> Result<Json<'_>, Thrown> {
+    pub fn root(&self, invalid: impl FnOnce(&serde_json::Error) -> String) -> Result<Json<'_>, JavaException> {
         let raw: &RawValue = serde_json::from_str(&self.text).map_err(|error| {
             let cause = crate::input::json::describe(&error);
-            Thrown::new(java::TOOL_OPERATION, invalid(&error)).at(format!(
+            JavaException::new(java::TOOL_OPERATION, invalid(&error)).at(format!(
                 "{}: line {}: {cause}",
                 self.name,
                 error.line()
@@ -68,7 +66,7 @@ impl JsonFile {
 
 impl<'f> Json<'f> {
     /// An object. A field with two different values is an error.
-    pub fn object(self) -> Result<Object<'f>, Thrown> {
+    pub fn object(self) -> Result<Object<'f>, JavaException> {
         let Fields(all) = serde_json::from_str(self.raw).map_err(|_| self.unexpected("JSON object,"))?;
         let mut fields = BTreeMap::<String, Self>::new();
         for (name, raw) in all {
@@ -82,38 +80,38 @@ impl<'f> Json<'f> {
     }
 
     /// The elements of an array.
-    pub fn array(self) -> Result<impl Iterator<Item = Json<'f>>, Thrown> {
+    pub fn array(self) -> Result<impl Iterator<Item = Json<'f>>, JavaException> {
         let values: Vec<&RawValue> = serde_json::from_str(self.raw).map_err(|_| self.unexpected("JSON array,"))?;
         Ok(values.into_iter().map(move |raw| Self { raw: raw.get(), ..self }))
     }
 
     /// Parses a string.
-    pub fn text(self) -> Result<String, Thrown> {
+    pub fn text(self) -> Result<String, JavaException> {
         self.scalar("`String` value,")
     }
 
     /// Parses a 32-bit integer.
-    pub fn int(self) -> Result<i32, Thrown> {
+    pub fn int(self) -> Result<i32, JavaException> {
         self.scalar("`Integer` value,")
     }
 
     /// Parses a 64-bit integer.
-    pub fn long(self) -> Result<i64, Thrown> {
+    pub fn long(self) -> Result<i64, JavaException> {
         self.scalar("`Long` value,")
     }
 
     /// An exception about this value.
-    pub fn error(self, class: &'static str, message: impl Into<String>) -> Thrown {
+    pub fn error(self, class: &'static str, message: impl Into<String>) -> JavaException {
         let JsonFile { name, text } = self.file;
         let line = text::line_at(text.as_bytes(), self.raw.as_ptr().addr() - text.as_ptr().addr());
-        Thrown::new(class, message).at(format!("{name}: line {line}"))
+        JavaException::new(class, message).at(format!("{name}: line {line}"))
     }
 
-    fn scalar<T: DeserializeOwned>(self, expected: &str) -> Result<T, Thrown> {
+    fn scalar<T: DeserializeOwned>(self, expected: &str) -> Result<T, JavaException> {
         serde_json::from_str(self.raw).map_err(|_| self.unexpected(expected))
     }
 
-    fn unexpected(self, expected: &str) -> Thrown {
+    fn unexpected(self, expected: &str) -> JavaException {
         let compact = serde_json::from_str::<Value>(self.raw).map(|value| value.to_string());
         self.error(
             java::JSON_MAPPING,
@@ -129,12 +127,12 @@ impl<'f> Object<'f> {
     }
 
     /// A required field.
-    pub fn need(&self, name: &str) -> Result<Json<'f>, Thrown> {
+    pub fn need(&self, name: &str) -> Result<Json<'f>, JavaException> {
         self.get(name).ok_or_else(|| self.whole.error(java::JSON_MAPPING, format!("No such field exists: `{name}`")))
     }
 
     /// Checks that the field `version` is 1 or missing.
-    pub fn check_version(&self) -> Result<(), Thrown> {
+    pub fn check_version(&self) -> Result<(), JavaException> {
         let Some(version) = self.get("version") else { return Ok(()) };
         match version.int()? {
             1 => Ok(()),
@@ -147,9 +145,9 @@ impl<'f> Object<'f> {
 mod tests {
     use super::*;
 
-    fn failure<T>(result: Result<T, Thrown>) -> String {
-        let thrown = result.err().unwrap();
-        format!("{} at {}", thrown.message, thrown.location.unwrap())
+    fn failure<T>(result: Result<T, JavaException>) -> String {
+        let exception = result.err().unwrap();
+        format!("{} at {}", exception.message, exception.location.unwrap())
     }
 
     #[test]

@@ -9,7 +9,7 @@ use milena_protocol::ErrorCode;
 
 use super::json::{Json, JsonFile};
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, read, refuse};
+use super::{JavaException, ToolError, end, java, read, refuse, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool attempts to elect a new leader for a set of topic partitions. The type of elections \
@@ -33,17 +33,17 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("{}\n", thrown.caught().0));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("{}\n", exception.caught().0));
         1
     })
 }
 
-fn failed(message: impl Into<String>) -> Ended {
-    Thrown::new(java::TOOL_COMMAND_FAILED, message).into()
+fn failed(message: impl Into<String>) -> ToolError {
+    JavaException::new(java::TOOL_COMMAND_FAILED, message).into()
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     let kind = match options.value("election-type")? {
         None => None,
@@ -51,7 +51,7 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
         Some(text) if text.eq_ignore_ascii_case("unclean") => Some(ElectionType::Unclean),
         Some(text) => {
             let message = format!("Cannot parse argument '{text}' of option election-type");
-            return Err(Thrown::new("joptsimple.OptionArgumentConversionException", message).into());
+            return Err(JavaException::new("joptsimple.OptionArgumentConversionException", message).into());
         }
     };
     check(&options)?;
@@ -63,10 +63,10 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
         );
     }
     let kind = kind.unwrap_or(ElectionType::Preferred);
-    ask(&options, async |admin| elect(admin, kind, partitions.as_deref()).await)
+    with_admin(&options, async |admin| elect(admin, kind, partitions.as_deref()).await)
 }
 
-fn check(options: &Options) -> Result<(), Ended> {
+fn check(options: &Options) -> Result<(), ToolError> {
     let missing: Vec<&str> =
         ["bootstrap-server", "election-type"].into_iter().filter(|name| !options.has(name)).collect();
     if !missing.is_empty() {
@@ -85,23 +85,23 @@ fn check(options: &Options) -> Result<(), Ended> {
 }
 
 /// The selected partitions, or `None` for all.
-fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, Ended> {
+fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, ToolError> {
     if let Some(path) = options.value("path-to-json-file")? {
-        return Ok(Some(parse(&JsonFile::read(path).map_err(Thrown::wrapped)?)?));
+        return Ok(Some(parse(&JsonFile::read(path).map_err(JavaException::wrapped)?)?));
     }
     let partition: Option<i32> = options.number("partition")?;
     let named = options.value("topic")?.zip(partition);
     Ok(named.map(|(topic, partition)| vec![TopicPartition::new(topic, partition)]))
 }
 
-fn parse(file: &JsonFile) -> Result<Vec<TopicPartition>, Thrown> {
+fn parse(file: &JsonFile) -> Result<Vec<TopicPartition>, JavaException> {
     let root = file.root(|_| "Replica election data is empty".to_owned())?;
     // Kafka's tool wraps unexpected exceptions in a `RuntimeException`.
-    let listed = root.object().map_err(Thrown::wrapped)?.get("partitions");
+    let listed = root.object().map_err(JavaException::wrapped)?.get("partitions");
     let missing = || root.error(java::TOOL_OPERATION, "Replica election data is missing \"partitions\" field");
     let (mut partitions, mut twice, mut first_duplicate) = (BTreeSet::new(), BTreeSet::new(), None);
-    for entry in listed.ok_or_else(missing)?.array().map_err(Thrown::wrapped)? {
-        let partition = partition(entry).map_err(Thrown::wrapped)?;
+    for entry in listed.ok_or_else(missing)?.array().map_err(JavaException::wrapped)? {
+        let partition = partition(entry).map_err(JavaException::wrapped)?;
         if !partitions.insert(partition.clone()) {
             twice.insert(partition.to_string());
             first_duplicate.get_or_insert(entry);
@@ -112,12 +112,12 @@ fn parse(file: &JsonFile) -> Result<Vec<TopicPartition>, Thrown> {
     Err(entry.error(java::TOOL_OPERATION, format!("Replica election data contains duplicate partitions: [{twice}]")))
 }
 
-fn partition(entry: Json<'_>) -> Result<TopicPartition, Thrown> {
+fn partition(entry: Json<'_>) -> Result<TopicPartition, JavaException> {
     let entry = entry.object()?;
     Ok(TopicPartition::new(entry.need("topic")?.text()?, entry.need("partition")?.int()?))
 }
 
-async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPartition]>) -> Result<(), Ended> {
+async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPartition]>) -> Result<(), ToolError> {
     let name = match kind {
         ElectionType::Preferred => "PREFERRED",
         ElectionType::Unclean => "UNCLEAN",
@@ -128,8 +128,8 @@ async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPart
             return Err(told("Not authorized to perform leader election"));
         }
         Err(error) => {
-            let (_, text) = java::thrown(&error).caught();
-            return Err(Thrown::new(java::RUNTIME, text).into());
+            let (_, text) = java::exception(&error).caught();
+            return Err(JavaException::new(java::RUNTIME, text).into());
         }
         Ok(outcomes) => outcomes,
     };
@@ -149,7 +149,7 @@ async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPart
         print(&format!("Valid replica already elected for partitions {}\n", right.join(", ")));
     }
     for (partition, error) in &refused {
-        let why = java::thrown(error).text();
+        let why = java::exception(error).text();
         print(&format!("Error completing leader election ({name}) for partition: {partition}: {why}\n"));
     }
     if refused.is_empty() {
@@ -159,7 +159,7 @@ async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPart
 }
 
 /// Creates an error and also prints its message to standard output.
-fn told(message: &str) -> Ended {
+fn told(message: &str) -> ToolError {
     print(&format!("{message}\n"));
     failed(message)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use regex_lite::Regex;
 
-use super::{Thrown, java};
+use super::{JavaException, java};
 use crate::connect::Properties;
 use crate::input::lines::{Flaw, Layout};
 
@@ -12,7 +12,7 @@ use crate::input::lines::{Flaw, Layout};
 pub const CLASS: &str = "org.apache.kafka.tools.LineMessageReader";
 
 /// Builds the line layout from the reader's properties.
-pub fn layout(properties: &Properties) -> Result<Layout, Thrown> {
+pub fn layout(properties: &Properties) -> Result<Layout, JavaException> {
     let given: BTreeMap<&str, &str> = properties.iter().map(|(key, value)| (&**key, &**value)).collect();
     let text = |key: &str, default: &str| given.get(key).map_or(default, |text| text).to_owned();
     let is_set = |key: &str| given.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
@@ -22,7 +22,7 @@ pub fn layout(properties: &Properties) -> Result<Layout, Thrown> {
     let header_key_separator = text("headers.key.separator", ":");
     let null_marker = given.get("null.marker").map(|marker| (*marker).to_owned());
     let pattern = Regex::new(&separator)
-        .map_err(|error| Thrown::new("java.util.regex.PatternSyntaxException", error.to_string()))?;
+        .map_err(|error| JavaException::new("java.util.regex.PatternSyntaxException", error.to_string()))?;
     let marker = null_marker.as_ref();
     let equal = [
         (delimiter == separator, "headers.delimiter and headers.separator"),
@@ -34,7 +34,7 @@ pub fn layout(properties: &Properties) -> Result<Layout, Thrown> {
         (Some(&header_key_separator) == marker, "null.marker and headers.key.separator"),
     ];
     if let Some((_, which)) = equal.into_iter().find(|(equal, _)| *equal) {
-        return Err(Thrown::new(java::KAFKA_EXCEPTION, format!("{which} may not be equal")));
+        return Err(JavaException::new(java::KAFKA_EXCEPTION, format!("{which} may not be equal")));
     }
     Ok(Layout {
         headers_delimiter: is_set("parse.headers").then_some(delimiter),
@@ -47,7 +47,7 @@ pub fn layout(properties: &Properties) -> Result<Layout, Thrown> {
 }
 
 /// The exception for an invalid line.
-pub fn thrown(flaw: Flaw, layout: &Layout, line: &str, number: u64) -> Thrown {
+pub fn exception(flaw: Flaw, layout: &Layout, line: &str, number: u64) -> JavaException {
     let missing = |what: &str| format!("No {what} found on line number {number}: '{line}'");
     let message = match flaw {
         Flaw::NoHeadersDelimiter => missing("headers delimiter"),
@@ -61,7 +61,7 @@ pub fn thrown(flaw: Flaw, layout: &Layout, line: &str, number: u64) -> Thrown {
         }
         Flaw::NotText => unreachable!("the line is text"),
     };
-    Thrown::with_layout(java::KAFKA_EXCEPTION, message)
+    JavaException::with_layout(java::KAFKA_EXCEPTION, message)
 }
 
 /// Splits a line further, because Java also ends lines at a lone `\r`.

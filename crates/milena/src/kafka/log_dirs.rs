@@ -8,7 +8,7 @@ use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use serde_json::{Value, json};
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, need, read};
+use super::{JavaException, ToolError, end, java, need, read, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";
@@ -28,26 +28,27 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print_error(&format!("{}\n", thrown.message));
+    end(execute(arguments), FLAGS, |exception| {
+        print_error(&format!("{}\n", exception.message));
         1
     })
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     need(&options, &["bootstrap-server", "describe"])?;
-    ask(&options, async |admin| describe(admin, &options).await)
+    with_admin(&options, async |admin| describe(admin, &options).await)
 }
 
-fn parts<'o>(options: &'o Options, name: &str) -> Result<BTreeSet<&'o str>, Ended> {
+fn parts<'o>(options: &'o Options, name: &str) -> Result<BTreeSet<&'o str>, ToolError> {
     Ok(options.value(name)?.unwrap_or_default().split(',').filter(|part| !part.is_empty()).collect())
 }
 
-async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let topics = parts(options, "topic-list")?;
     let asked = parts(options, "broker-list")?.into_iter().map(|text| {
-        text.parse::<i32>().map_err(|_| Thrown::new(java::NUMBER_FORMAT, format!("For input string: \"{text}\"")))
+        text.parse::<i32>()
+            .map_err(|_| JavaException::new(java::NUMBER_FORMAT, format!("For input string: \"{text}\"")))
     });
     let asked = asked.collect::<Result<BTreeSet<i32>, _>>()?;
     let existing: BTreeSet<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
@@ -59,7 +60,7 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
             list(&missing),
             list(&existing)
         );
-        return Err(Thrown::argument(message).into());
+        return Err(JavaException::argument(message).into());
     }
     let brokers = if asked.is_empty() { existing } else { asked };
     print("Querying brokers for log directories information\n");

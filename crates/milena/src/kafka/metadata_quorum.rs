@@ -13,7 +13,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::table::table;
-use super::{Ended, Thrown, ask, java, now_ms};
+use super::{JavaException, ToolError, java, now_ms, with_admin};
 use crate::output::{print, print_error};
 
 const COMMON: &[Flag] = &[
@@ -64,19 +64,19 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-metadata-quorum", COMMON, COMMANDS, arguments, execute, |thrown| {
-        print_error(&format!("{}\n", thrown.caught().0));
+    argparse::run("kafka-metadata-quorum", COMMON, COMMANDS, arguments, execute, |exception| {
+        print_error(&format!("{}\n", exception.caught().0));
     })
 }
 
 /// An error that is printed as its message only.
-fn terse(message: impl Into<String>) -> Ended {
-    Thrown::argument(message).into()
+fn terse(message: impl Into<String>) -> ToolError {
+    JavaException::argument(message).into()
 }
 
-fn execute(command: &str, options: &Options) -> Result<(), Ended> {
+fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
     let names = ["--bootstrap-server", "--bootstrap-controller"];
-    argparse::check_bootstrap(options, names).map_err(Ended::Usage)?;
+    argparse::check_bootstrap(options, names).map_err(ToolError::Usage)?;
     match command {
         "describe" => describe(options),
         "add-controller" => add(options),
@@ -84,7 +84,7 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
     }
 }
 
-fn describe(options: &Options) -> Result<(), Ended> {
+fn describe(options: &Options) -> Result<(), ToolError> {
     let (status, replication) = (options.has("status"), options.has("replication"));
     let human = options.has("human-readable");
     match (status, replication) {
@@ -93,12 +93,12 @@ fn describe(options: &Options) -> Result<(), Ended> {
         }
         (false, false) => Err(terse("One of --status or --replication must be specified with describe sub-command")),
         (true, false) if human => Err(terse("The option --human-readable is only supported along with --replication")),
-        (true, false) => ask(options, async |admin| {
+        (true, false) => with_admin(options, async |admin| {
             let id = admin.describe_cluster().await?.id;
             print(&summary(&id, &admin.describe_quorum().await?)?);
             Ok(())
         }),
-        (false, true) => ask(options, async |admin| {
+        (false, true) => with_admin(options, async |admin| {
             print(&replicas(&admin.describe_quorum().await?, human)?);
             Ok(())
         }),
@@ -106,12 +106,12 @@ fn describe(options: &Options) -> Result<(), Ended> {
 }
 
 /// The leader's own state.
-fn leader(quorum: &QuorumDescription) -> Result<&QuorumReplica, Thrown> {
+fn leader(quorum: &QuorumDescription) -> Result<&QuorumReplica, JavaException> {
     let found = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
-    found.ok_or_else(|| Thrown::new("java.util.NoSuchElementException", "No value present"))
+    found.ok_or_else(|| JavaException::new("java.util.NoSuchElementException", "No value present"))
 }
 
-fn summary(cluster_id: &str, quorum: &QuorumDescription) -> Result<String, Thrown> {
+fn summary(cluster_id: &str, quorum: &QuorumDescription) -> Result<String, JavaException> {
     let leader = leader(quorum)?;
     let slowest = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(leader);
     let lag_ms = match (leader.last_caught_up, slowest.last_caught_up) {
@@ -155,7 +155,7 @@ fn shown(endpoint: &VoterEndpoint) -> String {
     format!("{}://{host}:{}", endpoint.listener, endpoint.port)
 }
 
-fn replicas(quorum: &QuorumDescription, human: bool) -> Result<String, Thrown> {
+fn replicas(quorum: &QuorumDescription, human: bool) -> Result<String, JavaException> {
     let leader = leader(quorum)?;
     let time = |timestamp: Option<i64>, what: &str| match timestamp {
         None => Ok("-1".to_owned()),
@@ -178,10 +178,10 @@ fn replicas(quorum: &QuorumDescription, human: bool) -> Result<String, Thrown> {
     let rows = [row(leader, "Leader")].into_iter().chain(followers).chain(observers);
     const HEADERS: [&str; 7] =
         ["NodeId", "DirectoryId", "LogEndOffset", "Lag", "LastFetchTimestamp", "LastCaughtUpTimestamp", "Status"];
-    Ok(table(&HEADERS, rows.collect::<Result<_, Thrown>>()?))
+    Ok(table(&HEADERS, rows.collect::<Result<_, JavaException>>()?))
 }
 
-fn ago(timestamp: i64, now: i64, what: &str) -> Result<String, Thrown> {
+fn ago(timestamp: i64, now: i64, what: &str) -> Result<String, JavaException> {
     if timestamp > 0 && timestamp <= now {
         return Ok(format!("{} ms ago", now - timestamp));
     }
@@ -189,7 +189,7 @@ fn ago(timestamp: i64, now: i64, what: &str) -> Result<String, Thrown> {
         "Error while computing relative time, possible drift in system clock.\nCurrent timestamp is {now}, {what} \
          timestamp is {timestamp}"
     );
-    Err(Thrown::new(java::KAFKA_EXCEPTION, message))
+    Err(JavaException::new(java::KAFKA_EXCEPTION, message))
 }
 
 /// A controller as its own configuration describes it.
@@ -199,7 +199,7 @@ struct Controller {
     endpoints: Vec<VoterEndpoint>,
 }
 
-fn add(options: &Options) -> Result<(), Ended> {
+fn add(options: &Options) -> Result<(), ToolError> {
     let Some(file) = options.value("command-config")? else {
         return Err(terse(
             "You must supply the configuration file of the controller you are adding when using add-controller.",
@@ -210,7 +210,7 @@ fn add(options: &Options) -> Result<(), Ended> {
     let done = if options.has("dry-run") {
         "DRY RUN of adding"
     } else {
-        ask(options, async |admin: &Admin| Ok(admin.add_raft_voter(*id, *directory_id, endpoints).await?))?;
+        with_admin(options, async |admin: &Admin| Ok(admin.add_raft_voter(*id, *directory_id, endpoints).await?))?;
         "Added"
     };
     let endpoints = endpoints.iter().map(shown).collect::<Vec<_>>().join(", ");
@@ -274,7 +274,7 @@ fn endpoints(text: &str) -> Vec<VoterEndpoint> {
     text.split(',').filter_map(endpoint).collect()
 }
 
-fn remove(options: &Options) -> Result<(), Ended> {
+fn remove(options: &Options) -> Result<(), ToolError> {
     let id: i32 = options.number("controller-id")?.unwrap_or_default();
     if id < 0 {
         return Err(terse(format!("Invalid negative --controller-id: {id}")));
@@ -286,7 +286,7 @@ fn remove(options: &Options) -> Result<(), Ended> {
     let done = if options.has("dry-run") {
         "DRY RUN of removing"
     } else {
-        ask(options, async |admin: &Admin| match admin.remove_raft_voter(id, directory_id).await {
+        with_admin(options, async |admin: &Admin| match admin.remove_raft_voter(id, directory_id).await {
             Err(error) if unregister && is_no_voter(&error) => Err(still_registered("remove KRaft voter", id, &error)),
             other => Ok(other?),
         })?;
@@ -297,7 +297,7 @@ fn remove(options: &Options) -> Result<(), Ended> {
         print(&format!("DRY RUN of unregistering KRaft controller {id}\n"));
     } else if unregister {
         let failed = |error| still_registered("unregister controller", id, &error);
-        ask(options, async |admin: &Admin| admin.unregister_controller(id).await.map_err(failed))?;
+        with_admin(options, async |admin: &Admin| admin.unregister_controller(id).await.map_err(failed))?;
         print(&format!("Unregistered KRaft controller {id}\n"));
     }
     Ok(())
@@ -309,11 +309,11 @@ fn is_no_voter(error: &Error) -> bool {
         || matches!(error.code(), Some(ErrorCode::UNSUPPORTED_VERSION | ErrorCode::VOTER_NOT_FOUND))
 }
 
-fn still_registered(tried: &str, id: i32, error: &Error) -> Ended {
+fn still_registered(tried: &str, id: i32, error: &Error) -> ToolError {
     terse(format!(
         "Failed to {tried} {id}: {}. To unregister the controller from the cluster, run `kafka-cluster.sh \
          unregister-controller --id {id}`.",
-        java::thrown(error).message
+        java::exception(error).message
     ))
 }
 

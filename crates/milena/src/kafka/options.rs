@@ -61,14 +61,14 @@ impl Flag {
 
 /// A command-line error with jopt-simple's wording.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Misuse {
+pub struct OptionError {
     /// The jopt-simple exception class.
     pub class: &'static str,
     /// The exception message.
     pub message: String,
 }
 
-impl Misuse {
+impl OptionError {
     fn new(class: &'static str, message: String) -> Self {
         Self { class, message }
     }
@@ -91,7 +91,7 @@ impl Options {
     ///
     /// # Errors
     /// An option is unknown or lacks its value.
-    pub fn parse(flags: &'static [Flag], arguments: &[String]) -> Result<Self, Misuse> {
+    pub fn parse(flags: &'static [Flag], arguments: &[String]) -> Result<Self, OptionError> {
         let mut options = Self::default();
         let mut rest = arguments;
         while !rest.is_empty() {
@@ -109,7 +109,10 @@ impl Options {
     ///
     /// # Errors
     /// As [`Options::parse`].
-    pub fn parse_front<'a>(flags: &'static [Flag], arguments: &'a [String]) -> Result<(Self, &'a [String]), Misuse> {
+    pub fn parse_front<'a>(
+        flags: &'static [Flag],
+        arguments: &'a [String],
+    ) -> Result<(Self, &'a [String]), OptionError> {
         let mut given = Vec::new();
         let mut rest = arguments.iter().peekable();
         let mut behind = arguments;
@@ -131,7 +134,7 @@ impl Options {
                     let value = value.or_else(|| rest.next().map(String::as_str));
                     let value = value.ok_or_else(|| {
                         let message = format!("Option {} requires an argument", flag.name);
-                        Misuse::new("joptsimple.OptionMissingRequiredArgumentException", message)
+                        OptionError::new("joptsimple.OptionMissingRequiredArgumentException", message)
                     })?;
                     let list = flag.takes == Takes::List;
                     let values = if list { value.split(',').collect() } else { vec![value] };
@@ -168,13 +171,13 @@ impl Options {
     ///
     /// # Errors
     /// The option has several values.
-    pub fn value<'o>(&'o self, name: &str) -> Result<Option<&'o str>, Misuse> {
+    pub fn value<'o>(&'o self, name: &str) -> Result<Option<&'o str>, OptionError> {
         match self.values(name)[..] {
             [] => Ok(None),
             [value] => Ok(Some(value)),
             _ => {
                 let message = format!("Found multiple arguments for option {name}, but you asked for only one");
-                Err(Misuse::new("joptsimple.MultipleArgumentsForOptionException", message))
+                Err(OptionError::new("joptsimple.MultipleArgumentsForOptionException", message))
             }
         }
     }
@@ -183,10 +186,10 @@ impl Options {
     ///
     /// # Errors
     /// The value is not a number, or there are several values.
-    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Misuse> {
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, OptionError> {
         let parse = |text: &str| {
             let message = || format!("Cannot parse argument '{text}' of option {name}");
-            text.parse().map_err(|_| Misuse::new("joptsimple.OptionArgumentConversionException", message()))
+            text.parse().map_err(|_| OptionError::new("joptsimple.OptionArgumentConversionException", message()))
         };
         self.value(name)?.map(parse).transpose()
     }
@@ -206,10 +209,10 @@ fn find(flags: &'static [Flag], name: &str) -> Option<&'static Flag> {
 }
 
 /// After a single dash, jopt-simple falls back to one-letter options, so the error names the first letter.
-fn unrecognized(argument: &str, name: &str) -> Misuse {
+fn unrecognized(argument: &str, name: &str) -> OptionError {
     let one_letter = !argument.starts_with("--");
     let name: String = if one_letter { name.chars().take(1).collect() } else { name.to_owned() };
-    Misuse::new("joptsimple.UnrecognizedOptionException", format!("{name} is not a recognized option"))
+    OptionError::new("joptsimple.UnrecognizedOptionException", format!("{name} is not a recognized option"))
 }
 
 /// The usage text, with one option per line.
@@ -241,7 +244,7 @@ mod tests {
         Flag::list("delete-config", "Keys."),
     ];
 
-    fn parse(line: &str) -> Result<Options, Misuse> {
+    fn parse(line: &str) -> Result<Options, OptionError> {
         Options::parse(FLAGS, &line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::arguments::{Argument, Kind, Parser, Stop, Values};
 use super::random::SplittableRandom;
-use super::{Ended, Thrown, java, metrics};
+use super::{JavaException, ToolError, java, metrics};
 use crate::connect::{Connection, Properties, properties_in, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::input::Sink;
@@ -79,7 +79,7 @@ const NO_PAYLOADS: &str = "File does not exist or empty file provided.";
 pub fn run(arguments: &[String]) -> ExitCode {
     let values = match PARSER.parse(arguments) {
         Ok(values) => values,
-        Err(Stop::Misuse(message)) if !arguments.is_empty() => return PARSER.refuse(&message),
+        Err(Stop::Invalid(message)) if !arguments.is_empty() => return PARSER.refuse(&message),
         Err(stop) => {
             PARSER.print_help();
             return if arguments.is_empty() || stop != Stop::Help { ExitCode::SUCCESS } else { ExitCode::FAILURE };
@@ -87,7 +87,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     };
     let test = match Test::new(&values) {
         Ok(test) => test,
-        Err(Ended::Usage(message)) => return PARSER.refuse(&message),
+        Err(ToolError::Usage(message)) => return PARSER.refuse(&message),
         Err(other) => return java::uncaught(other),
     };
     test.run().map_or_else(java::uncaught, |()| ExitCode::SUCCESS)
@@ -129,12 +129,12 @@ enum Keys {
 }
 
 impl Test {
-    fn new(values: &Values) -> Result<Self, Ended> {
-        let wrong = |message: &str| Ended::Usage(message.to_owned());
+    fn new(values: &Values) -> Result<Self, ToolError> {
+        let wrong = |message: &str| ToolError::Usage(message.to_owned());
         let records: i64 = values.number("num-records").unwrap_or_default();
         let warmup: i64 = values.number("warmup-records").unwrap_or_default();
         let positive = |name: &str| match values.number::<i64>(name) {
-            Some(number) if number <= 0 => Err(Ended::Usage(format!("--{name} should be greater than zero."))),
+            Some(number) if number <= 0 => Err(ToolError::Usage(format!("--{name} should be greater than zero."))),
             other => Ok(other),
         };
         positive("num-records")?;
@@ -192,7 +192,7 @@ impl Test {
         })
     }
 
-    fn run(&self) -> Result<(), Ended> {
+    fn run(&self) -> Result<(), ToolError> {
         let connection = Connection::of_properties("perf-producer-client", self.properties.clone())
             .map_err(|error| java::config(&error))?;
         run_client(&connection, async |client| {
@@ -223,21 +223,21 @@ impl Test {
     }
 }
 
-fn keys(distribution: &str, range: Option<i32>) -> Result<Keys, Ended> {
+fn keys(distribution: &str, range: Option<i32>) -> Result<Keys, ToolError> {
     match (distribution, range) {
         ("none", None) => Ok(Keys::None),
-        ("none", Some(_)) => Err(Ended::Usage(
+        ("none", Some(_)) => Err(ToolError::Usage(
             "--key-distribution must be 'range' or 'random' when --record-key-range is specified.".to_owned(),
         )),
         ("range", Some(range)) => Ok(Keys::Range(range)),
         (_, Some(range)) => Ok(Keys::Random(range)),
-        (_, None) => Err(Ended::Usage(
+        (_, None) => Err(ToolError::Usage(
             "--record-key-range is required when --key-distribution is 'range' or 'random'.".to_owned(),
         )),
     }
 }
 
-fn payloads(values: &Values) -> Result<Payloads, Ended> {
+fn payloads(values: &Values) -> Result<Payloads, ToolError> {
     if let Some(size) = values.number("record-size") {
         return Ok(Payloads::Random(size));
     }
@@ -247,25 +247,25 @@ fn payloads(values: &Values) -> Result<Payloads, Ended> {
     let delimiter = values.get("payload-delimiter").filter(|text| !["\\n", "\n"].contains(text)).unwrap_or("\r?\n");
     let payloads = split(&payload_text(Path::new(file))?, delimiter)?;
     if payloads.is_empty() {
-        return Err(Thrown::argument(NO_PAYLOADS).into());
+        return Err(JavaException::argument(NO_PAYLOADS).into());
     }
     print(&format!("Number of records read: {}\n", payloads.len()));
     Ok(Payloads::Given(payloads))
 }
 
 /// The text of the payload file, in which invalid UTF-8 is replaced.
-fn payload_text(path: &Path) -> Result<String, Thrown> {
+fn payload_text(path: &Path) -> Result<String, JavaException> {
     match text::read_bytes(path, MAX_PAYLOAD_BYTES).and_then(|bytes| text::decode(&bytes)) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Err(Thrown::argument(NO_PAYLOADS)),
-        Err(error) => Err(Thrown::new(java::IO_EXCEPTION, format!("{}: {error}", text::name(path)))),
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(JavaException::argument(NO_PAYLOADS)),
+        Err(error) => Err(JavaException::new(java::IO_EXCEPTION, format!("{}: {error}", text::name(path)))),
     }
 }
 
 /// Splits like Java's `Scanner`: a leading or trailing delimiter yields no empty token.
-fn split(text: &str, delimiter: &str) -> Result<Vec<String>, Thrown> {
+fn split(text: &str, delimiter: &str) -> Result<Vec<String>, JavaException> {
     let pattern = Regex::new(delimiter)
-        .map_err(|error| Thrown::new("java.util.regex.PatternSyntaxException", error.to_string()))?;
+        .map_err(|error| JavaException::new("java.util.regex.PatternSyntaxException", error.to_string()))?;
     let mut parts: Vec<&str> = pattern.split(text).collect();
     if parts.len() > 1 && parts.first().is_some_and(|part| part.is_empty()) {
         parts.remove(0);
@@ -277,7 +277,7 @@ fn split(text: &str, delimiter: &str) -> Result<Vec<String>, Thrown> {
 }
 
 /// The producer configs from a file and the command line.
-fn properties(values: &Values) -> Result<Properties, Ended> {
+fn properties(values: &Values) -> Result<Properties, ToolError> {
     let mut properties = Properties::new();
     if let Some(file) = values.get("command-config").or_else(|| values.get("producer.config")) {
         properties = properties_in(Path::new(file)).map_err(|error| java::config(&error))?;
@@ -285,7 +285,7 @@ fn properties(values: &Values) -> Result<Properties, Ended> {
     for text in values.all("command-property").into_iter().chain(values.all("producer-props")) {
         match text.split('=').collect::<Vec<_>>()[..] {
             [key, value] if !value.is_empty() => properties.push((key.to_owned(), value.to_owned())),
-            _ => return Err(Thrown::argument(format!("Invalid property: {text}")).into()),
+            _ => return Err(JavaException::argument(format!("Invalid property: {text}")).into()),
         }
     }
     let server = values.get("bootstrap-server").map(|servers| ("bootstrap.servers".to_owned(), servers.to_owned()));
@@ -312,7 +312,7 @@ struct Run<'r> {
 
 impl Run<'_> {
     /// Sends all records and waits for their outcomes.
-    async fn send_all(&self) -> Result<(), Ended> {
+    async fn send_all(&self) -> Result<(), ToolError> {
         let deliveries = Deliveries::new();
         let mut arrived = |sent, outcome| self.arrived(sent, outcome);
         let outcome = deliveries.during(self.send(&deliveries), &mut arrived).await;
@@ -320,7 +320,7 @@ impl Run<'_> {
         outcome
     }
 
-    async fn send(&self, deliveries: &Deliveries<Sent>) -> Result<(), Ended> {
+    async fn send(&self, deliveries: &Deliveries<Sent>) -> Result<(), ToolError> {
         let test = self.test;
         let mut random = SplittableRandom::new(test.seed);
         let pace = Pace::new(test.throughput);
@@ -374,7 +374,7 @@ impl Run<'_> {
 }
 
 /// Commits the transaction, if there is one.
-async fn commit(sink: Sink) -> Result<(), Ended> {
+async fn commit(sink: Sink) -> Result<(), ToolError> {
     match sink {
         Sink::Transaction(transaction) => Ok(transaction.commit().await?),
         Sink::Producer(_) => Ok(()),

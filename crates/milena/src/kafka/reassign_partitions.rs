@@ -17,7 +17,7 @@ use milena_protocol::ErrorCode;
 use self::plan::Plan;
 use super::json::JsonFile;
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, need, read};
+use super::{JavaException, ToolError, end, java, need, read, with_admin};
 use crate::output::print;
 
 const ABOUT: &str = "This tool helps to move topic partitions between replicas.";
@@ -74,12 +74,13 @@ type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |thrown| {
-        print(&match &thrown {
-            Thrown { class, message, .. } if class == TERSE => format!("{message}\n"),
+    end(execute(arguments), FLAGS, |exception| {
+        print(&match &exception {
+            JavaException { class, message, .. } if class == TERSE => format!("{message}\n"),
             _ => {
-                let (message, text) = thrown.caught();
-                let cause = if thrown.of_future { format!("Caused by: {}\n", thrown.text()) } else { String::new() };
+                let (message, text) = exception.caught();
+                let cause =
+                    if exception.of_future { format!("Caused by: {}\n", exception.text()) } else { String::new() };
                 format!("Error: {message}\n{text}\n{cause}\n")
             }
         });
@@ -90,25 +91,25 @@ pub fn run(arguments: &[String]) -> ExitCode {
 /// The exception that is printed as its message only.
 const TERSE: &str = "org.apache.kafka.tools.TerseException";
 
-fn terse(message: String) -> Ended {
-    Thrown::with_layout(TERSE, message).into()
+fn terse(message: String) -> ToolError {
+    JavaException::with_layout(TERSE, message).into()
 }
 
-fn execute(arguments: &[String]) -> Result<(), Ended> {
+fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     let given: Vec<_> = ACTIONS.iter().filter(|(action, ..)| options.has(action)).collect();
     let [(action, needed, allowed)] = given[..] else {
         let all: Vec<String> = ACTIONS.iter().map(|(action, ..)| format!("--{action}")).collect();
-        return Err(Ended::Usage(format!("Command must include exactly one action: {}", all.join(", "))));
+        return Err(ToolError::Usage(format!("Command must include exactly one action: {}", all.join(", "))));
     };
     match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
         (false, false) => {
             let message = "Please specify either --bootstrap-server or --bootstrap-controller";
-            return Err(Ended::Usage(message.to_owned()));
+            return Err(ToolError::Usage(message.to_owned()));
         }
         (true, true) => {
             let message = "Please don't specify both --bootstrap-server and --bootstrap-controller";
-            return Err(Ended::Usage(message.to_owned()));
+            return Err(ToolError::Usage(message.to_owned()));
         }
         _ => {}
     }
@@ -116,35 +117,35 @@ fn execute(arguments: &[String]) -> Result<(), Ended> {
     let common = [action, "bootstrap-server", "command-config"];
     let fits = |name: &&'static str| common.contains(name) || needed.contains(name) || allowed.contains(name);
     if let Some(name) = options.names().find(|name| !fits(name)) {
-        return Err(Ended::Usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")));
+        return Err(ToolError::Usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")));
     }
     match *action {
         "generate" => {
             let topics = file(&options, "topics-to-move-json-file")?;
             let brokers = options.value("broker-list")?.unwrap_or_default().to_owned();
             let racks = !options.has("disable-rack-aware");
-            ask(&options, async |admin| generate::generate(admin, &topics, &brokers, racks).await)
+            with_admin(&options, async |admin| generate::generate(admin, &topics, &brokers, racks).await)
         }
-        "list" => ask(&options, async |admin| {
+        "list" => with_admin(&options, async |admin| {
             print(&listed(&admin.list_reassignments().await?));
             Ok(())
         }),
         "execute" => {
             let file = file(&options, "reassignment-json-file")?;
-            ask(&options, async |admin| start(admin, &Plan::to_execute(&file)?, &options).await)
+            with_admin(&options, async |admin| start(admin, &Plan::to_execute(&file)?, &options).await)
         }
         "verify" => {
             let file = file(&options, "reassignment-json-file")?;
-            ask(&options, async |admin| verify(admin, &Plan::parse(&file)?, &options).await)
+            with_admin(&options, async |admin| verify(admin, &Plan::parse(&file)?, &options).await)
         }
         _ => {
             let file = file(&options, "reassignment-json-file")?;
-            ask(&options, async |admin| cancel(admin, &Plan::parse(&file)?, &options).await)
+            with_admin(&options, async |admin| cancel(admin, &Plan::parse(&file)?, &options).await)
         }
     }
 }
 
-fn file(options: &Options, name: &str) -> Result<JsonFile, Ended> {
+fn file(options: &Options, name: &str) -> Result<JsonFile, ToolError> {
     Ok(JsonFile::read(options.value(name)?.unwrap_or_default())?)
 }
 
@@ -176,13 +177,15 @@ fn listed(reassignments: &[Reassignment]) -> String {
 }
 
 /// The current replica assignment of these topics.
-async fn assignment_of(admin: &Admin, topics: &[String]) -> Result<Assignment, Ended> {
+async fn assignment_of(admin: &Admin, topics: &[String]) -> Result<Assignment, ToolError> {
     let mut found = Assignment::new();
     for (name, described) in admin.describe_topics(topics).await? {
         let described = match described {
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 let message = format!("Topic {name} not found.");
-                return Err(Thrown { of_future: true, ..Thrown::new(java::UNKNOWN_TOPIC, message) }.into());
+                return Err(
+                    JavaException { of_future: true, ..JavaException::new(java::UNKNOWN_TOPIC, message) }.into()
+                );
             }
             other => other?,
         };
@@ -194,7 +197,7 @@ async fn assignment_of(admin: &Admin, topics: &[String]) -> Result<Assignment, E
     Ok(found)
 }
 
-async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Ended> {
+async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
     let going_on = admin.list_reassignments().await?;
     if !options.has("additional") && !going_on.is_empty() {
         return Err(terse(EXISTING.to_owned()));
@@ -202,7 +205,7 @@ async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Ende
     let wanted: Assignment = plan.partitions.iter().cloned().collect();
     let existing: BTreeSet<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     if let Some(unknown) = wanted.values().flatten().find(|broker| !existing.contains(broker)) {
-        return Err(Thrown::new(java::TOOL_COMMAND_FAILED, format!("Unknown broker id {unknown}")).into());
+        return Err(JavaException::new(java::TOOL_COMMAND_FAILED, format!("Unknown broker id {unknown}")).into());
     }
     let mut now = assignment_of(admin, &plan.topics()).await?;
     now.retain(|partition, _| wanted.contains_key(partition));
@@ -210,7 +213,7 @@ async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Ende
     if !missing.is_empty() {
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
         let message = format!("Unable to find partition: {}", missing.join(", "));
-        return Err(Thrown { of_future: true, ..Thrown::new(java::UNKNOWN_TOPIC, message) }.into());
+        return Err(JavaException { of_future: true, ..JavaException::new(java::UNKNOWN_TOPIC, message) }.into());
     }
     print(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
@@ -233,7 +236,7 @@ async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Ende
     log_dirs::start(admin, plan.log_dirs.clone(), timeout(options)?).await
 }
 
-fn timeout(options: &Options) -> Result<Duration, Ended> {
+fn timeout(options: &Options) -> Result<Duration, ToolError> {
     let timeout: i64 = options.number("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
 }
@@ -243,12 +246,12 @@ fn refused(outcomes: Outcomes<TopicPartition, ()>) -> String {
     let mut outcomes = outcomes;
     outcomes.sort_by(|(one, _), (other, _)| one.cmp(other));
     let lines = outcomes.into_iter().filter_map(|(partition, outcome)| {
-        outcome.err().map(|error| format!("{partition}: {}", java::thrown(&error).message))
+        outcome.err().map(|error| format!("{partition}: {}", java::exception(&error).message))
     });
     lines.collect::<Vec<_>>().join("\n")
 }
 
-async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Ended> {
+async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
     let going_on = admin.list_reassignments().await?;
     let is_moving = |partition: &TopicPartition| {
         going_on.iter().any(|moving| *moving.topic == *partition.topic && moving.partition == partition.partition)
@@ -288,7 +291,7 @@ async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), End
     Ok(())
 }
 
-async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Ended> {
+async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
     let wanted: BTreeSet<&TopicPartition> = plan.partitions.iter().map(|(partition, _)| partition).collect();
     let mut moving = BTreeMap::new();
     for found in admin.list_reassignments().await? {
@@ -339,7 +342,7 @@ mod tests {
         let run = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             match execute(&words) {
-                Err(Ended::Usage(message)) => message,
+                Err(ToolError::Usage(message)) => message,
                 other => panic!("{other:?}"),
             }
         };

@@ -11,7 +11,7 @@ use milena_client::admin::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::options::{Flag, Options};
-use super::{Ended, Thrown, ask, end, java, need, read, refuse};
+use super::{JavaException, ToolError, end, java, need, read, refuse, with_admin};
 use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to create, delete, describe, or change a topic.";
@@ -53,20 +53,20 @@ pub fn run(arguments: &[String]) -> ExitCode {
     let options = match read(FLAGS, ABOUT, arguments).and_then(|options| check(&options).map(|()| options)) {
         Ok(options) => options,
         refused => {
-            return end(refused.map(drop), FLAGS, |thrown| {
-                print_error(&format!("{}\n", thrown.message));
+            return end(refused.map(drop), FLAGS, |exception| {
+                print_error(&format!("{}\n", exception.message));
                 1
             });
         }
     };
-    end(execute(&options), FLAGS, |thrown| {
-        print(&format!("Error while executing topic command : {}\n", thrown.message));
+    end(execute(&options), FLAGS, |exception| {
+        print(&format!("Error while executing topic command : {}\n", exception.message));
         1
     })
 }
 
-fn execute(options: &Options) -> Result<(), Ended> {
-    ask(options, async |admin| match ACTIONS.iter().find(|action| options.has(action)) {
+fn execute(options: &Options) -> Result<(), ToolError> {
+    with_admin(options, async |admin| match ACTIONS.iter().find(|action| options.has(action)) {
         Some(&"list") => list(admin, options).await,
         Some(&"describe") => describe(admin, options).await,
         Some(&"create") => create(admin, options).await,
@@ -75,11 +75,11 @@ fn execute(options: &Options) -> Result<(), Ended> {
     })
 }
 
-fn check(options: &Options) -> Result<(), Ended> {
+fn check(options: &Options) -> Result<(), ToolError> {
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         let message =
             "Command must include exactly one action: --list, --describe, --create, --alter or --delete".to_owned();
-        return Err(Ended::Usage(message));
+        return Err(ToolError::Usage(message));
     }
     if options.has("delete-config") {
         print_error(
@@ -88,12 +88,12 @@ fn check(options: &Options) -> Result<(), Ended> {
         );
     }
     if !options.has("bootstrap-server") {
-        return Err(Thrown::argument("--bootstrap-server must be specified").into());
+        return Err(JavaException::argument("--bootstrap-server must be specified").into());
     }
     if options.has("describe") && options.has("if-exists") {
         match (options.has("topic"), options.has("topic-id")) {
             (false, false) => {
-                return Err(Ended::Usage("--topic or --topic-id is required to describe a topic".to_owned()));
+                return Err(ToolError::Usage("--topic or --topic-id is required to describe a topic".to_owned()));
             }
             (true, true) => print(
                 "Only topic id will be used when both --topic and --topic-id are specified and topicId is not \
@@ -112,7 +112,7 @@ fn check(options: &Options) -> Result<(), Ended> {
 }
 
 /// Rejects options that the action does not allow.
-fn check_invalid(options: &Options) -> Result<(), Ended> {
+fn check_invalid(options: &Options) -> Result<(), ToolError> {
     let only_with = |option: &str, allowed: &[&str]| {
         let others: Vec<&str> = ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect();
         refuse(options, option, &others)
@@ -137,7 +137,7 @@ fn check_invalid(options: &Options) -> Result<(), Ended> {
 }
 
 /// The sorted topics that match the options.
-async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> {
+async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolError> {
     let pattern = options.value("topic")?.map(java::topic_filter).transpose()?;
     let exclude_internal = options.has("exclude-internal");
     let mut names: Vec<String> = admin
@@ -153,22 +153,22 @@ async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> 
 }
 
 /// Like `topics`, but fails if `--topic` matches nothing, unless `--if-exists` is given.
-async fn existing(admin: &Admin, options: &Options) -> Result<Vec<String>, Ended> {
+async fn existing(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolError> {
     let topics = topics(admin, options).await?;
     match options.value("topic")? {
         Some(asked) if !asked.is_empty() && topics.is_empty() && !options.has("if-exists") => {
-            Err(Thrown::argument(format!("Topic '{asked}' does not exist as expected")).into())
+            Err(JavaException::argument(format!("Topic '{asked}' does not exist as expected")).into())
         }
         _ => Ok(topics),
     }
 }
 
-async fn list(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn list(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     print(&format!("{}\n", topics(admin, options).await?.join("\n")));
     Ok(())
 }
 
-async fn create(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn create(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let topic = new_topic(options)?;
     if topic.name.contains(['.', '_']) {
         print(
@@ -187,7 +187,7 @@ async fn create(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-fn new_topic(options: &Options) -> Result<NewTopic, Ended> {
+fn new_topic(options: &Options) -> Result<NewTopic, ToolError> {
     let configs: Option<Vec<(String, String)>> = options
         .values("config")
         .into_iter()
@@ -199,16 +199,16 @@ fn new_topic(options: &Options) -> Result<NewTopic, Ended> {
     let configs = configs.ok_or_else(|| {
         let message = "requirement failed: Invalid topic config: all configs to be added must be in the format \
                        \"key=val\".";
-        Thrown::argument(message)
+        JavaException::argument(message)
     })?;
     let replication_factor: Option<i32> = options.number("replication-factor")?;
     if replication_factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
         let message = format!("The replication factor must be between 1 and {} inclusive", i16::MAX);
-        return Err(Thrown::argument(message).into());
+        return Err(JavaException::argument(message).into());
     }
     let partitions: Option<i32> = options.number("partitions")?;
     if partitions.is_some_and(|partitions| partitions < 1) {
-        return Err(Thrown::argument("The partitions must be greater than 0").into());
+        return Err(JavaException::argument("The partitions must be greater than 0").into());
     }
     let name = options.value("topic")?.unwrap_or_default();
     let assignments = options.value("replica-assignment")?.map(replica_assignment).transpose()?.unwrap_or_default();
@@ -222,12 +222,14 @@ fn new_topic(options: &Options) -> Result<NewTopic, Ended> {
 }
 
 /// Parses `1:2,2:1` into the replica list of each partition.
-fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Thrown> {
+fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, JavaException> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
     for (partition, brokers) in text.split(',').filter(|part| !part.is_empty()).enumerate() {
         let parse = |broker: &str| {
             let number = broker.trim().parse::<i32>();
-            number.map_err(|_| Thrown::new(java::NUMBER_FORMAT, format!("For input string: \"{}\"", broker.trim())))
+            number.map_err(|_| {
+                JavaException::new(java::NUMBER_FORMAT, format!("For input string: \"{}\"", broker.trim()))
+            })
         };
         let brokers = brokers.split(':').map(parse).collect::<Result<Vec<_>, _>>()?;
         let twice: Vec<String> = (1..brokers.len())
@@ -236,18 +238,18 @@ fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Thrown> {
             .collect();
         if !twice.is_empty() {
             let message = format!("Partition replica lists may not contain duplicate entries: {}", twice.join(","));
-            return Err(Thrown::new(java::ADMIN_COMMAND_FAILED, message));
+            return Err(JavaException::new(java::ADMIN_COMMAND_FAILED, message));
         }
         if partitions.first().is_some_and(|first| first.len() != brokers.len()) {
             let message = format!("Partition {partition} has different replication factor: {brokers:?}");
-            return Err(Thrown::new(java::ADMIN_OPERATION, message));
+            return Err(JavaException::new(java::ADMIN_OPERATION, message));
         }
         partitions.push(brokers);
     }
     Ok(partitions)
 }
 
-async fn alter(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn alter(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let topics = existing(admin, options).await?;
     if topics.is_empty() {
         return Ok(());
@@ -272,7 +274,7 @@ async fn alter(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn delete(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let topics = existing(admin, options).await?;
     if topics.is_empty() {
         return Ok(());
@@ -283,15 +285,16 @@ async fn delete(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-async fn described(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescription>, Ended> {
+async fn described(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescription>, ToolError> {
     let described = admin.describe_topics(names).await?;
     Ok(described.into_iter().map(|(_, topic)| topic).collect::<Result<_, _>>()?)
 }
 
 /// Describes the topics selected by id or by name.
-async fn asked(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>, Ended> {
+async fn asked(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>, ToolError> {
     let id = options.value("topic-id")?.map(|text| {
-        text.parse::<Uuid>().map_err(|_| Thrown::argument(format!("Input string with prefix `{text}` is not an id")))
+        text.parse::<Uuid>()
+            .map_err(|_| JavaException::argument(format!("Input string with prefix `{text}` is not an id")))
     });
     match id.transpose()?.filter(|id| !id.is_zero()) {
         None => {
@@ -303,13 +306,13 @@ async fn asked(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>
             match found.filter(|topic| !(topic.internal && options.has("exclude-internal"))) {
                 Some(topic) => described(admin, &[topic.name]).await,
                 None if options.has("if-exists") => Ok(Vec::new()),
-                None => Err(Thrown::argument(format!("TopicId '{id}' does not exist as expected")).into()),
+                None => Err(JavaException::argument(format!("TopicId '{id}' does not exist as expected")).into()),
             }
         }
     }
 }
 
-async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let topics = asked(admin, options).await?;
     if topics.is_empty() {
         return Ok(());

@@ -10,7 +10,7 @@ use milena_protocol::ErrorCode;
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::table::table;
-use super::{Ended, Thrown, ask, java, now_ms};
+use super::{JavaException, ToolError, java, now_ms, with_admin};
 use crate::output::{print, print_error};
 
 const COMMON: &[Flag] = &[
@@ -84,13 +84,13 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-transactions.sh", COMMON, COMMANDS, arguments, execute, |thrown| {
-        print_error(&format!("{}\n", thrown.message));
+    argparse::run("kafka-transactions.sh", COMMON, COMMANDS, arguments, execute, |exception| {
+        print_error(&format!("{}\n", exception.message));
     })
 }
 
 /// Converts a failed request to the tool's error message.
-fn failed(what: &str) -> impl Fn(milena_client::Error) -> Ended + '_ {
+fn failed(what: &str) -> impl Fn(milena_client::Error) -> ToolError + '_ {
     move |error| {
         let why = match error.code() {
             Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {
@@ -99,18 +99,18 @@ fn failed(what: &str) -> impl Fn(milena_client::Error) -> Ended + '_ {
                     "DescribeTransactions request for transactionalId `{id}` failed because the ID could not be found"
                 )
             }
-            _ => java::thrown(&error).message,
+            _ => java::exception(&error).message,
         };
         let message = format!("{what}: {why}. Enable debug logging for additional detail.");
-        Thrown::argument(message.replace("..", ".")).into()
+        JavaException::argument(message.replace("..", ".")).into()
     }
 }
 
-fn execute(command: &str, options: &Options) -> Result<(), Ended> {
+fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
     if !options.has("bootstrap-server") {
-        return Err(Ended::Usage("argument --bootstrap-server is required".to_owned()));
+        return Err(ToolError::Usage("argument --bootstrap-server is required".to_owned()));
     }
-    ask(options, async |admin| match command {
+    with_admin(options, async |admin| match command {
         "list" => list(admin, options).await,
         "describe" => describe(admin, options).await,
         "describe-producers" => describe_producers(admin, options).await,
@@ -124,7 +124,7 @@ fn execute(command: &str, options: &Options) -> Result<(), Ended> {
     })
 }
 
-async fn list(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn list(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let filter = TransactionFilter {
         longer_than: options.number("duration-filter")?,
         id_pattern: options.value("transactional-id-pattern")?.map(str::to_owned),
@@ -138,7 +138,7 @@ async fn list(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let id = options.value("transactional-id")?.unwrap_or_default();
     let what = format!("Failed to describe transaction state of transactional-id `{id}`");
     let Some((_, found)) = admin.describe_transactions(&[id.to_owned()]).await?.pop() else { return Ok(()) };
@@ -171,12 +171,12 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-fn partition_of(options: &Options) -> Result<TopicPartition, Ended> {
+fn partition_of(options: &Options) -> Result<TopicPartition, ToolError> {
     let topic = options.value("topic")?.unwrap_or_default();
     Ok(TopicPartition::new(topic, options.number("partition")?.unwrap_or_default()))
 }
 
-async fn describe_producers(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn describe_producers(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let partition = partition_of(options)?;
     let broker: Option<i32> = options.number("broker-id")?;
     let whom = broker.map_or("leader".to_owned(), |id| format!("broker {id}"));
@@ -204,7 +204,7 @@ async fn describe_producers(admin: &Admin, options: &Options) -> Result<(), Ende
     Ok(())
 }
 
-async fn abort(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn abort(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let partition = partition_of(options)?;
     let start: Option<i64> = options.number("start-offset")?;
     let producer_id: Option<i64> = options.number("producer-id")?;
@@ -212,7 +212,7 @@ async fn abort(admin: &Admin, options: &Options) -> Result<(), Ended> {
         (None, None) => {
             let message = "The transaction to abort must be identified either with --start-offset (for brokers on 3.0 or \
                            above) or with --producer-id, --producer-epoch, and --coordinator-epoch (for older brokers)";
-            return Err(Thrown::argument(message).into());
+            return Err(JavaException::argument(message).into());
         }
         (Some(start), _) => {
             let what = format!("Failed to validate producer state for partition {partition}");
@@ -221,12 +221,12 @@ async fn abort(admin: &Admin, options: &Options) -> Result<(), Ended> {
             let found = found.ok_or_else(|| {
                 let message =
                     format!("Could not find any open transactions starting at offset {start} on partition {partition}");
-                Thrown::argument(message)
+                JavaException::argument(message)
             })?;
             (found.id, i16::try_from(found.epoch).unwrap_or(i16::MAX), found.coordinator_epoch.unwrap_or(0))
         }
         (None, Some(id)) => {
-            let missing = |name: &str| Thrown::argument(format!("Missing required argument --{name}"));
+            let missing = |name: &str| JavaException::argument(format!("Missing required argument --{name}"));
             let epoch = options.number("producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?;
             let coordinator: i32 = options.number("coordinator-epoch")?.ok_or_else(|| missing("coordinator-epoch"))?;
             (id, epoch, coordinator.max(0))
@@ -242,15 +242,15 @@ async fn abort(admin: &Admin, options: &Options) -> Result<(), Ended> {
 /// An open transaction on a partition.
 type Open = (TopicPartition, ProducerState);
 
-async fn find_hanging(admin: &Admin, options: &Options) -> Result<(), Ended> {
+async fn find_hanging(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let broker: Option<i32> = options.number("broker-id")?;
     if !options.has("topic") && broker.is_none() {
         let message =
             "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search";
-        return Err(Thrown::argument(message).into());
+        return Err(JavaException::argument(message).into());
     }
     if options.has("partition") && !options.has("topic") {
-        return Err(Thrown::argument("The --partition argument requires --topic to be provided").into());
+        return Err(JavaException::argument("The --partition argument requires --topic to be provided").into());
     }
     let minutes: i64 = options.number("max-transaction-timeout")?.unwrap_or(15);
     let oldest = now_ms() - minutes * 60_000;
@@ -289,7 +289,7 @@ async fn find_hanging(admin: &Admin, options: &Options) -> Result<(), Ended> {
 }
 
 /// The partitions to search for hanging transactions.
-async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Result<Vec<TopicPartition>, Ended> {
+async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Result<Vec<TopicPartition>, ToolError> {
     let names = match options.value("topic")? {
         Some(_) if options.has("partition") => return Ok(vec![partition_of(options)?]),
         Some(topic) => vec![topic.to_owned()],
@@ -309,7 +309,7 @@ async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Resu
 }
 
 /// The open transactions that no coordinator is tracking for that partition.
-async fn hanging(admin: &Admin, open: Vec<Open>) -> Result<Vec<Open>, Ended> {
+async fn hanging(admin: &Admin, open: Vec<Open>) -> Result<Vec<Open>, ToolError> {
     if open.is_empty() {
         return Ok(open);
     }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::arguments::{Argument, Kind, Parser, Stop, Values};
-use super::{Ended, java, now_ms};
+use super::{ToolError, java, now_ms};
 use crate::connect::{Connection, Properties, properties_in, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::output::print;
@@ -53,7 +53,7 @@ const CLOSING: Duration = Duration::from_secs(1);
 pub fn run(arguments: &[String]) -> ExitCode {
     let values = match PARSER.parse(arguments) {
         Ok(values) => values,
-        Err(Stop::Misuse(message)) if !arguments.is_empty() => return PARSER.refuse(&message),
+        Err(Stop::Invalid(message)) if !arguments.is_empty() => return PARSER.refuse(&message),
         Err(stop) => {
             PARSER.print_help();
             return if stop == Stop::Help { ExitCode::FAILURE } else { ExitCode::SUCCESS };
@@ -89,7 +89,7 @@ fn properties(values: &Values) -> Result<Properties, String> {
     Ok(properties)
 }
 
-fn execute(values: &Values, settings: Properties) -> Result<(), Ended> {
+fn execute(values: &Values, settings: Properties) -> Result<(), ToolError> {
     let connection = Connection::of_properties("producer-1", settings).map_err(|error| java::config(&error))?;
     run_client(&connection, async |client| {
         let producer = client.producer().properties(connection.properties())?.build()?;
@@ -177,14 +177,14 @@ impl<'r> Run<'r> {
     }
 
     /// Sends all messages, or stops early on a signal, and waits for their outcomes.
-    async fn send_all(&self) -> Result<(), Ended> {
+    async fn send_all(&self) -> Result<(), ToolError> {
         tell("startup_complete", ());
         let deliveries = Deliveries::new();
         let mut arrived = |sent, outcome| self.arrived(sent, outcome);
         let work = async {
             tokio::select! {
                 () = self.send(&deliveries) => Ok(()),
-                signal = Signal::to_end() => Err(Ended::Stopped(signal)),
+                signal = Signal::to_end() => Err(ToolError::Stopped(signal)),
             }
         };
         let outcome = deliveries.during(work, &mut arrived).await;
@@ -229,8 +229,8 @@ impl<'r> Run<'r> {
     }
 
     fn failed(&self, key: Option<&str>, value: &str, error: &Error) {
-        let thrown = java::send_error(error, self.topic);
-        let (exception, message) = (format!("class {}", thrown.class), thrown.message);
+        let exception = java::send_error(error, self.topic);
+        let (exception, message) = (format!("class {}", exception.class), exception.message);
         tell("producer_send_error", Failure { key, value, topic: self.topic, exception, message });
     }
 

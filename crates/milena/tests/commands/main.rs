@@ -265,7 +265,7 @@ fn what_a_newcomer_tries_is_answered_with_what_to_do() {
         ("kafka-cluster --help", 1, "Unregister a broker."),
         ("produce t:0", 2, "`milena produce t -p 0`"),
         ("start server.properties", 2, "--config server.properties"),
-        ("doctor --data-dir /nowhere", 1, "by itself"),
+        ("doctor --data-dir /nowhere", 1, "automatically"),
         ("config unset topic t nope", 4, "has no configuration nope"),
         ("config set broker 1 log.retension.ms=1", 4, "has no configuration log.retension.ms"),
         ("config set broker default log.retention.ms=86400000", 0, "changed"),

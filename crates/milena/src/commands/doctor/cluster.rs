@@ -14,7 +14,7 @@ use milena_log::counted;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, fullness, names, writes};
+use super::{Findings, Level, abbreviate, check_disk_space, writes};
 
 /// Connect timeout per broker.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -31,7 +31,7 @@ const MOST_PARTITIONS: usize = 1000;
 ///
 /// # Errors
 /// The cluster cannot be described.
-pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
+pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> {
     let cluster = match admin.describe_endpoints(Endpoints::WithFenced).await {
         Err(Error::Request(_)) => admin.describe_cluster().await?,
         other => other?,
@@ -39,9 +39,9 @@ pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
     let controller = cluster.controller.map_or_else(|| "none known".to_owned(), |id| id.to_string());
     let count = counted(brokers.len() as u64, "broker", "brokers");
-    findings.good("cluster", format!("{}: {count}, controller {controller}", cluster.id));
+    findings.ok("cluster", format!("{}: {count}, controller {controller}", cluster.id));
     if !fenced.is_empty() {
-        let ids = names(fenced.iter().map(|broker| broker.id));
+        let ids = abbreviate(fenced.iter().map(|broker| broker.id));
         let advice = "Start them, or `milena cluster unregister` those that will not come back.";
         findings.add(Level::Warning, "brokers", format!("fenced: {ids}"), advice);
     }
@@ -68,9 +68,9 @@ pub(super) async fn look(admin: &Admin, findings: &mut Findings) -> Result<()> {
 async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Vec<i32> {
     let mut reachable = Vec::new();
     for broker in brokers {
-        let place = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
+        let location = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
         let port = u16::try_from(broker.port).unwrap_or(0);
-        let why = match lookup_host((broker.host.as_str(), port)).await {
+        let reason = match lookup_host((broker.host.as_str(), port)).await {
             Err(error) => Some(format!("its name can't be resolved: {error}")),
             Ok(_) => match timeout(PATIENCE, TcpStream::connect((broker.host.as_str(), port))).await {
                 Err(_) => Some(format!("no connection within {} s", PATIENCE.as_secs())),
@@ -78,15 +78,15 @@ async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Ve
                 Ok(Ok(_)) => None,
             },
         };
-        match why {
+        match reason {
             None => {
-                findings.good("advertised address", format!("{place} takes connections"));
+                findings.ok("advertised address", format!("{location} takes connections"));
                 reachable.push(broker.id);
             }
-            Some(why) => findings.add(
-                Level::Wrong,
+            Some(reason) => findings.add(
+                Level::Error,
                 "advertised address",
-                format!("{place}: {why}"),
+                format!("{location}: {reason}"),
                 "Clients are told this address: set the broker's advertised.listeners to one that they can reach.",
             ),
         }
@@ -105,10 +105,10 @@ async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     let Some((_, first)) = served.first() else { return };
     let others: Vec<i32> = served.iter().filter(|(_, versions)| versions != first).map(|(broker, _)| *broker).collect();
     if others.is_empty() {
-        findings.good("API versions", format!("{} APIs, the same on all brokers", first.len()));
+        findings.ok("API versions", format!("{} APIs, the same on all brokers", first.len()));
     } else {
         let advice = "They run different releases: finish the upgrade.";
-        findings.add(Level::Warning, "API versions", format!("others on brokers {}", names(others)), advice);
+        findings.add(Level::Warning, "API versions", format!("others on brokers {}", abbreviate(others)), advice);
     }
 }
 
@@ -118,8 +118,8 @@ async fn features(admin: &Admin, findings: &mut Findings) {
         Ok(found) => {
             let low = found.features.iter().filter(|feature| feature.finalized < feature.supported_max);
             let low = low.map(|it| format!("{} {} of {}", it.name, it.finalized, it.supported_max));
-            match names(low) {
-                none if none.is_empty() => findings.good("features", "all at their newest level"),
+            match abbreviate(low) {
+                none if none.is_empty() => findings.ok("features", "all at their newest level"),
                 low => findings.add(
                     Level::Note,
                     "features",
@@ -145,12 +145,12 @@ async fn clock(admin: &Admin, findings: &mut Findings) {
     let Some(there) = leader.and_then(|leader| leader.last_caught_up) else { return };
     // The response was built at some point between `before` and `after`, so latency does not count as skew.
     let skew = there.saturating_sub(there.max(before).min(after));
-    let what = format!("controller {} is {skew} ms away from this machine", quorum.leader);
+    let message = format!("controller {} is {skew} ms away from this machine", quorum.leader);
     let advice = "Have both follow the same time servers: retention and timestamps go by these clocks.";
     match skew.saturating_abs() {
-        away if away > SKEW_MS.1 => findings.add(Level::Wrong, "clock", what, advice),
-        away if away > SKEW_MS.0 => findings.add(Level::Warning, "clock", what, advice),
-        _ => findings.good("clock", "the same as this machine's"),
+        away if away > SKEW_MS.1 => findings.add(Level::Error, "clock", message, advice),
+        away if away > SKEW_MS.0 => findings.add(Level::Warning, "clock", message, advice),
+        _ => findings.ok("clock", "the same as this machine's"),
     }
 }
 
@@ -168,12 +168,12 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
             Ok(dirs) => dirs,
         };
         for dir in dirs {
-            let place = format!("{} on broker {broker}", dir.path);
+            let location = format!("{} on broker {broker}", dir.path);
             if let Some(error) = dir.error {
                 let advice = "Its partitions are offline: look at the disk, then restart the broker.";
-                findings.add(Level::Wrong, "log directories", format!("{place}: {}", error.name()), advice);
+                findings.add(Level::Error, "log directories", format!("{location}: {}", error.name()), advice);
             } else if let (Some(usable), Some(total)) = (dir.usable_bytes, dir.total_bytes) {
-                fullness(findings, &place, usable.unsigned_abs(), total.unsigned_abs());
+                check_disk_space(findings, &location, usable.unsigned_abs(), total.unsigned_abs());
             }
         }
     }
@@ -202,18 +202,18 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
         }
     }
     if leaderless.is_empty() && behind.is_empty() {
-        findings.good("partitions", format!("{count}, all with a leader and all replicas in sync"));
+        findings.ok("partitions", format!("{count}, all with a leader and all replicas in sync"));
     }
     if !leaderless.is_empty() {
-        let what = format!("{} without a leader: {}", leaderless.len(), names(leaderless));
+        let message = format!("{} without a leader: {}", leaderless.len(), abbreviate(leaderless));
         let advice =
             "Nobody can read or write them: start the brokers that have their replicas, or see to their disks.";
-        findings.add(Level::Wrong, "partitions", what, advice);
+        findings.add(Level::Error, "partitions", message, advice);
     }
     if !behind.is_empty() {
-        let what = format!("{} with replicas that are not in sync: {}", behind.len(), names(behind));
+        let message = format!("{} with replicas that are not in sync: {}", behind.len(), abbreviate(behind));
         let advice = "A broker is down or too slow; `milena cluster` shows who is there.";
-        findings.add(Level::Warning, "partitions", what, advice);
+        findings.add(Level::Warning, "partitions", message, advice);
     }
 }
 
@@ -239,23 +239,24 @@ fn internal_topics(topics: &[TopicDescription], brokers: usize, factors: &[usize
     for (at, (name, purpose, without, key)) in INTERNAL.into_iter().enumerate() {
         let Some(topic) = topics.iter().find(|topic| topic.name == name) else {
             if let Some(factor) = factors.get(at).filter(|factor| **factor > brokers) {
-                let what = format!("{name} can't be made: {key} is {factor}, and there are so many brokers: {brokers}");
+                let message =
+                    format!("{name} can't be made: {key} is {factor}, and there are so many brokers: {brokers}");
                 let advice =
                     format!("Until then {without} works: set it to {brokers} or less in the file and restart.");
-                findings.add(Level::Wrong, "internal topics", what, advice);
+                findings.add(Level::Error, "internal topics", message, advice);
                 continue;
             }
-            findings.good("internal topics", format!("{name} is not there yet; it is made when {purpose}"));
+            findings.ok("internal topics", format!("{name} is not there yet; it is made when {purpose}"));
             continue;
         };
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
-        let what = format!("{name}: {} partitions, {replicas} replicas", topic.partitions.len());
+        let message = format!("{name}: {} partitions, {replicas} replicas", topic.partitions.len());
         if brokers > 1 && replicas < 2 {
             let advice = "With one replica, the loss of one broker stops groups or transactions: `milena \
                           kafka-reassign-partitions` gives it more.";
-            findings.add(Level::Warning, "internal topics", what, advice);
+            findings.add(Level::Warning, "internal topics", message, advice);
         } else {
-            findings.good("internal topics", what);
+            findings.ok("internal topics", message);
         }
     }
 }
@@ -270,9 +271,10 @@ async fn transactions(
     match admin.list_transactions(&filter).await {
         Err(error) => return findings.failed("transactions", &error),
         Ok(long) if !long.is_empty() => {
-            let what = format!("going on for more than 15 minutes: {}", names(long.into_iter().map(|it| it.id)));
+            let message =
+                format!("going on for more than 15 minutes: {}", abbreviate(long.into_iter().map(|it| it.id)));
             let advice = "`milena txn describe ID` shows what they have written to; their readers wait.";
-            findings.add(Level::Warning, "transactions", what, advice);
+            findings.add(Level::Warning, "transactions", message, advice);
         }
         Ok(_) => {}
     }
@@ -294,12 +296,12 @@ async fn transactions(
         findings.add(Level::Note, "transactions", format!("{left_out} partitions were not looked at"), advice);
     }
     if hanging.is_empty() {
-        findings.good("transactions", "none hangs");
+        findings.ok("transactions", "none hangs");
     } else {
-        let what = format!("open for more than 15 minutes on {}", names(hanging));
+        let message = format!("open for more than 15 minutes on {}", abbreviate(hanging));
         let advice =
             "Readers of committed records stop there: `milena txn producers TOPIC:PARTITION`, then `milena txn abort`.";
-        findings.add(Level::Wrong, "transactions", what, advice);
+        findings.add(Level::Error, "transactions", message, advice);
     }
 }
 
@@ -320,16 +322,16 @@ async fn groups(admin: &Admin, topics: &[TopicDescription], findings: &mut Findi
         }
     }
     if left.is_empty() && slow.is_empty() {
-        findings.good("groups", format!("{}, none left behind", groups.len()));
+        findings.ok("groups", format!("{}, none left behind", groups.len()));
     }
     if !left.is_empty() {
         let advice =
             "Nobody reads for them: start their consumers, or `milena group delete` those that are not needed.";
-        findings.add(Level::Note, "groups", format!("without members, behind: {}", names(left)), advice);
+        findings.add(Level::Note, "groups", format!("without members, behind: {}", abbreviate(left)), advice);
     }
     if !slow.is_empty() {
         let advice = "Their consumers are too slow or stuck: `milena group describe GROUP` shows where.";
-        findings.add(Level::Warning, "groups", format!("far behind: {}", names(slow)), advice);
+        findings.add(Level::Warning, "groups", format!("far behind: {}", abbreviate(slow)), advice);
     }
 }
 
@@ -380,9 +382,9 @@ pub(super) mod tests {
     fn partitions_without_leader_are_wrong_and_those_behind_a_warning() {
         let mut findings = Findings::default();
         partitions(&[topic("a", None, &[]), topic("b", Some(1), &[1]), topic("c", Some(1), &[1, 2])], &mut findings);
-        let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.what.as_str())).collect();
+        let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.message.as_str())).collect();
         let expected =
-            [(Level::Wrong, "1 without a leader: a-0"), (Level::Warning, "1 with replicas that are not in sync: b-0")];
+            [(Level::Error, "1 without a leader: a-0"), (Level::Warning, "1 with replicas that are not in sync: b-0")];
         assert_eq!(seen, expected);
     }
 
@@ -393,9 +395,9 @@ pub(super) mod tests {
             internal_topics(&[], brokers, factors, &mut findings);
             findings.all.iter().map(|finding| finding.level).collect::<Vec<_>>()
         };
-        assert_eq!(levels(1, &[3, 1]), [Level::Wrong, Level::Good]);
-        assert_eq!(levels(3, &[3, 3]), [Level::Good, Level::Good]);
-        assert_eq!(levels(1, &[]), [Level::Good, Level::Good]);
+        assert_eq!(levels(1, &[3, 1]), [Level::Error, Level::Ok]);
+        assert_eq!(levels(3, &[3, 3]), [Level::Ok, Level::Ok]);
+        assert_eq!(levels(1, &[]), [Level::Ok, Level::Ok]);
     }
 
     #[tokio::test]
@@ -408,7 +410,7 @@ pub(super) mod tests {
         drop(listener);
         assert!(addresses(&[broker("127.0.0.1", port)], &mut findings).await.is_empty());
         assert!(addresses(&[broker("no\0name", 1)], &mut findings).await.is_empty());
-        assert_eq!((findings.count(Level::Good), findings.count(Level::Wrong)), (1, 2));
+        assert_eq!((findings.count(Level::Ok), findings.count(Level::Error)), (1, 2));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use milena_client::{Admin, Error, Target};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 
-use super::{Findings, Level, names};
+use super::{Findings, Level, abbreviate};
 
 /// Partitions in one request, which keeps the response small.
 const MAX_PARTITIONS: usize = 500;
@@ -29,10 +29,10 @@ pub(super) async fn check(
             Err(error) => findings.failed("writes", &format!("broker {broker}: {error}")),
         }
     }
-    if let Some((first, why)) = rejecting.first() {
-        let all = names(rejecting.iter().map(|(partition, _)| partition));
+    if let Some((first, reason)) = rejecting.first() {
+        let all = abbreviate(rejecting.iter().map(|(partition, _)| partition));
         let advice = "Free disk space, raise the limit of open files, or start the missing replicas; the leader's log has details.";
-        findings.add(Level::Wrong, "writes", format!("rejected by {all} ({first}: {why})"), advice);
+        findings.add(Level::Error, "writes", format!("rejected by {all} ({first}: {reason})"), advice);
     }
     rejecting.into_iter().map(|(partition, _)| partition).collect()
 }
@@ -51,14 +51,14 @@ async fn failed_on(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> R
         let reply = admin.client().call(Target::Broker(broker), &request).reply().await?;
         for topic in reply.decode()?.topics {
             for partition in &topic.partitions {
-                let why = match ErrorCode(partition.error_code) {
+                let reason = match ErrorCode(partition.error_code) {
                     ErrorCode::KAFKA_STORAGE_ERROR => {
                         partition.error_message.as_deref().unwrap_or("its disk has failed")
                     }
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "its leader has no log for it",
                     _ => continue,
                 };
-                failed.push((format!("{}-{}", topic.name, partition.partition_index), why.to_owned()));
+                failed.push((format!("{}-{}", topic.name, partition.partition_index), reason.to_owned()));
             }
         }
     }
@@ -86,8 +86,8 @@ fn partitions_below(topic: &TopicDescription, min_isr: usize) -> Rejecting {
     let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
     led.filter(|partition| partition.in_sync.len() < min_isr.min(partition.replicas.len()))
         .map(|partition| {
-            let why = format!("acks=all needs {min_isr} replicas in the ISR, which has {}", partition.in_sync.len());
-            (format!("{}-{}", topic.name, partition.partition), why)
+            let reason = format!("acks=all needs {min_isr} replicas in the ISR, which has {}", partition.in_sync.len());
+            (format!("{}-{}", topic.name, partition.partition), reason)
         })
         .collect()
 }

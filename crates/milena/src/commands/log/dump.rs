@@ -5,9 +5,9 @@ mod batches;
 mod decoders;
 mod index;
 mod legacy;
+mod producer_state;
 mod records;
 mod remote;
-mod small;
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
@@ -19,13 +19,13 @@ use anyhow::{Context, Result, bail};
 const EXAMPLES: &str = "\
 Examples:
   milena log dump data/orders-0/00000000000000000000.log                        the batches
-  milena log dump --print-data-log data/orders-0/00000000000000000000.log       the records too
-  milena log dump --offsets-decoder data/__consumer_offsets-7/*.log             what groups have committed
+  milena log dump --print-data-log data/orders-0/00000000000000000000.log       the batches and their records
+  milena log dump --offsets-decoder data/__consumer_offsets-7/*.log             committed group offsets
   milena log dump --cluster-metadata-decoder data/__cluster_metadata-0/*.checkpoint
-  milena log dump --verify-index-only --files 0.index,0.timeindex               only what is wrong with them
+  milena log dump --verify-index-only --files 0.index,0.timeindex               only the inconsistencies
 
-Findings about indexes and offsets go to standard error; the exit code is 1 only where a file can't be read on, and 4 where
-it does not exist.
+Inconsistent indexes and offsets are reported on standard error. The exit code is 1 only if a file cannot be read to its
+end, and 4 if it does not exist.
 `milena log verify` checks whole directories.";
 
 /// Arguments of `milena log dump`.
@@ -65,7 +65,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn prints_data(&self) -> bool {
-        self.print_data_log || self.decoder.is_any()
+        self.print_data_log || self.decoder.is_set()
     }
 
     /// Drops trailing empty names, like Java's `String.split`.
@@ -103,7 +103,7 @@ fn dump(name: &str, arguments: &Arguments, out: &mut dyn Write, findings: &mut F
     let path = Path::new(name);
     let file_name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let Some(dot) = file_name.rfind('.') else {
-        bail!("{name}: a file name without a suffix says nothing about the content")
+        bail!("{name}: cannot determine the file type, because the name has no suffix")
     };
     match &file_name[dot..] {
         ".log" | ".checkpoint" => {
@@ -127,8 +127,8 @@ fn dump(name: &str, arguments: &Arguments, out: &mut dyn Write, findings: &mut F
                 _ => index::times(path, &options, out, findings)?,
             }
         }
-        ".snapshot" => small::producers(path, out)?,
-        ".txnindex" => small::transactions(path, out)?,
+        ".snapshot" => producer_state::producers(path, out)?,
+        ".txnindex" => producer_state::transactions(path, out)?,
         _ => writeln!(io::stderr(), "Ignoring unknown file {name}")?,
     }
     Ok(())
@@ -152,7 +152,7 @@ struct Findings {
 }
 
 /// The entry for `path`, which is appended if it is missing.
-fn of<'l, T: Default>(list: &'l mut Vec<(PathBuf, T)>, path: &Path) -> &'l mut T {
+fn entry_for<'l, T: Default>(list: &'l mut Vec<(PathBuf, T)>, path: &Path) -> &'l mut T {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let at = list.iter().position(|(known, _)| *known == path).unwrap_or_else(|| {
         list.push((path, T::default()));

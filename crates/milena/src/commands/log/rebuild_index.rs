@@ -16,11 +16,11 @@ Examples:
   milena log rebuild-index /var/lib/milena/orders-0     one partition
   milena log rebuild-index /var/lib/milena              all partitions of a log directory
 
-The broker must be stopped: its lock on the directory is taken. Each file is replaced in one step, and only where its content
-changes; the .log files are only read. A start makes missing indexes anew by itself; this is for those that are there and wrong.
-
-Exit code: 0 when every segment was read to its end, 1 otherwise (a damaged one keeps the indexes it has), 4 when there is no
-such directory.";
+The broker must be stopped, because this command locks the log directory. An index file is replaced atomically, and only
+if its content changes. The .log files are not modified. A broker rebuilds missing indexes at startup; use this command
+for indexes that exist but are corrupt.
+Exit code: 0 if every segment was read to its end, 1 otherwise (a corrupt segment keeps its indexes), 4 if the directory
+does not exist.";
 
 /// Arguments of `milena log rebuild-index`.
 #[derive(clap::Args)]
@@ -40,9 +40,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let dir = std::path::absolute(&arguments.dir)?;
     dir.metadata().with_context(|| dir.display().to_string())?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-    let is_home = |dir: &Path| dir.join("meta.properties").exists();
+    let is_log_dir = |dir: &Path| dir.join("meta.properties").exists();
     let name = dir.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let (home, partitions) = if is_home(&dir) {
+    let (log_dir, partitions) = if is_log_dir(&dir) {
         let mut partitions = Vec::new();
         for entry in disk.list(&dir).with_context(|| dir.display().to_string())? {
             if entry.is_dir && PartitionDirName::parse(&entry.name).is_some() {
@@ -52,20 +52,20 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         (Some(dir.as_path()), partitions)
     } else if dir.is_dir() && PartitionDirName::parse(name).is_some() {
         // A partition copied out of its log directory needs no lock.
-        (dir.parent().filter(|parent| is_home(parent)), vec![dir.clone()])
+        (dir.parent().filter(|parent| is_log_dir(parent)), vec![dir.clone()])
     } else {
-        bail!("{}: is neither a log directory (there is no meta.properties) nor a partition's", dir.display());
+        bail!("{}: not a log directory (no meta.properties) or a partition directory", dir.display());
     };
-    let lock = home.map(|home| LogDirectory::open(Arc::clone(&disk), home)).transpose()?;
+    let lock = log_dir.map(|log_dir| LogDirectory::open(Arc::clone(&disk), log_dir)).transpose()?;
     let total = partitions.iter().map(|dir| milena_log::log_bytes(&*disk, dir).unwrap_or(0)).sum();
-    let mut teller = Teller { bar: bar(total), files: 0, changed: 0, unreadable: 0 };
-    let done = partitions
+    let mut reporter = Reporter { bar: bar(total), files: 0, changed: 0, unreadable: 0 };
+    let rebuilt = partitions
         .iter()
-        .try_for_each(|dir| milena_log::rebuild_indexes(&disk, dir, arguments.index_interval_bytes, &mut teller));
-    teller.bar.finish_and_clear();
+        .try_for_each(|dir| milena_log::rebuild_indexes(&disk, dir, arguments.index_interval_bytes, &mut reporter));
+    reporter.bar.finish_and_clear();
     let unlocked = lock.as_ref().map_or(Ok(()), LogDirectory::unlock);
-    done.and(unlocked)?;
-    let Teller { files, changed, unreadable, .. } = teller;
+    rebuilt.and(unlocked)?;
+    let Reporter { files, changed, unreadable, .. } = reporter;
     let were = if changed == 1 { "was" } else { "were" };
     let damaged = counted(unreadable, "segment can't be read to its end", "segments can't be read to their end");
     writeln!(io::stdout(), "{changed} of {files} index files {were} replaced; {damaged}")?;
@@ -73,14 +73,14 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 /// Prints progress and results during the rebuild.
-struct Teller {
+struct Reporter {
     bar: indicatif::ProgressBar,
     files: u64,
     changed: u64,
     unreadable: u64,
 }
 
-impl Teller {
+impl Reporter {
     fn line(&self, text: std::fmt::Arguments<'_>) {
         self.bar.suspend(|| {
             let _ = writeln!(io::stdout(), "{text}");
@@ -88,7 +88,7 @@ impl Teller {
     }
 }
 
-impl RebuildReport for Teller {
+impl RebuildReport for Reporter {
     fn rebuilt(&mut self, index: RebuiltIndex) {
         self.files += 1;
         if index.changed {

@@ -22,10 +22,9 @@ Examples:
   milena log verify data/orders-0/00000000000000000042.log  one segment with its indexes
   milena log verify -o json /var/lib/milena | jq '.findings[]'
 
-Nothing is changed, so a broker may be running: what it is writing just now is then a note, not a problem.
-
-Exit code: 0 when no problem was found (there may be notes), 1 when there are problems or something can't be looked at, 4 when
-it does not exist.";
+The check is read-only, so a broker may be running. Its writes in progress are reported as notes, not as problems.
+Exit code: 0 if no problem was found (there may be notes), 1 if there are problems or a path cannot be checked, 4 if a
+path does not exist.";
 
 /// Arguments of `milena log verify`.
 #[derive(clap::Args)]
@@ -51,26 +50,28 @@ enum Format {
 
 /// Verifies the given paths.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let began = Instant::now();
+    let started = Instant::now();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-    let places = arguments.paths.iter().map(|path| Place::of(path)).collect::<Result<Vec<_>>>()?;
-    let total = places.iter().map(|place| place.bytes(&*disk)).sum();
-    let mut teller = Teller { format: arguments.output, bar: bar(total), problems: 0, notes: 0, findings: Vec::new() };
+    let targets = arguments.paths.iter().map(|path| Target::new(path)).collect::<Result<Vec<_>>>()?;
+    let total = targets.iter().map(|target| target.bytes(&*disk)).sum();
+    let mut reporter =
+        Reporter { format: arguments.output, bar: bar(total), problems: 0, notes: 0, findings: Vec::new() };
     let mut verified = Verified::default();
-    for place in &places {
-        if place.condition == Condition::Running && arguments.output == Format::Text {
-            let dir = place.home().display();
-            teller.line(format_args!("a broker is running on {dir}: what it is writing just now is not a problem"));
+    for target in &targets {
+        if target.condition == Condition::Running && arguments.output == Format::Text {
+            let dir = target.log_dir().display();
+            reporter
+                .line(format_args!("a broker is running on {dir}: writes in progress are not reported as problems"));
         }
-        verified += place.verify(&disk, &mut teller)?;
+        verified += target.verify(&disk, &mut reporter)?;
     }
-    teller.bar.finish_and_clear();
-    teller.summary(&verified, began)?;
-    Ok(if teller.problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    reporter.bar.finish_and_clear();
+    reporter.summary(&verified, started)?;
+    Ok(if reporter.problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// A directory or file to verify.
-struct Place {
+struct Target {
     path: PathBuf,
     kind: Kind,
     condition: Condition,
@@ -85,8 +86,8 @@ enum Kind {
     Snapshot,
 }
 
-impl Place {
-    fn of(path: &Path) -> Result<Place> {
+impl Target {
+    fn new(path: &Path) -> Result<Target> {
         let path = std::path::absolute(path)?;
         let meta = path.metadata().with_context(|| path.display().to_string())?;
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -96,53 +97,53 @@ impl Place {
                 Some((stem, "log" | "index" | "timeindex" | "txnindex" | "snapshot")) => {
                     Kind::Segment(stem.parse().with_context(|| format!("{}: no offset in the name", path.display()))?)
                 }
-                _ => bail!("{}: is neither a directory nor a file of a log", path.display()),
+                _ => bail!("{}: not a directory, segment, index or snapshot file", path.display()),
             }
         } else if path.join("meta.properties").exists() {
             Kind::LogDirectory
         } else if PartitionDirName::parse(name).is_some() {
             Kind::Partition
         } else {
-            bail!("{}: is neither a log directory (there is no meta.properties) nor a partition's", path.display());
+            bail!("{}: not a log directory (no meta.properties) or a partition directory", path.display());
         };
-        let mut place = Place { path, kind, condition: Condition::Stopped };
-        place.condition = condition(place.home());
-        Ok(place)
+        let mut target = Target { path, kind, condition: Condition::Stopped };
+        target.condition = condition(target.log_dir());
+        Ok(target)
     }
 
     /// The log directory.
-    fn home(&self) -> &Path {
-        let above = match self.kind {
+    fn log_dir(&self) -> &Path {
+        let depth = match self.kind {
             Kind::LogDirectory => 0,
             Kind::Partition => 1,
             Kind::Segment(_) | Kind::Snapshot => 2,
         };
-        self.path.ancestors().nth(above).unwrap_or(&self.path)
+        self.path.ancestors().nth(depth).unwrap_or(&self.path)
     }
 
     /// Estimates the bytes that will be read.
     fn bytes(&self, disk: &dyn Disk) -> u64 {
-        let of = |dir: &Path| milena_log::log_bytes(disk, dir).unwrap_or(0);
+        let dir_bytes = |dir: &Path| milena_log::log_bytes(disk, dir).unwrap_or(0);
         match self.kind {
             Kind::LogDirectory => {
                 let dirs = disk.list(&self.path).unwrap_or_default();
-                dirs.iter().filter(|entry| entry.is_dir).map(|entry| of(&self.path.join(&entry.name))).sum()
+                dirs.iter().filter(|entry| entry.is_dir).map(|entry| dir_bytes(&self.path.join(&entry.name))).sum()
             }
-            Kind::Partition => of(&self.path),
+            Kind::Partition => dir_bytes(&self.path),
             Kind::Segment(_) | Kind::Snapshot => self.path.metadata().map_or(0, |meta| meta.len()),
         }
     }
 
-    fn verify(&self, disk: &Arc<dyn Disk>, teller: &mut Teller) -> Result<Verified> {
+    fn verify(&self, disk: &Arc<dyn Disk>, reporter: &mut Reporter) -> Result<Verified> {
         let dir = self.path.parent().unwrap_or(&self.path);
         Ok(match self.kind {
-            Kind::LogDirectory => milena_log::verify_directory(disk, &self.path, self.condition, teller)?,
-            Kind::Partition => milena_log::verify_partition(disk, &self.path, self.condition, None, teller)?.0,
-            Kind::Segment(base) => milena_log::verify_partition(disk, dir, self.condition, Some(base), teller)?.0,
+            Kind::LogDirectory => milena_log::verify_directory(disk, &self.path, self.condition, reporter)?,
+            Kind::Partition => milena_log::verify_partition(disk, &self.path, self.condition, None, reporter)?.0,
+            Kind::Segment(base) => milena_log::verify_partition(disk, dir, self.condition, Some(base), reporter)?.0,
             Kind::Snapshot => {
                 if let Some((position, what)) = milena_log::verify_snapshot(disk, &self.path)? {
                     let position = Some(position);
-                    teller.found(Finding { path: self.path.clone(), position, is_problem: true, what });
+                    reporter.found(Finding { path: self.path.clone(), position, is_problem: true, what });
                 }
                 Verified::default()
             }
@@ -156,12 +157,12 @@ fn condition(dir: &Path) -> Condition {
         return Condition::Running;
     }
     // A partition copied out of its log directory counts as stopped.
-    let is_home = dir.join("meta.properties").exists();
-    if is_home && !dir.join(".kafka_cleanshutdown").exists() { Condition::Crashed } else { Condition::Stopped }
+    let is_log_dir = dir.join("meta.properties").exists();
+    if is_log_dir && !dir.join(".kafka_cleanshutdown").exists() { Condition::Crashed } else { Condition::Stopped }
 }
 
 /// Prints each finding immediately, or collects them for one JSON object at the end.
-struct Teller {
+struct Reporter {
     format: Format,
     bar: ProgressBar,
     problems: u64,
@@ -169,7 +170,7 @@ struct Teller {
     findings: Vec<Value>,
 }
 
-impl Report for Teller {
+impl Report for Reporter {
     fn found(&mut self, finding: Finding) {
         let kind = if finding.is_problem { "problem" } else { "note" };
         *(if finding.is_problem { &mut self.problems } else { &mut self.notes }) += 1;
@@ -190,7 +191,7 @@ impl Report for Teller {
     }
 }
 
-impl Teller {
+impl Reporter {
     /// Prints a line above the progress bar. Write errors are ignored, because the exit code still reports the result.
     fn line(&self, text: std::fmt::Arguments<'_>) {
         self.bar.suspend(|| {
@@ -198,7 +199,7 @@ impl Teller {
         });
     }
 
-    fn summary(&self, verified: &Verified, began: Instant) -> Result<()> {
+    fn summary(&self, verified: &Verified, started: Instant) -> Result<()> {
         let Verified { partitions, segments, batches, bytes } = *verified;
         let (problems, notes) = (self.problems, self.notes);
         if self.format == Format::Json {
@@ -210,7 +211,7 @@ impl Teller {
             return Ok(());
         }
         let size = HumanBytes(bytes);
-        let time = HumanDuration(began.elapsed());
+        let time = HumanDuration(started.elapsed());
         let partitions = counted(partitions, "partition", "partitions");
         let segments = counted(segments, "segment", "segments");
         let batches = counted(batches, "batch", "batches");

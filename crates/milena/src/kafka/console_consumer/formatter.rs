@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::connect::Properties;
 use crate::coordinator_records::{Undecodable, decode};
 use crate::java_text;
-use crate::kafka::{Thrown, java};
+use crate::kafka::{JavaException, java};
 use crate::output::print_error;
 
 /// The default formatter.
@@ -54,7 +54,7 @@ impl Formatter {
         records: &ConsumerRecords,
         record: &ConsumerRecord<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<(), Thrown> {
+    ) -> Result<(), JavaException> {
         match self {
             Self::Silent => Ok(()),
             Self::Columns(columns) => columns.write(records, record, out),
@@ -75,13 +75,13 @@ fn as_json(
     offset: i64,
     key: &[u8],
     value: Option<&[u8]>,
-) -> Result<Option<String>, Thrown> {
+) -> Result<Option<String>, JavaException> {
     let decoded = match decode(coordinator, key, value) {
         Ok(decoded) => decoded,
         Err(Undecodable::Type(_)) => return Ok(None),
         Err(Undecodable::Key(why) | Undecodable::Value(why)) => {
             let message = format!("Could not read record at offset {offset} due to: {why}");
-            return Err(Thrown::new(java::RUNTIME, message));
+            return Err(JavaException::new(java::RUNTIME, message));
         }
     };
     if !types.contains(&decoded.record_type) {
@@ -152,7 +152,12 @@ impl Columns {
         }
     }
 
-    fn write(&self, records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> Result<(), Thrown> {
+    fn write(
+        &self,
+        records: &ConsumerRecords,
+        record: &ConsumerRecord<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), JavaException> {
         let kind = match record.timestamp_type {
             TimestampType::CreateTime => "CreateTime",
             TimestampType::LogAppendTime => "LogAppendTime",
@@ -196,7 +201,7 @@ impl Columns {
         out.extend_from_slice(separator.as_bytes());
     }
 
-    fn write_headers(&self, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> Result<(), Thrown> {
+    fn write_headers(&self, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) -> Result<(), JavaException> {
         if record.headers.is_empty() {
             out.extend_from_slice(b"NO_HEADERS");
         }
@@ -230,9 +235,9 @@ impl Type {
         }
     }
 
-    fn read(self, bytes: &[u8]) -> Result<Cow<'_, [u8]>, Thrown> {
+    fn read(self, bytes: &[u8]) -> Result<Cow<'_, [u8]>, JavaException> {
         let wrong = |class: &str, size: usize| {
-            Thrown::new(SERIALIZATION, format!("Size of data received by {class} is not {size}"))
+            JavaException::new(SERIALIZATION, format!("Size of data received by {class} is not {size}"))
         };
         let text = |text: String| Cow::Owned(text.into_bytes());
         Ok(match self {
@@ -266,7 +271,7 @@ impl Type {
                 [1] => Cow::Borrowed(b"true"),
                 [other] => {
                     let message = format!("Unexpected byte received by BooleanDeserializer: {}", other.cast_signed());
-                    return Err(Thrown::new(SERIALIZATION, message));
+                    return Err(JavaException::new(SERIALIZATION, message));
                 }
                 _ => return Err(wrong("BooleanDeserializer", 1)),
             },
@@ -294,7 +299,7 @@ mod tests {
         let of = |name: &str| Type::of(&format!("org.apache.kafka.common.serialization.{name}"));
         let read = |name: &str, bytes: &[u8]| {
             let read = of(name).read(bytes).map(|text| String::from_utf8_lossy(&text).into_owned());
-            read.map_err(|thrown| thrown.message)
+            read.map_err(|exception| exception.message)
         };
         assert_eq!(read("DoubleDeserializer", &1e7f64.to_be_bytes()), Ok("1.0E7".to_owned()));
         assert_eq!(read("FloatDeserializer", &0.5f32.to_be_bytes()), Ok("0.5".to_owned()));

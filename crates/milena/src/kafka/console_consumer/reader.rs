@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::formatter::Formatter;
 use crate::kafka::options::Options;
-use crate::kafka::{Ended, Thrown, java};
+use crate::kafka::{JavaException, ToolError, java};
 use crate::output::print_error;
 use crate::printed::{Printed, Printing};
 
@@ -40,11 +40,11 @@ enum Topics {
 
 impl Wanted {
     /// Reads the options.
-    pub fn new(options: &Options) -> Result<Self, Ended> {
+    pub fn new(options: &Options) -> Result<Self, ToolError> {
         let topics = match (options.value("topic")?, options.value("include")?) {
             (None, Some(pattern)) => Topics::Matching(
                 Regex::new(&format!("^(?:{pattern})$"))
-                    .map_err(|error| Thrown::new("java.util.regex.PatternSyntaxException", error.to_string()))?,
+                    .map_err(|error| JavaException::new("java.util.regex.PatternSyntaxException", error.to_string()))?,
             ),
             (topic, _) => Topics::One(topic.unwrap_or_default().to_owned()),
         };
@@ -61,13 +61,13 @@ impl Wanted {
     }
 }
 
-fn offset(text: Option<&str>, from_beginning: bool) -> Result<SeekTo, Ended> {
+fn offset(text: Option<&str>, from_beginning: bool) -> Result<SeekTo, ToolError> {
     let Some(text) = text else { return Ok(if from_beginning { SeekTo::Beginning } else { SeekTo::End }) };
     match (text.to_lowercase().as_str(), text.parse()) {
         ("earliest", _) => Ok(SeekTo::Beginning),
         ("latest", _) => Ok(SeekTo::End),
         (_, Ok(offset)) if offset >= 0 => Ok(SeekTo::Offset(offset)),
-        _ => Err(Ended::Usage(format!(
+        _ => Err(ToolError::Usage(format!(
             "The provided offset value '{text}' is incorrect. Valid values are 'earliest', 'latest', or a non-negative long."
         ))),
     }
@@ -109,7 +109,7 @@ impl Reader {
     }
 
     /// Prints messages until `--max-messages` is reached, or until a timeout or a consumer error.
-    pub async fn run(&mut self, client: &Client, consumer: &mut Consumer) -> Result<(), Ended> {
+    pub async fn run(&mut self, client: &Client, consumer: &mut Consumer) -> Result<(), ToolError> {
         if let Err(why) = self.begin(client, consumer).await {
             return terminate(&why);
         }
@@ -125,12 +125,12 @@ impl Reader {
             let printed = printing.print(consumer, &records, most, |record, text| {
                 *read += 1;
                 match formatter.write(&records, record, text) {
-                    Err(thrown) if skip => {
-                        let text = thrown.text();
+                    Err(exception) if skip => {
+                        let text = exception.text();
                         print_error(&format!("ERROR Error processing message, skipping this message: {text}\n"));
                         Ok(())
                     }
-                    other => other.map_err(Ended::from),
+                    other => other.map_err(ToolError::from),
                 }
             });
             if let Printed::Nothing(_) = printed? {
@@ -213,7 +213,7 @@ fn all(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
 }
 
 /// Logs why the tool stops. The exit code is still 0.
-fn terminate(why: &str) -> Result<(), Ended> {
+fn terminate(why: &str) -> Result<(), ToolError> {
     print_error(&format!("ERROR Error processing message, terminating consumer process: {why}\n"));
     Ok(())
 }

@@ -7,11 +7,11 @@ use milena_client::admin::{CommittedOffset, GroupDescription, GroupMember, Offse
 use milena_client::{Admin, CoordinatorKind};
 
 use super::super::options::Options;
-use super::super::{Ended, Thrown, java};
+use super::super::{JavaException, ToolError, java};
 use crate::output::{Cell, column_width, escape, print, print_error};
 
 /// Runs the action.
-pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
+pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let ids = super::chosen(admin, options).await?;
     let mut groups = Vec::new();
     for (_, group) in admin.describe_groups(&ids).await? {
@@ -43,7 +43,7 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
 }
 
 /// Prints a notice if the group is dead, empty or rebalancing. Returns whether there are rows to print.
-fn has_rows(group: &GroupDescription, rows: usize) -> Result<bool, Thrown> {
+fn has_rows(group: &GroupDescription, rows: usize) -> Result<bool, JavaException> {
     let id = escape(&group.id);
     match group.state.as_str() {
         "Dead" => {
@@ -57,7 +57,7 @@ fn has_rows(group: &GroupDescription, rows: usize) -> Result<bool, Thrown> {
         "Stable" => {}
         other => {
             let message = format!("Expected a valid consumer group state, but found '{other}'.");
-            return Err(Thrown::new(java::KAFKA_EXCEPTION, message));
+            return Err(JavaException::new(java::KAFKA_EXCEPTION, message));
         }
     }
     Ok(rows > 0)
@@ -85,7 +85,7 @@ impl Row {
 async fn offsets_of<'g>(
     admin: &Admin,
     groups: &'g [GroupDescription],
-) -> Result<Vec<(&'g GroupDescription, Vec<Row>)>, Ended> {
+) -> Result<Vec<(&'g GroupDescription, Vec<Row>)>, ToolError> {
     let mut described = Vec::new();
     for group in groups {
         let committed: BTreeMap<TopicPartition, CommittedOffset> =

@@ -9,7 +9,7 @@ use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
 use milena_protocol::ErrorCode;
 
 use super::super::options::Options;
-use super::super::{Ended, Thrown, java, refuse};
+use super::super::{JavaException, ToolError, java, refuse};
 use super::offsets_csv::{self, Plan, Row};
 use crate::input::text;
 use crate::output::{Cell, column_width, escape, print, print_data, print_error};
@@ -20,10 +20,10 @@ const SCENARIOS: [&str; 8] =
     ["to-offset", "shift-by", "to-datetime", "by-duration", "to-earliest", "to-latest", "to-current", "from-file"];
 
 /// Checks the options of this action.
-pub fn check(options: &Options) -> Result<(), Ended> {
+pub fn check(options: &Options) -> Result<(), ToolError> {
     if options.has("dry-run") && options.has("execute") {
         let message = "Option [reset-offsets] only accepts one of [execute] and [dry-run]";
-        return Err(Ended::Usage(message.to_owned()));
+        return Err(ToolError::Usage(message.to_owned()));
     }
     if !options.has("dry-run") && !options.has("execute") {
         print_error(
@@ -41,7 +41,7 @@ pub fn check(options: &Options) -> Result<(), Ended> {
 }
 
 /// Runs the action. Every group is planned before the first is changed.
-pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
+pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let groups = super::chosen(admin, options).await?;
     let single = options.values("group").len() == 1;
     let given = match options.value("from-file")? {
@@ -77,7 +77,7 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), Ended> {
     Ok(())
 }
 
-async fn commit(admin: &Admin, plan: &Plan) -> Result<(), Ended> {
+async fn commit(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
     for (group, offsets) in plan.iter().filter(|(_, offsets)| !offsets.is_empty()) {
         let offsets: Vec<(TopicPartition, CommittedOffset)> =
             offsets.iter().map(|(partition, offset)| (partition.clone(), CommittedOffset::at(*offset))).collect();
@@ -94,12 +94,12 @@ async fn of_group(
     options: &Options,
     group: &str,
     given: &Plan,
-) -> Result<BTreeMap<TopicPartition, i64>, Ended> {
+) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
     let partitions = partitions(admin, options, group).await?;
     check_exist(admin, &partitions).await?;
     let goal = goal(options, group, given)?;
     let outcome = reset::plan(admin, group, partitions, &goal).await.map_err(|refused| match refused {
-        reset::Refused::NeverCommitted(partition) => Ended::from(Thrown::argument(format!(
+        reset::Refused::NeverCommitted(partition) => ToolError::from(JavaException::argument(format!(
             "Cannot shift offset for partition {partition} since there is no current committed offset"
         ))),
         reset::Refused::Client(error) => error.into(),
@@ -113,14 +113,14 @@ async fn of_group(
     Ok(outcome.offsets)
 }
 
-async fn partitions(admin: &Admin, options: &Options, group: &str) -> Result<Vec<TopicPartition>, Ended> {
+async fn partitions(admin: &Admin, options: &Options, group: &str) -> Result<Vec<TopicPartition>, ToolError> {
     if options.has("all-topics") {
         let committed = admin.committed_offsets(group).await?;
         return Ok(committed.into_iter().map(|(partition, _)| partition).collect());
     }
     if !options.has("topic") && !options.has("from-file") {
         let message = "One of the reset scopes should be defined: --all-topics, --topic.";
-        return Err(Ended::Usage(message.to_owned()));
+        return Err(ToolError::Usage(message.to_owned()));
     }
     let mut partitions = BTreeSet::new();
     for topic in options.values("topic") {
@@ -130,7 +130,7 @@ async fn partitions(admin: &Admin, options: &Options, group: &str) -> Result<Vec
 }
 
 /// Expands `topic` or `topic:0,1` to partitions.
-pub async fn partitions_of(admin: &Admin, text: &str) -> Result<Vec<TopicPartition>, Ended> {
+pub async fn partitions_of(admin: &Admin, text: &str) -> Result<Vec<TopicPartition>, ToolError> {
     let Some((topic, numbers)) = text.split_once(':') else {
         let mut described = admin.describe_topics(&[text.to_owned()]).await?;
         let Some((_, topic)) = described.pop() else { return Ok(Vec::new()) };
@@ -139,16 +139,19 @@ pub async fn partitions_of(admin: &Admin, text: &str) -> Result<Vec<TopicPartiti
     };
     if numbers.is_empty() || numbers.contains(':') {
         let message = format!("Invalid topic arg '{text}', expected topic name and partitions");
-        return Err(Thrown::argument(message).into());
+        return Err(JavaException::argument(message).into());
     }
     let parse = |number: &str| {
         let message = format!("Invalid partition '{number}' specified in topic arg '{text}''");
-        number.parse().map(|number| TopicPartition::new(topic, number)).map_err(|_| Thrown::argument(message).into())
+        number
+            .parse()
+            .map(|number| TopicPartition::new(topic, number))
+            .map_err(|_| JavaException::argument(message).into())
     };
     numbers.split(',').map(parse).collect()
 }
 
-async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), Ended> {
+async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), ToolError> {
     let topics: BTreeSet<String> = partitions.iter().map(|partition| partition.topic.to_string()).collect();
     let topics: Vec<String> = topics.into_iter().collect();
     let mut known = BTreeMap::new();
@@ -160,21 +163,21 @@ async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(),
     let missing: Vec<_> = partitions.iter().filter(|partition| find(partition).is_none()).collect();
     if !missing.is_empty() {
         let message = format!("The partitions \"{}\" do not exist", names(missing));
-        return Err(Thrown::new(java::UNKNOWN_TOPIC, message).into());
+        return Err(JavaException::new(java::UNKNOWN_TOPIC, message).into());
     }
     let leaderless = |partition: &&TopicPartition| find(partition).is_some_and(|known| known.leader.is_none());
     let leaderless: Vec<_> = partitions.iter().filter(leaderless).collect();
     if !leaderless.is_empty() {
         let message = format!("The partitions \"{}\" have no leader", names(leaderless));
-        return Err(Thrown::new(java::LEADER_NOT_AVAILABLE, message).into());
+        return Err(JavaException::new(java::LEADER_NOT_AVAILABLE, message).into());
     }
     Ok(())
 }
 
-fn goal(options: &Options, group: &str, given: &Plan) -> Result<Goal, Ended> {
+fn goal(options: &Options, group: &str, given: &Plan) -> Result<Goal, ToolError> {
     let scenario = SCENARIOS.into_iter().find(|scenario| options.has(scenario));
-    let text = |name: &str| Ok::<_, Ended>(options.value(name)?.unwrap_or_default());
-    let bad = |message: String| Ended::from(Thrown::new(java::PARSE_EXCEPTION, message));
+    let text = |name: &str| Ok::<_, ToolError>(options.value(name)?.unwrap_or_default());
+    let bad = |message: String| ToolError::from(JavaException::new(java::PARSE_EXCEPTION, message));
     Ok(match scenario {
         Some("to-offset") => Goal::Offset(options.number("to-offset")?.unwrap_or_default()),
         Some("shift-by") => Goal::Shift(options.number("shift-by")?.unwrap_or_default()),
@@ -191,15 +194,15 @@ fn goal(options: &Options, group: &str, given: &Plan) -> Result<Goal, Ended> {
             let all: Vec<String> = SCENARIOS.iter().map(|scenario| format!("[{scenario}]")).collect();
             let message =
                 format!("Option '[reset-offsets]' requires one of the following scenarios: [{}]", all.join(", "));
-            return Err(Ended::Usage(message));
+            return Err(ToolError::Usage(message));
         }
     })
 }
 
 /// Reads the offsets for `groups` from a CSV file. `single` is true if the command line names exactly one group.
-async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) -> Result<Plan, Ended> {
+async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) -> Result<Plan, ToolError> {
     let name = text::name(path);
-    let invalid = |cause: String| Thrown::new(java::IO_EXCEPTION, format!("{name}: {cause}"));
+    let invalid = |cause: String| JavaException::new(java::IO_EXCEPTION, format!("{name}: {cause}"));
     let text = text::read(path).map_err(|error| invalid(error.to_string()))?;
     let mut rows = offsets_csv::read(&text, groups.first().filter(|_| single).map(String::as_str)).map_err(invalid)?;
     let groups: BTreeSet<&String> = groups.iter().collect();
@@ -212,15 +215,15 @@ async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) 
         let count = match &topics[&*partition.topic] {
             Ok(topic) => topic.partitions.len(),
             Err(error) => {
-                return Err(java::thrown(error).at(format!("{}: topic {}", location(), partition.topic)).into());
+                return Err(java::exception(error).at(format!("{}: topic {}", location(), partition.topic)).into());
             }
         };
         if !usize::try_from(partition.partition).is_ok_and(|index| index < count) {
             let message = format!("The partitions \"{partition}\" do not exist");
-            return Err(Thrown::new(java::UNKNOWN_TOPIC, message).at(location()).into());
+            return Err(JavaException::new(java::UNKNOWN_TOPIC, message).at(location()).into());
         }
         if offset < 0 {
-            return Err(Thrown::argument("Invalid negative offset").at(location()).into());
+            return Err(JavaException::argument("Invalid negative offset").at(location()).into());
         }
         let earlier = plan.entry(group).or_default().insert(partition.clone(), offset);
         // The last row wins, as in Kafka.

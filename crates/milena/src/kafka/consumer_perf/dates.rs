@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::kafka::Thrown;
+use crate::kafka::JavaException;
 
 /// A parsed pattern: literal characters, and field letters with their repeat counts.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ enum Piece {
 
 impl DateFormat {
     /// Parses a pattern.
-    pub fn new(pattern: &str) -> Result<Self, Thrown> {
+    pub fn new(pattern: &str) -> Result<Self, JavaException> {
         let mut pieces = Vec::new();
         let mut quoted = false;
         let mut letters = pattern.chars().peekable();
@@ -30,10 +30,10 @@ impl DateFormat {
                     let more = std::iter::from_fn(|| letters.next_if_eq(&letter)).count();
                     pieces.push(Piece::Field(letter, 1 + more));
                 }
-                _ => return Err(Thrown::argument(format!("Illegal pattern character '{letter}'"))),
+                _ => return Err(JavaException::argument(format!("Illegal pattern character '{letter}'"))),
             }
         }
-        if quoted { Err(Thrown::argument("Unterminated quote")) } else { Ok(Self(pieces)) }
+        if quoted { Err(JavaException::argument("Unterminated quote")) } else { Ok(Self(pieces)) }
     }
 
     /// Formats milliseconds since the epoch in the system time zone.

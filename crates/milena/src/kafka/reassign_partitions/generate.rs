@@ -8,14 +8,14 @@ use milena_io::{RealRng, Rng};
 
 use super::super::json::JsonFile;
 use super::plan::{self, twice};
-use super::{Assignment, Ended, Thrown, assignment_of, java, log_dirs};
+use super::{Assignment, JavaException, ToolError, assignment_of, java, log_dirs};
 use crate::output::print;
 
 /// The rack of each broker, sorted by broker id.
 type Brokers = BTreeMap<i32, Option<String>>;
 
 /// Prints the current and the proposed assignment of the topics in a file.
-pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool) -> Result<(), Ended> {
+pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool) -> Result<(), ToolError> {
     let wanted = broker_list(brokers)?;
     let topics = topics(file)?;
     let now = assignment_of(admin, &topics).await?;
@@ -26,7 +26,7 @@ pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool
     if racks && without != 0 && without != chosen.len() {
         let message = "Not all brokers have rack information. Add --disable-rack-aware in command line to make replica \
             assignment without rack information.";
-        return Err(Thrown::new(java::TOOL_OPERATION, message).into());
+        return Err(JavaException::new(java::TOOL_OPERATION, message).into());
     }
     let mut proposed = Assignment::new();
     let mut by_topic = BTreeMap::<&str, Vec<&Vec<i32>>>::new();
@@ -45,20 +45,20 @@ pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool
     Ok(())
 }
 
-fn broker_list(text: &str) -> Result<Vec<i32>, Thrown> {
+fn broker_list(text: &str) -> Result<Vec<i32>, JavaException> {
     let parse = |text: &str| {
         let message = || format!("For input string: \"{text}\"");
-        text.parse().map_err(|_| Thrown::new(java::NUMBER_FORMAT, message()))
+        text.parse().map_err(|_| JavaException::new(java::NUMBER_FORMAT, message()))
     };
     let brokers = text.split(',').map(parse).collect::<Result<Vec<i32>, _>>()?;
     let twice = Vec::from_iter(twice(&brokers));
     if twice.is_empty() {
         return Ok(brokers);
     }
-    Err(Thrown::new(java::TOOL_COMMAND_FAILED, format!("Broker list contains duplicate entries: {twice:?}")))
+    Err(JavaException::new(java::TOOL_COMMAND_FAILED, format!("Broker list contains duplicate entries: {twice:?}")))
 }
 
-fn topics(file: &JsonFile) -> Result<Vec<String>, Thrown> {
+fn topics(file: &JsonFile) -> Result<Vec<String>, JavaException> {
     let file = file.root(|_| "The input string is not a valid JSON".to_owned())?.object()?;
     file.check_version()?;
     let Some(listed) = file.get("topics") else { return Ok(Vec::new()) };
@@ -73,7 +73,12 @@ fn topics(file: &JsonFile) -> Result<Vec<String>, Thrown> {
 
 /// Assigns the replicas of a topic. Leaders are placed round-robin, and the followers shift by one in each round. A
 /// rack or broker is reused only after all others were used.
-fn place(brokers: &Brokers, partitions: usize, replicas: usize, rng: &mut dyn Rng) -> Result<Vec<Vec<i32>>, Thrown> {
+fn place(
+    brokers: &Brokers,
+    partitions: usize,
+    replicas: usize,
+    rng: &mut dyn Rng,
+) -> Result<Vec<Vec<i32>>, JavaException> {
     let ring = alternating(brokers);
     let count = ring.len();
     if replicas > count {
@@ -85,7 +90,7 @@ fn place(brokers: &Brokers, partitions: usize, replicas: usize, rng: &mut dyn Rn
                  or some brokers have all their log directories cordoned."
             ),
         };
-        return Err(Thrown::new(class, message));
+        return Err(JavaException::new(class, message));
     }
     let racks: BTreeSet<&Option<String>> = brokers.values().collect();
     // Without racks, only the brokers have to differ.

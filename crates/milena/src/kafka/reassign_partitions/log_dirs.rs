@@ -9,7 +9,7 @@ use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
 use super::plan::Moves;
-use super::{Assignment, Ended, Thrown, commas, java, plural, terse};
+use super::{Assignment, JavaException, ToolError, commas, java, plural, terse};
 use crate::output::{escape, print};
 
 /// Backoff before retrying a move that could not start.
@@ -30,7 +30,7 @@ fn name((broker, partition): &Replica) -> String {
 }
 
 /// Starts the moves. Retries for up to `patience` while a broker does not have the replica yet.
-pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(), Ended> {
+pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(), ToolError> {
     let until = Instant::now() + patience;
     let mut open = wanted;
     while !open.is_empty() {
@@ -57,7 +57,7 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
                     }
                     Err(_) => {
                         let message = format!("Failed to alter dir for {}", name(&replica));
-                        return Err(Thrown::new(java::TOOL_COMMAND_FAILED, message).into());
+                        return Err(JavaException::new(java::TOOL_COMMAND_FAILED, message).into());
                     }
                 }
             }
@@ -79,7 +79,7 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
 }
 
 /// Prints the status of each move. Returns whether none is in progress.
-pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, Ended> {
+pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, ToolError> {
     let places = places(admin, wanted).await?;
     let lines: Vec<String> = wanted
         .iter()
@@ -91,7 +91,7 @@ pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, Ended> {
 }
 
 /// Cancels active moves by moving each replica back to its current directory.
-pub async fn cancel(admin: &Admin, wanted: &Moves, patience: Duration) -> Result<(), Ended> {
+pub async fn cancel(admin: &Admin, wanted: &Moves, patience: Duration) -> Result<(), ToolError> {
     let places = places(admin, wanted).await?;
     let active = wanted.keys().zip(places).filter(|(_, place)| place.future.is_some());
     let back: Moves = active.filter_map(|(replica, place)| Some((replica.clone(), place.current?))).collect();
@@ -104,7 +104,7 @@ pub async fn cancel(admin: &Admin, wanted: &Moves, patience: Duration) -> Result
 }
 
 /// The current log directory of each replica, where known.
-pub async fn of(admin: &Admin, assignment: &Assignment) -> Result<Moves, Ended> {
+pub async fn of(admin: &Admin, assignment: &Assignment) -> Result<Moves, ToolError> {
     let all = assignment
         .iter()
         .flat_map(|(partition, replicas)| replicas.iter().map(|broker| ((*broker, partition.clone()), String::new())));
@@ -114,7 +114,7 @@ pub async fn of(admin: &Admin, assignment: &Assignment) -> Result<Moves, Ended> 
 }
 
 /// The log directories of the replicas, in the order of `wanted`.
-async fn places(admin: &Admin, wanted: &Moves) -> Result<Vec<Place>, Ended> {
+async fn places(admin: &Admin, wanted: &Moves) -> Result<Vec<Place>, ToolError> {
     let brokers: BTreeSet<i32> = wanted.keys().map(|(broker, _)| *broker).collect();
     let mut described = BTreeMap::new();
     for (broker, dirs) in admin.describe_log_dirs(&Vec::from_iter(brokers)).await? {

@@ -7,7 +7,7 @@ use milena_client::admin::TopicPartition;
 use serde_json::json;
 
 use super::super::json::{Json, JsonFile};
-use super::{Assignment, Thrown, commas, java};
+use super::{Assignment, JavaException, commas, java};
 
 /// The placeholder for no particular log directory.
 const ANY: &str = "any";
@@ -26,17 +26,17 @@ pub type Moves = BTreeMap<(i32, TopicPartition), String>;
 
 impl Plan {
     /// Parses a reassignment file.
-    pub fn parse(file: &JsonFile) -> Result<Self, Thrown> {
+    pub fn parse(file: &JsonFile) -> Result<Self, JavaException> {
         Self::of_entries(&entries(file)?.1)
     }
 
-    fn of_entries(entries: &[Json<'_>]) -> Result<Self, Thrown> {
+    fn of_entries(entries: &[Json<'_>]) -> Result<Self, JavaException> {
         let mut plan = Self::default();
         entries.iter().try_for_each(|entry| plan.add(*entry))?;
         Ok(plan)
     }
 
-    fn add(&mut self, entry: Json<'_>) -> Result<(), Thrown> {
+    fn add(&mut self, entry: Json<'_>) -> Result<(), JavaException> {
         let fields = entry.object()?;
         let partition = TopicPartition::new(fields.need("topic")?.text()?, fields.need("partition")?.int()?);
         let replicas = fields.need("replicas")?.array()?.map(Json::int).collect::<Result<Vec<i32>, _>>()?;
@@ -58,7 +58,7 @@ impl Plan {
     }
 
     /// Parses a file for `--execute`, rejecting empty lists and duplicates.
-    pub fn to_execute(file: &JsonFile) -> Result<Self, Thrown> {
+    pub fn to_execute(file: &JsonFile) -> Result<Self, JavaException> {
         let (root, entries) = entries(file)?;
         let plan = Self::of_entries(&entries)?;
         let bad = |index: usize, message: String| Err(entries[index].error(java::TOOL_COMMAND_FAILED, message));
@@ -95,7 +95,7 @@ impl Plan {
 }
 
 /// The top-level object of a file, and the entries of its `partitions`.
-fn entries(file: &JsonFile) -> Result<(Json<'_>, Vec<Json<'_>>), Thrown> {
+fn entries(file: &JsonFile) -> Result<(Json<'_>, Vec<Json<'_>>), JavaException> {
     let root = file.root(|error| format!("com.fasterxml.jackson.core.JsonParseException: {error}"))?;
     let object = root.object()?;
     object.check_version()?;

@@ -6,7 +6,7 @@ use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment, ResourceType, TopicPartition};
 
 use super::plan::{Moves, Plan};
-use super::{Assignment, Ended, commas};
+use super::{Assignment, ToolError, commas};
 use crate::output::print;
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -42,7 +42,7 @@ pub async fn set(
     wanted: &Assignment,
     now: &Assignment,
     dirs: &Moves,
-) -> Result<(), Ended> {
+) -> Result<(), ToolError> {
     if limits.between_brokers.is_none() && limits.between_dirs.is_none() {
         return Ok(());
     }
@@ -69,7 +69,7 @@ pub async fn set(
 }
 
 /// Removes the throttles from all brokers in the cluster or the plan, and from the plan's topics.
-pub async fn clear(admin: &Admin, plan: &Plan) -> Result<(), Ended> {
+pub async fn clear(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
     let mut brokers: BTreeSet<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     brokers.extend(plan.partitions.iter().flat_map(|(_, replicas)| replicas));
     let s = if brokers.len() == 1 { "" } else { "s" };
@@ -88,7 +88,7 @@ fn broker(id: i32) -> ConfigResource {
     ConfigResource { kind: ResourceType::Broker, name: id.to_string() }
 }
 
-async fn alter(admin: &Admin, changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Ended> {
+async fn alter(admin: &Admin, changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), ToolError> {
     for (_, outcome) in admin.alter_configs(changes, false).await? {
         outcome?;
     }

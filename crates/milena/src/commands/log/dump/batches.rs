@@ -39,18 +39,22 @@ impl LogFile {
         let file = File::open(path).with_context(|| path.display().to_string())?;
         let size = file.metadata().with_context(|| path.display().to_string())?.len();
         if size > i32::MAX as u64 {
-            bail!("{}: {size} bytes are more than the {} that a segment can have", path.display(), i32::MAX);
+            bail!("{}: {size} bytes exceed the maximum segment size of {}", path.display(), i32::MAX);
         }
         Ok(LogFile { path: path.to_owned(), file, size })
     }
 
-    /// The end of a slice that begins at `position` and has at most `most` bytes.
-    pub(super) fn slice_end(&self, position: i64, most: i32) -> Result<u64> {
+    /// The end of a slice that begins at `position` and has at most `max_bytes` bytes.
+    pub(super) fn slice_end(&self, position: i64, max_bytes: i32) -> Result<u64> {
         let start = u64::try_from(position).ok().filter(|start| *start <= self.size);
-        let (Some(start), Ok(most)) = (start, u64::try_from(most)) else {
-            bail!("{}: {most} bytes at {position} are not within the {} of the file", self.path.display(), self.size);
+        let (Some(start), Ok(max_bytes)) = (start, u64::try_from(max_bytes)) else {
+            bail!(
+                "{}: cannot read {max_bytes} bytes at position {position} of a file of {} bytes",
+                self.path.display(),
+                self.size
+            );
         };
-        Ok(self.size.min(start + most))
+        Ok(self.size.min(start + max_bytes))
     }
 
     /// The batch at `position`, or `None` if no complete batch fits before `end`.

@@ -9,7 +9,7 @@ use milena_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubs
 use milena_protocol::{DecodeError, MetadataRecord, Reader, framing};
 use serde_json::{Value, json};
 
-use super::records::Shown;
+use super::records::FormattedRecord;
 use super::remote;
 use crate::coordinator_records::{Decoded, Undecodable, decode};
 use crate::java_text;
@@ -48,7 +48,7 @@ pub(super) struct Arguments {
 
 impl Arguments {
     /// Whether any decoder flag is set.
-    pub(super) fn is_any(&self) -> bool {
+    pub(super) fn is_set(&self) -> bool {
         self.topic().is_some() || self.key_decoder_class.is_some() || self.value_decoder_class.is_some()
     }
 
@@ -89,7 +89,7 @@ impl Decoder {
             Some("IntegerDecoder") => Ok(Decoder::Int),
             Some("LongDecoder") => Ok(Decoder::Long),
             Some("DefaultDecoder") => Ok(Decoder::Bytes),
-            Some(other) => bail!("Failed to load decoder class: there is no {other}"),
+            Some(other) => bail!("Failed to load decoder class: {other} not found"),
         }
     }
 
@@ -118,7 +118,7 @@ impl Parser {
     ///
     /// # Errors
     /// As in Kafka's tool: too few bytes for a number, or a coordinator record without a key.
-    pub(super) fn parse(&self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Shown> {
+    pub(super) fn parse(&self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<FormattedRecord> {
         match self {
             Parser::Plain { key: k, value: v } => {
                 Ok((key.map(|key| k.text(key)).transpose()?, value.map(|value| v.text(value)).transpose()?))
@@ -146,11 +146,11 @@ impl Parser {
 fn metadata(value: &[u8]) -> Result<String, DecodeError> {
     let (record, version) = MetadataRecord::decode_framed(value)?;
     let data = record.to_json(version);
-    Ok(java_text::json(&json!({"type": constant(record.name()), "version": version, "data": data})))
+    Ok(java_text::json(&json!({"type": constant_name(record.name()), "version": version, "data": data})))
 }
 
 /// `FeatureLevelRecord` is `FEATURE_LEVEL_RECORD`.
-fn constant(name: &str) -> String {
+fn constant_name(name: &str) -> String {
     let mut out = String::new();
     for (at, char) in name.char_indices() {
         if char.is_ascii_uppercase() && at > 0 {
@@ -161,40 +161,40 @@ fn constant(name: &str) -> String {
     out
 }
 
-fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Option<&[u8]>) -> Shown {
+fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Option<&[u8]>) -> FormattedRecord {
     let Decoded { record_type, key, value } = match decode(coordinator, key, value) {
         Ok(decoded) => decoded,
         Err(Undecodable::Type(record_type)) => {
             return (Some(format!("Unknown record type {record_type} at offset {offset}, skipping.")), None);
         }
-        Err(Undecodable::Key(why) | Undecodable::Value(why)) => {
-            return (Some(format!("Error at offset {offset}, skipping. {why}")), None);
+        Err(Undecodable::Key(reason) | Undecodable::Value(reason)) => {
+            return (Some(format!("Error at offset {offset}, skipping. {reason}")), None);
         }
     };
     let key = java_text::json(&json!({"type": record_type.to_string(), "data": key}));
     let Some((version, mut data)) = value else { return (Some(key), Some("<DELETE>".to_owned())) };
     if (coordinator, record_type) == (Coordinator::Group, GROUP_METADATA) {
-        open_members(&mut data);
+        decode_members(&mut data);
     }
     (Some(key), Some(java_text::json(&json!({"version": version.to_string(), "data": data}))))
 }
 
 /// Replaces each member's subscription and assignment bytes in a classic consumer group with the decoded message, if
 /// they can be decoded.
-fn open_members(data: &mut Value) {
+fn decode_members(data: &mut Value) {
     if data["protocolType"] != "consumer" {
         return;
     }
     for member in data["members"].as_array_mut().into_iter().flatten() {
-        open(&mut member["subscription"], subscription);
-        open(&mut member["assignment"], assignment);
+        decode_field(&mut member["subscription"], subscription);
+        decode_field(&mut member["assignment"], assignment);
     }
 }
 
-fn open(field: &mut Value, read: fn(&[u8]) -> Option<Value>) {
+fn decode_field(field: &mut Value, read: fn(&[u8]) -> Option<Value>) {
     let bytes = field.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-    if let Some(opened) = bytes.and_then(|bytes| read(&bytes)) {
-        *field = opened;
+    if let Some(decoded) = bytes.and_then(|bytes| read(&bytes)) {
+        *field = decoded;
     }
 }
 
@@ -215,19 +215,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_without_key_or_of_another_kind_is_told_as_by_kafka() {
+    fn keyless_and_unknown_records_are_reported_as_in_kafka() {
         let offsets = Parser::Coordinator(Coordinator::Group);
         assert!(offsets.parse(7, None, None).is_err());
         let text = |key: &[u8]| offsets.parse(7, Some(key), None).unwrap();
         assert_eq!(text(&[0, 99]), (Some("Unknown record type 99 at offset 7, skipping.".to_owned()), None));
-        let cut = "Error at offset 7, skipping. Could not read version from key's buffer.";
-        assert_eq!(text(&[0]), (Some(cut.to_owned()), None));
+        let truncated = "Error at offset 7, skipping. Could not read version from key's buffer.";
+        assert_eq!(text(&[0]), (Some(truncated.to_owned()), None));
         let deleted = (Some(r#"{"type":"2","data":{"group":"g"}}"#.to_owned()), Some("<DELETE>".to_owned()));
         assert_eq!(text(&[0, 2, 0, 1, b'g']), deleted);
     }
 
     #[test]
-    fn decoders_are_known_by_their_class_with_and_without_package() {
+    fn decoders_are_found_by_class_name_with_or_without_the_package() {
         let decoder = Decoder::named(Some("org.apache.kafka.tools.api.LongDecoder")).unwrap();
         assert_eq!(decoder.text(&[0, 0, 0, 0, 0, 0, 1, 0]).unwrap(), "256");
         assert!(decoder.text(&[0; 7]).is_err());

@@ -8,10 +8,10 @@ use anyhow::{Context, Result, bail};
 use milena_records::{Batch, Decompressor, MAGIC};
 
 use super::batches::{Entry, LogFile};
-use super::{Findings, base_offset, legacy, of};
+use super::{Findings, base_offset, entry_for, legacy};
 
 /// Size in bytes of the warm section at the end of an index, which Kafka searches first.
-const HOT: usize = 8192;
+const WARM_BYTES: usize = 8192;
 
 /// What is checked and printed.
 pub(super) struct Options {
@@ -57,11 +57,11 @@ impl OffsetIndex {
     /// file ends in zeros, so it is not sorted and the result depends on the exact steps.
     fn lookup(&self, offset: i64) -> i64 {
         let Some(last) = self.len().checked_sub(1) else { return 0 };
-        let hot = last.saturating_sub(HOT / Self::ENTRY);
-        let (low, high) = match self.entry(hot).0 < offset {
-            true => (hot, last),
+        let warm_start = last.saturating_sub(WARM_BYTES / Self::ENTRY);
+        let (low, high) = match self.entry(warm_start).0 < offset {
+            true => (warm_start, last),
             false if self.entry(0).0 > offset => return 0,
-            false => (0, hot),
+            false => (0, warm_start),
         };
         let (mut low, mut high) = (low, high);
         while low < high {
@@ -82,11 +82,11 @@ impl OffsetIndex {
         {
             bail!("{}: the last offset is {}, below the base offset {}", path.display(), self.entry(last).0, self.base);
         }
-        whole_entries(path, self.bytes.len(), Self::ENTRY)
+        check_whole_entries(path, self.bytes.len(), Self::ENTRY)
     }
 }
 
-fn whole_entries(path: &Path, len: usize, entry: usize) -> Result<()> {
+fn check_whole_entries(path: &Path, len: usize, entry: usize) -> Result<()> {
     if len.is_multiple_of(entry) {
         return Ok(());
     }
@@ -96,7 +96,7 @@ fn whole_entries(path: &Path, len: usize, entry: usize) -> Result<()> {
 /// Prints an offset index; every entry must point to the batch that ends with its offset.
 pub(super) fn offsets(path: &Path, options: &Options, out: &mut dyn Write, findings: &mut Findings) -> Result<()> {
     let base = base_offset(path)?;
-    let log = LogFile::open(&beside(path, ".log"))?;
+    let log = LogFile::open(&sibling(path, ".log"))?;
     let index = OffsetIndex { base, bytes: read(path)? };
     if index.len() == 0 {
         writeln!(out, "{} is empty.", path.display())?;
@@ -119,7 +119,7 @@ pub(super) fn offsets(path: &Path, options: &Options, out: &mut dyn Write, findi
             .with_context(|| format!("{}: no batch at {position}, which entry {number} points to", path.display()))?;
         let last = log.last_offset(&entry)?;
         if last != offset {
-            of(&mut findings.mismatches, path).insert(offset, last);
+            entry_for(&mut findings.mismatches, path).insert(offset, last);
         }
         if !options.quiet {
             writeln!(out, "offset: {offset} position: {position}")?;
@@ -129,7 +129,7 @@ pub(super) fn offsets(path: &Path, options: &Options, out: &mut dyn Write, findi
 }
 
 /// The file of the same segment with another suffix.
-fn beside(path: &Path, suffix: &str) -> std::path::PathBuf {
+fn sibling(path: &Path, suffix: &str) -> std::path::PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let stem = name.split('.').next().unwrap_or_default();
     path.with_file_name(format!("{stem}{suffix}"))
@@ -146,10 +146,10 @@ const TIME_ENTRY: usize = 12;
 /// Prints a time index; each entry's timestamp must be the max timestamp of the batch that ends with its offset.
 pub(super) fn times(path: &Path, options: &Options, out: &mut dyn Write, findings: &mut Findings) -> Result<()> {
     let base = base_offset(path)?;
-    let log = LogFile::open(&beside(path, ".log"))?;
-    let bytes = match read(&beside(path, ".index")) {
+    let log = LogFile::open(&sibling(path, ".log"))?;
+    let bytes = match read(&sibling(path, ".index")) {
         // Kafka's tool creates the missing file. This one never writes.
-        Err(_) if !beside(path, ".index").exists() => Vec::new(),
+        Err(_) if !sibling(path, ".index").exists() => Vec::new(),
         read => read?,
     };
     let index = OffsetIndex { base, bytes };
@@ -160,9 +160,9 @@ pub(super) fn times(path: &Path, options: &Options, out: &mut dyn Write, finding
         writeln!(out, "{} passed sanity check.", path.display())?;
         return Ok(());
     }
-    let mut batches = Walk { log: &log, end: log.slice_end(0, i32::MAX)?, known: BTreeMap::new() };
+    let mut batches = BatchCache { log: &log, end: log.slice_end(0, i32::MAX)?, by_position: BTreeMap::new() };
     let mut decompressor = Decompressor::new(usize::MAX);
-    let mut before = -1;
+    let mut previous = -1;
     for number in 0..count {
         let (timestamp, offset) = time_entry(base, &bytes, number);
         if offset == base && number > 0 {
@@ -171,22 +171,22 @@ pub(super) fn times(path: &Path, options: &Options, out: &mut dyn Write, finding
         let position = index.lookup(offset);
         log.slice_end(position, i32::MAX)?;
         match batches.ending_at_or_after(offset, position as u64)? {
-            None => of(&mut findings.missing, path).push((offset, -1)),
-            Some((_, last)) if last != offset => of(&mut findings.missing, path).push((offset, last)),
+            None => entry_for(&mut findings.missing, path).push((offset, -1)),
+            Some((_, last)) if last != offset => entry_for(&mut findings.missing, path).push((offset, last)),
             Some((entry, _)) => {
-                let newest = newest(&log, &entry, &mut decompressor)?;
-                if newest != timestamp {
-                    of(&mut findings.timestamps, path).push((timestamp, newest));
+                let max_timestamp = max_timestamp(&log, &entry, &mut decompressor)?;
+                if max_timestamp != timestamp {
+                    entry_for(&mut findings.timestamps, path).push((timestamp, max_timestamp));
                 }
-                if before >= timestamp {
-                    of(&mut findings.unordered, path).push((timestamp, before));
+                if previous >= timestamp {
+                    entry_for(&mut findings.unordered, path).push((timestamp, previous));
                 }
             }
         }
         if !options.quiet {
             writeln!(out, "timestamp: {timestamp} offset: {offset}")?;
         }
-        before = timestamp;
+        previous = timestamp;
     }
     Ok(())
 }
@@ -202,28 +202,28 @@ fn sanity_check(path: &Path, base: i64, bytes: &[u8]) -> Result<()> {
             bail!("{}: the last offset is {offset}, below the base offset {base}", path.display());
         }
     }
-    whole_entries(path, bytes.len(), TIME_ENTRY)
+    check_whole_entries(path, bytes.len(), TIME_ENTRY)
 }
 
 /// Caches batch headers, because every index entry scans from its position to the end of the log.
-struct Walk<'l> {
+struct BatchCache<'l> {
     log: &'l LogFile,
     end: u64,
     /// Each batch and its last offset, by position. The log is readable from each of them to its end.
-    known: BTreeMap<u64, (Entry, i64)>,
+    by_position: BTreeMap<u64, (Entry, i64)>,
 }
 
-impl Walk<'_> {
+impl BatchCache<'_> {
     /// The first batch from `position` on that ends at or after `offset`. Fails if the log is not readable to its end.
     fn ending_at_or_after(&mut self, offset: i64, position: u64) -> Result<Option<(Entry, i64)>> {
         let mut at = position;
-        while !self.known.contains_key(&at) {
+        while !self.by_position.contains_key(&at) {
             let Some(entry) = self.log.entry(at, self.end)? else { break };
-            self.known.insert(at, (entry, self.log.last_offset(&entry)?));
+            self.by_position.insert(at, (entry, self.log.last_offset(&entry)?));
             at += entry.size;
         }
         let mut at = position;
-        while let Some(&(entry, last)) = self.known.get(&at) {
+        while let Some(&(entry, last)) = self.by_position.get(&at) {
             if last >= offset {
                 return Ok(Some((entry, last)));
             }
@@ -234,20 +234,20 @@ impl Walk<'_> {
 }
 
 /// The largest record timestamp in a batch, or -1 if it is empty.
-fn newest(log: &LogFile, entry: &Entry, decompressor: &mut Decompressor) -> Result<i64> {
+fn max_timestamp(log: &LogFile, entry: &Entry, decompressor: &mut Decompressor) -> Result<i64> {
     let mut bytes = log.bytes(entry)?;
     if entry.magic < MAGIC {
         let mut records = legacy::view(&bytes, entry)?.records(decompressor)?;
-        return records.try_fold(-1, |newest, record| Ok(record?.timestamp.max(newest)));
+        return records.try_fold(-1, |max_timestamp, record| Ok(record?.timestamp.max(max_timestamp)));
     }
     bytes[16] = MAGIC.cast_unsigned();
     let batch = Batch::parse(&bytes)?;
     if batch.count() == 0 {
         return Ok(-1);
     }
-    let mut newest = -1;
+    let mut max_timestamp = -1;
     for record in batch.records(decompressor)? {
-        newest = newest.max(record?.timestamp(&batch));
+        max_timestamp = max_timestamp.max(record?.timestamp(&batch));
     }
-    Ok(newest)
+    Ok(max_timestamp)
 }

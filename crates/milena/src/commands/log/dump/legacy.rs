@@ -11,7 +11,7 @@ use super::records::{codec_name, time_name};
 /// Parses the bytes of an entry as a message.
 pub(super) fn view<'b>(bytes: &'b [u8], entry: &Entry) -> Result<LegacyMessage<'b>> {
     LegacyMessage::unchecked(bytes)
-        .with_context(|| format!("a message of {} bytes at position {}", entry.size, entry.position))
+        .with_context(|| format!("reading a message of {} bytes at position {}", entry.size, entry.position))
 }
 
 fn type_name(message: &LegacyMessage<'_>) -> &'static str {

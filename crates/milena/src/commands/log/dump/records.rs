@@ -16,7 +16,7 @@ use milena_records::{
 
 use super::batches::{Entry, LogFile, view};
 use super::decoders::Parser;
-use super::{Findings, base_offset, legacy, of};
+use super::{Findings, base_offset, entry_for, legacy};
 use crate::java_text;
 
 /// What is printed.
@@ -70,7 +70,7 @@ fn heading(path: &Path, out: &mut dyn Write) -> Result<()> {
     let id = id.and_then(|((offset, dash), epoch)| {
         (dash == "-").then_some((offset.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?))
     });
-    let (offset, epoch) = id.with_context(|| format!("{}: the name is no snapshot's", path.display()))?;
+    let (offset, epoch) = id.with_context(|| format!("{}: not a valid snapshot file name", path.display()))?;
     writeln!(out, "Snapshot end offset: {offset}, epoch: {epoch}")?;
     Ok(())
 }
@@ -124,11 +124,11 @@ impl Dumper<'_> {
             return Ok(());
         }
         let path = self.path;
-        let place = || format!("{} at position {}", path.display(), entry.position);
+        let location = || format!("{} at position {}", path.display(), entry.position);
         let mut decompressor = std::mem::replace(&mut self.decompressor, Decompressor::new(0));
-        for record in message.records(&mut decompressor).with_context(place)? {
-            let record = record.with_context(place)?;
-            self.follow(record.offset, findings);
+        for record in message.records(&mut decompressor).with_context(location)? {
+            let record = record.with_context(location)?;
+            self.check_consecutive(record.offset, findings);
             if self.options.metadata {
                 legacy::metadata(&message, &record, out)?;
             }
@@ -148,9 +148,9 @@ impl Dumper<'_> {
     }
 
     /// Records an offset gap before this record.
-    fn follow(&mut self, offset: i64, findings: &mut Findings) {
+    fn check_consecutive(&mut self, offset: i64, findings: &mut Findings) {
         if offset != self.last.wrapping_add(1) {
-            of(&mut findings.gaps, self.path).insert(self.last, offset);
+            entry_for(&mut findings.gaps, self.path).insert(self.last, offset);
         }
         self.last = offset;
     }
@@ -163,7 +163,7 @@ impl Dumper<'_> {
         findings: &mut Findings,
     ) -> Result<()> {
         let offset = record.offset(batch);
-        self.follow(offset, findings);
+        self.check_consecutive(offset, findings);
         if self.options.metadata {
             metadata(batch, record, out)?;
         }
@@ -176,9 +176,9 @@ impl Dumper<'_> {
 }
 
 /// Key and value of a record as text.
-pub(super) type Shown = (Option<String>, Option<String>);
+pub(super) type FormattedRecord = (Option<String>, Option<String>);
 
-fn contents((key, value): &Shown, mut prefix: &str, out: &mut dyn Write) -> Result<()> {
+fn contents((key, value): &FormattedRecord, mut prefix: &str, out: &mut dyn Write) -> Result<()> {
     if let Some(key) = key {
         write!(out, "{prefix}key: {key}")?;
         prefix = " ";
@@ -238,14 +238,14 @@ pub(super) fn time_name(kind: TimestampType) -> &'static str {
 fn last_sequence(batch: &Batch<'_>) -> i32 {
     match batch.base_sequence() {
         -1 => -1,
-        base => advanced(base, batch.last_offset_delta()),
+        base => increment_sequence(base, batch.last_offset_delta()),
     }
 }
 
 /// Advances a sequence with Kafka's 32-bit arithmetic, so that corrupt headers give the same result too.
-fn advanced(sequence: i32, by: i32) -> i32 {
-    let room = i32::MAX.wrapping_sub(by);
-    if sequence > room {
+fn increment_sequence(sequence: i32, by: i32) -> i32 {
+    let max_without_wrap = i32::MAX.wrapping_sub(by);
+    if sequence > max_without_wrap {
         by.wrapping_sub(i32::MAX.wrapping_sub(sequence)).wrapping_sub(1)
     } else {
         sequence.wrapping_add(by)
@@ -254,7 +254,8 @@ fn advanced(sequence: i32, by: i32) -> i32 {
 
 fn metadata(batch: &Batch<'_>, record: &Record<'_>, out: &mut dyn Write) -> Result<()> {
     let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
-    let sequence = if batch.base_sequence() < 0 { -1 } else { advanced(batch.base_sequence(), record.offset_delta) };
+    let sequence =
+        if batch.base_sequence() < 0 { -1 } else { increment_sequence(batch.base_sequence(), record.offset_delta) };
     let headers: Vec<_> = record.headers.iter().map(|header| String::from_utf8_lossy(header.key)).collect();
     write!(
         out,
@@ -271,15 +272,15 @@ fn metadata(batch: &Batch<'_>, record: &Record<'_>, out: &mut dyn Write) -> Resu
 
 fn control(record: &Record<'_>, out: &mut dyn Write) -> Result<()> {
     let key = record.key.unwrap_or_default();
-    let &[v0, v1, t0, t1, ..] = key else { bail!("a control record's key of {} bytes", key.len()) };
+    let &[v0, v1, t0, t1, ..] = key else { bail!("control record key is too short: {} bytes", key.len()) };
     let (version, id) = (i16::from_be_bytes([v0, v1]), i16::from_be_bytes([t0, t1]));
     if version < 0 {
-        bail!("version {version} of a control record's key");
+        bail!("invalid control record key version {version}");
     }
-    let value = || record.value.context("a control record without value");
+    let value = || record.value.context("control record has no value");
     match ControlType::from_key(key) {
         Some(kind @ (ControlType::Abort | ControlType::Commit)) => {
-            let epoch = coordinator_epoch(value()?).context("the value is no transaction marker's")?;
+            let epoch = coordinator_epoch(value()?).context("the value is not a valid transaction marker")?;
             let kind = if kind == ControlType::Abort { "ABORT" } else { "COMMIT" };
             write!(out, " endTxnMarker: {kind} coordinatorEpoch: {epoch}")?;
         }

@@ -10,9 +10,9 @@ use milena_protocol::{Message, Reader};
 use crate::java_text::optional_long;
 
 /// Position of the first byte that a snapshot's CRC covers.
-const CRC_FROM: usize = 6;
+const CRC_START: usize = 6;
 /// Size in bytes of an aborted transaction entry.
-const ABORTED: usize = 34;
+const ABORTED_TXN_SIZE: usize = 34;
 
 /// Prints the producers in a snapshot. A corrupt snapshot is reported on standard error and does not fail the command.
 pub(super) fn producers(path: &Path, out: &mut dyn Write) -> Result<()> {
@@ -51,13 +51,13 @@ pub(super) fn producers(path: &Path, out: &mut dyn Write) -> Result<()> {
 }
 
 fn parse(bytes: &[u8]) -> Result<ProducerSnapshot, String> {
-    let failed = |why: &dyn std::fmt::Display| format!("Snapshot failed schema validation: {why}");
+    let failed = |reason: &dyn std::fmt::Display| format!("Snapshot failed schema validation: {reason}");
     let version = bytes.first_chunk().map(|bytes| i16::from_be_bytes(*bytes)).ok_or_else(|| failed(&"null"))?;
     if version != ProducerSnapshot::MAX_VERSION {
         return Err(failed(&format_args!("Snapshot contained an unknown file version {version}")));
     }
     let snapshot = ProducerSnapshot::decode(&mut Reader::new(&bytes[2..]), version).map_err(|error| failed(&error))?;
-    let computed = milena_records::crc32c(&bytes[CRC_FROM..]);
+    let computed = milena_records::crc32c(&bytes[CRC_START..]);
     if snapshot.crc != computed {
         return Err(format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {}. Computed crc: {computed}",
@@ -84,13 +84,17 @@ pub(super) fn transactions(path: &Path, out: &mut dyn Write) -> Result<()> {
         read => read.with_context(|| path.display().to_string())?,
     };
     let field = |entry: &[u8], at: usize| entry[at..].first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes));
-    for (number, entry) in bytes.chunks_exact(ABORTED).enumerate() {
+    for (number, entry) in bytes.chunks_exact(ABORTED_TXN_SIZE).enumerate() {
         let version = i16::from_be_bytes([entry[0], entry[1]]);
         if version != 0 {
-            bail!("{}: version {version} of an aborted transaction at byte {}", path.display(), number * ABORTED);
+            bail!(
+                "{}: unknown aborted transaction version {version} at byte {}",
+                path.display(),
+                number * ABORTED_TXN_SIZE
+            );
         }
     }
-    for entry in bytes.chunks_exact(ABORTED) {
+    for entry in bytes.chunks_exact(ABORTED_TXN_SIZE) {
         let [producer, first, last, stable] = [2, 10, 18, 26].map(|at| field(entry, at));
         writeln!(
             out,
