@@ -96,7 +96,7 @@ impl Admin {
             let lists: Vec<F> = self.brokers().await?.into_iter().map(&list).collect();
             let listed = try_join_all(lists).await;
             failures += 1;
-            let wait = self.client.config().retry_backoff.after(failures);
+            let wait = self.client.retry_delay(failures);
             match listed {
                 Err(error)
                     if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) && Instant::now() + wait < until =>

@@ -164,7 +164,7 @@ impl<'a, R: Request> Call<'a, R> {
                 return Err(error);
             }
             failures += 1;
-            let wait = self.client.config().retry_backoff.after(failures);
+            let wait = self.client.retry_delay(failures);
             tracing::debug!(api = R::KEY.name(), %error, failures, "trying again");
             if Instant::now() + wait >= until {
                 return Err(Error::timeout(R::KEY.name(), self.within, Some(error)));
@@ -210,7 +210,7 @@ impl Client {
                 Err(error) if error.is_retriable() => error,
                 other => return other,
             };
-            let wait = self.config().retry_backoff.after(failures);
+            let wait = self.retry_delay(failures);
             if Instant::now() + wait >= until {
                 return Err(Error::timeout(what, within, Some(error)));
             }

@@ -17,10 +17,10 @@ use crate::connection::Connection;
 use crate::connections::{Connections, Node};
 use crate::consumer::ConsumerBuilder;
 use crate::coordinators::{self, CoordinatorKind, Coordinators};
+use crate::environment::Environment;
 use crate::error::{Error, check};
 use crate::metadata::{Broker, LeaderHint, Metadata, Topic};
 use crate::producer::ProducerBuilder;
-use crate::transport::Transports;
 use crate::unless_dropped::UnlessDropped;
 
 /// First version of Metadata in which the client controls automatic topic creation.
@@ -39,6 +39,7 @@ pub struct Client(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     config: Arc<ClientConfig>,
+    environment: Arc<Environment>,
     connections: Connections,
     metadata: ArcSwap<Metadata>,
     /// Held during a metadata refresh, so that concurrent callers wait for its result.
@@ -60,11 +61,12 @@ impl Client {
         ClientBuilder::default()
     }
 
-    pub(crate) fn over(config: ClientConfig, transports: Arc<dyn Transports>) -> Self {
-        let config = Arc::new(config);
+    pub(crate) fn new(config: ClientConfig, environment: Environment) -> Self {
+        let (config, environment) = (Arc::new(config), Arc::new(environment));
         Self(Arc::new(Inner {
-            connections: Connections::new(Arc::clone(&config), transports),
+            connections: Connections::new(Arc::clone(&config), Arc::clone(&environment)),
             config,
+            environment,
             metadata: ArcSwap::default(),
             learning: tokio::sync::Mutex::default(),
             coordinators: Coordinators::default(),
@@ -185,6 +187,15 @@ impl Client {
 
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.0.config
+    }
+
+    pub(crate) fn environment(&self) -> &Environment {
+        &self.0.environment
+    }
+
+    /// The retry backoff after `failures` consecutive failures.
+    pub(crate) fn retry_delay(&self, failures: u32) -> Duration {
+        self.0.config.retry_backoff.after(failures, &mut self.0.environment.fork_rng())
     }
 
     /// Invalidates the cached metadata, coordinator or connections that may have caused `error` at `target`.

@@ -1,14 +1,13 @@
 //! Settings that all parts of a client share: bootstrap addresses, timeouts and backoffs.
 
 use std::net::Ipv6Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backoff::Backoff;
 use crate::client::Client;
+use crate::environment::Environment;
 use crate::error::Error;
 use crate::settings::{either, millis, number, set_by_name};
-use crate::transport::{self, Transports};
 
 /// Default port of an address without one.
 const PORT: u16 = 9092;
@@ -184,16 +183,20 @@ impl ClientBuilder {
     /// # Errors
     /// [`Error::Config`] if there is no bootstrap address, or one is invalid.
     pub fn build(self) -> Result<Client, Error> {
-        self.build_over(Arc::new(transport::Tcp))
+        self.build_with(Environment::default())
     }
 
-    pub(crate) fn build_over(mut self, transports: Arc<dyn Transports>) -> Result<Client, Error> {
+    /// Builds a client that uses the given network, wall clock and random seed, for example in a simulation.
+    ///
+    /// # Errors
+    /// As [`build`](Self::build).
+    pub fn build_with(mut self, environment: Environment) -> Result<Client, Error> {
         let servers = self.servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         self.config.bootstrap = servers.map(address).collect::<Result<_, _>>()?;
         if self.config.bootstrap.is_empty() {
             return Err(Error::config("bootstrap.servers", "no address to begin with"));
         }
-        Ok(Client::over(self.config, transports))
+        Ok(Client::new(self.config, environment))
     }
 }
 

@@ -1,19 +1,19 @@
 //! A connection pool: at most one connection per broker, opened on demand, with backoff after a failure.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use rustc_hash::FxHashMap;
+use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::config::ClientConfig;
 use crate::connection::Connection;
+use crate::environment::Environment;
 use crate::error::Error;
-use crate::transport::Transports;
 use crate::unless_dropped::UnlessDropped;
 
 /// The remote end of a connection.
@@ -32,12 +32,13 @@ pub(crate) struct Connections(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     config: Arc<ClientConfig>,
-    transports: Arc<dyn Transports>,
-    slots: Mutex<HashMap<Node, Arc<Slot>>>,
+    environment: Arc<Environment>,
+    slots: Mutex<FxHashMap<Node, Arc<Slot>>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The connection tasks of this pool and of all pools that [`Connections::another`] made from it.
     all_tasks: Arc<Mutex<Vec<(Node, AbortHandle)>>>,
-    closed: watch::Sender<bool>,
+    /// Has no permits, and closes with the pool. A `watch` channel would wake its waiters in random order.
+    open: Semaphore,
 }
 
 /// A node's connection. The task that connects holds `attempts`, so that other callers wait instead of opening more
@@ -59,22 +60,22 @@ struct Attempts {
 }
 
 impl Connections {
-    pub(crate) fn new(config: Arc<ClientConfig>, transports: Arc<dyn Transports>) -> Self {
-        Self::sharing(config, transports, Arc::default())
+    pub(crate) fn new(config: Arc<ClientConfig>, environment: Arc<Environment>) -> Self {
+        Self::sharing(config, environment, Arc::default())
     }
 
     fn sharing(
         config: Arc<ClientConfig>,
-        transports: Arc<dyn Transports>,
+        environment: Arc<Environment>,
         all_tasks: Arc<Mutex<Vec<(Node, AbortHandle)>>>,
     ) -> Self {
-        let (slots, tasks, closed) = (Mutex::default(), Mutex::default(), watch::Sender::new(false));
-        Self(Arc::new(Shared { config, transports, slots, tasks, all_tasks, closed }))
+        let (slots, tasks, open) = (Mutex::default(), Mutex::default(), Semaphore::new(0));
+        Self(Arc::new(Shared { config, environment, slots, tasks, all_tasks, open }))
     }
 
     /// Creates an empty pool with the same settings.
     pub(crate) fn another(&self) -> Self {
-        Self::sharing(Arc::clone(&self.0.config), Arc::clone(&self.0.transports), Arc::clone(&self.0.all_tasks))
+        Self::sharing(Arc::clone(&self.0.config), Arc::clone(&self.0.environment), Arc::clone(&self.0.all_tasks))
     }
 
     /// Stops handing out the connections to the selected nodes. Requests that already use them continue.
@@ -122,7 +123,7 @@ impl Connections {
 
     /// Releases all connections and waits for their tasks. Aborts tasks that still run after `patience`.
     pub(crate) async fn close(&self, patience: Duration) {
-        self.0.closed.send_replace(true);
+        self.0.open.close();
         let until = Instant::now() + patience;
         self.0.slots.lock().clear();
         let tasks = std::mem::take(&mut *self.0.tasks.lock());
@@ -138,10 +139,10 @@ impl Connections {
 
 impl Shared {
     async fn connect_unless_closed(&self, node: Node, slot: &Slot, host: &str, port: u16) -> Result<Connection, Error> {
-        let mut closed = self.closed.subscribe();
         tokio::select! {
+            biased;
+            _ = self.open.acquire() => Err(Error::Closed),
             connected = self.connect(node, slot, host, port) => connected,
-            _ = closed.wait_for(|closed| *closed) => Err(Error::Closed),
         }
     }
 
@@ -159,8 +160,9 @@ impl Shared {
             sleep_until(not_before).await;
         }
         self.check_open()?;
-        let setup_timeout = self.config.connect_timeout.after(attempts.failures + 1);
-        match Connection::open(&*self.transports, host, port, &self.config, setup_timeout).await {
+        let mut rng = self.environment.fork_rng();
+        let setup_timeout = self.config.connect_timeout.after(attempts.failures + 1, &mut rng);
+        match Connection::open(&self.environment, host, port, &self.config, setup_timeout).await {
             Ok((connection, task)) => {
                 *attempts = Attempts::default();
                 self.keep(node, task)?;
@@ -169,7 +171,7 @@ impl Shared {
             }
             Err(error) => {
                 attempts.failures += 1;
-                let wait = self.config.reconnect_backoff.after(attempts.failures);
+                let wait = self.config.reconnect_backoff.after(attempts.failures, &mut rng);
                 (attempts.not_before, attempts.last) = (Some(Instant::now() + wait), Some(error.clone()));
                 slot.failed.fetch_add(1, Ordering::Release);
                 Err(error)
@@ -188,7 +190,7 @@ impl Shared {
     }
 
     fn check_open(&self) -> Result<(), Error> {
-        if *self.closed.borrow() { Err(Error::Closed) } else { Ok(()) }
+        if self.open.is_closed() { Err(Error::Closed) } else { Ok(()) }
     }
 }
 

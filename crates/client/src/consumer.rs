@@ -115,7 +115,7 @@ impl Consumer {
     /// notifying the group; use [`unsubscribe`](Self::unsubscribe) to leave cleanly.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) {
         self.forget_subscription();
-        let partitions: std::collections::HashSet<TopicPartition> = partitions.into_iter().collect();
+        let partitions: rustc_hash::FxHashSet<TopicPartition> = partitions.into_iter().collect();
         let assigned = self.fetcher.partitions.assigned();
         let gone: Vec<Slot> =
             assigned.filter(|(_, partition)| !partitions.contains(&partition.name)).map(|(slot, _)| slot).collect();

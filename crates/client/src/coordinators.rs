@@ -1,10 +1,11 @@
 //! Coordinator lookup and caching for groups and transactional ids.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use milena_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use parking_lot::Mutex;
+
+use rustc_hash::FxHashMap;
 
 use crate::error::{Error, check};
 use crate::metadata::Broker;
@@ -25,7 +26,7 @@ pub(crate) const SEVERAL: i16 = 4;
 
 /// The coordinator cache.
 #[derive(Debug, Default)]
-pub(crate) struct Coordinators(Mutex<HashMap<(CoordinatorKind, String), Arc<Broker>>>);
+pub(crate) struct Coordinators(Mutex<FxHashMap<(CoordinatorKind, String), Arc<Broker>>>);
 
 /// The cache's capacity. A full cache is cleared, and coordinators are looked up again on demand.
 const MAX_REMEMBERED: usize = 10_000;

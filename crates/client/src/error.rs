@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode};
 use milena_records::{BatchError, BuildError, RecordError};
+use milena_rpc::RpcError;
 
 use crate::topic_partition::TopicPartition;
 
@@ -194,8 +195,19 @@ impl Error {
         Self::Config { key: key.to_owned(), reason: reason.into() }
     }
 
-    pub(crate) fn connect(address: &Arc<str>, source: io::Error) -> Self {
-        Self::Connect { address: Arc::clone(address), source: Arc::new(source) }
+    /// Not a `From` implementation, which would be part of the public API.
+    pub(crate) fn from_rpc(error: RpcError) -> Self {
+        match error {
+            RpcError::Connect { address, source } => Self::Connect { address, source },
+            RpcError::Disconnected { address, source } => Self::Disconnected { address, source },
+            RpcError::Timeout { address, after } => Self::timeout(format!("a request to {address}"), after, None),
+            RpcError::UnsupportedVersion { api, required, supported } => {
+                Self::UnsupportedVersion { api, wanted: required, served: supported }
+            }
+            RpcError::Decode { message, source } => Self::Malformed { what: message, source },
+            RpcError::Encode(error) => Self::Request(error),
+            RpcError::Code(code) => code.into(),
+        }
     }
 
     pub(crate) fn disconnected(address: &Arc<str>, source: io::Error) -> Self {
@@ -238,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_timeout_says_what_went_wrong_before() {
-        let refused = Error::connect(&"127.0.0.1:1".into(), io::Error::other("refused"));
+        let refused = Error::Connect { address: "127.0.0.1:1".into(), source: io::Error::other("refused").into() };
         let error = Error::timeout("Metadata", Duration::from_millis(50), Some(refused));
         let text = "Metadata was not done within 50 ms; at last: no connection to 127.0.0.1:1: refused";
         assert_eq!(error.to_string(), text);

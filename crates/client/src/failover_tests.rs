@@ -1,6 +1,7 @@
 //! The client against a cluster whose brokers fail, move, change their addresses or are old. Time is simulated.
 
 mod cluster;
+mod determinism;
 
 use std::time::Duration;
 

@@ -64,6 +64,8 @@ mod consumer;
 mod coordinators;
 /// Requests in the form that older brokers understand.
 mod downgrade;
+/// The network, wall clock and random seed.
+mod environment;
 /// The error type.
 mod error;
 #[cfg(test)]
@@ -74,16 +76,12 @@ mod metadata;
 mod metrics;
 /// Producing records, including transactions.
 mod producer;
-/// Staggered attempts, of which the first success wins.
-mod race;
 /// Parsers for Kafka property values.
 mod settings;
 #[cfg(test)]
 mod test_peer;
 /// A topic name and partition index.
 mod topic_partition;
-/// The byte streams under connections.
-mod transport;
 /// Tasks that are aborted on drop.
 mod unless_dropped;
 
@@ -97,6 +95,7 @@ pub use consumer::{
     IsolationLevel, OffsetReset, RebalanceListener, SeekTo,
 };
 pub use coordinators::CoordinatorKind;
+pub use environment::Environment;
 pub use error::{Corruption, Error, check};
 pub use metadata::{Broker, Metadata, Partition, Topic};
 pub use milena_protocol as protocol;

@@ -1,13 +1,13 @@
 //! Cached cluster metadata: brokers, topics and leaders. Each update replaces the whole snapshot, so callers may keep
 //! one.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use milena_protocol::messages::{DescribeClusterResponse, MetadataResponse};
 use milena_protocol::{ErrorCode, Uuid};
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 /// First version of Metadata whose leader epochs can be trusted. Older brokers report stale ones during a reassignment.
@@ -124,8 +124,8 @@ pub struct Metadata {
     pub cluster_id: Option<String>,
     /// The node to send controller requests to.
     pub controller: Option<i32>,
-    brokers: HashMap<i32, Arc<Broker>>,
-    topics: HashMap<Arc<str>, Arc<Topic>>,
+    brokers: FxHashMap<i32, Arc<Broker>>,
+    topics: FxHashMap<Arc<str>, Arc<Topic>>,
     pub(crate) fetched: Option<Instant>,
 }
 
@@ -174,7 +174,7 @@ impl Metadata {
     pub(crate) fn with_leaders(&self, hints: &[LeaderHint], endpoints: &[Broker]) -> Self {
         let mut updated = self.clone();
         updated.brokers.extend(endpoints.iter().map(|broker| (broker.id, Arc::new(broker.clone()))));
-        let mut changed = HashMap::new();
+        let mut changed = FxHashMap::default();
         for hint in hints {
             let Some(known) = self.topics.get(&hint.topic.name).filter(|known| known.id == hint.topic.id) else {
                 continue;
@@ -205,7 +205,7 @@ impl Metadata {
             cluster_id: Some(response.cluster_id.to_string()),
             controller: (response.controller_id >= 0).then_some(response.controller_id),
             brokers: controllers.collect(),
-            topics: HashMap::new(),
+            topics: FxHashMap::default(),
             fetched: Some(now),
         }
     }

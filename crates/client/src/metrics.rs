@@ -1,16 +1,23 @@
 //! Client metrics, reported through the `metrics` crate. They are no-ops unless the program installs a recorder. Each
 //! component creates its handles up front, so recording needs no lookup. Nothing is recorded per record.
 
-use std::ops::Deref;
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use milena_rpc::ConnectionMetrics;
 
 use crate::topic_partition::TopicPartition;
 
-/// Defines a struct of metric handles. Each metric's name is the prefix followed by the field name.
+/// Builds a struct of metric handles. Each metric's name is the prefix followed by the field name.
+macro_rules! register {
+    ($name:ident, $prefix:literal, $client_id:ident, { $($field:ident: $register:ident,)* }) => {
+        $name { $($field: $register!(concat!($prefix, stringify!($field)), "client_id" => $client_id.to_owned()),)* }
+    };
+}
+
+/// Defines a struct of metric handles, and its constructor.
 macro_rules! handles {
-    ($(#[$doc:meta])* $name:ident, $prefix:literal { $($field:ident: $kind:ident $make:ident,)* }) => {
+    ($(#[$doc:meta])* $name:ident, $prefix:literal { $($field:ident: $kind:ident $register:ident,)* }) => {
         $(#[$doc])*
         #[derive(Debug, Clone)]
         pub(crate) struct $name {
@@ -19,50 +26,24 @@ macro_rules! handles {
 
         impl $name {
             pub(crate) fn new(client_id: &str) -> Self {
-                let id = client_id.to_owned();
-                Self { $($field: $make!(concat!($prefix, stringify!($field)), "client_id" => id.clone()),)* }
+                register!(Self, $prefix, client_id, { $($field: $register,)* })
             }
         }
     };
 }
 
-handles! {
-    /// Connection metrics.
-    ConnectionMetrics, "kafka_client_" {
-        connection_creation_total: Counter counter,
-        connection_close_total: Counter counter,
-        request_total: Counter counter,
-        response_total: Counter counter,
-        outgoing_byte_total: Counter counter,
-        incoming_byte_total: Counter counter,
-        request_latency_ms: Histogram histogram,
-        throttle_time_ms: Histogram histogram,
-    }
-}
-
-/// A guard that counts a connection's creation and, on drop, its close.
-#[derive(Debug)]
-pub(crate) struct Open(ConnectionMetrics);
-
-impl Open {
-    pub(crate) fn new(metrics: ConnectionMetrics) -> Self {
-        metrics.connection_creation_total.increment(1);
-        Self(metrics)
-    }
-}
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        self.0.connection_close_total.increment(1);
-    }
-}
-
-impl Deref for Open {
-    type Target = ConnectionMetrics;
-
-    fn deref(&self) -> &ConnectionMetrics {
-        &self.0
-    }
+/// Registers the metrics of a connection.
+pub(crate) fn connection_metrics(client_id: &str) -> ConnectionMetrics {
+    register!(ConnectionMetrics, "kafka_client_", client_id, {
+        connection_creation_total: counter,
+        connection_close_total: counter,
+        request_total: counter,
+        response_total: counter,
+        outgoing_byte_total: counter,
+        incoming_byte_total: counter,
+        request_latency_ms: histogram,
+        throttle_time_ms: histogram,
+    })
 }
 
 handles! {

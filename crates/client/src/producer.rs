@@ -23,7 +23,7 @@ pub use record::{Header, Record, RecordMetadata};
 pub use transaction::{GroupMetadata, Transaction};
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -85,7 +85,7 @@ impl Producer {
     fn start(client: Client, config: ProducerConfig) -> Self {
         let config = Arc::new(config);
         let metrics = ProducerMetrics::new(&client.config().client_id);
-        let accumulator = Arc::new(Accumulator::new(Arc::clone(&config), metrics));
+        let accumulator = Arc::new(Accumulator::new(Arc::clone(&config), metrics, client.environment().fork_rng()));
         let transactions = config.transactional_id.as_ref().map(|_| Arc::new(Transactions::new()));
         let sender = Sender::new(client.clone(), Arc::clone(&config), Arc::clone(&accumulator), transactions.clone());
         let span = tracing::debug_span!("producer", transactional_id = config.transactional_id.as_deref());
@@ -154,7 +154,7 @@ impl Producer {
     async fn send_any(&self, record: &Record<'_>) -> Result<Delivery, Error> {
         // Yield periodically, so that a tight send loop does not starve the sender task.
         consume_budget().await;
-        let timestamp = record.timestamp.unwrap_or_else(now_ms);
+        let timestamp = record.timestamp.unwrap_or_else(|| self.0.client.environment().now_ms());
         match self.0.accumulator.append(record, timestamp) {
             Ok(delivery) => Ok(delivery),
             Err(Refusal::Failed(error)) => Err(error),
@@ -202,7 +202,7 @@ impl Producer {
     async fn learn(&self, record: &Record<'_>, failures: u32) -> Result<(), Error> {
         let client = &self.0.client;
         if failures > 0 {
-            sleep(client.config().retry_backoff.after(failures)).await;
+            sleep(client.retry_delay(failures)).await;
         }
         let topic = client.topic(record.topic, self.0.config.create_topics).await?;
         let exists = |partition: i32| topic.partition(partition).is_some();
@@ -243,9 +243,4 @@ impl Producer {
             let _ = task.await;
         }
     }
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

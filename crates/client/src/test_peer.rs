@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use milena_protocol::framing::{decode_request_header, encode_response};
 use milena_protocol::{ApiKey, Message, Writer};
+use milena_rpc::{Connecting, Connector, plain_transport};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::timeout;
 
-use crate::config::ClientConfig;
-use crate::transport::{Opening, Transport, Transports};
-use crate::{Client, ClientBuilder};
+use crate::{Client, ClientBuilder, Environment, Error};
 
 /// A timeout longer than any expected event takes.
 const SOON: Duration = Duration::from_secs(20);
@@ -31,12 +30,19 @@ impl Pipes {
     }
 }
 
-impl Transport for DuplexStream {}
+impl ClientBuilder {
+    /// Builds a client that opens its streams with `connector`.
+    pub(crate) fn build_over(self, connector: Arc<dyn Connector>) -> Result<Client, Error> {
+        let mut environment = Environment::default();
+        environment.connector = Some(connector);
+        self.build_with(environment)
+    }
+}
 
-impl Transports for Pipes {
-    fn open<'a>(&'a self, _: &'a str, _: u16, _: &'a ClientConfig) -> Opening<'a> {
+impl Connector for Pipes {
+    fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
         let stream = self.0.lock().pop_front().ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused));
-        Box::pin(async move { stream.map(|stream| Box::new(stream) as Box<dyn Transport>) })
+        Box::pin(async move { stream.map(plain_transport) })
     }
 }
 

@@ -71,7 +71,7 @@ impl Admin {
                 let response = response.unwrap_or_else(|_| Err(Error::timeout(api, within, None)));
                 self.record_response(&mut progress, asked, response);
             }
-            let wait = self.client.config().retry_backoff.after(failures);
+            let wait = self.client.retry_delay(failures);
             if progress.open.is_empty() || Instant::now() + wait >= until {
                 break;
             }

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use milena_protocol::Request;
+use milena_rpc::{CONNECT_DELAY, first_success};
 use tokio::time::{sleep, timeout};
 
 use super::{Asked, Client, METADATA_FROM, metadata_request};
@@ -12,7 +13,6 @@ use crate::connection::{Connection, Reply};
 use crate::connections::Node;
 use crate::error::Error;
 use crate::metadata::Broker;
-use crate::race::{CONNECT_DELAY, first_success};
 
 /// How long a read-only request waits for one broker before it is sent to the next one too.
 const QUERY_DELAY: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ impl Client {
     fn broker_candidates(&self) -> Vec<Candidate> {
         let known = self.known();
         let mut brokers: Vec<_> = known.brokers().map(|b| (Node::Broker(b.id), b.host.clone(), b.port)).collect();
-        fastrand::shuffle(&mut brokers);
+        self.environment().fork_rng().shuffle(&mut brokers);
         brokers
     }
 

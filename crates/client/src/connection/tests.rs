@@ -10,14 +10,12 @@ use std::time::Duration;
 use milena_protocol::messages::api_versions_response::ApiVersion;
 use milena_protocol::messages::{ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse, MetadataResponse};
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_rpc::{Connecting, Connector, Transport};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex};
 use tokio::time::{Instant, timeout};
 
-use super::Frame;
-use crate::config::ClientConfig;
 use crate::test_peer::{Came, Peer, client, quick};
-use crate::transport::{Opening, Transport, Transports};
 use crate::{Client, Error, Target};
 
 const VERSION: i16 = 4;
@@ -310,8 +308,9 @@ async fn who_connects_stops_when_the_client_is_closed() {
 async fn a_request_without_an_answer_that_is_not_taken_in_time_ends_the_connection() {
     let (client, [mut peer]) = client(|builder| builder);
     let connection = tokio::join!(client.connection(Target::Any), peer.greet()).0.unwrap();
-    let (frame, limit) = (Frame { bytes: vec![0; 1 << 20], gaps: Vec::new() }, Duration::from_secs(3));
-    let written = connection.send_frame(frame, 0, limit, false).await.unwrap();
+    let (frame, limit) =
+        (milena_rpc::RequestFrame { bytes: vec![0; 1 << 20], gaps: Vec::new() }, Duration::from_secs(3));
+    let written = connection.clone().exchange_frame(frame, 0, limit, false);
     let written = timeout(Duration::from_secs(60), written).await.expect("it is given up");
     assert!(matches!(written, Err(Error::Timeout { after, .. }) if after == limit));
     assert!(connection.is_closed());
@@ -359,8 +358,8 @@ impl AsyncWrite for Buffered {
 #[derive(Debug)]
 struct BufferedPipe(Mutex<Option<DuplexStream>>);
 
-impl Transports for BufferedPipe {
-    fn open<'a>(&'a self, _: &'a str, _: u16, _: &'a ClientConfig) -> Opening<'a> {
+impl Connector for BufferedPipe {
+    fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
         let stream = self.0.lock().take().ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused));
         let buffered = |stream| Box::new(Buffered { stream, kept: Vec::new(), tried: false }) as Box<dyn Transport>;
         Box::pin(async move { stream.map(buffered) })
@@ -385,8 +384,8 @@ async fn what_a_transport_holds_back_is_flushed_as_soon_as_it_can_be() {
 #[derive(Debug, Default)]
 struct Refusing(AtomicUsize);
 
-impl Transports for Refusing {
-    fn open<'a>(&'a self, _: &'a str, _: u16, _: &'a ClientConfig) -> Opening<'a> {
+impl Connector for Refusing {
+    fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
         self.0.fetch_add(1, Ordering::Relaxed);
         Box::pin(async {
             tokio::time::sleep(Duration::from_millis(10)).await;

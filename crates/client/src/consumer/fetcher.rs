@@ -1,16 +1,16 @@
 //! The fetcher adds partitions to their brokers' fetch sessions, keeps one fetch in flight per broker, and decodes the
 //! responses in order. It has no task: the caller polls it, and all its pending operations run concurrently.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_protocol::messages::FetchRequest;
 use milena_protocol::{ApiKey, Request, Writer};
-use rustc_hash::FxHashMap;
+use milena_rpc::RequestFrame;
+use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::time::{Instant, Sleep, timeout_at};
 
 use super::config::{ConsumerConfig, IsolationLevel};
@@ -22,7 +22,6 @@ use super::range::Decoder;
 use super::records::ConsumerRecords;
 use super::session::Wanted;
 use crate::client::Client;
-use crate::connection::Frame;
 use crate::connections::Connections;
 use crate::error::Error;
 use crate::metadata::Topic;
@@ -60,14 +59,14 @@ pub(super) struct Fetcher {
     unasked: Vec<Slot>,
     lookups: Vec<Waiting<Vec<Answer>>>,
     /// Topics that need a metadata refresh, and the refresh in flight.
-    pub(super) stale: HashSet<Arc<str>>,
+    pub(super) stale: FxHashSet<Arc<str>>,
     learning: Option<Waiting<Learnt>>,
     learn_failures: u32,
     learn_not_before: Option<Instant>,
     /// When the next periodic metadata refresh is due.
     learn_at: Instant,
     /// Partitions in retry backoff.
-    backing_off: HashSet<Slot>,
+    backing_off: FxHashSet<Slot>,
     timer: Pin<Box<Sleep>>,
 }
 
@@ -89,12 +88,12 @@ impl Fetcher {
             metrics,
             unasked: Vec::new(),
             lookups: Vec::new(),
-            stale: HashSet::new(),
+            stale: FxHashSet::default(),
             learning: None,
             learn_failures: 0,
             learn_not_before: None,
             learn_at: Instant::now() + max_age,
-            backing_off: HashSet::new(),
+            backing_off: FxHashSet::default(),
             timer: Box::pin(tokio::time::sleep(max_age)),
         }
     }
@@ -217,7 +216,7 @@ impl Fetcher {
             Item::Failed(error, then) => Some(self.fail_now(slot, error, then)),
             Item::OutOfRange => {
                 let position = self.partitions.get(slot).position;
-                let Some(reset) = self.config.offset_reset.reset(now_ms()) else {
+                let Some(reset) = self.config.offset_reset.reset(self.client.environment().now_ms()) else {
                     let code = milena_protocol::ErrorCode::OFFSET_OUT_OF_RANGE;
                     return Some(self.fail_now(slot, code.into(), State::Ready));
                 };
@@ -270,10 +269,9 @@ impl Fetcher {
 
     /// Delays the partition's next request by the retry backoff.
     pub(super) fn back_off(&mut self, slot: Slot, now: Instant) {
-        let backoff = self.client.config().retry_backoff;
         let partition = self.partitions.change(slot);
         partition.failures += 1;
-        partition.not_before = Some(now + backoff.after(partition.failures));
+        partition.not_before = Some(now + self.client.retry_delay(partition.failures));
     }
 
     fn poll_links(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
@@ -318,8 +316,7 @@ impl Fetcher {
             }
         }
         self.learn_failures = if failed { self.learn_failures + 1 } else { 0 };
-        let backoff = self.client.config().retry_backoff;
-        self.learn_not_before = failed.then(|| now + backoff.after(self.learn_failures));
+        self.learn_not_before = failed.then(|| now + self.client.retry_delay(self.learn_failures));
         self.partitions.change_all();
         true
     }
@@ -390,7 +387,7 @@ impl Fetcher {
         drop(topic);
         question.leader = Some((leader, leader_epoch));
         if state == State::New {
-            let Some(reset) = self.config.offset_reset.reset(now_ms()) else {
+            let Some(reset) = self.config.offset_reset.reset(self.client.environment().now_ms()) else {
                 self.fail(slot, Error::NoOffset);
                 return None;
             };
@@ -493,7 +490,7 @@ impl Fetcher {
                 let timeout = client.config().request_timeout + config.max_wait;
                 match answer {
                     Ok(((frame, correlation), version)) => {
-                        let sent = async move { connection.send_frame(frame, correlation, timeout, true).await?.await };
+                        let sent = connection.exchange_frame(frame, correlation, timeout, true);
                         link.send(sent, version);
                     }
                     Err(error) => link.send(async move { Err(error) }, 0),
@@ -598,8 +595,8 @@ fn encode(
     connection: &crate::connection::Connection,
     config: &ConsumerConfig,
     version: i16,
-) -> Result<(Frame, i32), Error> {
-    let correlation = connection.correlation();
+) -> Result<(RequestFrame, i32), Error> {
+    let correlation = connection.next_correlation_id();
     let encoded = link.session.request(version, config.partition_bytes, |request| {
         let request = FetchRequest {
             max_wait_ms: i32::try_from(config.max_wait.as_millis()).unwrap_or(i32::MAX),
@@ -611,12 +608,7 @@ fn encode(
         };
         let mut writer = Writer::new();
         request.encode_request(&mut writer, correlation, Some(connection.client_id()), version)?;
-        Ok(Frame { bytes: writer.into_bytes(), gaps: Vec::new() })
+        Ok(RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new() })
     });
     encoded.map(|frame| (frame, correlation))
-}
-
-pub(super) fn now_ms() -> i64 {
-    let since: Duration = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

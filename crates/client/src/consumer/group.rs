@@ -120,7 +120,8 @@ impl Member {
     /// [checked](Wanted::check).
     pub(crate) fn join(client: Client, config: Arc<GroupConfig>, wanted: Wanted) -> Self {
         let now = Instant::now();
-        let duties = Duties::new(config.max_poll_interval, client.config().retry_backoff, now);
+        let duties =
+            Duties::new(config.max_poll_interval, client.config().retry_backoff, client.environment().fork_rng(), now);
         let machine: Box<dyn Membership> = match (config.protocol, &wanted) {
             (GroupProtocol::Consumer, _) => {
                 Box::new(reconciling::Reconciling::new(Arc::clone(&config), duties, wanted.clone(), now))

@@ -3,7 +3,7 @@
 //! Commits run one at a time, in submission order. Their task exists only while commits are queued, and never outlives
 //! the consumer.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
@@ -97,7 +98,7 @@ struct AutoCommit {
     interval: Duration,
     due: Pin<Box<Sleep>>,
     /// The offsets last auto-committed, and the commit in flight.
-    committed: HashMap<TopicPartition, i64>,
+    committed: FxHashMap<TopicPartition, i64>,
     under_way: Option<Commit>,
 }
 
@@ -115,7 +116,7 @@ impl GroupOffsets {
         let auto = config.auto_commit.then(|| AutoCommit {
             interval,
             due: Box::pin(sleep_until(Instant::now() + interval)),
-            committed: HashMap::new(),
+            committed: FxHashMap::default(),
             under_way: None,
         });
         let (jobs, task) = (Arc::default(), Mutex::default());
@@ -223,7 +224,7 @@ impl Job {
             if !NOT_IN_THIS_NAME.contains(&code) || tries >= NAME_TRIES {
                 return committed;
             }
-            sleep(client.config().retry_backoff.after(tries)).await;
+            sleep(client.retry_delay(tries)).await;
             group = self.name.metadata();
             if self.name.losses() != self.losses {
                 return committed;

@@ -1,8 +1,9 @@
 //! The consumer's per-partition state: assignment, position and errors. This module does no I/O.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
 use milena_protocol::Uuid;
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::range::{End, Range};
@@ -158,7 +159,7 @@ impl Partition {
 #[derive(Debug, Default)]
 pub(super) struct Partitions {
     slots: Vec<Partition>,
-    by_name: HashMap<TopicPartition, Slot>,
+    by_name: FxHashMap<TopicPartition, Slot>,
     /// Partitions whose fetch state must be re-evaluated.
     dirty: Vec<Slot>,
     assigned: usize,

@@ -1,13 +1,14 @@
 //! Decodes one partition's batches from a fetch response: checksums, decompression, control batches and aborted
 //! transactions. This module does no I/O.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_protocol::messages::fetch_response::AbortedTransaction;
 use milena_records::legacy::LegacyMessage;
 use milena_records::{AnyBatch, Batch, Compression, Decompressor, EndTransaction, Output, RecordError, any_batches};
+
+use rustc_hash::FxHashSet;
 
 use super::records::{ConsumerRecords, Data, Entry, Field, Pool, place};
 use crate::error::Corruption;
@@ -351,14 +352,14 @@ struct Aborted {
     /// Producer id and first offset of the transactions not reached yet, by descending offset.
     to_come: Vec<(i64, i64)>,
     /// Producers whose batches are skipped.
-    producers: HashSet<i64>,
+    producers: FxHashSet<i64>,
 }
 
 impl Aborted {
     fn new(told: &[AbortedTransaction]) -> Self {
         let mut to_come: Vec<_> = told.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
         to_come.sort_unstable_by_key(|(_, first)| std::cmp::Reverse(*first));
-        Self { to_come, producers: HashSet::new() }
+        Self { to_come, producers: FxHashSet::default() }
     }
 
     /// Whether the batch belongs to an aborted transaction. Batches must be passed in order.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::config::IsolationLevel;
-use super::fetcher::{Fetcher, now_ms};
+use super::fetcher::Fetcher;
 use super::lookup::{Answer, Found};
 use super::partitions::{Item, LogEnds, Position, Slot, State};
 use super::range::Range;
@@ -30,7 +30,7 @@ impl Fetcher {
         let Some(link) = self.links.get_mut(&broker) else { return };
         link.session.failed();
         link.failures += 1;
-        link.not_before = Some(now + self.client.config().retry_backoff.after(link.failures));
+        link.not_before = Some(now + self.client.retry_delay(link.failures));
         let fatal = !error.is_retriable_at_new_leader();
         // Scan all partitions, because a broker that was never reached has no session.
         let at_broker = self.partitions.assigned().filter(|(_, partition)| partition.at == Some(broker));
@@ -64,7 +64,7 @@ impl Fetcher {
         let Some(link) = self.links.get_mut(&broker) else { return };
         self.metrics.fetch_total.increment(1);
         self.metrics.fetch_size.record(frame.len() as f64);
-        let throttled = link.open().and_then(|connection| connection.throttle().note(&response));
+        let throttled = link.open().and_then(|connection| connection.throttle().record(&response));
         link.not_before = throttled.map(|wait| now + wait);
         if let Some(wait) = throttled {
             self.metrics.fetch_throttle_time_ms.record(ms(wait));
@@ -127,7 +127,7 @@ impl Fetcher {
         if !of_session.contains(&code) {
             return self.lost(broker, &code.into(), now);
         }
-        link.not_before = Some(now + self.client.config().retry_backoff.after(link.failures));
+        link.not_before = Some(now + self.client.retry_delay(link.failures));
     }
 
     /// Handles one partition's data in a fetch response.
@@ -201,7 +201,7 @@ impl Fetcher {
         partition.failures = 0;
         match found {
             Found::Committed(Some(position)) | Found::Offset(Some(position)) => self.begin_at(slot, position),
-            Found::Committed(None) => match self.config.offset_reset.reset(now_ms()) {
+            Found::Committed(None) => match self.config.offset_reset.reset(self.client.environment().now_ms()) {
                 Some(reset) => partition.state = State::Reset(reset),
                 None => self.fail(slot, Error::NoOffset),
             },
@@ -235,7 +235,7 @@ impl Fetcher {
         tracing::warn!(partition = %partition.name, offset = partition.fetch.offset, ?to, "the log was truncated");
         let position = partition.position;
         let to_go_on = to.map(|to| Position { offset: to, leader_epoch: epoch });
-        match (to_go_on, self.config.offset_reset.reset(now_ms())) {
+        match (to_go_on, self.config.offset_reset.reset(self.client.environment().now_ms())) {
             // Only buffered records that were not returned yet are affected.
             (Some(to), _) if to.offset >= position.offset => self.partitions.seek(slot, State::Ready, position),
             (Some(to), Some(_)) => self.partitions.seek(slot, State::Ready, to),

@@ -291,7 +291,7 @@ impl Consumer {
             let committed = ready!(Pin::new(farewell.commit.get_or_insert_with(begin)).poll(cx));
             farewell.commit = None;
             farewell.failures += 1;
-            let at = Instant::now() + self.client.config().retry_backoff.after(farewell.failures);
+            let at = Instant::now() + self.client.retry_delay(farewell.failures);
             if committed.as_ref().is_err_and(Error::is_retriable) && at < farewell.until {
                 farewell.again = Some(Box::pin(sleep_until(at)));
                 continue;

@@ -8,13 +8,12 @@ use std::time::Duration;
 use milena_protocol::messages::*;
 use milena_protocol::{ApiKey, ErrorCode, Records, Structs, Uuid, apis};
 use milena_records::{Batch, BatchMut};
+use milena_rpc::{Connecting, Connector, Resolving, plain_transport};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::duplex;
 
 use crate::Client;
-use crate::config::ClientConfig;
 use crate::test_peer::{Came, Peer};
-use crate::transport::{Opening, Resolving, Transport, Transports};
 
 pub(super) const TOPIC: &str = "t";
 const TOPIC_ID: Uuid = Uuid::from_bytes([1; 16]);
@@ -86,14 +85,14 @@ pub(super) struct State {
 #[derive(Debug, Clone)]
 pub(super) struct Cluster(Arc<Mutex<State>>);
 
-impl Transports for Cluster {
+impl Connector for Cluster {
     fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
         let addresses = self.state().dns.get(host).cloned().or_else(|| Some(vec![host.parse().ok()?]));
         let addresses = addresses.map(|ids| ids.iter().map(i32::to_string).collect());
         Box::pin(async move { addresses.ok_or_else(|| io::ErrorKind::NotFound.into()) })
     }
 
-    fn open<'a>(&'a self, host: &'a str, _: u16, _: &'a ClientConfig) -> Opening<'a> {
+    fn connect<'a>(&'a self, host: &'a str, _: u16) -> Connecting<'a> {
         Box::pin(async move {
             let id = host.parse().unwrap();
             if self.health(id) == Health::Down {
@@ -101,7 +100,7 @@ impl Transports for Cluster {
             }
             let (ours, theirs) = duplex(1 << 16);
             tokio::spawn(self.clone().serve(id, Peer(theirs)));
-            Ok(Box::new(ours) as Box<dyn Transport>)
+            Ok(plain_transport(ours))
         })
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use fastrand::Rng;
 use milena_records::{BATCH_OVERHEAD, BatchBuilder, Compression};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -61,7 +62,7 @@ pub(super) struct Accumulator {
     room: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     topics: Vec<TopicState>,
     names: FxHashMap<Arc<str>, usize>,
@@ -79,6 +80,7 @@ struct State {
     unfinished: BTreeMap<u64, Arc<Completion>>,
     /// When the sender's timer next wakes it.
     sender_looks_at: Option<Instant>,
+    rng: Rng,
 }
 
 #[derive(Debug)]
@@ -105,11 +107,12 @@ pub(super) struct Ready {
 }
 
 impl Accumulator {
-    pub(super) fn new(config: Arc<ProducerConfig>, metrics: ProducerMetrics) -> Self {
+    pub(super) fn new(config: Arc<ProducerConfig>, metrics: ProducerMetrics, rng: Rng) -> Self {
         let template = BatchBuilder::new()
             .compression(config.compression, config.level)
             .transactional(config.transactional_id.is_some());
-        Self { config, template, metrics, state: Mutex::default(), work: Notify::new(), room: Notify::new() }
+        let state = Mutex::new(State::new(rng));
+        Self { config, template, metrics, state, work: Notify::new(), room: Notify::new() }
     }
 
     /// Writes a record into its batch.
@@ -128,7 +131,7 @@ impl Accumulator {
             self.work.notify_one();
             return Err(Refusal::NoRoom);
         }
-        let (partition, sticky) = self.partition(&mut state.topics[place], record)?;
+        let (partition, sticky) = self.partition(&mut state.topics[place], record, &mut state.rng)?;
         let (begun, full) = self.ensure_batch(state, (place, partition), size);
         let topic = &mut state.topics[place];
         let batch = topic.queues[partition as usize].batches.back_mut().expect("there is one with room");
@@ -165,7 +168,7 @@ impl Accumulator {
     }
 
     /// Returns the record's partition, and whether the sticky partitioner chose it.
-    fn partition(&self, topic: &mut TopicState, record: &Record<'_>) -> Result<(i32, bool), Refusal> {
+    fn partition(&self, topic: &mut TopicState, record: &Record<'_>, rng: &mut Rng) -> Result<(i32, bool), Refusal> {
         let count = topic.topic.partitions.len();
         if count == 0 {
             return Err(Refusal::Unknown);
@@ -188,8 +191,8 @@ impl Accumulator {
         let waiting =
             led.map(|(partition, queue)| (partition.index, if self.config.adaptive { queue.batches.len() } else { 0 }));
         let choose = || {
-            let chosen = partitioner::weighted(waiting, |total| fastrand::usize(..total));
-            chosen.unwrap_or_else(|| fastrand::i32(0..count as i32))
+            let chosen = partitioner::weighted(waiting, |total| rng.usize(..total));
+            chosen.unwrap_or_else(|| rng.i32(0..count as i32))
         };
         Ok((sticky.current(choose), true))
     }
@@ -297,7 +300,7 @@ impl Accumulator {
         });
         // Rotate, so that the same partitions do not always come first.
         if let Some(middle) = state.active.len().checked_sub(1).filter(|last| *last > 0) {
-            state.active.rotate_left(1 + fastrand::usize(..middle));
+            state.active.rotate_left(1 + state.rng.usize(..middle));
         }
         state.sender_looks_at = None;
         self.show_room(state);
@@ -428,6 +431,22 @@ impl Accumulator {
 }
 
 impl State {
+    fn new(rng: Rng) -> Self {
+        Self {
+            topics: Vec::new(),
+            names: FxHashMap::default(),
+            active: Vec::new(),
+            used: 0,
+            starved: false,
+            ended: None,
+            next_number: 0,
+            flush_before: 0,
+            unfinished: BTreeMap::new(),
+            sender_looks_at: None,
+            rng,
+        }
+    }
+
     /// Whether the sender must be woken for work that is due at `at`, or immediately if `None`.
     fn wakes_sender(&mut self, at: Option<Instant>) -> bool {
         // The sender may have scanned the queues already and be about to sleep.

@@ -1,12 +1,13 @@
 //! Delivery results: one [`Completion`] per batch, shared by the futures of all its records.
 
-use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
+
+use rustc_hash::FxHashMap;
 
 use super::record::RecordMetadata;
 use crate::error::Error;
@@ -17,7 +18,7 @@ pub(super) enum Outcome {
     /// The batch was written. `append_time` is set if the topic uses `LogAppendTime`.
     Written { base_offset: Option<i64>, append_time: Option<i64> },
     /// The batch failed, or its result is unknown. `records` has per-record errors, by index in the batch.
-    Failed { error: Error, records: Option<Arc<HashMap<i32, Error>>> },
+    Failed { error: Error, records: Option<Arc<FxHashMap<i32, Error>>> },
     /// The batch was too large and was split. Each part comes with the index of its first record.
     Split(Arc<[(i32, Arc<Completion>)]>),
 }
@@ -182,7 +183,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_record_with_a_reason_of_its_own_gives_that() {
-        let own = HashMap::from([(1, Error::from(ErrorCode::INVALID_TIMESTAMP))]);
+        let own = FxHashMap::from_iter([(1, Error::from(ErrorCode::INVALID_TIMESTAMP))]);
         let whole = completion();
         let error = Error::from(ErrorCode::INVALID_RECORD);
         whole.complete(Outcome::Failed { error, records: Some(Arc::new(own)) });

@@ -8,7 +8,6 @@ mod request;
 mod settle;
 mod transaction;
 
-use std::collections::{HashMap, HashSet};
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use std::task::{Context, Poll};
 
 use milena_protocol::messages::InitProducerIdRequest;
 use milena_records::{BatchBuilder, Compressor};
+use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::time::{Instant, sleep_until};
 
 use super::accumulator::{Accumulator, Key, OpenBatch};
@@ -47,9 +47,9 @@ impl Drop for Sender {
 /// One round of sends: a request per broker, with at most one batch per partition.
 struct Round {
     now: Instant,
-    requests: HashMap<i32, Vec<(Arc<Topic>, SealedBatch)>>,
+    requests: FxHashMap<i32, Vec<(Arc<Topic>, SealedBatch)>>,
     /// The size of each broker's batches, in bytes.
-    sizes: HashMap<i32, usize>,
+    sizes: FxHashMap<i32, usize>,
 }
 
 pub(super) struct Sender {
@@ -58,10 +58,10 @@ pub(super) struct Sender {
     accumulator: Arc<Accumulator>,
     template: BatchBuilder,
     compressor: Compressor,
-    links: HashMap<i32, Link>,
-    partitions: HashMap<Key, Partition>,
+    links: FxHashMap<i32, Link>,
+    partitions: FxHashMap<Key, Partition>,
     /// Partitions with batches to retry.
-    again: HashSet<Key>,
+    again: FxHashSet<Key>,
     /// The producer id and epoch of an idempotent producer, once assigned.
     identity: Option<Identity>,
     identifying: Option<Waiting<Result<(Identity, bool), Error>>>,
@@ -93,9 +93,9 @@ impl Sender {
             accumulator,
             template,
             compressor: Compressor::new(),
-            links: HashMap::new(),
-            partitions: HashMap::new(),
-            again: HashSet::new(),
+            links: FxHashMap::default(),
+            partitions: FxHashMap::default(),
+            again: FxHashSet::default(),
             identity: None,
             identifying: None,
             transactional,
@@ -178,7 +178,7 @@ impl Sender {
         tracing::debug!(broker, %error, "no connection for producing");
         self.client.note_error(Target::Broker(broker), error);
         if let Some(link) = self.links.get_mut(&broker) {
-            link.not_before = Some(Instant::now() + self.client.config().retry_backoff.after(1));
+            link.not_before = Some(Instant::now() + self.client.retry_delay(1));
         }
         self.refresh_topics_led_by(broker);
     }
@@ -191,7 +191,7 @@ impl Sender {
 
     fn back_off(&mut self) {
         self.failures += 1;
-        self.not_before = Some(Instant::now() + self.client.config().retry_backoff.after(self.failures));
+        self.not_before = Some(Instant::now() + self.client.retry_delay(self.failures));
     }
 
     fn may_try(&self, now: Instant) -> bool {
@@ -201,7 +201,7 @@ impl Sender {
     /// Sends all batches that are ready and may be sent. Returns when the next batch becomes ready.
     fn send_ready(&mut self, now: Instant) -> Option<Instant> {
         loop {
-            let mut round = Round { now, requests: HashMap::new(), sizes: HashMap::new() };
+            let mut round = Round { now, requests: FxHashMap::default(), sizes: FxHashMap::default() };
             self.take_again(&mut round);
             let look_at = self.take_ready(&mut round);
             if round.requests.is_empty() {
@@ -352,7 +352,7 @@ impl Sender {
             return self.not_sent(batches, &lost);
         };
         let ids = batches.iter().all(|(topic, _)| topic.id != milena_protocol::Uuid::ZERO);
-        let correlation = connection.correlation();
+        let correlation = connection.next_correlation_id();
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let version_2 = self.transactional.as_ref().is_some_and(|transactional| transactional.shared.is_version_2());
         let frame = request::version(connection.versions(), &self.config, ids, version_2).and_then(|version| {
@@ -363,7 +363,7 @@ impl Sender {
             Ok((version, frame)) => {
                 let answered = self.config.acks.code() != 0;
                 let throttle = connection.throttle().clone();
-                let answer = async move { connection.send_frame(frame, correlation, timeout, answered).await?.await };
+                let answer = connection.exchange_frame(frame, correlation, timeout, answered);
                 link.send(answer, version, batches, throttle);
             }
             Err(error) => self.not_sent(batches, &error),

@@ -3,7 +3,7 @@
 
 mod transactions;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Structs, Uuid, apis};
 use milena_records::{Batch, Decompressor};
+use milena_rpc::{Connecting, Connector, plain_transport};
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use tokio::io::duplex;
 use tokio::time::Instant;
 
-use crate::config::ClientConfig;
 use crate::metrics::seen::Seen;
 use crate::test_peer::{Came, Peer, quick};
-use crate::transport::{Opening, Transport, Transports};
 use crate::{Client, Compression, Partitioner, Record, Topic};
 
 const PARTITIONS: i32 = 3;
@@ -99,7 +99,7 @@ const BROKERS: i32 = 2;
 #[derive(Debug)]
 struct State {
     leaders: [i32; PARTITIONS as usize],
-    logs: HashMap<i32, Log>,
+    logs: FxHashMap<i32, Log>,
     random: Rng,
     /// The percentage of requests that get a fault.
     trouble: u32,
@@ -129,11 +129,11 @@ impl State {
 #[derive(Debug, Clone)]
 struct FakeBroker(Arc<Mutex<State>>);
 
-impl Transports for FakeBroker {
-    fn open<'a>(&'a self, _: &'a str, port: u16, _: &'a ClientConfig) -> Opening<'a> {
+impl Connector for FakeBroker {
+    fn connect<'a>(&'a self, _: &'a str, port: u16) -> Connecting<'a> {
         let (ours, theirs) = duplex(1 << 16);
         tokio::spawn(self.clone().serve(i32::from(port), Peer(theirs)));
-        Box::pin(async move { io::Result::Ok(Box::new(ours) as Box<dyn Transport>) })
+        Box::pin(async move { io::Result::Ok(plain_transport(ours)) })
     }
 }
 
@@ -141,7 +141,7 @@ impl FakeBroker {
     fn new(seed: u64, trouble: u32, limit: usize) -> Self {
         let state = State {
             leaders: [1; PARTITIONS as usize],
-            logs: HashMap::new(),
+            logs: FxHashMap::default(),
             random: Rng::with_seed(seed),
             trouble,
             limit,

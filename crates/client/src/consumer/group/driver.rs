@@ -152,10 +152,11 @@ impl Driver {
         let until = until.into_iter().chain(watch_at).min();
         let (looking, naming) = (&mut self.looking, &mut self.naming);
         let (seen, named) = tokio::select! {
-            () = unless_none(until.map(sleep_until)) => return,
-            () = self.shared.woken.notified() => return,
+            biased;
             seen = unless_none(looking.as_mut()) => (Some(seen), None),
             named = unless_none(naming.as_mut()) => (None, Some(named)),
+            () = self.shared.woken.notified() => return,
+            () = unless_none(until.map(sleep_until)) => return,
         };
         if let Some(seen) = seen {
             self.looking = None;
@@ -175,6 +176,7 @@ impl Driver {
             }
         };
         tokio::select! {
+            biased;
             done = work => Some(done),
             () = leaving => None,
         }
@@ -241,7 +243,7 @@ impl Driver {
     fn trouble(&mut self, error: Error) {
         tracing::debug!(%error, "no metadata");
         self.failures = self.failures.saturating_add(1);
-        self.watch_at = Instant::now() + self.client.config().retry_backoff.after(self.failures);
+        self.watch_at = Instant::now() + self.client.retry_delay(self.failures);
         if !error.is_retriable() {
             self.machine(|machine| machine.duties().report(error));
         }

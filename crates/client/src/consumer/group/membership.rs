@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::time::Duration;
 
+use fastrand::Rng;
 use milena_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest, HeartbeatResponse,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
@@ -145,12 +146,13 @@ pub(super) struct Duties {
     /// How many times the member has lost its partitions.
     losses: u64,
     backoff: Backoff,
+    pub(super) rng: Rng,
     failures: u32,
     not_before: Option<Instant>,
 }
 
 impl Duties {
-    pub(super) fn new(max_poll: Duration, backoff: Backoff, now: Instant) -> Self {
+    pub(super) fn new(max_poll: Duration, backoff: Backoff, rng: Rng, now: Instant) -> Self {
         Self {
             changes: VecDeque::new(),
             poll_until: now + max_poll,
@@ -161,6 +163,7 @@ impl Duties {
             halted: false,
             losses: 0,
             backoff,
+            rng,
             failures: 0,
             not_before: None,
         }
@@ -240,7 +243,7 @@ impl Duties {
     /// Starts a backoff that grows with consecutive failures.
     pub(super) fn failed(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);
-        self.not_before = Some(now + self.backoff.after(self.failures));
+        self.not_before = Some(now + self.backoff.after(self.failures, &mut self.rng));
     }
 
     pub(super) fn succeeded(&mut self) {

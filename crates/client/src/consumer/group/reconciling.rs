@@ -71,12 +71,13 @@ pub(super) struct Reconciling {
 }
 
 impl Reconciling {
-    pub(super) fn new(config: Arc<GroupConfig>, duties: Duties, wanted: Wanted, now: Instant) -> Self {
+    pub(super) fn new(config: Arc<GroupConfig>, mut duties: Duties, wanted: Wanted, now: Instant) -> Self {
+        let member = Uuid::random(|bytes| duties.rng.fill(bytes)).to_string();
         Self {
             config,
             duties,
             state: State::Joining,
-            member: Uuid::random(fastrand::fill).to_string(),
+            member,
             epoch: JOIN,
             wanted,
             told: None,

@@ -3,7 +3,7 @@
 
 mod group;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,13 +28,13 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Records, Structs, Uuid, apis};
 use milena_records::{Batch, BatchBuilder, BatchMut};
+use milena_rpc::{Connecting, Connector, plain_transport};
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use tokio::io::duplex;
 use tokio::time::Instant;
 
-use crate::config::ClientConfig;
 use crate::test_peer::{Came, Peer, quick};
-use crate::transport::{Opening, Transport, Transports};
 use crate::{Client, TopicPartition};
 use group::Group;
 
@@ -97,7 +97,7 @@ enum Fate {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) logs: Vec<Log>,
-    sessions: HashMap<(i32, i32), FetchSession>,
+    sessions: FxHashMap<(i32, i32), FetchSession>,
     next_session: i32,
     pub(super) random: Rng,
     /// Percentage of requests that get a fault.
@@ -142,11 +142,11 @@ struct FetchSession {
 #[derive(Debug, Clone)]
 pub(super) struct Fake(pub(super) Arc<Mutex<State>>);
 
-impl Transports for Fake {
-    fn open<'a>(&'a self, _: &'a str, port: u16, _: &'a ClientConfig) -> Opening<'a> {
+impl Connector for Fake {
+    fn connect<'a>(&'a self, _: &'a str, port: u16) -> Connecting<'a> {
         let (ours, theirs) = duplex(1 << 16);
         tokio::spawn(self.clone().serve(i32::from(port), Peer(theirs)));
-        Box::pin(async move { io::Result::Ok(Box::new(ours) as Box<dyn Transport>) })
+        Box::pin(async move { io::Result::Ok(plain_transport(ours)) })
     }
 }
 
@@ -161,7 +161,7 @@ impl Fake {
         };
         let state = State {
             logs: (0..partitions).map(log).collect(),
-            sessions: HashMap::new(),
+            sessions: FxHashMap::default(),
             next_session: 1,
             random: Rng::with_seed(seed),
             trouble,

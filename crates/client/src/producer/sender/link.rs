@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use milena_rpc::Throttle;
 use tokio::time::Instant;
 
 use crate::call::Target;
 use crate::client::Client;
-use crate::connection::{Connection, KeptConnection, Throttle};
+use crate::connection::{Connection, KeptConnection};
 use crate::error::Error;
 use crate::metadata::Topic;
 use crate::producer::batch::SealedBatch;

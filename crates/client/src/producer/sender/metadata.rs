@@ -1,10 +1,10 @@
 //! Keeps the sender's topics up to date, from Metadata responses and from leader hints (KIP-951).
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use milena_protocol::messages::ProduceResponse;
+use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::{Sender, Waiting};
@@ -17,7 +17,7 @@ type Refreshed = Vec<(usize, Result<Arc<Topic>, Error>)>;
 /// The topics that need new metadata, and the request for it.
 #[derive(Default)]
 pub(super) struct Refresh {
-    stale: HashSet<usize>,
+    stale: FxHashSet<usize>,
     in_flight: Option<Waiting<Refreshed>>,
     /// Consecutive refreshes that failed or left a partition without a leader.
     failures: u32,
@@ -68,8 +68,7 @@ impl Sender {
             }
         }
         self.refresh.failures = if failed { self.refresh.failures + 1 } else { 0 };
-        let backoff = self.client.config().retry_backoff;
-        self.refresh.not_before = failed.then(|| Instant::now() + backoff.after(self.refresh.failures));
+        self.refresh.not_before = failed.then(|| Instant::now() + self.client.retry_delay(self.refresh.failures));
         true
     }
 

@@ -1,6 +1,5 @@
 //! Encodes Produce requests and extracts the results from their responses.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use milena_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -8,8 +7,11 @@ use milena_protocol::messages::produce_response::PartitionProduceResponse;
 use milena_protocol::messages::{ProduceRequest, ProduceResponse};
 use milena_protocol::{ApiKey, ErrorCode, Records, Request, Uuid, Writer};
 use milena_records::Compression;
+use milena_rpc::RequestFrame;
 
-use crate::connection::{ApiVersions, Frame};
+use rustc_hash::FxHashMap;
+
+use crate::connection::ApiVersions;
 use crate::error::Error;
 use crate::metadata::Topic;
 use crate::producer::batch::SealedBatch;
@@ -60,7 +62,7 @@ pub(super) fn encode(
     version: i16,
     correlation: i32,
     client_id: &str,
-) -> Result<Frame, Error> {
+) -> Result<RequestFrame, Error> {
     let mut request = ProduceRequest {
         transactional_id: config.transactional_id.as_deref().map(Into::into),
         acks: config.acks.code(),
@@ -83,15 +85,15 @@ pub(super) fn encode(
     request.encode_request(&mut writer, correlation, Some(client_id), version)?;
     let places = writer.gaps.iter().map(|gap| gap.at);
     let gaps = places.zip(batches.iter().map(|(_, batch)| batch.bytes.clone())).collect();
-    Ok(Frame { bytes: writer.buf, gaps })
+    Ok(RequestFrame { bytes: writer.buf, gaps })
 }
 
 /// Collects a response's results by topic index and partition. `place` maps a topic's name or id to its index.
 pub(super) fn answers(
     response: &ProduceResponse<'_>,
     place: impl Fn(&str, Uuid) -> Option<usize>,
-) -> HashMap<(usize, i32), Answered> {
-    let mut answers = HashMap::new();
+) -> FxHashMap<(usize, i32), Answered> {
+    let mut answers = FxHashMap::default();
     for topic in &response.responses {
         let Some(place) = place(&topic.name, topic.topic_id) else { continue };
         for partition in &topic.partition_responses {

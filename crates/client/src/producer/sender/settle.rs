@@ -1,12 +1,12 @@
 //! Handles the result of each batch: completes, retries, splits or fails it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_protocol::messages::ProduceRequest;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::add_sequence;
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::Sender;
@@ -35,13 +35,13 @@ impl Sender {
             }
             return;
         }
-        let places: HashMap<&str, usize> = batches.iter().map(|(topic, batch)| (&*topic.name, batch.key.0)).collect();
-        let ids: HashMap<Uuid, usize> = batches.iter().map(|(topic, batch)| (topic.id, batch.key.0)).collect();
+        let places: FxHashMap<&str, usize> = batches.iter().map(|(topic, batch)| (&*topic.name, batch.key.0)).collect();
+        let ids: FxHashMap<Uuid, usize> = batches.iter().map(|(topic, batch)| (topic.id, batch.key.0)).collect();
         let response = match decode::<ProduceRequest<'_>>(&frame, version) {
             Ok(response) => response,
             Err(error) => return self.unanswered(batches, &error),
         };
-        if let Some(wait) = throttle.note(&response) {
+        if let Some(wait) = throttle.record(&response) {
             self.accumulator.metrics.produce_throttle_time_ms.record(ms(wait));
         }
         let mut answers = request::answers(&response, |name, id| {
@@ -150,7 +150,7 @@ impl Sender {
         if can_help && batch.sent <= self.config.retries && !batch.completion.is_done() {
             self.accumulator.metrics.record_retry_total.increment(batch.records.unsigned_abs().into());
             partition.failures += 1;
-            let wait = self.client.config().retry_backoff.after(partition.failures);
+            let wait = self.client.retry_delay(partition.failures);
             partition.not_before = Some(Instant::now() + wait);
             self.again.insert(batch.key);
             partition.send_again(batch);
@@ -312,7 +312,7 @@ fn is_about_leaders(code: ErrorCode) -> bool {
 }
 
 /// The per-record errors of a rejected batch. Its other records failed only because of these.
-fn own_reasons(answer: &Answered) -> HashMap<i32, Error> {
+fn own_reasons(answer: &Answered) -> FxHashMap<i32, Error> {
     let error = |message: &Option<Arc<str>>| {
         let message = message.clone().or_else(|| answer.message.clone());
         Error::Broker { code: answer.code, message }

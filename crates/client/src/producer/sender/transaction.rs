@@ -1,12 +1,12 @@
 //! The sender's transaction handling. It adds partitions to a transaction where the client must (transaction version
 //! 1), and ends the transaction once all its records have completed.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use milena_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use milena_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest};
+use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::{Sender, Waiting};
@@ -36,8 +36,8 @@ pub(super) struct Transactional {
     pub(super) shared: Arc<Transactions>,
     id: String,
     /// The partitions that have been added to the transaction.
-    added: HashSet<Key>,
-    to_add: HashSet<Key>,
+    added: FxHashSet<Key>,
+    to_add: FxHashSet<Key>,
     adding: Option<Waiting<Added>>,
     /// Whether the in-flight EndTxn request commits, and its future.
     ending: Option<(bool, Waiting<Next>)>,
@@ -52,8 +52,8 @@ impl Transactional {
         Self {
             shared,
             id,
-            added: HashSet::new(),
-            to_add: HashSet::new(),
+            added: FxHashSet::default(),
+            to_add: FxHashSet::default(),
             adding: None,
             ending: None,
             needs_epoch: false,
@@ -193,7 +193,7 @@ impl Sender {
             // The coordinator no longer knows the producer.
             Err(_) => self.identity = None,
         }
-        (transactional.added, transactional.to_add) = (HashSet::new(), HashSet::new());
+        (transactional.added, transactional.to_add) = (FxHashSet::default(), FxHashSet::default());
         // A transaction that never started has used no sequence numbers and sent no EndTxn, so the producer may be fenced
         // without knowing it. It keeps its epoch, because before Kafka 2.5 asking for a new one fences any successor. On those
         // brokers, a successor that starts between a successful EndTxn and the InitProducerId that follows is still fenced.

@@ -1,7 +1,6 @@
 //! Transactions against the same fake broker, which is also the coordinator. The committed records must match the
 //! commits that the producer reports.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -17,6 +16,8 @@ use milena_protocol::messages::{
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::Batch;
 
+use rustc_hash::FxHashSet;
+
 use super::{FakeBroker, Fate, PARTITIONS, TOPIC, client, versions};
 use crate::test_peer::{Came, Peer};
 use crate::{Error, Producer, Record};
@@ -31,7 +32,7 @@ pub(super) struct Coordinator {
     open: bool,
     /// Whether the last transaction committed.
     committed_last: Option<bool>,
-    added: HashSet<i32>,
+    added: FxHashSet<i32>,
     pub(super) pending: Vec<u32>,
     committed: Vec<u32>,
 }

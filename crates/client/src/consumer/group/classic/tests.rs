@@ -34,7 +34,7 @@ fn test(settings: &[(&str, &str)]) -> Test {
     }
     let now = Instant::now();
     let backoff = Backoff { first: SECOND, max: SECOND };
-    let duties = Duties::new(config.max_poll_interval, backoff, now);
+    let duties = Duties::new(config.max_poll_interval, backoff, fastrand::Rng::with_seed(0), now);
     Test { member: Classic::new(Arc::new(config), duties, topics(&["t"]), now), now }
 }
 

@@ -29,7 +29,8 @@ fn test_of(settings: &[(&str, &str)], wanted: Wanted) -> Test {
         config.set(key, value).unwrap();
     }
     let now = Instant::now();
-    let duties = Duties::new(config.max_poll_interval, Backoff { first: SECOND, max: SECOND }, now);
+    let duties =
+        Duties::new(config.max_poll_interval, Backoff { first: SECOND, max: SECOND }, fastrand::Rng::with_seed(0), now);
     Test { member: Reconciling::new(Arc::new(config), duties, wanted, now), now }
 }
 

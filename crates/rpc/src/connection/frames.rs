@@ -8,25 +8,25 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes, BytesMut};
 
 /// Buffer sizes are multiples of this.
-const UNIT: usize = 64 << 10;
+const BUFFER_UNIT: usize = 64 << 10;
 /// The minimum free space for starting to read a response.
-const LEAST: usize = 4 << 10;
+const MIN_READ_SIZE: usize = 4 << 10;
 /// Limits how far ahead memory is allocated for a large response, until more than this has arrived.
-const MOST_AHEAD: usize = 1 << 20;
+const MAX_PREALLOCATION: usize = 1 << 20;
 /// The maximum total size of the buffers kept for reuse.
-const MOST_KEPT: usize = 32 << 20;
+const MAX_POOLED_BYTES: usize = 32 << 20;
 /// Bounds of the receive low-water mark for a large response: the smallest that is worth the system call, and the
 /// largest.
 const LOW_WATER: (usize, usize) = (64 << 10, 512 << 10);
 
 /// Bytes that have been read but not yet returned as frames.
 #[derive(Debug)]
-pub(crate) struct Frames {
+pub(crate) struct FrameReader {
     buffer: BytesMut,
     /// The size of the whole allocation behind `buffer`, including parts already returned.
     size: usize,
     /// Earlier buffers, emptied, with their sizes. Each is reused once its frames are dropped.
-    kept: VecDeque<(BytesMut, usize)>,
+    pool: VecDeque<(BytesMut, usize)>,
     /// The size of the last response. The next one is likely to be no larger.
     expected: usize,
     max: usize,
@@ -34,24 +34,24 @@ pub(crate) struct Frames {
 
 /// A response size that is negative or exceeds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a response of {size} bytes, where at most {max} are taken (receive.message.max.bytes)")]
-pub(crate) struct BadSize {
+#[error("invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes)")]
+pub(crate) struct InvalidFrameSize {
     size: i32,
     max: usize,
 }
 
-impl Frames {
+impl FrameReader {
     pub(crate) fn new(max: usize) -> Self {
-        Self { buffer: BytesMut::new(), size: 0, kept: VecDeque::new(), expected: LEAST, max }
+        Self { buffer: BytesMut::new(), size: 0, pool: VecDeque::new(), expected: MIN_READ_SIZE, max }
     }
 
     /// Returns the buffer to read into, with spare capacity.
-    pub(crate) fn room(&mut self) -> &mut BytesMut {
-        let come = self.buffer.len();
+    pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
+        let received = self.buffer.len();
         // Grow in proportion to the bytes received, so that a size prefix alone cannot force a large allocation.
-        let more = self.missing().map_or(self.expected, |missing| missing.clamp(1, MOST_AHEAD.max(come)));
+        let more = self.missing().map_or(self.expected, |missing| missing.clamp(1, MAX_PREALLOCATION.max(received)));
         if !self.buffer.try_reclaim(more) {
-            self.change_buffer(come + more);
+            self.change_buffer(received + more);
         }
         &mut self.buffer
     }
@@ -66,22 +66,22 @@ impl Frames {
         self.missing().filter(|missing| *missing >= LOW_WATER.0).map_or(1, |missing| missing.min(LOW_WATER.1))
     }
 
-    /// Switches to a buffer of at least `least` bytes: a kept buffer that is free again, or a new one.
-    fn change_buffer(&mut self, least: usize) {
-        let least = least.next_multiple_of(UNIT);
+    /// Switches to a buffer of at least `min_size` bytes: a pooled buffer that is free again, or a new one.
+    fn change_buffer(&mut self, min_size: usize) {
+        let min_size = min_size.next_multiple_of(BUFFER_UNIT);
         // Prefer the most recently used buffer, which may still be in the CPU cache.
-        let free = self.kept.iter_mut().rposition(|(kept, _)| kept.try_reclaim(least));
-        let free = free.and_then(|place| self.kept.remove(place));
-        let (mut buffer, size) = free.unwrap_or_else(|| (BytesMut::with_capacity(least), least));
+        let free = self.pool.iter_mut().rposition(|(buffer, _)| buffer.try_reclaim(min_size));
+        let free = free.and_then(|index| self.pool.remove(index));
+        let (mut buffer, size) = free.unwrap_or_else(|| (BytesMut::with_capacity(min_size), min_size));
         buffer.extend_from_slice(&self.buffer);
-        let mut before = std::mem::replace(&mut self.buffer, buffer);
-        before.clear();
-        let size_before = std::mem::replace(&mut self.size, size);
-        if size_before > 0 {
-            self.kept.push_back((before, size_before));
+        let mut previous = std::mem::replace(&mut self.buffer, buffer);
+        previous.clear();
+        let previous_size = std::mem::replace(&mut self.size, size);
+        if previous_size > 0 {
+            self.pool.push_back((previous, previous_size));
         }
-        while self.kept.iter().map(|(_, size)| size).sum::<usize>() > MOST_KEPT {
-            self.kept.pop_front();
+        while self.pool.iter().map(|(_, size)| size).sum::<usize>() > MAX_POOLED_BYTES {
+            self.pool.pop_front();
         }
     }
 
@@ -91,19 +91,19 @@ impl Frames {
     }
 
     /// The next complete response, without its size prefix.
-    pub(crate) fn next(&mut self) -> Result<Option<Bytes>, BadSize> {
+    pub(crate) fn next(&mut self) -> Result<Option<Bytes>, InvalidFrameSize> {
         let Some(size) = self.size() else { return Ok(None) };
         let Some(len) = usize::try_from(size).ok().filter(|len| *len <= self.max) else {
-            return Err(BadSize { size, max: self.max });
+            return Err(InvalidFrameSize { size, max: self.max });
         };
         if self.buffer.len() - 4 < len {
             return Ok(None);
         }
         self.buffer.advance(4);
-        self.expected = (4 + len).clamp(LEAST, MOST_KEPT);
-        if self.expected == LEAST {
-            // Responses are small now, so release the kept buffers one by one.
-            self.kept.pop_front();
+        self.expected = (4 + len).clamp(MIN_READ_SIZE, MAX_POOLED_BYTES);
+        if self.expected == MIN_READ_SIZE {
+            // Responses are small now, so release the pooled buffers one by one.
+            self.pool.pop_front();
         }
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
@@ -111,81 +111,81 @@ impl Frames {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
+    use std::collections::BTreeSet;
 
     use super::*;
 
-    fn fed(bytes: &[u8], max: usize) -> Frames {
-        let mut frames = Frames::new(max);
-        frames.room().extend_from_slice(bytes);
+    fn reader_with(bytes: &[u8], max: usize) -> FrameReader {
+        let mut frames = FrameReader::new(max);
+        frames.read_buffer().extend_from_slice(bytes);
         frames
     }
 
     #[test]
-    fn whole_responses_come_out_and_the_rest_waits() {
-        let mut frames = fed(&[0, 0, 0, 2, 7, 8, 0, 0, 0, 0, 0, 0, 0, 3, 1], 10);
+    fn complete_responses_are_returned_and_a_partial_one_is_buffered() {
+        let mut frames = reader_with(&[0, 0, 0, 2, 7, 8, 0, 0, 0, 0, 0, 0, 0, 3, 1], 10);
         assert_eq!(frames.next().unwrap().unwrap(), [7, 8][..]);
         assert_eq!(frames.next().unwrap().unwrap(), [][..]);
         assert_eq!(frames.next().unwrap(), None);
-        frames.room().extend_from_slice(&[2, 3]);
+        frames.read_buffer().extend_from_slice(&[2, 3]);
         assert_eq!(frames.next().unwrap().unwrap(), [1, 2, 3][..]);
     }
 
     /// Reads one response of `len` bytes in chunks, as from a socket.
-    fn response(frames: &mut Frames, len: usize) -> Bytes {
+    fn response(frames: &mut FrameReader, len: usize) -> Bytes {
         let mut left = [&u32::try_from(len).unwrap().to_be_bytes()[..], &vec![7; len]].concat();
         loop {
             if let Some(frame) = frames.next().unwrap() {
                 assert!(left.is_empty() && frame.len() == len && frame.iter().all(|byte| *byte == 7));
                 return frame;
             }
-            let room = frames.room();
-            let taken = (room.capacity() - room.len()).min(left.len()).min(100_000);
+            let read_buffer = frames.read_buffer();
+            let taken = (read_buffer.capacity() - read_buffer.len()).min(left.len()).min(100_000);
             assert_ne!(taken, 0);
-            room.extend_from_slice(&left[..taken]);
+            read_buffer.extend_from_slice(&left[..taken]);
             left.drain(..taken);
         }
     }
 
     #[test]
-    fn a_buffer_is_read_into_again_when_nobody_looks_at_it_and_not_before() {
-        let mut frames = Frames::new(10 << 20);
+    fn a_buffer_is_reused_only_after_its_frames_are_dropped() {
+        let mut frames = FrameReader::new(10 << 20);
         let mut held = VecDeque::new();
-        let mut places = HashSet::new();
+        let mut addresses = BTreeSet::new();
         for number in 0..50 {
             // Three responses are held at a time. Their sizes differ slightly.
             let frame = response(&mut frames, (1 << 20) + number % 7 * 100);
             assert!(held.iter().all(|other: &Bytes| other.as_ptr() != frame.as_ptr()));
             if number >= 10 {
-                places.insert(frame.as_ptr());
+                addresses.insert(frame.as_ptr());
             }
             held.push_back(frame);
             if held.len() == 3 {
                 held.pop_front();
             }
         }
-        assert!(places.len() <= 4, "{} places", places.len());
+        assert!(addresses.len() <= 4, "{} addresses", addresses.len());
         assert!(held.iter().flatten().all(|byte| *byte == 7));
     }
 
     #[test]
-    fn what_is_kept_is_bounded_and_goes_when_only_small_responses_come() {
-        let mut frames = Frames::new(10 << 20);
+    fn the_pool_is_bounded_and_shrinks_when_responses_are_small() {
+        let mut frames = FrameReader::new(10 << 20);
         let held: Vec<_> = (0..100).map(|_| response(&mut frames, 1 << 20)).collect();
-        assert!(frames.kept.iter().map(|(_, size)| size).sum::<usize>() <= MOST_KEPT);
-        assert!(frames.kept.len() > 10);
+        assert!(frames.pool.iter().map(|(_, size)| size).sum::<usize>() <= MAX_POOLED_BYTES);
+        assert!(frames.pool.len() > 10);
         drop(held);
         for _ in 0..100 {
             response(&mut frames, 100);
         }
-        assert!(frames.kept.is_empty());
+        assert!(frames.pool.is_empty());
     }
 
     #[test]
-    fn no_more_is_waited_for_than_a_response_lacks() {
-        let mut frames = fed(&1_000_000u32.to_be_bytes(), 1 << 20);
-        for (come, low_water) in [(0, LOW_WATER.1), (800_000, 200_000), (199_000, 1), (1000, 1)] {
-            frames.room().extend_from_slice(&vec![0; come]);
+    fn the_low_water_mark_never_exceeds_the_missing_bytes() {
+        let mut frames = reader_with(&1_000_000u32.to_be_bytes(), 1 << 20);
+        for (received, low_water) in [(0, LOW_WATER.1), (800_000, 200_000), (199_000, 1), (1000, 1)] {
+            frames.read_buffer().extend_from_slice(&vec![0; received]);
             frames.next().unwrap();
             assert_eq!(frames.low_water(), low_water);
         }
@@ -193,17 +193,17 @@ mod tests {
 
     #[test]
     fn small_responses_share_a_buffer() {
-        let mut frames = Frames::new(1000);
+        let mut frames = FrameReader::new(1000);
         let held: Vec<_> = (0..100).map(|_| response(&mut frames, 100)).collect();
         assert!(held.windows(2).all(|pair| pair[1].as_ptr().addr() - pair[0].as_ptr().addr() == 104));
     }
 
     #[test]
-    fn a_size_beyond_the_limit_is_refused_and_takes_no_memory() {
-        assert_eq!(fed(&[0, 0, 0, 11], 10).next(), Err(BadSize { size: 11, max: 10 }));
-        assert_eq!(fed(&[0xff; 4], 10).next(), Err(BadSize { size: -1, max: 10 }));
-        let mut frames = fed(&i32::MAX.to_be_bytes(), i32::MAX as usize);
+    fn a_size_above_the_limit_is_rejected_without_allocating() {
+        assert_eq!(reader_with(&[0, 0, 0, 11], 10).next(), Err(InvalidFrameSize { size: 11, max: 10 }));
+        assert_eq!(reader_with(&[0xff; 4], 10).next(), Err(InvalidFrameSize { size: -1, max: 10 }));
+        let mut frames = reader_with(&i32::MAX.to_be_bytes(), i32::MAX as usize);
         assert_eq!(frames.next(), Ok(None));
-        assert!(frames.room().capacity() <= 2 * MOST_AHEAD);
+        assert!(frames.read_buffer().capacity() <= 2 * MAX_PREALLOCATION);
     }
 }

@@ -1,4 +1,4 @@
-//! Client-side throttling (KIP-219): requests on a connection wait until the broker's throttle time has passed.
+//! Client-side throttling (KIP-219): requests on a connection wait until the node's throttle time has passed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,26 +12,26 @@ use crate::metrics::ms;
 
 /// A connection's throttle deadline, shared by all users of the connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Throttle(Arc<Shared>);
+pub struct Throttle(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     until: Mutex<Option<Instant>>,
     /// Caps the throttle time of one response, which could otherwise be 24 days.
-    longest: Duration,
-    times: Histogram,
+    max: Duration,
+    histogram: Histogram,
 }
 
 impl Throttle {
-    pub(crate) fn new(longest: Duration, times: Histogram) -> Self {
-        Self(Arc::new(Shared { until: Mutex::default(), longest, times }))
+    pub(crate) fn new(max: Duration, histogram: Histogram) -> Self {
+        Self(Arc::new(Shared { until: Mutex::default(), max, histogram }))
     }
 
     /// Records and returns a response's throttle time, if any. Never shortens an earlier throttle.
-    pub(crate) fn note<'a>(&self, response: &impl Message<'a>) -> Option<Duration> {
+    pub fn record<'a>(&self, response: &impl Message<'a>) -> Option<Duration> {
         let wait = u64::try_from(response.throttle_time_ms()).ok().filter(|ms| *ms > 0).map(Duration::from_millis)?;
-        let wait = wait.min(self.0.longest);
-        self.0.times.record(ms(wait));
+        let wait = wait.min(self.0.max);
+        self.0.histogram.record(ms(wait));
         let until = Instant::now() + wait;
         let mut at = self.0.until.lock();
         *at = (*at).max(Some(until));
@@ -39,7 +39,7 @@ impl Throttle {
     }
 
     /// The throttle deadline, if it is after `now`.
-    pub(crate) fn until(&self, now: Instant) -> Option<Instant> {
+    pub fn until(&self, now: Instant) -> Option<Instant> {
         self.0.until.lock().filter(|until| *until > now)
     }
 }

@@ -2,21 +2,21 @@
 //! trait.
 
 use std::fmt::Debug;
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
 use nix::sys::socket::setsockopt;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, Join};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
-use crate::config::ClientConfig;
-
 /// A bidirectional byte stream.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
     /// Sets the receive low-water mark: a reader need not be woken until `bytes` bytes are available or the stream
     /// ends.
+    ///
+    /// # Errors
+    /// When the socket option cannot be set.
     fn set_low_water(&mut self, _bytes: usize) -> io::Result<()> {
         Ok(())
     }
@@ -33,6 +33,14 @@ impl Transport for TcpStream {
     }
 }
 
+impl<R: AsyncRead + Send + Unpin, W: AsyncWrite + Send + Unpin> Transport for Join<R, W> {}
+
+/// Wraps a stream that has no receive low-water mark, such as an in-memory or simulated one.
+pub fn plain_transport(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Box<dyn Transport> {
+    let (reader, writer) = tokio::io::split(stream);
+    Box::new(tokio::io::join(reader, writer))
+}
+
 /// `SO_RCVLOWAT`, which nix does not provide.
 mod option {
     use nix::{libc, setsockopt_impl, sockopt_impl};
@@ -41,27 +49,32 @@ mod option {
 }
 
 /// The pending result of opening a stream.
-pub(crate) type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + 'a>>;
+pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + 'a>>;
 
 /// The pending result of a name lookup.
-pub(crate) type Resolving<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send + 'a>>;
+pub type Resolving<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send + 'a>>;
 
 /// Opens streams.
-pub(crate) trait Transports: Debug + Send + Sync {
+pub trait Connector: Debug + Send + Sync {
     /// The addresses of a host, in the order in which to try them. Called for every new connection.
     fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
         Box::pin(async move { Ok(vec![host.to_owned()]) })
     }
 
     /// Opens a stream to an address that [`resolve`](Self::resolve) returned.
-    fn open<'a>(&'a self, host: &'a str, port: u16, config: &'a ClientConfig) -> Opening<'a>;
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a>;
 }
 
 /// Plain TCP.
-#[derive(Debug)]
-pub(crate) struct Tcp;
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TcpConnector {
+    /// `SO_SNDBUF` in bytes; `None` for the OS default.
+    pub send_buffer: Option<u32>,
+    /// `SO_RCVBUF` in bytes; `None` for the OS default.
+    pub receive_buffer: Option<u32>,
+}
 
-impl Transports for Tcp {
+impl Connector for TcpConnector {
     fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
         let literal = |address| match address {
             SocketAddr::V6(scoped) if scoped.scope_id() != 0 => format!("{}%{}", scoped.ip(), scoped.scope_id()),
@@ -70,15 +83,15 @@ impl Transports for Tcp {
         Box::pin(async move { Ok(lookup_host((host, 0)).await?.map(literal).collect()) })
     }
 
-    fn open<'a>(&'a self, host: &'a str, port: u16, config: &'a ClientConfig) -> Opening<'a> {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
         Box::pin(async move {
             let address = lookup_host((host, port)).await?.next();
-            connect(address.ok_or(io::ErrorKind::AddrNotAvailable)?, config).await
+            connect(address.ok_or(io::ErrorKind::AddrNotAvailable)?, self).await
         })
     }
 }
 
-async fn connect(address: SocketAddr, config: &ClientConfig) -> io::Result<Box<dyn Transport>> {
+async fn connect(address: SocketAddr, config: &TcpConnector) -> io::Result<Box<dyn Transport>> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if let Some(bytes) = config.send_buffer {
         socket.set_send_buffer_size(bytes)?;

@@ -1,0 +1,105 @@
+//! Connection setup: the name lookup, the stream, and ApiVersions in the newest version that both sides support.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use milena_protocol::framing::encode_request;
+use milena_protocol::messages::ApiVersionsRequest;
+use milena_protocol::{ApiKey, ErrorCode, Writer};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::frames::FrameReader;
+use super::{ConnectionConfig, driver};
+use crate::error::RpcError;
+use crate::race::{CONNECT_DELAY, first_success};
+use crate::response::decode_response;
+use crate::transport::{Connector, Transport};
+use crate::versions::NodeApiVersions;
+
+/// The version of the first request. A node that does not support it responds in version 0.
+const NEWEST: i16 = 4;
+
+/// Tries the host's addresses in order, and returns the first stream that completes the handshake.
+pub(super) async fn connect(
+    connector: &dyn Connector,
+    (host, port): (&str, u16),
+    address: &Arc<str>,
+    config: ConnectionConfig<'_>,
+) -> Result<(Box<dyn Transport>, NodeApiVersions), RpcError> {
+    let resolved = timeout(config.setup_timeout, connector.resolve(host)).await;
+    let resolved = resolved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let resolved = resolved.map_err(|error| RpcError::connect(address, error))?;
+    let attempts = resolved.iter().map(|ip| connect_to_ip(connector, (ip, port), address, config)).collect();
+    Ok(first_success(attempts, CONNECT_DELAY).await?.1)
+}
+
+async fn connect_to_ip(
+    connector: &dyn Connector,
+    (ip, port): (&str, u16),
+    address: &Arc<str>,
+    config: ConnectionConfig<'_>,
+) -> Result<(Box<dyn Transport>, NodeApiVersions), RpcError> {
+    let attempt = async {
+        let mut stream = connector.connect(ip, port).await.map_err(|error| RpcError::connect(address, error))?;
+        let versions = request_versions(&mut *stream, address, config).await?;
+        Ok((stream, versions))
+    };
+    let result = timeout(config.setup_timeout, attempt).await;
+    result.unwrap_or_else(|_| Err(RpcError::connect(address, io::ErrorKind::TimedOut.into())))
+}
+
+async fn request_versions(
+    stream: &mut dyn Transport,
+    address: &Arc<str>,
+    config: ConnectionConfig<'_>,
+) -> Result<NodeApiVersions, RpcError> {
+    let frame = exchange(stream, NEWEST, config).await.map_err(|e| RpcError::disconnected(address, e))?;
+    let code = ErrorCode(i16::from_be_bytes(frame.get(4..6).and_then(|code| code.try_into().ok()).unwrap_or_default()));
+    if code != ErrorCode::UNSUPPORTED_VERSION {
+        return parse_versions(&frame, NEWEST);
+    }
+    // The response is in version 0. Newer nodes list the ApiVersions versions that they support in it.
+    let version = decode_response::<ApiVersionsRequest<'_>>(&frame, 0)?
+        .api_keys
+        .iter()
+        .find(|api| api.api_key == ApiKey::API_VERSIONS.0)
+        .map_or(0, |api| api.max_version.clamp(0, NEWEST));
+    let frame = exchange(stream, version, config).await.map_err(|e| RpcError::disconnected(address, e))?;
+    parse_versions(&frame, version)
+}
+
+async fn exchange(stream: &mut dyn Transport, version: i16, config: ConnectionConfig<'_>) -> io::Result<Bytes> {
+    let request = ApiVersionsRequest {
+        client_software_name: "milena".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
+    };
+    let mut writer = Writer::new();
+    encode_request(&mut writer, 0, Some(config.client_id), version, &request).map_err(io::Error::other)?;
+    stream.write_all(&writer.into_bytes()).await?;
+    stream.flush().await?;
+    let mut frames = FrameReader::new(config.max_response);
+    loop {
+        if let Some(frame) = frames.next().map_err(io::Error::other)? {
+            // The request's correlation id is 0, so the response's must be too.
+            return if frame.starts_with(&[0; 4]) {
+                Ok(frame)
+            } else {
+                Err(io::Error::other(driver::BAD_CORRELATION_ID))
+            };
+        }
+        if stream.read_buf(frames.read_buffer()).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
+
+fn parse_versions(frame: &[u8], version: i16) -> Result<NodeApiVersions, RpcError> {
+    let response = decode_response::<ApiVersionsRequest<'_>>(frame, version)?;
+    match ErrorCode(response.error_code) {
+        ErrorCode::NONE => Ok(NodeApiVersions::new(&response)),
+        code => Err(code.into()),
+    }
+}

@@ -1,0 +1,33 @@
+//! Outbound connections that speak Kafka's protocol, for the client and for traffic between nodes.
+//!
+//! [`Connection::open`] connects through a [`Connector`] and negotiates API versions. Requests are pipelined. Retries,
+//! reconnect backoff and the choice of a node are left to the caller.
+//!
+//! The crate spawns no task, logs nothing, uses no random numbers and reads only tokio's clock, so it runs unchanged in
+//! a deterministic simulation.
+
+/// One connection: its handle and the future that drives it.
+mod connection;
+/// The error type.
+mod error;
+/// The metric handles of a connection.
+mod metrics;
+/// Staggered attempts, of which the first success wins.
+mod race;
+/// Pending and received responses.
+mod response;
+/// Client-side throttling.
+mod throttle;
+/// The byte streams under connections.
+mod transport;
+/// API version negotiation.
+mod versions;
+
+pub use connection::{Connection, ConnectionConfig, RequestFrame};
+pub use error::RpcError;
+pub use metrics::ConnectionMetrics;
+pub use race::{CONNECT_DELAY, first_success};
+pub use response::{PendingFrame, PendingResponse, Response, decode_response};
+pub use throttle::Throttle;
+pub use transport::{Connecting, Connector, Resolving, TcpConnector, Transport, plain_transport};
+pub use versions::NodeApiVersions;
