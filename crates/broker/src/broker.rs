@@ -14,10 +14,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_format::{DirectoryError, FormatError};
 use milena_io::Clock;
 use milena_log::LogError;
 use milena_net::{NetError, Server};
-use milena_quorum::{DirectoryError, FormatError, QuorumError};
+use milena_quorum::QuorumError;
 
 use crate::cleaner::LogCleaner;
 use crate::controller::Controller;

@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use milena_broker::broker::{Broker as Node, controller_listener};
 use milena_config::{BrokerConfig, Settings};
+use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng};
-use milena_quorum::{FormatOptions, QuorumMode};
 use milena_raft::VoterEndpoint;
 use tempfile::TempDir;
 
@@ -163,7 +163,7 @@ impl Broker {
             scram: Vec::new(),
         };
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-        let formatted = milena_quorum::format(&disk, &options, &mut RealRng, RealClock::new().now_ms());
+        let formatted = milena_format::format(&disk, &options, &mut RealRng, RealClock::new().now_ms());
         formatted.unwrap_or_else(|error| panic!("no folder to start on: {error}"));
     }
 

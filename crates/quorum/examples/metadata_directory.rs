@@ -4,14 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use milena_format::{Directories, FormatOptions, QuorumMode, format};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
 use milena_metadata::{Endpoint, MetadataVersion, VersionedRecord};
 use milena_protocol::messages::{ConfigRecord, PartitionRecord, ProducerIdsRecord, RemoveTopicRecord, TopicRecord};
 use milena_protocol::{MetadataRecord, Uuid};
-use milena_quorum::{
-    BrokerRegistration, ControllerRegistration, Directories, FormatOptions, MetadataLog, MetadataLogOptions,
-    QuorumMode, TopicDefaults, format,
-};
+use milena_quorum::{BrokerRegistration, ControllerRegistration, MetadataLog, MetadataLogOptions, TopicDefaults};
 use milena_raft::VoterEndpoint;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;

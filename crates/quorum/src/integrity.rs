@@ -9,7 +9,7 @@ use milena_records::layout::{BATCH_OVERHEAD, MAGIC, MAGIC_AT};
 use milena_records::{Batch, BatchError, batches};
 
 use crate::error::{IoContext, QuorumError};
-use crate::metadata_log::METADATA_DIR;
+use crate::files::METADATA_DIR;
 use crate::snapshot::{self, SnapshotId};
 
 /// Size of the read window, bytes. It holds more than two batches of the maximum size.

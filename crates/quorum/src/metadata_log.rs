@@ -17,17 +17,16 @@ use milena_raft::{
 use crate::batches::{
     ControlRecord, MAX_BATCH_BYTES, MAX_BATCH_RECORDS, Position, control_batch, data_batch, encode_value,
 };
-use crate::error::{IoContext, QuorumError};
+use crate::error::QuorumError;
+use crate::files::METADATA_DIR;
 use crate::load;
 use crate::retention::{self, Limits};
 use crate::snapshot::{self, QuorumRecords, SnapshotId};
 use crate::{files, integrity};
 
-/// Name of the metadata log's directory.
-pub(crate) const METADATA_DIR: &str = "__cluster_metadata-0";
 const QUORUM_STATE: &str = "quorum-state";
 /// The lowest and highest supported `kraft.version`.
-pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, 1);
+pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 /// The metadata topic's id, which is 1.
 const METADATA_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
@@ -135,7 +134,7 @@ impl MetadataLog {
             return Err(not_the_only_voter(local, &voters));
         }
         let stored = stored_election(&*disk, &dir)?;
-        files::create_dir(&*disk, &dir).context("cannot create", &dir)?;
+        files::create_dir(&*disk, &dir)?;
         snapshot::remove_remains(&*disk, &dir)?;
         let config =
             LogConfig { segment_bytes: options.segment_bytes, segment_ms: options.segment_ms, ..LogConfig::default() };

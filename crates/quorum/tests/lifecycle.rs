@@ -7,10 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use common::{NOW, broker, controller, formatted, open, options, topic, uuid};
+use milena_format::{QuorumMode, format};
 use milena_io::{Disk, FileExt, OpenMode, SimDisk, SimRng};
 use milena_metadata::{LeaderRecoveryState, MetadataVersion, Partition};
 use milena_protocol::MetadataRecord;
-use milena_quorum::{Assignment, BrokerRegistration, MetadataLog, QuorumMode, TopicDefaults, format};
+use milena_quorum::{Assignment, BrokerRegistration, MetadataLog, TopicDefaults};
 use milena_records::batches;
 
 const DIR: &str = "/d";

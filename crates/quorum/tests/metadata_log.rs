@@ -9,11 +9,12 @@ use std::sync::Arc;
 use common::{
     NOW, broker, controller, endpoint, formatted, log_options, open, producer_ids, remove_topic, topic, topics, uuid,
 };
+use milena_format::{QuorumMode, format};
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, SimDisk, SimRng, StepKind};
 use milena_metadata::{ConfigResource, MetadataVersion, VersionedRecord};
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::BeginTransactionRecord;
-use milena_quorum::{MetadataLog, QuorumError, QuorumMode, TopicDefaults, format};
+use milena_quorum::{MetadataLog, QuorumError, TopicDefaults};
 use milena_records::{BatchBuilder, batches};
 
 const DIR: &str = "/d";

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
+pub(super) use milena_format::Directories;
+use milena_format::{DirectoryError, FormatOptions, QuorumMode, format};
 use milena_io::{Clock, Disk, RealRng, Rng};
 use milena_log::LogError;
 use milena_metadata::Endpoint;
 use milena_protocol::Uuid;
-pub(super) use milena_quorum::Directories;
-use milena_quorum::{DirectoryError, FormatOptions, MetadataLogOptions, QuorumMode, format};
+use milena_quorum::MetadataLogOptions;
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 
 use super::{BrokerError, registration};

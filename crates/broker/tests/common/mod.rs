@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use milena_broker::broker::{Broker, BrokerError, controller_listener};
 use milena_config::{BrokerConfig, Settings};
+use milena_format::{FormatOptions, QuorumMode, format};
 use milena_io::{Disk, RealDisk, RealRng};
-use milena_quorum::{FormatOptions, QuorumMode, format};
 use milena_raft::VoterEndpoint;
 use milena_testkit::client::RawClient;
 use milena_testkit::server::{CLUSTER_ID, Server};

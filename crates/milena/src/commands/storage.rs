@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use anyhow::{Error, Result};
 use milena_config::BrokerConfig;
+use milena_format::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
 use milena_metadata::MetadataVersion;
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
-use milena_quorum::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_raft::VoterEndpoint;
 
 use crate::output::print;
@@ -80,13 +80,13 @@ pub fn run(command: &Command) -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::VersionMapping { release_version } => {
-            print(&milena_quorum::version_mapping(release_version.as_deref())?);
+            print(&milena_format::version_mapping(release_version.as_deref())?);
             Ok(ExitCode::SUCCESS)
         }
         Command::FeatureDependencies { feature } => {
-            let levels = feature.iter().map(|text| milena_quorum::parse_feature(text));
+            let levels = feature.iter().map(|text| milena_format::parse_feature(text));
             let levels = levels.collect::<Result<Vec<_>, _>>().map_err(Error::msg)?;
-            print(&milena_quorum::feature_dependencies(&levels)?);
+            print(&milena_format::feature_dependencies(&levels)?);
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -96,7 +96,7 @@ fn info(settings: &settings::Arguments) -> Result<ExitCode> {
     let (_, config) = settings.load()?;
     let dirs = config.all_dirs();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-    let info = milena_quorum::info(&disk, &dirs);
+    let info = milena_format::info(&disk, &dirs);
     print(&info.to_string());
     Ok(if info.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -106,7 +106,7 @@ impl Format {
         let (_, config) = self.settings.load()?;
         let options = self.options(&config)?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-        let formatted = milena_quorum::format(&disk, &options, &mut RealRng, RealClock::new().now_ms())?;
+        let formatted = milena_format::format(&disk, &options, &mut RealRng, RealClock::new().now_ms())?;
         for line in formatted.lines {
             print(&format!("{line}\n"));
         }
@@ -124,7 +124,7 @@ impl Format {
             is_controller: config.is_controller(),
             mode: self.mode(config)?,
             release,
-            features: milena_quorum::parse_features(&self.feature).map_err(Error::msg)?,
+            features: milena_format::parse_features(&self.feature).map_err(Error::msg)?,
             ignore_formatted: self.ignore_formatted,
             scram: self.credentials()?,
         })
@@ -145,7 +145,7 @@ impl Format {
     }
 
     fn credentials(&self) -> Result<Vec<UserScramCredentialRecord<'static>>> {
-        let credentials = self.add_scram.iter().map(|text| milena_quorum::parse_scram(text, &mut RealRng));
+        let credentials = self.add_scram.iter().map(|text| milena_format::parse_scram(text, &mut RealRng));
         Ok(credentials.collect::<Result<_, _>>()?)
     }
 }

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use milena_client::Admin;
 use milena_client::admin::{FeatureUpdate, UpgradeType};
+use milena_format::DependencyError;
 use milena_metadata::{FeatureError, METADATA_VERSION, MetadataVersion, features};
-use milena_quorum::DependencyError;
 
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
@@ -89,13 +89,13 @@ fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
     let down = if options.has("unsafe") { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade };
     let updates = match command {
         "version-mapping" => {
-            print(&milena_quorum::version_mapping(options.value("release-version")?).map_err(terse)?);
+            print(&milena_format::version_mapping(options.value("release-version")?).map_err(terse)?);
             return Ok(());
         }
         "feature-dependencies" => {
-            let levels = options.values("feature").into_iter().map(milena_quorum::parse_feature);
+            let levels = options.values("feature").into_iter().map(milena_format::parse_feature);
             let levels = levels.collect::<Result<Vec<_>, _>>().map_err(terse)?;
-            let dependencies = milena_quorum::feature_dependencies(&levels).map_err(|error| match error {
+            let dependencies = milena_format::feature_dependencies(&levels).map_err(|error| match error {
                 DependencyError::Level { name, level } => terse(FeatureError::Level { name, level }),
                 other => terse(other),
             });
@@ -161,7 +161,7 @@ fn levels(options: &Options, kind: UpgradeType) -> Result<BTreeMap<String, i16>,
         print(" `metadata` flag is deprecated and may be removed in a future release.\n");
         given.push(Ok(metadata_version(MetadataVersion::from_name(metadata).map_err(terse)?)));
     }
-    given.extend(options.values("feature").into_iter().map(milena_quorum::parse_feature));
+    given.extend(options.values("feature").into_iter().map(milena_format::parse_feature));
     collect_levels(given.into_iter())
 }
 

@@ -6,14 +6,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use milena_format::{Directories, FormatOptions, QuorumMode, format};
 use milena_io::{Disk, SimRng};
 use milena_metadata::{Endpoint, VersionedRecord};
 use milena_protocol::messages::{ConfigRecord, PartitionRecord, ProducerIdsRecord, RemoveTopicRecord, TopicRecord};
 use milena_protocol::{MetadataRecord, Uuid};
-use milena_quorum::{
-    BrokerRegistration, ControllerRegistration, Directories, FormatOptions, MetadataLog, MetadataLogOptions,
-    QuorumError, QuorumMode, format,
-};
+use milena_quorum::{BrokerRegistration, ControllerRegistration, MetadataLog, MetadataLogOptions, QuorumError};
 use milena_raft::VoterEndpoint;
 
 pub const NOW: i64 = 1_796_068_410_000;

@@ -66,7 +66,7 @@ pub(super) fn check(config: Option<PathBuf>, data_dir: Option<String>, findings:
 
 fn directories(dirs: &[PathBuf], has_file: bool, findings: &mut Findings) {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-    let info = milena_quorum::info(&disk, dirs);
+    let info = milena_format::info(&disk, dirs);
     for problem in info.problems {
         let advice = match has_file {
             true => "Format new directories with `milena storage format`. Never reformat a directory that was in use.",

@@ -1,14 +1,18 @@
 //! Formatting: written bytes, output lines, errors, and a crash at every step.
 
-mod common;
-
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use common::{CLUSTER, NOW, endpoint, options, uuid};
+use milena_format::{Directories, DirectoryError, FormatOptions, InitialController, QuorumMode, format, info};
 use milena_io::{Disk, FileExt, OpenMode, SimDisk, SimRng};
-use milena_quorum::{Directories, DirectoryError, InitialController, QuorumMode, format, info};
+use milena_protocol::Uuid;
+use milena_quorum::{MetadataLog, MetadataLogOptions};
+use milena_raft::VoterEndpoint;
 use milena_records::batches;
+
+const NOW: i64 = 1_796_068_410_000;
+const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
 /// What Kafka wrote for static voters, as hex.
 const KAFKA_STATIC: &str = "\
@@ -19,6 +23,31 @@ ffffffffffffffffffffffff000000063a000000012e010c00116d657461646174612e7665727369
 0e73686172652e76657273696f6e0002000038000008012c010c001073747265616d732e76657273696f6e000100004000000a0134010c00147472616e736163\
 74696f6e2e76657273696f6e0002000000000000000000070000003f0000000002b267a5b4002000000000000001a22e3ef1e9000001a22e3ef1e9ffffffffff\
 ffffffffffffffffff000000011a00000008000000040600000000";
+
+fn endpoint() -> VoterEndpoint {
+    VoterEndpoint { name: "CONTROLLER".to_owned(), host: "127.0.0.1".to_owned(), port: 29093 }
+}
+
+fn options(dirs: &[&Path], mode: QuorumMode) -> FormatOptions {
+    FormatOptions {
+        cluster_id: CLUSTER.to_owned(),
+        node_id: 1,
+        dirs: dirs.iter().map(|d| d.to_path_buf()).collect(),
+        metadata_dir: dirs[0].to_path_buf(),
+        is_controller: true,
+        mode,
+        release: None,
+        features: BTreeMap::new(),
+        ignore_formatted: false,
+        scram: Vec::new(),
+    }
+}
+
+fn uuid(n: u64) -> Uuid {
+    let mut bytes = [0x42; 16];
+    bytes[8..].copy_from_slice(&n.to_be_bytes());
+    Uuid::from_bytes(bytes)
+}
 
 fn read(disk: &Arc<dyn Disk>, path: &str) -> Vec<u8> {
     disk.open(Path::new(path), OpenMode::Read).unwrap().read_all(1 << 20).unwrap()
@@ -146,7 +175,7 @@ fn directories_that_do_not_belong_together_are_refused_with_kafkas_messages() {
     format(&disk, &options(&[Path::new("/f")], QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
     assert!(refused(&["/d", "/f"], 1).starts_with("Found duplicate directory.id"));
     assert_eq!(refused(&["/d", "/d"], 1), "/d is named more than once in the configuration");
-    let reserved = InitialController { id: 1, directory_id: milena_protocol::Uuid::ONE, endpoint: endpoint() };
+    let reserved = InitialController { id: 1, directory_id: Uuid::ONE, endpoint: endpoint() };
     let mode = QuorumMode::InitialControllers(vec![reserved]);
     format(&disk, &options(&[Path::new("/g")], mode), &mut SimRng::new(1), NOW).unwrap();
     assert_eq!(refused(&["/g"], 1), "Invalid reserved directory ID AAAAAAAAAAAAAAAAAAAAAQ found in /g");
@@ -219,7 +248,9 @@ fn formatting_can_be_repeated_after_a_crash_at_every_step() {
         let loaded = load(&disk, &["/d", "/e"], 1).unwrap();
         assert_eq!(loaded.cluster_id, CLUSTER, "crash at step {step}");
         assert_eq!(read(&disk, CHECKPOINT).len(), 494, "crash at step {step}");
-        let log = common::open(&disk, dirs[0]).unwrap();
+        let voters = MetadataLogOptions::static_voter_ids([1]);
+        let options = MetadataLogOptions::new(dirs[0].to_owned(), 1, loaded.id(dirs[0]).unwrap(), voters);
+        let log = MetadataLog::open(disk, options, NOW).unwrap();
         assert_eq!(log.image().features().metadata_version().level(), 33);
     }
 }

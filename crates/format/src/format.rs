@@ -10,15 +10,11 @@ use milena_log::{LogDirectory, MetaProperties};
 use milena_metadata::{FeatureError, MetadataVersion, VersionedRecord, bootstrap_features};
 use milena_protocol::messages::{FeatureLevelRecord, UserScramCredentialRecord};
 use milena_protocol::{MetadataRecord, Uuid};
+use milena_quorum::{KRAFT_VERSIONS, QuorumError, create_dir, write_bootstrap_snapshot};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 
-use crate::batches::encode_value;
 use crate::directories::{DirectoryError, Found};
-use crate::error::QuorumError;
-use crate::files;
-use crate::metadata_log::{KRAFT_VERSIONS, METADATA_DIR};
 use crate::quorum_mode::{InitialController, QuorumMode, QuorumModeError};
-use crate::snapshot::{self, QuorumRecords, SnapshotId};
 
 /// Options of `storage format`.
 #[derive(Clone, Debug)]
@@ -188,15 +184,11 @@ impl Bootstrap<'_> {
     }
 
     fn format_dir(&self, disk: &Arc<dyn Disk>, dir: &Path, rng: &mut dyn Rng) -> Result<(), QuorumError> {
-        let io = |operation, path: PathBuf| move |source| QuorumError::Io { operation, path, source };
-        files::create_dir(&**disk, dir).map_err(io("cannot create", dir.to_owned()))?;
+        create_dir(&**disk, dir)?;
         let directory_id = self.directory_id(dir, rng);
         if self.is_metadata_dir(dir) && self.options.is_controller {
-            let log_dir = dir.join(METADATA_DIR);
-            files::create_dir(&**disk, &log_dir).map_err(io("cannot create", log_dir.clone()))?;
-            let quorum = self.quorum_records(directory_id);
-            let values = self.records().map(|r| encode_value(&r));
-            snapshot::write(&**disk, &log_dir, SnapshotId::BOOTSTRAP, &quorum, values, self.now_ms)?;
+            let (kraft_version, voters) = (self.options.mode.kraft_version(), self.voters(directory_id));
+            write_bootstrap_snapshot(&**disk, dir, kraft_version, voters, self.records(), self.now_ms)?;
         }
         let properties = MetaProperties {
             version: 1,
@@ -219,13 +211,13 @@ impl Bootstrap<'_> {
         given.unwrap_or_else(|| Uuid::random(|bytes| rng.fill(bytes)))
     }
 
-    fn quorum_records(&self, directory_id: Uuid) -> QuorumRecords {
+    fn voters(&self, directory_id: Uuid) -> Option<VoterSet> {
         let voter = |id, directory_id, endpoint: &VoterEndpoint| Voter {
             key: ReplicaKey { id, directory_id },
             endpoints: vec![endpoint.clone()],
             kraft_versions: KRAFT_VERSIONS,
         };
-        let voters = match &self.options.mode {
+        match &self.options.mode {
             QuorumMode::StaticVoters | QuorumMode::NoInitialControllers => None,
             QuorumMode::Standalone { endpoint } => {
                 Some(VoterSet::new([voter(self.options.node_id, directory_id, endpoint)]))
@@ -234,11 +226,6 @@ impl Bootstrap<'_> {
                 let voter = |v: &InitialController| voter(v.id, v.directory_id, &v.endpoint);
                 Some(VoterSet::new(voters.iter().map(voter)))
             }
-        };
-        QuorumRecords {
-            last_contained_log_timestamp: self.now_ms,
-            kraft_version: self.options.mode.kraft_version(),
-            voters,
         }
     }
 }
