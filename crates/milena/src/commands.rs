@@ -28,38 +28,38 @@ use serde_json::json;
 
 use crate::connect::{Connection, Properties};
 use crate::failure;
-use crate::failure::{Missing, usage};
+use crate::failure::{NotFound, usage};
 use crate::output::{Output, Table, print_error};
 
 /// The outcome for each item that a command operates on.
-struct Tally {
-    done: &'static str,
+struct ItemResults {
+    verb: &'static str,
     table: Table,
     failed: Option<Error>,
 }
 
-impl Tally {
-    /// `done` is the word printed after an item that succeeded.
-    fn new(done: &'static str) -> Self {
-        Self { done, table: Table::new(["what", "done", "error"]), failed: None }
+impl ItemResults {
+    /// `verb` is the word printed after an item that succeeded.
+    fn new(verb: &'static str) -> Self {
+        Self { verb, table: Table::new(["what", "done", "error"]), failed: None }
     }
 
     /// Records one outcome. An error is printed to standard error immediately.
-    fn add(&mut self, output: Output, what: &str, outcome: Result<(), Error>) {
+    fn add(&mut self, output: Output, item: &str, outcome: Result<(), Error>) {
         let error = outcome.as_ref().err().map(ToString::to_string);
         match outcome {
-            Ok(()) => output.note(&format!("{what} {}", self.done)),
+            Ok(()) => output.note(&format!("{item} {}", self.verb)),
             Err(error) => {
-                print_error(&failure::text(&anyhow!(error.clone()).context(what.to_owned())));
+                print_error(&failure::text(&anyhow!(error.clone()).context(item.to_owned())));
                 self.failed.get_or_insert(error);
             }
         }
-        self.table.row([json!(what), json!(error.is_none()), json!(error)]);
+        self.table.row([json!(item), json!(error.is_none()), json!(error)]);
     }
 
     /// The exit code of the first error, or success.
     fn code(&self) -> ExitCode {
-        self.failed.as_ref().map_or(ExitCode::SUCCESS, |error| failure::code_of(error).into())
+        self.failed.as_ref().map_or(ExitCode::SUCCESS, |error| failure::client_error_code(error).into())
     }
 
     /// Prints the outcomes if the output is JSON or YAML, and returns the exit code.
@@ -88,7 +88,7 @@ fn check_partition(topic: &Topic, partition: i32) -> Result<()> {
         Some(_) => Ok(()),
         None => {
             let last = topic.partitions.len() - 1;
-            Err(Missing(format!("partition {partition}: topic {} has partitions 0 to {last}", topic.name)).into())
+            Err(NotFound(format!("partition {partition}: topic {} has partitions 0 to {last}", topic.name)).into())
         }
     }
 }
@@ -96,7 +96,7 @@ fn check_partition(topic: &Topic, partition: i32) -> Result<()> {
 /// Parses `topic:partition`.
 fn partition(text: &str) -> Result<TopicPartition> {
     let parsed = text.rsplit_once(':').and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
-    let (topic, number) = parsed.ok_or_else(|| usage!("`{text}`: is not topic:partition, such as orders:0"))?;
+    let (topic, number) = parsed.ok_or_else(|| usage!("`{text}`: expected topic:partition, such as orders:0"))?;
     Ok(TopicPartition::new(topic, number))
 }
 
@@ -113,14 +113,14 @@ fn producer_properties(given: &[String], compression: &Option<String>, acks: &Op
 fn check_known(
     connection: &Connection,
     properties: &Properties,
-    what: &str,
+    client_kind: &str,
     mut set: impl FnMut(&str, &str) -> Result<bool, Error>,
 ) -> Result<()> {
     let mut client = Client::builder();
     let is_checked = |key: &str| !is_provider_setting(key) && properties.iter().any(|(given, _)| given == key);
     for (key, value) in connection.properties().filter(|(key, _)| is_checked(key)) {
         if !client.property(key, value)? && !set(key, value)? {
-            return Err(usage!("--property {key}: is no setting of {what}"));
+            return Err(usage!("--property {key}: not a config of {client_kind}"));
         }
     }
     Ok(())
@@ -130,7 +130,7 @@ fn check_known(
 fn assignments(texts: &[String]) -> Result<Vec<(String, String)>> {
     let parse = |text: &String| {
         let (name, value) =
-            text.split_once('=').ok_or_else(|| usage!("`{text}`: is not name=value, such as retention.ms=60000"))?;
+            text.split_once('=').ok_or_else(|| usage!("`{text}`: expected name=value, such as retention.ms=60000"))?;
         Ok((name.trim().to_owned(), value.to_owned()))
     };
     texts.iter().map(parse).collect()

@@ -11,11 +11,11 @@ use crate::failure::usage;
 use crate::output::{Format, Output, print_error};
 
 /// The environment variable for the bootstrap servers, used if the flag is absent.
-pub const VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
+pub const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
 /// The default bootstrap server.
-const LOCAL: &str = "localhost:9092";
+const DEFAULT_SERVER: &str = "localhost:9092";
 /// Timeout for closing connections when a command exits.
-const PARTING: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Connection and output flags. Flags override the environment, which overrides the file.
 #[derive(Debug, clap::Args)]
@@ -47,7 +47,7 @@ pub struct Connection {
     /// How many of the first properties come from `--command-config` of one of Milena's own commands.
     from_file: usize,
     /// Whether to keep retrying an unreachable cluster instead of failing at once.
-    waits: bool,
+    retries_connect: bool,
 }
 
 impl Connection {
@@ -56,25 +56,25 @@ impl Connection {
     ///
     /// # Errors
     /// The servers or the file are invalid.
-    pub fn of_tool(bootstrap: (&str, &str), file: Option<&Path>) -> Result<Self> {
+    pub fn for_tool(bootstrap: (&str, &str), file: Option<&Path>) -> Result<Self> {
         let mut properties = file.map(properties_in).transpose()?.unwrap_or_default();
         properties.push((bootstrap.0.to_owned(), bootstrap.1.to_owned()));
-        Self::of_properties("milena-tool", properties)
+        Self::from_properties("milena-tool", properties)
     }
 
     /// Connects like the Kafka tools that take client properties.
     ///
     /// # Errors
     /// A property has an invalid value.
-    pub fn of_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
+    pub fn from_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
         providers::resolve_all(&mut properties)?;
         let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
-        Ok(Self { builder, properties, from_file: 0, waits: true })
+        Ok(Self { builder, properties, from_file: 0, retries_connect: true })
     }
 
     /// Sets the timeout of each call, overriding the configs.
     #[must_use]
-    pub fn within(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
     }
 
@@ -120,17 +120,17 @@ impl Arguments {
     /// The value is not a valid duration.
     pub fn timeout(&self) -> Result<Duration> {
         let Ok(timeout) = Duration::try_from_secs_f64(self.timeout) else {
-            return Err(usage!("--timeout {}: is no time that can be waited", self.timeout));
+            return Err(usage!("--timeout {}: not a valid duration", self.timeout));
         };
         Ok(timeout)
     }
 
-    /// Builds the connection config. `further` overrides the file.
+    /// Builds the connection config. `overrides` overrides the file.
     ///
     /// # Errors
     /// A flag, the file or a config is invalid.
-    pub fn connection(&self, further: Properties) -> Result<Connection> {
-        let builder = Client::builder().bootstrap_servers(LOCAL).client_id("milena");
+    pub fn connection(&self, overrides: Properties) -> Result<Connection> {
+        let builder = Client::builder().bootstrap_servers(DEFAULT_SERVER).client_id("milena");
         let mut builder = builder.default_api_timeout(self.timeout()?);
         let mut properties = Properties::new();
         if let Some(path) = &self.command_config {
@@ -139,14 +139,14 @@ impl Arguments {
         }
         let from_file = properties.len();
         // A flag may refer to a provider of the file.
-        properties.extend(further);
+        properties.extend(overrides);
         providers::resolve_all(&mut properties)?;
         builder = builder.properties(pairs(&properties))?;
-        let variable = std::env::var(VARIABLE).ok().filter(|servers| !servers.is_empty());
+        let variable = std::env::var(SERVERS_VARIABLE).ok().filter(|servers| !servers.is_empty());
         if let Some(servers) = self.bootstrap_server.clone().or(variable) {
             builder = builder.bootstrap_servers(&servers);
         }
-        Ok(Connection { builder, properties, from_file, waits: false })
+        Ok(Connection { builder, properties, from_file, retries_connect: false })
     }
 
     /// Runs `work` with an admin client.
@@ -175,9 +175,9 @@ fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Warns that the cluster is unreachable, as Kafka's tools do in their log.
-async fn warn_if_away(client: Client) {
+async fn warn_if_unreachable(client: Client) {
     if let Err(error @ Error::Connect { .. }) = client.connection(Target::Any).await {
-        print_error(&format!("WARN {error}. Node may not be available; trying again.\n"));
+        print_error(&format!("WARN {error}. Node may not be available; retrying.\n"));
     }
 }
 
@@ -198,18 +198,18 @@ pub fn run_client<T, E: From<Error>>(
     work: impl AsyncFnOnce(&Client) -> Result<T, E>,
 ) -> Result<T, E> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime on the current thread needs a few descriptors only");
+    let runtime = runtime.expect("a current-thread runtime needs only a few file descriptors");
     let outcome = runtime.block_on(async {
         let client = connection.builder.clone().build()?;
         connection.warn_of_unknown_keys(&client);
-        if connection.waits {
-            tokio::spawn(warn_if_away(client.clone()));
+        if connection.retries_connect {
+            tokio::spawn(warn_if_unreachable(client.clone()));
         } else {
             // Fail fast: an interactive user can retry.
             client.connection(Target::Any).await?;
         }
         let outcome = work(&client).await;
-        client.close(PARTING).await;
+        client.close(CLOSE_TIMEOUT).await;
         outcome
     });
     // A read of standard input may block forever, so do not wait for it.
@@ -230,7 +230,7 @@ mod tests {
         let mut properties = properties_in(file.path()).unwrap();
         assert_eq!(properties[0].1, "café-milena");
         properties.push(("client.id".to_owned(), "${env:CARGO_PKG_NAME}".to_owned()));
-        let connection = Connection::of_properties("tool", properties).unwrap();
+        let connection = Connection::from_properties("tool", properties).unwrap();
         let ids: Vec<_> = connection.properties().filter(|(name, _)| *name == "client.id").collect();
         assert_eq!(ids, [("client.id", "milena")]);
     }

@@ -41,17 +41,17 @@ pub enum Undecodable {
 /// # Errors
 /// [`Undecodable`] if the key or the value is malformed.
 pub fn decode(coordinator: Coordinator, key: &[u8], value: Option<&[u8]>) -> Result<Decoded, Undecodable> {
-    let cut = |field| format!("Could not read version from {field}'s buffer.");
-    let unreadable = |version, field, why| {
-        format!("Could not read record with version {version} from {field}'s buffer due to: {why}.")
+    let truncated = |field| format!("Could not read version from {field}'s buffer.");
+    let unreadable = |version, field, reason| {
+        format!("Could not read record with version {version} from {field}'s buffer due to: {reason}.")
     };
-    let (record_type, key) = prefixed(key).ok_or_else(|| Undecodable::Key(cut("key")))?;
+    let (record_type, key) = prefixed(key).ok_or_else(|| Undecodable::Key(truncated("key")))?;
     let record = coordinator_record::find(coordinator, record_type).ok_or(Undecodable::Type(record_type))?;
-    let key = (record.key)(key).map_err(|why| Undecodable::Key(unreadable(record_type, "key", why)))?;
+    let key = (record.key)(key).map_err(|reason| Undecodable::Key(unreadable(record_type, "key", reason)))?;
     let read = |value| {
-        let (version, value) = prefixed(value).ok_or_else(|| Undecodable::Value(cut("value")))?;
+        let (version, value) = prefixed(value).ok_or_else(|| Undecodable::Value(truncated("value")))?;
         let data = (record.value)(value, version);
-        let mut data = data.map_err(|why| Undecodable::Value(unreadable(version, "value", why)))?;
+        let mut data = data.map_err(|reason| Undecodable::Value(unreadable(version, "value", reason)))?;
         if coordinator == Coordinator::Transaction {
             name_state(&mut data);
         }
@@ -80,16 +80,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_has_its_kind_and_what_cannot_be_read_is_told() {
+    fn a_record_is_decoded_by_type_and_malformed_parts_are_reported() {
         let read = |key: &[u8], value| decode(Coordinator::Group, key, value);
         let group = [0, 2, 0, 1, b'g'];
         let deleted = Decoded { record_type: 2, key: json!({ "group": "g" }), value: None };
         assert_eq!(read(&group, None), Ok(deleted));
         assert_eq!(read(&[0, 99], None), Err(Undecodable::Type(99)));
-        let cut = |field: &str| format!("Could not read version from {field}'s buffer.");
-        assert_eq!(read(&[0], None), Err(Undecodable::Key(cut("key"))));
-        assert_eq!(read(&group, Some(&[3])), Err(Undecodable::Value(cut("value"))));
-        let Err(Undecodable::Value(why)) = read(&group, Some(&[0, 3, 0])) else { panic!("it is cut") };
-        assert!(why.starts_with("Could not read record with version 3 from value's buffer due to: "), "{why}");
+        let truncated = |field: &str| format!("Could not read version from {field}'s buffer.");
+        assert_eq!(read(&[0], None), Err(Undecodable::Key(truncated("key"))));
+        assert_eq!(read(&group, Some(&[3])), Err(Undecodable::Value(truncated("value"))));
+        let Err(Undecodable::Value(reason)) = read(&group, Some(&[0, 3, 0])) else { panic!("the value is truncated") };
+        assert!(reason.starts_with("Could not read record with version 3 from value's buffer due to: "), "{reason}");
     }
 }

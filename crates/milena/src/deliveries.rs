@@ -26,22 +26,22 @@ impl<T> Deliveries<T> {
         Self { partitions: RefCell::default(), has_new: Cell::new(false) }
     }
 
-    /// Tracks a record. `of` is passed back with its outcome.
-    pub fn add(&self, delivery: Delivery, of: T) {
-        let partition = usize::try_from(delivery.partition().1).expect("a record was put into a partition that exists");
+    /// Tracks a record. `context` is passed back with its outcome.
+    pub fn add(&self, delivery: Delivery, context: T) {
+        let partition = usize::try_from(delivery.partition().1).expect("a sent record has a non-negative partition");
         let mut partitions = self.partitions.borrow_mut();
         if partitions.len() <= partition {
             partitions.resize_with(partition + 1, VecDeque::new);
         }
-        partitions[partition].push_back((delivery, of));
+        partitions[partition].push_back((delivery, context));
         self.has_new.set(true);
     }
 
-    /// Runs `work`, which sends records, and passes each outcome to `arrived` in the meantime.
-    pub async fn during<R>(&self, work: impl Future<Output = R>, arrived: &mut impl FnMut(T, Outcome)) -> R {
+    /// Runs `work`, which sends records, and passes each outcome to `on_delivery` in the meantime.
+    pub async fn during<R>(&self, work: impl Future<Output = R>, on_delivery: &mut impl FnMut(T, Outcome)) -> R {
         let mut work = pin!(work);
         poll_fn(|cx| {
-            let _ = self.poll(cx, arrived);
+            let _ = self.poll(cx, on_delivery);
             let done = work.as_mut().poll(cx);
             if self.has_new.take() {
                 cx.waker().wake_by_ref();
@@ -51,14 +51,14 @@ impl<T> Deliveries<T> {
         .await
     }
 
-    /// Flushes the producer and passes all remaining outcomes to `arrived`.
-    pub async fn flush(&self, producer: &Producer, arrived: &mut impl FnMut(T, Outcome)) {
-        self.during(producer.flush(), arrived).await;
-        poll_fn(|cx| self.poll(cx, arrived)).await;
+    /// Flushes the producer and passes all remaining outcomes to `on_delivery`.
+    pub async fn flush(&self, producer: &Producer, on_delivery: &mut impl FnMut(T, Outcome)) {
+        self.during(producer.flush(), on_delivery).await;
+        poll_fn(|cx| self.poll(cx, on_delivery)).await;
     }
 
-    /// Passes completed records to `arrived`. Ready when none is in flight.
-    fn poll(&self, cx: &mut Context<'_>, arrived: &mut impl FnMut(T, Outcome)) -> Poll<()> {
+    /// Passes completed records to `on_delivery`. Ready when none is in flight.
+    fn poll(&self, cx: &mut Context<'_>, on_delivery: &mut impl FnMut(T, Outcome)) -> Poll<()> {
         let mut all = Poll::Ready(());
         for waiting in self.partitions.borrow_mut().iter_mut() {
             while let Some((delivery, _)) = waiting.front_mut() {
@@ -66,8 +66,8 @@ impl<T> Deliveries<T> {
                     all = Poll::Pending;
                     break;
                 };
-                if let Some((_, of)) = waiting.pop_front() {
-                    arrived(of, outcome);
+                if let Some((_, context)) = waiting.pop_front() {
+                    on_delivery(context, outcome);
                 }
             }
         }

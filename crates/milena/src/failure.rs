@@ -28,12 +28,12 @@ pub struct Usage(pub String);
 /// A requested resource that does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Missing(pub String);
+pub struct NotFound(pub String);
 
 /// Independent errors, printed one per line. An indented entry is advice on the error before it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("; "))]
-pub struct Several(pub Vec<String>);
+pub struct Multiple(pub Vec<String>);
 
 /// An error about the command line, from a format string and its arguments.
 macro_rules! usage {
@@ -42,7 +42,7 @@ macro_rules! usage {
 pub(crate) use usage;
 
 /// The error codes for a resource that does not exist.
-const MISSING: [ErrorCode; 7] = [
+const NOT_FOUND_CODES: [ErrorCode; 7] = [
     E::UNKNOWN_TOPIC_OR_PARTITION,
     E::GROUP_ID_NOT_FOUND,
     E::TRANSACTIONAL_ID_NOT_FOUND,
@@ -53,11 +53,11 @@ const MISSING: [ErrorCode; 7] = [
 ];
 
 /// The exit code for an error of the client.
-pub fn code_of(error: &Error) -> u8 {
+pub fn client_error_code(error: &Error) -> u8 {
     match error {
         Error::Config { .. } => 2,
         Error::Connect { .. } | Error::Disconnected { .. } | Error::Timeout { .. } => 3,
-        Error::Broker { code, .. } if MISSING.contains(code) => 4,
+        Error::Broker { code, .. } if NOT_FOUND_CODES.contains(code) => 4,
         _ => 1,
     }
 }
@@ -67,7 +67,8 @@ pub fn code(error: &anyhow::Error) -> u8 {
     if has::<Usage>(error) {
         return 2;
     }
-    client_error(error).map_or(if has::<Missing>(error) || is_missing(error) { 4 } else { 1 }, code_of)
+    client_error(error)
+        .map_or(if has::<NotFound>(error) || is_file_not_found(error) { 4 } else { 1 }, client_error_code)
 }
 
 /// Whether a cause is of this type.
@@ -76,7 +77,7 @@ fn has<E: std::error::Error + Send + Sync + 'static>(error: &anyhow::Error) -> b
 }
 
 /// Whether a cause is a file-not-found error.
-fn is_missing(error: &anyhow::Error) -> bool {
+fn is_file_not_found(error: &anyhow::Error) -> bool {
     let io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
     io_errors.map(io::Error::kind).any(|kind| kind == io::ErrorKind::NotFound)
 }
@@ -90,28 +91,29 @@ pub fn text(error: &anyhow::Error) -> String {
     let line = |message: &String| format!("milena: {}\n", escape(message));
     let entry = |entry: &String| if entry.starts_with("  ") { format!("{}\n", escape(entry)) } else { line(entry) };
     let mut text = match error.downcast_ref() {
-        Some(Several(messages)) => messages.iter().map(entry).collect(),
+        Some(Multiple(messages)) => messages.iter().map(entry).collect(),
         None => line(&message(error)),
     };
-    let of_client = || client_error(error).and_then(advice).map(str::to_owned);
-    if let Some(advice) = of_client().or_else(|| advice_on_this_machine(error)) {
+    let client_advice = || client_error(error).and_then(advice).map(str::to_owned);
+    if let Some(advice) = client_advice().or_else(|| local_advice(error)) {
         text += &format!("  {}\n", escape(&advice));
     }
     text
 }
 
 /// A suggested fix for a startup error or a locked log directory.
-fn advice_on_this_machine(error: &anyhow::Error) -> Option<String> {
+fn local_advice(error: &anyhow::Error) -> Option<String> {
     let start = error.downcast_ref::<BrokerError>();
     if start.is_some_and(BrokerError::is_address_in_use) {
-        let advice = "Does a broker run already? --listen HOST:PORT, or listeners in the file, takes another address.";
+        let advice =
+            "Is a broker already running? Choose another address with --listen HOST:PORT or the listeners setting.";
         return Some(advice.to_owned());
     }
     if let Some(LogError::Locked { dir }) = error.downcast_ref() {
         return Some(format!("{}.", holder::advice(dir)));
     }
     let dir = start.and_then(BrokerError::locked_dir)?;
-    Some(format!("{}, or take another directory (--data-dir).", holder::advice(dir)))
+    Some(format!("{}, or use another directory (--data-dir).", holder::advice(dir)))
 }
 
 /// A suggested fix for a client error.
@@ -119,43 +121,47 @@ fn advice(error: &Error) -> Option<&'static str> {
     let code = match error {
         Error::Connect { .. } => {
             return Some(
-                "Is a broker running there? `milena start` starts one; --bootstrap-server or MILENA_BOOTSTRAP_SERVERS \
-                 names another.",
+                "Is a broker running there? Start one with `milena start`, or set another address with \
+                 --bootstrap-server or MILENA_BOOTSTRAP_SERVERS.",
             );
         }
         Error::Timeout { last: Some(last), .. } if last.code() == Some(E::COORDINATOR_NOT_AVAILABLE) => {
             return Some(
-                "Is offsets.topic.replication.factor, or transaction.state.log.replication.factor, more than there are \
-                 brokers? Otherwise --timeout waits longer.",
+                "Check that offsets.topic.replication.factor and transaction.state.log.replication.factor do not \
+                 exceed the number of brokers. Otherwise, increase --timeout.",
             );
         }
         Error::Timeout { .. } | Error::Disconnected { .. } => {
-            return Some("The broker may be starting, stopping or overloaded; --timeout waits longer.");
+            return Some("The broker may be starting, stopping or overloaded. Increase --timeout to wait longer.");
         }
-        Error::UnsupportedVersion { .. } => return Some("This cluster does not serve what the command needs."),
+        Error::UnsupportedVersion { .. } => {
+            return Some("This cluster does not support an API version that the command needs.");
+        }
         Error::Broker { code, .. } => *code,
         _ => return None,
     };
     Some(match code {
-        E::UNKNOWN_TOPIC_OR_PARTITION => "`milena topic list` shows the topics that there are.",
-        E::TOPIC_ALREADY_EXISTS => "--if-not-exists accepts that; `milena topic alter` adds partitions.",
-        E::BROKER_NOT_AVAILABLE | E::INVALID_REPLICATION_FACTOR => "`milena cluster` shows the brokers that there are.",
-        E::GROUP_ID_NOT_FOUND => "`milena group list` shows the groups that there are.",
+        E::UNKNOWN_TOPIC_OR_PARTITION => "`milena topic list` shows the existing topics.",
+        E::TOPIC_ALREADY_EXISTS => {
+            "Pass --if-not-exists to ignore this error, or add partitions with `milena topic alter`."
+        }
+        E::BROKER_NOT_AVAILABLE | E::INVALID_REPLICATION_FACTOR => "`milena cluster` shows the available brokers.",
+        E::GROUP_ID_NOT_FOUND => "`milena group list` shows the existing groups.",
         E::NON_EMPTY_GROUP | E::GROUP_SUBSCRIBED_TO_TOPIC | E::UNKNOWN_MEMBER_ID => {
             "The group is in use: stop its members first. `milena group describe --members` shows them."
         }
-        E::TRANSACTIONAL_ID_NOT_FOUND => "`milena txn list` shows the transactions that there are.",
-        E::OFFSET_OUT_OF_RANGE => "`milena offsets` shows where partitions begin and end.",
-        E::INVALID_CONFIG => "`milena config describe TYPE NAME --all` shows the names and their values.",
+        E::TRANSACTIONAL_ID_NOT_FOUND => "`milena txn list` shows the existing transactional ids.",
+        E::OFFSET_OUT_OF_RANGE => "`milena offsets` shows the start and end offsets of partitions.",
+        E::INVALID_CONFIG => "`milena config describe TYPE NAME --all` shows the config names and their values.",
         _ => return None,
     })
 }
 
 /// The error and its causes on one line. A cause that the message already includes is not repeated.
 pub fn message(error: &anyhow::Error) -> String {
-    error.chain().map(ToString::to_string).fold(String::new(), |said, cause| match said.as_str() {
+    error.chain().map(ToString::to_string).fold(String::new(), |text, cause| match text.as_str() {
         "" => cause,
-        before if cause.is_empty() || before.contains(&cause) => said,
+        before if cause.is_empty() || before.contains(&cause) => text,
         before => format!("{before}: {cause}"),
     })
 }
@@ -167,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_that_an_error_says_itself_is_not_said_twice() {
+    fn a_cause_that_the_message_includes_is_not_repeated() {
         let full = || Any::msg("No space left on device");
         assert_eq!(
             message(&full().context("writing a: No space left on device")),
@@ -179,36 +185,36 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_to_do_and_has_its_exit_code() {
+    fn an_error_has_a_suggested_fix_and_an_exit_code() {
         let error = Any::from(Error::from(E::UNKNOWN_TOPIC_OR_PARTITION)).context("topic nope");
         let expected =
-            "milena: topic nope: UNKNOWN_TOPIC_OR_PARTITION\n  `milena topic list` shows the topics that there are.\n";
+            "milena: topic nope: UNKNOWN_TOPIC_OR_PARTITION\n  `milena topic list` shows the existing topics.\n";
         assert_eq!(text(&error), expected);
         assert_eq!(code(&error), 4);
         assert_eq!(code(&Any::from(Error::from(E::INVALID_CONFIG))), 1);
-        assert_eq!(code(&Any::msg("nothing of the client's")), 1);
-        let nobody = text(&Any::from(Error::from(E::BROKER_NOT_AVAILABLE)).context("broker 9"));
+        assert_eq!(code(&Any::msg("not a client error")), 1);
+        let no_broker = text(&Any::from(Error::from(E::BROKER_NOT_AVAILABLE)).context("broker 9"));
         assert!(
-            nobody.ends_with("BROKER_NOT_AVAILABLE\n  `milena cluster` shows the brokers that there are.\n"),
-            "{nobody}"
+            no_broker.ends_with("BROKER_NOT_AVAILABLE\n  `milena cluster` shows the available brokers.\n"),
+            "{no_broker}"
         );
-        let unsaid = milena_client::check(E::UNKNOWN_TOPIC_OR_PARTITION.0, Some("")).unwrap_err();
-        assert_eq!(unsaid.to_string(), "UNKNOWN_TOPIC_OR_PARTITION");
+        let without_message = milena_client::check(E::UNKNOWN_TOPIC_OR_PARTITION.0, Some("")).unwrap_err();
+        assert_eq!(without_message.to_string(), "UNKNOWN_TOPIC_OR_PARTITION");
         let missing = Err::<(), _>(io::Error::from(io::ErrorKind::NotFound)).context("reading f").unwrap_err();
         assert_eq!((code(&missing), code(&Any::from(io::Error::from(io::ErrorKind::PermissionDenied)))), (4, 1));
-        let usage = usage!("`{}`: is not topic:partition", "orders").context("--from");
-        assert_eq!((code(&usage), code(&Any::new(Missing("partition 9".to_owned())))), (2, 4));
+        let usage = usage!("`{}`: expected topic:partition", "orders").context("--from");
+        assert_eq!((code(&usage), code(&Any::new(NotFound("partition 9".to_owned())))), (2, 4));
         assert_eq!(text(&Any::msg("plain")), "milena: plain\n");
     }
 
     #[test]
-    fn what_another_process_has_is_said_with_what_to_do() {
+    fn a_locked_directory_is_reported_with_a_suggested_fix() {
         let dir = tempfile::tempdir().unwrap();
         let locked = || LogError::Locked { dir: dir.path().to_owned() };
-        let advice = "\n  Most likely a broker runs on it: stop that one first";
+        let advice = "\n  A broker is probably running on it: stop that broker first";
         assert!(text(&Any::from(locked())).ends_with(&format!("{advice}.\n")));
-        let of_start = text(&Any::from(BrokerError::from(locked())));
-        assert!(of_start.ends_with(&format!("{advice}, or take another directory (--data-dir).\n")), "{of_start}");
+        let at_startup = text(&Any::from(BrokerError::from(locked())));
+        assert!(at_startup.ends_with(&format!("{advice}, or use another directory (--data-dir).\n")), "{at_startup}");
         let lock = std::fs::File::create(dir.path().join(".lock")).unwrap();
         assert_eq!(holder::holder(dir.path()), None);
         drop(lock);
@@ -220,7 +226,7 @@ mod tests {
             text(&Any::msg("a\nmilena: b").context("group \x1b[2J")),
             "milena: group \\u001b[2J: a\\nmilena: b\n"
         );
-        let several = Several(vec!["a\n".to_owned(), "  Fix a.".to_owned(), "b".to_owned()]);
-        assert_eq!(text(&several.into()), "milena: a\\n\n  Fix a.\nmilena: b\n");
+        let multiple = Multiple(vec!["a\n".to_owned(), "  Fix a.".to_owned(), "b".to_owned()]);
+        assert_eq!(text(&multiple.into()), "milena: a\\n\n  Fix a.\nmilena: b\n");
     }
 }

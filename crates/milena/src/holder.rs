@@ -16,7 +16,7 @@ pub fn holder(dir: &Path) -> Option<i32> {
 /// A suggested fix for a locked log directory, without a final full stop.
 pub fn advice(dir: &Path) -> String {
     match holder(dir) {
-        Some(pid) if pid > 0 => format!("Process {pid} has it, most likely a broker: stop that one first"),
-        _ => "Most likely a broker runs on it: stop that one first".to_owned(),
+        Some(pid) if pid > 0 => format!("Process {pid}, probably a broker, holds the lock: stop that broker first"),
+        _ => "A broker is probably running on it: stop that broker first".to_owned(),
     }
 }

@@ -11,24 +11,24 @@ use milena_client::{Delivery, Error, Header, Producer, Record, Transaction};
 use smallvec::SmallVec;
 
 /// A header: its key, and its value unless that is null.
-pub type DraftHeader<'l> = (Cow<'l, str>, Option<Cow<'l, [u8]>>);
+pub type InputHeader<'l> = (Cow<'l, str>, Option<Cow<'l, [u8]>>);
 
 /// A parsed input record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Draft<'l> {
+pub struct InputRecord<'l> {
     /// The key, unless it is null.
     pub key: Option<Cow<'l, [u8]>>,
     /// The value, unless it is null.
     pub value: Option<Cow<'l, [u8]>>,
     /// The headers, in their order.
-    pub headers: SmallVec<[DraftHeader<'l>; 4]>,
+    pub headers: SmallVec<[InputHeader<'l>; 4]>,
     /// The target partition, if given.
     pub partition: Option<i32>,
     /// The timestamp in ms since the epoch, if given.
     pub timestamp: Option<i64>,
 }
 
-impl Draft<'_> {
+impl InputRecord<'_> {
     /// Sends the record.
     ///
     /// # Errors
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_stand_for_characters_and_others_for_themselves() {
+    fn known_escapes_are_expanded_and_other_backslashes_are_kept() {
         assert_eq!(unescape(r"a\tb\n\r\0\\t"), "a\tb\n\r\0\\t");
         assert_eq!(unescape(r"\x1f|\x3"), "\u{1f}|\\x3");
         assert_eq!(unescape(r"\d\"), r"\d\");

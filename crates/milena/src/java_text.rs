@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn floating_point_numbers_of_both_sizes_are_told() {
+    fn floats_and_doubles_are_formatted_as_in_java() {
         assert_eq!([0.1, 1e10, 3.4e38].map(float), ["0.1", "1.0E10", "3.4E38"]);
         assert_eq!([f64::NAN, f64::INFINITY, f64::NEG_INFINITY].map(double), ["NaN", "Infinity", "-Infinity"]);
     }

@@ -4,6 +4,7 @@
 //! Each tool has its own file. This module holds the tool list, the conversion of errors to Java exceptions, and exit
 //! handling.
 
+mod aliases;
 mod api_versions;
 mod argparse;
 mod arguments;
@@ -26,7 +27,6 @@ mod log_dirs;
 mod metadata_quorum;
 mod metrics;
 mod options;
-mod own;
 mod producer_perf;
 mod random;
 mod reassign_partitions;
@@ -69,7 +69,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-consumer-groups", run: consumer_groups::run },
     Tool { name: "kafka-consumer-perf-test", run: consumer_perf::run },
     Tool { name: "kafka-delete-records", run: delete_records::run },
-    Tool { name: "kafka-dump-log", run: own::dump_log },
+    Tool { name: "kafka-dump-log", run: aliases::dump_log },
     Tool { name: "kafka-e2e-latency", run: e2e_latency::run },
     Tool { name: "kafka-features", run: features::run },
     Tool { name: "kafka-get-offsets", run: get_offsets::run },
@@ -79,14 +79,14 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-metadata-quorum", run: metadata_quorum::run },
     Tool { name: "kafka-producer-perf-test", run: producer_perf::run },
     Tool { name: "kafka-reassign-partitions", run: reassign_partitions::run },
-    Tool { name: "kafka-storage", run: own::storage },
+    Tool { name: "kafka-storage", run: aliases::storage },
     Tool { name: "kafka-topics", run: topics::run },
     Tool { name: "kafka-transactions", run: transactions::run },
     Tool { name: "kafka-verifiable-producer", run: verifiable_producer::run },
 ];
 
 /// Runs the tool named in a full command line, program name included. Returns `None` if it names no tool.
-pub fn called(line: &[String]) -> Option<ExitCode> {
+pub fn run_tool(line: &[String]) -> Option<ExitCode> {
     let find = |name: &str| {
         let name = Path::new(name).file_name()?.to_str()?;
         let name = name.strip_suffix(".sh").unwrap_or(name);
@@ -116,7 +116,7 @@ struct JavaException {
     class: Cow<'static, str>,
     message: String,
     /// Whether an admin client future threw it, wrapped in an `ExecutionException`.
-    of_future: bool,
+    from_future: bool,
     /// The input file and line that caused it.
     location: Option<String>,
 }
@@ -124,7 +124,7 @@ struct JavaException {
 impl JavaException {
     /// Escapes the message, which may quote names and values.
     fn new(class: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
-        Self { class: class.into(), message: escape(&message.into()).into_owned(), of_future: false, location: None }
+        Self { class: class.into(), message: escape(&message.into()).into_owned(), from_future: false, location: None }
     }
 
     /// Does not escape the message, so its line feeds and tabs are kept.
@@ -153,7 +153,7 @@ impl JavaException {
 
     /// The `getMessage` and `toString` of the exception that the tool catches.
     fn caught(&self) -> (String, String) {
-        if self.of_future {
+        if self.from_future {
             (self.text(), format!("{}: {}", java::EXECUTION_EXCEPTION, self.text()))
         } else {
             (self.message.clone(), self.text())
@@ -168,8 +168,8 @@ impl From<JavaException> for ToolError {
 }
 
 impl From<OptionError> for ToolError {
-    fn from(misuse: OptionError) -> Self {
-        Self::Exception(JavaException::new(misuse.class, misuse.message))
+    fn from(error: OptionError) -> Self {
+        Self::Exception(JavaException::new(error.class, error.message))
     }
 }
 
@@ -199,7 +199,7 @@ fn read_with(
     arguments: &[String],
 ) -> Result<Options, ToolError> {
     let options = match read(flags, about, arguments) {
-        Err(ToolError::Exception(misuse)) => return Err(ToolError::Usage(misuse.message)),
+        Err(ToolError::Exception(error)) => return Err(ToolError::Usage(error.message)),
         other => other?,
     };
     let missing: Vec<&str> = required.iter().filter(|name| !options.has(name)).copied().collect();
@@ -251,7 +251,7 @@ fn pairs(texts: &[&str]) -> Properties {
 }
 
 /// Fails if any of these options is missing.
-fn need(options: &Options, names: &[&str]) -> Result<(), ToolError> {
+fn require(options: &Options, names: &[&str]) -> Result<(), ToolError> {
     match names.iter().find(|name| !options.has(name)) {
         Some(name) => Err(ToolError::Usage(format!("Missing required argument \"[{name}]\""))),
         None => Ok(()),
@@ -269,7 +269,7 @@ fn one_of(options: &Options, [one, other]: [&str; 2]) -> Result<(), ToolError> {
 }
 
 /// Rejects `used` in combination with any of `others`.
-fn refuse(options: &Options, used: &str, others: &[&str]) -> Result<(), ToolError> {
+fn reject_combination(options: &Options, used: &str, others: &[&str]) -> Result<(), ToolError> {
     match others.iter().find(|other| options.has(used) && options.has(other)) {
         Some(other) => Err(ToolError::Usage(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))),
         None => Ok(()),
@@ -319,7 +319,7 @@ fn connection(options: &Options, file: Option<&str>) -> Result<Connection, ToolE
         Some(controllers) => ("bootstrap.controllers", controllers),
         None => ("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default()),
     };
-    Ok(Connection::of_tool(bootstrap, file.map(Path::new)).map_err(|error| java::config(&error))?)
+    Ok(Connection::for_tool(bootstrap, file.map(Path::new)).map_err(|error| java::config(&error))?)
 }
 
 #[cfg(test)]
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_about_the_command_line_names_them_all() {
+    fn the_cli_page_lists_every_tool() {
         let page = include_str!("../../../docs/cli.md");
         for Tool { name, .. } in TOOLS {
             assert!(page.contains(&format!("`{name}`")), "{name}");
@@ -341,10 +341,10 @@ mod tests {
     }
 
     #[test]
-    fn another_name_is_no_tool() {
+    fn other_names_select_no_tool() {
         for line in [vec![], vec!["milena"], vec!["milena", "start"], vec!["/usr/bin/milena", "topic", "kafka-topics"]]
         {
-            assert_eq!(called(&line.into_iter().map(str::to_owned).collect::<Vec<_>>()), None);
+            assert_eq!(run_tool(&line.into_iter().map(str::to_owned).collect::<Vec<_>>()), None);
         }
     }
 }

@@ -13,7 +13,7 @@ mod java_text;
 mod kafka;
 mod output;
 mod perf;
-mod printed;
+mod record_writer;
 mod reset;
 mod settings;
 mod signal;
@@ -23,13 +23,13 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 const NOTES: &str = "\
-Kafka's tools are here by their own names too: `milena kafka-topics …`, or links that `milena install-aliases` makes.
+Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.
 
-Exit codes: 0 done; 1 refused or failed; 2 wrong command line; 3 no answer from the cluster; 4 not there.";
+Exit codes: 0 success; 1 rejected or failed; 2 invalid command line; 3 cluster unreachable or timed out; 4 not found.";
 
-/// Apache Kafka, translated into Rust.
+/// An independent implementation of Apache Kafka in Rust.
 #[derive(Parser)]
-#[command(name = "milena", version, about, after_help = NOTES, arg_required_else_help = true)]
+#[command(name = "milena", version, after_help = NOTES, arg_required_else_help = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -73,7 +73,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    kafka::called(&line).unwrap_or_else(|| run(Arguments::parse()))
+    kafka::run_tool(&line).unwrap_or_else(|| run(Arguments::parse()))
 }
 
 /// Runs a command, prints its error if it fails, and returns the exit code.

@@ -52,7 +52,7 @@ impl Table {
 
     /// Adds columns that appear only in JSON and YAML.
     #[must_use]
-    pub fn and_for_programs(mut self, columns: &[&'static str]) -> Self {
+    pub fn with_hidden_columns(mut self, columns: &[&'static str]) -> Self {
         self.columns.extend(columns);
         self
     }
@@ -66,8 +66,8 @@ impl Table {
 
     /// The values of a column.
     pub fn column(&self, name: &str) -> impl Iterator<Item = &Value> {
-        let place = self.columns.iter().position(|column| *column == name);
-        self.rows.iter().filter_map(move |row| row.get(place?))
+        let index = self.columns.iter().position(|column| *column == name);
+        self.rows.iter().filter_map(move |row| row.get(index?))
     }
 
     /// The rows as a JSON array of objects.
@@ -118,8 +118,8 @@ fn plain(value: &Value) -> String {
 impl Output {
     /// Colours are used only on a terminal, and only if `NO_COLOR` is unset or empty.
     pub fn new(format: Format) -> Self {
-        let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        Self { format, colours: !unwanted && io::stdout().is_terminal() }
+        let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        Self { format, colours: !no_color && io::stdout().is_terminal() }
     }
 
     /// Whether the format is the human-readable table.
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_capitals_above_it_and_numbers_on_the_right() {
+    fn a_table_has_upper_case_headings_and_right_aligned_numbers() {
         let expected = "TOPIC   PARTITIONS  IN-SYNC\norders          12  1,2\na                1  -\n";
         assert_eq!(topics().text(false), expected);
         assert_eq!(topics().text(true).lines().next(), Some("\x1b[1mTOPIC   PARTITIONS  IN-SYNC\x1b[0m"));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_get_the_rows_as_objects() {
+    fn rows_become_json_objects() {
         let expected = json!([
             { "topic": "orders", "partitions": 12, "in_sync": [1, 2] },
             { "topic": "a", "partitions": 1, "in_sync": null },
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_value_is_a_list_of_names() {
+    fn a_single_object_is_printed_as_names_and_values() {
         let value = json!({ "cluster_id": "abc", "controller": 1 });
         let Value::Object(fields) = &value else { unreachable!("it is an object") };
         assert_eq!(names_and_values(fields), "cluster id  abc\ncontroller  1\n");

@@ -7,18 +7,18 @@ use milena_client::{Client, Consumer, ConsumerRecords, Error, Producer, Record, 
 use tokio::time::{Instant, sleep_until};
 
 /// Shorter waits are skipped.
-const SHORTEST_SLEEP: Duration = Duration::from_millis(2);
+const MIN_SLEEP: Duration = Duration::from_millis(2);
 /// Latencies are capped at this many microseconds.
-const LONGEST: u64 = 3_600_000_000;
+const MAX_LATENCY_MICROS: u64 = 3_600_000_000;
 
 /// Limits the rate of operations per second.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct Throttle {
     start: Instant,
     per_second: f64,
 }
 
-impl Pace {
+impl Throttle {
     /// Starts the clock now. A negative rate is unlimited.
     pub fn new(per_second: f64) -> Self {
         Self { start: Instant::now(), per_second }
@@ -31,7 +31,7 @@ impl Pace {
         }
         let after = Duration::try_from_secs_f64(done as f64 / self.per_second).ok();
         match after.and_then(|after| self.start.checked_add(after)) {
-            Some(due) if due > Instant::now() + SHORTEST_SLEEP => sleep_until(due).await,
+            Some(due) if due > Instant::now() + MIN_SLEEP => sleep_until(due).await,
             Some(_) => {}
             // The rate is zero, or so low that the due time overflows.
             None => std::future::pending().await,
@@ -46,12 +46,12 @@ pub struct Latencies(Histogram<u64>);
 impl Latencies {
     /// Creates an empty histogram.
     pub fn new() -> Self {
-        Self(Histogram::new_with_bounds(1, LONGEST, 3).expect("bounds that a histogram can have"))
+        Self(Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3).expect("the bounds are valid"))
     }
 
     /// Records one latency.
     pub fn add(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(LONGEST));
+        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(MAX_LATENCY_MICROS));
     }
 
     /// The number of recorded latencies.
@@ -104,23 +104,23 @@ impl RoundTrips {
         Ok(Self { producer, consumer })
     }
 
-    /// Sends a record, waits for its acknowledgement, then polls until `is_among` accepts the records. Returns the
-    /// total time and the records, which are `None` after `patience`.
+    /// Sends a record, waits for its acknowledgement, then polls until `is_expected` accepts the records. Returns the
+    /// total time and the records, which are `None` after `timeout`.
     ///
     /// # Errors
     /// The producer or the consumer fails.
     pub async fn send(
         &mut self,
         record: &Record<'_>,
-        patience: Duration,
-        is_among: impl Fn(&ConsumerRecords) -> bool,
+        timeout: Duration,
+        is_expected: impl Fn(&ConsumerRecords) -> bool,
     ) -> Result<(Duration, Option<ConsumerRecords>), Error> {
         let begin = Instant::now();
         self.producer.send(record).await?.await?;
-        let until = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
-            let records = self.consumer.poll(until.saturating_duration_since(Instant::now())).await?;
-            if records.as_ref().is_none_or(&is_among) {
+            let records = self.consumer.poll(deadline.saturating_duration_since(Instant::now())).await?;
+            if records.as_ref().is_none_or(&is_expected) {
                 return Ok((begin.elapsed(), records));
             }
         }
@@ -135,10 +135,10 @@ impl RoundTrips {
     }
 
     /// Closes the producer and the consumer.
-    pub async fn close(self, patience: Duration) {
-        self.producer.close(patience).await;
+    pub async fn close(self, timeout: Duration) {
+        self.producer.close(timeout).await;
         // No result depends on closing the consumer, so errors are ignored.
-        let _ = self.consumer.close(patience).await;
+        let _ = self.consumer.close(timeout).await;
     }
 }
 
@@ -147,29 +147,29 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_pace_is_kept_and_none_is_no_wait() {
+    async fn a_throttle_keeps_its_rate_and_a_negative_rate_never_waits() {
         let start = Instant::now();
-        let pace = Pace::new(1000.0);
-        pace.wait(1500).await;
+        let throttle = Throttle::new(1000.0);
+        throttle.wait(1500).await;
         assert_eq!(start.elapsed(), Duration::from_millis(1500));
-        Pace::new(-1.0).wait(u64::MAX).await;
+        Throttle::new(-1.0).wait(u64::MAX).await;
         assert_eq!(start.elapsed(), Duration::from_millis(1500));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_due_beyond_the_end_of_the_clock_is_never_due() {
-        let pace = Pace::new(1e-19);
-        assert!(tokio::time::timeout(Duration::from_secs(60), pace.wait(1)).await.is_err());
+    async fn a_due_time_that_overflows_waits_forever() {
+        let throttle = Throttle::new(1e-19);
+        assert!(tokio::time::timeout(Duration::from_secs(60), throttle.wait(1)).await.is_err());
     }
 
     #[test]
-    fn latencies_are_told_in_milliseconds() {
+    fn latencies_are_reported_in_milliseconds() {
         let mut latencies = Latencies::new();
         (1..=100).for_each(|number| latencies.add(Duration::from_millis(number)));
         assert_eq!(latencies.len(), 100);
         for (percent, expected) in [(50.0, 50.0), (99.0, 99.0)] {
-            let told = latencies.percentile(percent);
-            assert!((told - expected).abs() < expected / 500.0, "{percent}: {told}");
+            let actual = latencies.percentile(percent);
+            assert!((actual - expected).abs() < expected / 500.0, "{percent}: {actual}");
         }
         assert!((latencies.mean() - 50.5).abs() < 0.1 && latencies.max() >= 100.0);
     }

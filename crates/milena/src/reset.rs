@@ -8,7 +8,7 @@ use milena_client::{Admin, Error};
 
 /// The target of a reset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Goal {
+pub enum ResetTarget {
     /// This offset, in each partition.
     Offset(i64),
     /// The committed offset plus this signed shift.
@@ -34,9 +34,9 @@ pub struct Outcome {
 
 /// Why a reset cannot be planned.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum PlanError {
     /// The partition has no committed offset to shift.
-    #[error("the group has committed no offset for {0}, so it can't be shifted; reset it to an offset first")]
+    #[error("the group has committed no offset for {0}, so it cannot be shifted; reset it to an offset first")]
     NeverCommitted(TopicPartition),
     /// A request failed or timed out.
     #[error(transparent)]
@@ -48,33 +48,33 @@ pub async fn plan(
     admin: &Admin,
     group: &str,
     partitions: Vec<TopicPartition>,
-    goal: &Goal,
-) -> Result<Outcome, Refused> {
+    target: &ResetTarget,
+) -> Result<Outcome, PlanError> {
     let mut outcome = Outcome::default();
-    match goal {
-        Goal::Listed(spec) => outcome.offsets = listed(admin, partitions, *spec).await?.0,
-        Goal::Timestamp(timestamp) => {
+    match target {
+        ResetTarget::Listed(spec) => outcome.offsets = listed(admin, partitions, *spec).await?.0,
+        ResetTarget::Timestamp(timestamp) => {
             let (found, empty) = listed(admin, partitions, OffsetSpec::Timestamp(*timestamp)).await?;
             outcome.offsets = found;
             outcome.offsets.extend(listed(admin, empty.clone(), OffsetSpec::Latest).await?.0);
             outcome.empty = empty;
         }
-        Goal::Offset(offset) => {
-            let wanted = partitions.into_iter().map(|partition| (partition, *offset)).collect();
-            outcome.offsets = within(admin, wanted).await?;
+        ResetTarget::Offset(offset) => {
+            let targets = partitions.into_iter().map(|partition| (partition, *offset)).collect();
+            outcome.offsets = clamp(admin, targets).await?;
         }
-        Goal::Shift(by) => {
+        ResetTarget::Shift(by) => {
             let committed: BTreeMap<_, _> = admin.committed_offsets(group).await?.into_iter().collect();
-            let mut wanted = BTreeMap::new();
+            let mut targets = BTreeMap::new();
             for partition in partitions {
                 let Some(current) = committed.get(&partition) else {
-                    return Err(Refused::NeverCommitted(partition));
+                    return Err(PlanError::NeverCommitted(partition));
                 };
-                wanted.insert(partition, current.offset.saturating_add(*by));
+                targets.insert(partition, current.offset.saturating_add(*by));
             }
-            outcome.offsets = within(admin, wanted).await?;
+            outcome.offsets = clamp(admin, targets).await?;
         }
-        Goal::Current => {
+        ResetTarget::Current => {
             let committed: BTreeMap<_, _> = admin.committed_offsets(group).await?.into_iter().collect();
             let (known, new): (Vec<_>, Vec<_>) =
                 partitions.into_iter().partition(|partition| committed.contains_key(partition));
@@ -84,7 +84,7 @@ pub async fn plan(
                 (partition, offset)
             }));
         }
-        Goal::Given(wanted) => outcome.offsets = within(admin, wanted.clone()).await?,
+        ResetTarget::Given(targets) => outcome.offsets = clamp(admin, targets.clone()).await?,
     }
     Ok(outcome)
 }
@@ -96,8 +96,8 @@ async fn listed(
     spec: OffsetSpec,
 ) -> Result<(BTreeMap<TopicPartition, i64>, Vec<TopicPartition>), Error> {
     let (mut found, mut empty) = (BTreeMap::new(), Vec::new());
-    let asked = partitions.into_iter().map(|partition| (partition, spec)).collect();
-    for (partition, listed) in admin.list_offsets(asked).await {
+    let requested = partitions.into_iter().map(|partition| (partition, spec)).collect();
+    for (partition, listed) in admin.list_offsets(requested).await {
         match listed?.offset {
             Some(offset) => drop(found.insert(partition, offset)),
             None => empty.push(partition),
@@ -107,8 +107,8 @@ async fn listed(
 }
 
 /// Clamps each offset to its partition's earliest and latest offset.
-async fn within(admin: &Admin, wanted: BTreeMap<TopicPartition, i64>) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-    let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
+async fn clamp(admin: &Admin, targets: BTreeMap<TopicPartition, i64>) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+    let partitions: Vec<TopicPartition> = targets.keys().cloned().collect();
     let (starts, _) = listed(admin, partitions.clone(), OffsetSpec::Earliest).await?;
     let (ends, _) = listed(admin, partitions, OffsetSpec::Latest).await?;
     let bound = |(partition, offset): (TopicPartition, i64)| {
@@ -116,7 +116,7 @@ async fn within(admin: &Admin, wanted: BTreeMap<TopicPartition, i64>) -> Result<
         let end = ends.get(&partition).copied().unwrap_or(i64::MAX);
         (partition, offset.max(start).min(end))
     };
-    Ok(wanted.into_iter().map(bound).collect())
+    Ok(targets.into_iter().map(bound).collect())
 }
 
 /// Parses `2026-12-01T10:15:30.000` to milliseconds since the epoch. Without a zone suffix it uses the system time
@@ -125,7 +125,7 @@ async fn within(admin: &Admin, wanted: BTreeMap<TopicPartition, i64>) -> Result<
 /// # Errors
 /// The text is not a valid time.
 pub fn datetime(text: &str) -> Result<i64, String> {
-    let bad = || format!("`{text}` is no time such as 2026-12-01T10:15:30.000 or 2026-12-01T10:15:30Z");
+    let bad = || format!("`{text}` is not a time such as 2026-12-01T10:15:30.000 or 2026-12-01T10:15:30Z");
     let (date, time) = text.split_once('T').ok_or_else(bad)?;
     let zone_at = time.find(['Z', '+', '-']).unwrap_or(time.len());
     let (time, zone) = time.split_at(zone_at);
@@ -155,7 +155,7 @@ fn offset_zone(text: &str) -> Option<jiff::tz::TimeZone> {
 /// # Errors
 /// The text is not a valid duration.
 pub fn ago(text: &str) -> Result<i64, String> {
-    let duration = duration(text).ok_or_else(|| format!("`{text}` is no duration such as P1DT2H30M or PT15M"))?;
+    let duration = duration(text).ok_or_else(|| format!("`{text}` is not a duration such as P1DT2H30M or PT15M"))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Ok(i64::try_from(now.as_millis()).unwrap_or(i64::MAX).saturating_sub(duration))
 }
@@ -169,8 +169,8 @@ fn duration(text: &str) -> Option<i64> {
     if let Some(time) = time {
         total = total.checked_add(units(time, &[('H', 3_600_000), ('M', 60_000), ('S', 1000)])?)?;
     }
-    let said = !days.is_empty() || time.is_some_and(|time| !time.is_empty());
-    said.then_some(sign * total)
+    let has_unit = !days.is_empty() || time.is_some_and(|time| !time.is_empty());
+    has_unit.then_some(sign * total)
 }
 
 /// Sums numbers with unit suffixes, which must appear in the order of `units`.
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_have_zones() {
+    fn times_are_parsed_with_their_zone() {
         let expected = 1_796_119_200_000;
         for text in ["2026-12-01T10:00:00.000Z", "2026-12-01T12:00:00+02", "2026-12-01T07:30:00.000-0230"] {
             assert_eq!(datetime(text), Ok(expected), "{text}");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_those_of_iso_8601() {
+    fn durations_follow_iso_8601() {
         assert_eq!(duration("P1DT2H3M4.5S"), Some(((26 * 60 + 3) * 60 + 4) * 1000 + 500));
         assert_eq!(duration("PT15M"), Some(900_000));
         assert_eq!(duration("-PT1S"), Some(-1000));

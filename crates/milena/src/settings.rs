@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use milena_config::{BrokerConfig, Settings, properties};
 
-use crate::failure::Several;
+use crate::failure::Multiple;
 use crate::output::{escape, print_error};
 
 /// The variable that the image's entry point sets to 1.
@@ -49,7 +49,7 @@ impl Arguments {
                     lines.push(error.to_string());
                     lines.extend(advice.map(|advice| format!("  {advice}")));
                 }
-                Err(Several(lines).into())
+                Err(Multiple(lines).into())
             }
         }
     }

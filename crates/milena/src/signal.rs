@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 /// A repeat of the same signal within this time is ignored, because `timeout` signals the program and then its process
 /// group.
-const ECHO: Duration = Duration::from_millis(250);
+const REPEAT_WINDOW: Duration = Duration::from_millis(250);
 
 /// A shutdown signal and its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,9 @@ pub enum Signal {
 
 impl Signal {
     /// Waits for the first Ctrl-C or SIGTERM since this was first called. A second one ends the program at once.
-    pub fn to_end() -> impl Future<Output = Self> {
+    pub fn shutdown_requested() -> impl Future<Output = Self> {
         static FIRST: OnceLock<watch::Receiver<Option<Signal>>> = OnceLock::new();
-        let mut first = FIRST.get_or_init(keep_watch).clone();
+        let mut first = FIRST.get_or_init(spawn_listener).clone();
         async move {
             let signal = first.wait_for(Option::is_some).await.ok().and_then(|signal| *signal);
             match signal {
@@ -56,20 +56,20 @@ impl Signal {
 }
 
 /// Listens on a separate thread, because the command's thread may be blocked writing to standard output.
-fn keep_watch() -> watch::Receiver<Option<Signal>> {
-    let (tell, told) = watch::channel(None);
-    let Ok(mut signals) = Signals::listen(&[Signal::Interrupt, Signal::Terminate]) else { return told };
+fn spawn_listener() -> watch::Receiver<Option<Signal>> {
+    let (sender, receiver) = watch::channel(None);
+    let Ok(mut signals) = Signals::listen(&[Signal::Interrupt, Signal::Terminate]) else { return receiver };
     thread::spawn(move || {
-        let (first, heard) = (signals.wait(), Instant::now());
-        tell.send_replace(Some(first));
+        let (first, received_at) = (signals.wait(), Instant::now());
+        sender.send_replace(Some(first));
         loop {
             let next = signals.wait();
-            if next != first || heard.elapsed() > ECHO {
+            if next != first || received_at.elapsed() > REPEAT_WINDOW {
                 process::exit(next.code().into());
             }
         }
     });
-    told
+    receiver
 }
 
 /// Whether SIGHUP is ignored; false without `/proc`. `sigaction` would need `unsafe`.
@@ -116,8 +116,8 @@ impl Signals {
     pub fn wait_unless<E>(&mut self, failed: impl Future<Output = E>) -> Result<Signal, E> {
         let next = poll_fn(|cx| {
             let mut streams = self.streams.iter_mut();
-            let came = streams.find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
-            came.map_or(Poll::Pending, Poll::Ready)
+            let received = streams.find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
+            received.map_or(Poll::Pending, Poll::Ready)
         });
         self.runtime.block_on(async {
             tokio::select! {

@@ -8,7 +8,7 @@ use milena_client::admin::Endpoints;
 use milena_protocol::api_info;
 use serde_json::{Value, json};
 
-use super::Tally;
+use super::ItemResults;
 use crate::connect;
 use crate::output::{Output, Table};
 
@@ -49,12 +49,12 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Some(Command::LogDirs) => log_dirs(admin, output).await.context("describing log directories"),
         Some(Command::Features) => features(admin, output).await.context("describing features"),
         Some(Command::ApiVersions { broker }) => {
-            api_versions(admin, output, *broker).await.context("asking for API versions")
+            api_versions(admin, output, *broker).await.context("requesting API versions")
         }
         Some(Command::Unregister { broker }) => {
-            let mut tally = Tally::new("unregistered");
-            tally.add(output, &format!("broker {broker}"), admin.unregister_broker(*broker).await);
-            Ok(tally.end(output))
+            let mut results = ItemResults::new("unregistered");
+            results.add(output, &format!("broker {broker}"), admin.unregister_broker(*broker).await);
+            Ok(results.end(output))
         }
     })
 }
@@ -88,13 +88,13 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
 async fn log_dirs(admin: &Admin, output: Output) -> Result<ExitCode> {
     let brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     let columns = ["broker", "path", "partitions", "bytes", "usable", "total", "error"];
-    let mut table = Table::new(columns).and_for_programs(&["cordoned", "replicas"]);
-    let mut tally = Tally::new("described");
+    let mut table = Table::new(columns).with_hidden_columns(&["cordoned", "replicas"]);
+    let mut results = ItemResults::new("described");
     for (broker, dirs) in admin.describe_log_dirs(&brokers).await? {
         let dirs = match dirs {
             Ok(dirs) => dirs,
             Err(error) => {
-                tally.add(output, &format!("broker {broker}"), Err(error));
+                results.add(output, &format!("broker {broker}"), Err(error));
                 continue;
             }
         };
@@ -123,7 +123,7 @@ async fn log_dirs(admin: &Admin, output: Output) -> Result<ExitCode> {
         }
     }
     output.table(&table);
-    Ok(tally.code())
+    Ok(results.code())
 }
 
 async fn features(admin: &Admin, output: Output) -> Result<ExitCode> {

@@ -8,9 +8,9 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ResourceTy
 use milena_config::dynamic::definition_of;
 use serde_json::{Value, json};
 
-use super::Tally;
+use super::ItemResults;
 use crate::connect;
-use crate::failure::{Missing, usage};
+use crate::failure::{NotFound, usage};
 use crate::output::{Output, Table};
 
 /// Arguments of `milena config`.
@@ -28,7 +28,7 @@ enum Command {
     #[command(visible_alias = "get")]
     Describe {
         #[command(flatten)]
-        of: Of,
+        resource: Resource,
         /// Also shows configs that have their default value.
         #[arg(long)]
         all: bool,
@@ -36,7 +36,7 @@ enum Command {
     /// Sets configs.
     Set {
         #[command(flatten)]
-        of: Of,
+        resource: Resource,
         /// The new values.
         #[arg(required = true, value_name = "NAME=VALUE")]
         values: Vec<String>,
@@ -47,7 +47,7 @@ enum Command {
     /// Resets configs to their defaults.
     Unset {
         #[command(flatten)]
-        of: Of,
+        resource: Resource,
         /// Config names.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -59,12 +59,12 @@ enum Command {
 
 /// The resource that the configs belong to.
 #[derive(clap::Args)]
-struct Of {
+struct Resource {
     /// Resource type.
     #[arg(value_enum, value_name = "TYPE")]
     kind: Kind,
     /// Resource name: a topic, a broker id (`default` for all brokers), a group or a metrics subscription.
-    #[arg(value_name = "OF")]
+    #[arg(value_name = "RESOURCE")]
     name: String,
 }
 
@@ -77,8 +77,8 @@ enum Kind {
     ClientMetrics,
 }
 
-impl Of {
-    fn resource(&self) -> Result<ConfigResource> {
+impl Resource {
+    fn config_resource(&self) -> Result<ConfigResource> {
         let kind = match self.kind {
             Kind::Topic => ResourceType::Topic,
             Kind::Broker => ResourceType::Broker,
@@ -90,7 +90,7 @@ impl Of {
         let name = match self.name.as_str() {
             "default" if matches!(self.kind, Kind::Broker) => String::new(),
             name if is_broker && name.parse::<i32>().is_err() => {
-                return Err(usage!("broker {name}: a broker is named by its id; `milena cluster` shows them"));
+                return Err(usage!("broker {name}: expected a broker id; `milena cluster` shows the ids"));
             }
             name => name.to_owned(),
         };
@@ -113,22 +113,25 @@ impl Of {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
     arguments.at.with_admin(async |admin| match &arguments.command {
-        Command::Describe { of, all } => describe(admin, output, of, *all).await.with_context(|| of.label()),
-        Command::Set { of, values, dry_run } => {
+        Command::Describe { resource, all } => {
+            describe(admin, output, resource, *all).await.with_context(|| resource.label())
+        }
+        Command::Set { resource, values, dry_run } => {
             let set = |(name, value)| ConfigChange::Set(name, value);
             let changes = super::assignments(values)?.into_iter().map(set).collect();
-            alter(admin, output, of, changes, *dry_run).await
+            alter(admin, output, resource, changes, *dry_run).await
         }
-        Command::Unset { of, names, dry_run } => {
+        Command::Unset { resource, names, dry_run } => {
             let changes = names.iter().cloned().map(ConfigChange::Delete).collect();
-            alter(admin, output, of, changes, *dry_run).await
+            alter(admin, output, resource, changes, *dry_run).await
         }
     })
 }
 
-async fn describe(admin: &Admin, output: Output, of: &Of, all: bool) -> Result<ExitCode> {
-    let mut table = Table::new(["name", "value", "source"]).and_for_programs(&["read_only", "sensitive", "synonyms"]);
-    for (_, entries) in admin.describe_configs(vec![of.resource()?], true).await? {
+async fn describe(admin: &Admin, output: Output, resource: &Resource, all: bool) -> Result<ExitCode> {
+    let mut table =
+        Table::new(["name", "value", "source"]).with_hidden_columns(&["read_only", "sensitive", "synonyms"]);
+    for (_, entries) in admin.describe_configs(vec![resource.config_resource()?], true).await? {
         let mut entries = entries?;
         entries.retain(|entry| all || !entry.is_default());
         entries.sort_by(|one, other| one.name.cmp(&other.name));
@@ -157,10 +160,10 @@ fn row(entry: &ConfigEntry) -> [Value; 6] {
 }
 
 /// Rejects unknown config names that the cluster would accept: in any unset, and in a set on a broker.
-async fn check_names(admin: &Admin, of: &Of, changes: &[ConfigChange]) -> Result<()> {
-    let is_broker = matches!(of.kind, Kind::Broker);
+async fn check_names(admin: &Admin, resource: &Resource, changes: &[ConfigChange]) -> Result<()> {
+    let is_broker = matches!(resource.kind, Kind::Broker);
     // If the resource cannot be described, leave validation to the cluster.
-    let Some((_, Ok(entries))) = admin.describe_configs(vec![of.resource()?], false).await?.pop() else {
+    let Some((_, Ok(entries))) = admin.describe_configs(vec![resource.config_resource()?], false).await?.pop() else {
         return Ok(());
     };
     for change in changes {
@@ -171,18 +174,24 @@ async fn check_names(admin: &Admin, of: &Of, changes: &[ConfigChange]) -> Result
         };
         let is_known = entries.iter().any(|entry| entry.name == *name) || (is_broker && definition_of(name).is_some());
         if !is_known {
-            let advice = "`milena config describe TYPE NAME --all` shows the names";
-            return Err(Missing(format!("{} has no configuration {name}; {advice}", of.label())).into());
+            let advice = "`milena config describe TYPE NAME --all` shows the config names";
+            return Err(NotFound(format!("{} has no configuration {name}; {advice}", resource.label())).into());
         }
     }
     Ok(())
 }
 
-async fn alter(admin: &Admin, output: Output, of: &Of, changes: Vec<ConfigChange>, dry_run: bool) -> Result<ExitCode> {
-    check_names(admin, of, &changes).await?;
-    let mut tally = Tally::new(if dry_run { "can be changed" } else { "changed" });
-    for (_, changed) in admin.alter_configs(vec![(of.resource()?, changes)], dry_run).await? {
-        tally.add(output, &of.label(), changed);
+async fn alter(
+    admin: &Admin,
+    output: Output,
+    resource: &Resource,
+    changes: Vec<ConfigChange>,
+    dry_run: bool,
+) -> Result<ExitCode> {
+    check_names(admin, resource, &changes).await?;
+    let mut results = ItemResults::new(if dry_run { "can be changed" } else { "changed" });
+    for (_, changed) in admin.alter_configs(vec![(resource.config_resource()?, changes)], dry_run).await? {
+        results.add(output, &resource.label(), changed);
     }
-    Ok(tally.end(output))
+    Ok(results.end(output))
 }

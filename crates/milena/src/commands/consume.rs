@@ -1,6 +1,6 @@
 //! `milena consume`.
 
-mod ends;
+mod end_offsets;
 mod print;
 
 use std::io::ErrorKind;
@@ -14,33 +14,33 @@ use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use crate::connect::{self, run_client};
 use crate::failure::usage;
 use crate::output::{Format, print_error};
-use crate::printed::{Printed, Printing};
+use crate::record_writer::{RecordWriter, WriteOutcome};
 use crate::reset;
 use crate::signal::Signal;
-pub use ends::Ends;
+pub use end_offsets::EndOffsets;
 use print::Printer;
 
 const EXAMPLES: &str = "\
 Examples:
-  milena consume orders                             what comes from now on
-  milena consume orders --from beginning -e         all that is there
+  milena consume orders                             new records as they arrive
+  milena consume orders --from beginning -e         all existing records
   milena consume orders --from PT15M                from 15 minutes ago
   milena consume orders:0 --from 1000 -c 10         ten records from an offset
   milena consume orders -n 5 -e                     the last five offsets of each partition
-  milena consume orders -g billing                  with the other members of a group
+  milena consume orders -g billing                  as a member of a consumer group
   milena consume orders -J | jq .value              JSON objects, which `milena produce --format json` reads
   milena consume orders -f '%t[%p]@%o %k = %s\\n'
 
 In the format, %t is the topic, %p the partition, %o the offset, %T the time in milliseconds, %k the key, %s the value, %h the
 headers, %K and %S the lengths of key and value (-1 for null), %R the value's length in 4 bytes, %% a percent sign; \\n, \\t, \\0
-and \\x1f stand for the characters that they name.";
+and \\x1f are escape sequences.";
 
 /// The config for a consumer's start position.
-const RESET: &str = "auto.offset.reset";
+const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
 /// Poll timeout between checks of the end offsets.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for committing offsets and leaving the group.
-const CLOSING: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `milena consume`.
 #[derive(clap::Args)]
@@ -59,7 +59,8 @@ pub struct Arguments {
     /// markers use offsets and compaction leaves gaps
     #[arg(long, short = 'n', value_name = "COUNT")]
     last: Option<i64>,
-    /// Joins this consumer group, resumes from its committed offsets, and commits offsets; not with -e or -n
+    /// Joins this consumer group, resumes from its committed offsets, and commits offsets; not with -e, -n or
+    /// topic:partition
     #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["exit", "last"])]
     group: Option<String>,
     /// Exits on reaching the end offsets seen at startup; not with -g (use -c there)
@@ -83,8 +84,8 @@ pub struct Arguments {
 }
 
 /// The start position.
-enum From {
-    Place(SeekTo),
+enum StartPosition {
+    Seek(SeekTo),
     /// This many offsets before the end.
     Last(i64),
 }
@@ -92,13 +93,13 @@ enum From {
 /// Reads records.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut properties = super::assignments(&arguments.property)?;
-    let reset = properties.iter().find(|(key, _)| key == RESET).map(|(_, value)| value.clone());
+    let reset = properties.iter().find(|(key, _)| key == AUTO_OFFSET_RESET).map(|(_, value)| value.clone());
     if arguments.from.is_some() && reset.is_some() {
-        return Err(usage!("--from and {RESET}: one of them says where to begin"));
+        return Err(usage!("--from and {AUTO_OFFSET_RESET}: both set the start position; use only one"));
     }
     let reset = match reset {
         None if arguments.from.is_none() => {
-            arguments.at.connection(properties.clone())?.property(RESET).map(str::to_owned)
+            arguments.at.connection(properties.clone())?.property(AUTO_OFFSET_RESET).map(str::to_owned)
         }
         given => given,
     };
@@ -107,22 +108,25 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));
     }
     if let Some(group) = &arguments.group {
-        let place = match from {
+        let position = match from {
             _ if reset.is_some() => None,
-            From::Place(SeekTo::Beginning) => Some("earliest"),
-            From::Place(SeekTo::End) => Some("latest"),
+            StartPosition::Seek(SeekTo::Beginning) => Some("earliest"),
+            StartPosition::Seek(SeekTo::End) => Some("latest"),
             _ => {
                 return Err(usage!(
-                    "--group: without committed offsets it goes on --from beginning or end; `milena group reset` sets others"
+                    "--group: --from must be beginning or end, and applies only without committed offsets; use \
+                     `milena group reset` for other positions"
                 ));
             }
         };
-        properties.extend(place.map(|place| (RESET.to_owned(), place.to_owned())));
+        properties.extend(position.map(|position| (AUTO_OFFSET_RESET.to_owned(), position.to_owned())));
         properties.push(("group.id".to_owned(), group.clone()));
     }
     let printer = match arguments.at.format() {
         Format::Yaml => {
-            return Err(usage!("-o yaml: records are printed as -f says, or with -o json an object a line"));
+            return Err(usage!(
+                "-o yaml: not supported; use -f for a format string, or -o json for one object per line"
+            ));
         }
         Format::Table if !arguments.json => Printer::new(&arguments.format)?,
         _ => Printer::json(),
@@ -135,7 +139,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let mut known = client.consumer();
         super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
-        let mut ends = Ends::default();
+        let mut ends = EndOffsets::default();
         if let Some(group) = &arguments.group {
             // The consumer retries the coordinator lookup forever, so detect a timeout here. It reports other errors
             // itself.
@@ -145,16 +149,16 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             consumer.subscribe(&arguments.topics)?;
         } else {
             let partitions = partitions(client, &arguments.topics).await?;
-            ends = Ends::of(&mut consumer, &partitions).await?;
+            ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
             consumer.assign(partitions);
-            begin(client, &mut consumer, &from, &ends).await?;
+            seek_to_start(client, &mut consumer, &from, &ends).await?;
         }
-        let mut reading = Reading { consumer, printer, ends, exit: arguments.exit, count: arguments.count };
+        let mut consume_loop = ConsumeLoop { consumer, printer, ends, exit: arguments.exit, count: arguments.count };
         let outcome = tokio::select! {
-            outcome = reading.read() => outcome,
-            _ = Signal::to_end() => Ok(()),
+            outcome = consume_loop.read() => outcome,
+            _ = Signal::shutdown_requested() => Ok(()),
         };
-        let closed = reading.consumer.close(CLOSING).await;
+        let closed = consume_loop.consumer.close(CLOSE_TIMEOUT).await;
         outcome?;
         Ok(closed.map(|()| ExitCode::SUCCESS)?)
     })
@@ -162,23 +166,32 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 impl Arguments {
     /// The start position if no offset is committed. `reset` is the value of `auto.offset.reset`.
-    fn from(&self, reset: Option<&str>) -> Result<From> {
+    fn from(&self, reset: Option<&str>) -> Result<StartPosition> {
         if let Some(last) = self.last {
-            return if last < 0 { Err(usage!("--last {last}: is no number of offsets")) } else { Ok(From::Last(last)) };
+            return if last < 0 {
+                Err(usage!("--last {last}: must not be negative"))
+            } else {
+                Ok(StartPosition::Last(last))
+            };
         }
-        let by_setting = || match reset {
+        let from_config = || match reset {
             Some("earliest") => "beginning",
             Some(text) => text.strip_prefix("by_duration:").unwrap_or("end"),
             None => "end",
         };
-        Ok(From::Place(match self.from.as_deref().unwrap_or_else(by_setting) {
+        Ok(StartPosition::Seek(match self.from.as_deref().unwrap_or_else(from_config) {
             "beginning" => SeekTo::Beginning,
             "end" => SeekTo::End,
-            text if text.starts_with('P') => SeekTo::Time(reset::ago(text).map_err(|why| usage!("--from: {why}"))?),
+            text if text.starts_with('P') => {
+                SeekTo::Time(reset::ago(text).map_err(|reason| usage!("--from: {reason}"))?)
+            }
             text => match text.parse() {
                 Ok(offset) if offset >= 0 => SeekTo::Offset(offset),
                 _ => SeekTo::Time(reset::datetime(text).map_err(|_| {
-                    usage!("--from {text}: is none of beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, PT15M")
+                    usage!(
+                        "--from {text}: expected beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or a \
+                         duration such as PT15M"
+                    )
                 })?),
             },
         }))
@@ -206,10 +219,15 @@ pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec
 }
 
 /// Seeks to the start position.
-async fn begin(client: &Client, consumer: &mut Consumer, from: &From, ends: &Ends) -> Result<()> {
+async fn seek_to_start(
+    client: &Client,
+    consumer: &mut Consumer,
+    from: &StartPosition,
+    ends: &EndOffsets,
+) -> Result<()> {
     let partitions = ends.partitions();
     match from {
-        From::Place(SeekTo::Offset(wanted)) => {
+        StartPosition::Seek(SeekTo::Offset(requested)) => {
             // With `read_committed`, `ends` holds last stable offsets, and valid offsets exist beyond them.
             let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
             let latest = client.admin().list_offsets(latest).await;
@@ -217,21 +235,23 @@ async fn begin(client: &Client, consumer: &mut Consumer, from: &From, ends: &End
             {
                 let start = start.with_context(|| format!("partition {partition}"))?;
                 let end = end.with_context(|| format!("partition {partition}"))?.offset;
-                let offset = end.unwrap_or(i64::MAX).min(*wanted).max(start);
-                if offset != *wanted {
-                    let edge = if offset > *wanted { "start" } else { "end" };
+                let offset = end.unwrap_or(i64::MAX).min(*requested).max(start);
+                if offset != *requested {
+                    let edge = if offset > *requested { "start" } else { "end" };
                     print_error(&format!(
-                        "milena: partition {partition} has no offset {wanted}; reading from its {edge}, {offset}\n"
+                        "milena: partition {partition} has no offset {requested}; reading from its {edge}, {offset}\n"
                     ));
                 }
                 consumer.seek(&partition, SeekTo::Offset(offset))?;
             }
         }
-        From::Place(place) => partitions.iter().try_for_each(|partition| consumer.seek(partition, *place))?,
-        From::Last(last) => {
+        StartPosition::Seek(position) => {
+            partitions.iter().try_for_each(|partition| consumer.seek(partition, *position))?
+        }
+        StartPosition::Last(last) => {
             for (partition, start) in consumer.beginning_offsets(&partitions).await {
                 let start = start.with_context(|| format!("partition {partition}"))?;
-                let offset = ends.of_partition(&partition).saturating_sub(*last).max(start);
+                let offset = ends.get(&partition).saturating_sub(*last).max(start);
                 consumer.seek(&partition, SeekTo::Offset(offset))?;
             }
         }
@@ -240,35 +260,35 @@ async fn begin(client: &Client, consumer: &mut Consumer, from: &From, ends: &End
 }
 
 /// The state of the consume loop.
-struct Reading {
+struct ConsumeLoop {
     consumer: Consumer,
     printer: Printer,
     /// The end offsets for `--exit`.
-    ends: Ends,
+    ends: EndOffsets,
     exit: bool,
     count: Option<u64>,
 }
 
-impl Reading {
+impl ConsumeLoop {
     /// Prints records until `--count` or `--exit` is satisfied, or standard output is closed.
     async fn read(&mut self) -> Result<()> {
-        let mut printing = Printing::default();
+        let mut writer = RecordWriter::default();
         while self.count != Some(0) {
             if self.exit && self.ends.reached(&mut self.consumer).await? {
                 break;
             }
-            let Some(records) = self.consumer.poll(LOOK).await? else { continue };
-            let most = self.count.unwrap_or(u64::MAX);
+            let Some(records) = self.consumer.poll(POLL_TIMEOUT).await? else { continue };
+            let limit = self.count.unwrap_or(u64::MAX);
             let printer = &self.printer;
-            let printed = printing.print(&mut self.consumer, &records, most, |record, text| {
+            let printed = writer.print(&mut self.consumer, &records, limit, |record, text| {
                 printer.print(&records, record, text);
                 Ok::<_, Error>(())
             });
             match printed? {
-                Printed::Records(count) => self.count = self.count.map(|left| left.saturating_sub(count)),
+                WriteOutcome::Records(count) => self.count = self.count.map(|left| left.saturating_sub(count)),
                 // The reader closed the pipe.
-                Printed::Nothing(error) if error.kind() == ErrorKind::BrokenPipe => break,
-                Printed::Nothing(error) => return Err(error).context("standard output"),
+                WriteOutcome::Failed(error) if error.kind() == ErrorKind::BrokenPipe => break,
+                WriteOutcome::Failed(error) => return Err(error).context("standard output"),
             }
         }
         Ok(())

@@ -90,8 +90,8 @@ impl Findings {
 
     /// Adds a warning that a check could not be run.
     fn failed(&mut self, check: &'static str, error: &impl ToString) {
-        let advice = "The rest was looked at all the same.";
-        self.add(Level::Warning, check, format!("can't be told: {}", error.to_string()), advice);
+        let advice = "The other checks still ran.";
+        self.add(Level::Warning, check, format!("the check failed: {}", error.to_string()), advice);
     }
 
     fn count(&self, level: Level) -> usize {
@@ -123,35 +123,35 @@ impl Findings {
             lines.push(format!("{:<7}  {check:<width$}  {message}", level.name()));
             lines.extend(advice.iter().map(|advice| format!("{:<7}  {:<width$}  {advice}", "", "")));
         }
-        let many = |level: Level, one: &str| match self.count(level) {
-            1 => format!("1 {one}"),
-            count => format!("{count} {one}s"),
+        let counted = |level: Level, noun: &str| match self.count(level) {
+            1 => format!("1 {noun}"),
+            count => format!("{count} {noun}s"),
         };
-        lines.push(format!("{}, {}", many(Level::Error, "error"), many(Level::Warning, "warning")));
+        lines.push(format!("{}, {}", counted(Level::Error, "error"), counted(Level::Warning, "warning")));
         lines
     }
 }
 
 /// Joins the first few names and counts the rest.
-fn abbreviate<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
-    const SHOWN: usize = 5;
-    let all: Vec<String> = things.into_iter().map(|thing| thing.to_string()).collect();
-    let shown = all[..all.len().min(SHOWN)].join(", ");
-    if all.len() > SHOWN { format!("{shown} and {} more", all.len() - SHOWN) } else { shown }
+fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    const MAX_SHOWN: usize = 5;
+    let all: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    let shown = all[..all.len().min(MAX_SHOWN)].join(", ");
+    if all.len() > MAX_SHOWN { format!("{shown} and {} more", all.len() - MAX_SHOWN) } else { shown }
 }
 
 /// Reports the free space on the file system of a log directory.
 fn check_disk_space(findings: &mut Findings, location: &str, usable: u64, total: u64) {
-    /// Free space in percent below which a warning (`LITTLE`) or an error (`NOTHING`) is reported.
-    const LITTLE: u64 = 10;
-    const NOTHING: u64 = 2;
+    /// Free space in percent below which a warning (`WARNING_PERCENT`) or an error (`ERROR_PERCENT`) is reported.
+    const WARNING_PERCENT: u64 = 10;
+    const ERROR_PERCENT: u64 = 2;
     let left = usable.saturating_mul(100).checked_div(total).unwrap_or(100);
     let message = format!("{location}: {left} % of {} MiB are left", total >> 20);
-    let advice =
-        "Shorter retention.ms or retention.bytes, or `milena topic delete`, make room; a full disk stops all writing.";
+    let advice = "Shorter retention (retention.ms, retention.bytes) or `milena topic delete` frees space. A full disk \
+                  stops all writes.";
     match left {
-        _ if left < NOTHING => findings.add(Level::Error, "disk space", message, advice),
-        _ if left < LITTLE => findings.add(Level::Warning, "disk space", message, advice),
+        _ if left < ERROR_PERCENT => findings.add(Level::Error, "disk space", message, advice),
+        _ if left < WARNING_PERCENT => findings.add(Level::Warning, "disk space", message, advice),
         _ => findings.ok("disk space", message),
     }
 }
@@ -161,21 +161,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advice_stands_below_what_was_found_and_the_sum_at_the_end() {
+    fn advice_follows_its_finding_and_the_totals_come_last() {
         let mut findings = Findings::default();
-        findings.ok("cluster", "is there");
+        findings.ok("cluster", "reachable");
         check_disk_space(&mut findings, "/data", 5 << 20, 100 << 20);
         check_disk_space(&mut findings, "/other", 1 << 20, 100 << 20);
         let lines = findings.lines();
-        assert_eq!(lines[0], "ok       cluster     is there");
+        assert_eq!(lines[0], "ok       cluster     reachable");
         assert_eq!(lines[1], "warning  disk space  /data: 5 % of 100 MiB are left");
-        assert!(lines[2].starts_with("                     Shorter retention.ms"));
+        assert!(lines[2].starts_with("                     Shorter retention"));
         assert!(lines[3].starts_with("error    disk space  /other"));
         assert_eq!(lines.last().unwrap(), "1 error, 1 warning");
     }
 
     #[test]
-    fn of_many_names_the_first_are_told() {
+    fn a_long_list_of_names_is_abbreviated() {
         assert_eq!(abbreviate(["a", "b"]), "a, b");
         assert_eq!(abbreviate(1..=7), "1, 2, 3, 4, 5 and 2 more");
     }

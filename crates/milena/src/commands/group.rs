@@ -10,11 +10,11 @@ use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
-use super::Tally;
+use super::ItemResults;
 use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
-use crate::reset::{self, Goal};
+use crate::reset::{self, ResetTarget};
 
 /// Arguments of `milena group`.
 #[derive(clap::Args)]
@@ -105,20 +105,20 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Describe { groups, members } => describe(admin, output, groups, *members).await,
         Command::Reset(reset) => reset.run(admin, output).await,
         Command::Delete { groups } => {
-            let mut tally = Tally::new("deleted");
+            let mut results = ItemResults::new("deleted");
             for (group, deleted) in admin.delete_groups(groups).await? {
-                tally.add(output, &format!("group {group}"), deleted);
+                results.add(output, &format!("group {group}"), deleted);
             }
-            Ok(tally.end(output))
+            Ok(results.end(output))
         }
         Command::DeleteOffsets { group, topic } => {
             let partitions = partitions(admin, topic).await?;
-            let mut tally = Tally::new("forgotten");
-            let tried = || format!("forgetting offsets of group {group}");
-            for (partition, deleted) in admin.delete_offsets(group, &partitions).await.with_context(tried)? {
-                tally.add(output, &format!("offset of {partition}"), deleted);
+            let mut results = ItemResults::new("deleted");
+            let context = || format!("deleting offsets of group {group}");
+            for (partition, deleted) in admin.delete_offsets(group, &partitions).await.with_context(context)? {
+                results.add(output, &format!("offset of {partition}"), deleted);
             }
-            Ok(tally.end(output))
+            Ok(results.end(output))
         }
     })
 }
@@ -135,14 +135,14 @@ async fn list(admin: &Admin, output: Output, states: &[String], kinds: &[String]
 /// Expands topics and `topic:partition` arguments to partitions.
 async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartition>> {
     let mut partitions = BTreeSet::new();
-    let mut whole = Vec::new();
+    let mut whole_topics = Vec::new();
     for text in topics {
         match super::partition(text) {
             Ok(partition) => drop(partitions.insert(partition)),
-            Err(_) => whole.push(text.clone()),
+            Err(_) => whole_topics.push(text.clone()),
         }
     }
-    for (name, topic) in admin.describe_topics(&whole).await? {
+    for (name, topic) in admin.describe_topics(&whole_topics).await? {
         let topic = topic.with_context(|| format!("topic {name}"))?;
         partitions.extend(topic.partitions.iter().map(|known| TopicPartition::new(&*name, known.partition)));
     }
@@ -150,18 +150,18 @@ async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartiti
 }
 
 async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) -> Result<ExitCode> {
-    let mut tally = Tally::new("described");
+    let mut results = ItemResults::new("described");
     let mut values = Vec::new();
     for (id, group) in admin.describe_groups(ids).await? {
         let group = match group {
             Ok(group) => group,
             Err(error) => {
-                tally.add(output, &format!("group {id}"), Err(error));
+                results.add(output, &format!("group {id}"), Err(error));
                 continue;
             }
         };
-        let people = people(&group);
-        let table = if members { people.clone() } else { progress(admin, &group).await? };
+        let member_table = member_table(&group);
+        let table = if members { member_table.clone() } else { offset_table(admin, &group).await? };
         if output.is_table() {
             show(output, &group, &table, members);
         }
@@ -172,7 +172,7 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
             "protocol": group.protocol_type,
             "assignor": group.assignor,
             "epoch": group.epoch,
-            "members": people.value(),
+            "members": member_table.value(),
         });
         if !members {
             value["offsets"] = table.value();
@@ -182,7 +182,7 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
     if !output.is_table() {
         output.value(&Value::Array(values));
     }
-    Ok(tally.code())
+    Ok(results.code())
 }
 
 fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) {
@@ -190,27 +190,27 @@ fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) 
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", {}", group.assignor) };
     output.note(&format!("group {} ({}): {}, {count}{assignor}", group.id, group.kind, group.state));
     if !members {
-        let behind: i64 = table.column("lag").filter_map(Value::as_i64).sum();
-        output.note(&format!("  {behind} records behind"));
+        let lag: i64 = table.column("lag").filter_map(Value::as_i64).sum();
+        output.note(&format!("  {lag} records behind"));
     }
     output.table(table);
     output.note("");
 }
 
 /// The offsets and lag of each partition that is assigned in the group or has a committed offset.
-async fn progress(admin: &Admin, group: &GroupDescription) -> Result<Table> {
-    let tried = || format!("group {}", group.id);
+async fn offset_table(admin: &Admin, group: &GroupDescription) -> Result<Table> {
+    let context = || format!("group {}", group.id);
     let committed: BTreeMap<TopicPartition, CommittedOffset> =
-        admin.committed_offsets(&group.id).await.with_context(tried)?.into_iter().collect();
-    let readers: BTreeMap<&TopicPartition, &str> = group
+        admin.committed_offsets(&group.id).await.with_context(context)?.into_iter().collect();
+    let clients: BTreeMap<&TopicPartition, &str> = group
         .members
         .iter()
         .flat_map(|member| member.assignment.iter().map(|partition| (partition, member.client_id.as_str())))
         .collect();
-    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys().copied()).collect();
-    let asked = partitions.iter().map(|partition| ((*partition).clone(), OffsetSpec::Latest)).collect();
+    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(clients.keys().copied()).collect();
+    let requested = partitions.iter().map(|partition| ((*partition).clone(), OffsetSpec::Latest)).collect();
     let ends: BTreeMap<TopicPartition, i64> = admin
-        .list_offsets(asked)
+        .list_offsets(requested)
         .await
         .into_iter()
         .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?)))
@@ -226,15 +226,15 @@ async fn progress(admin: &Admin, group: &GroupDescription) -> Result<Table> {
             json!(offset),
             json!(end),
             json!(lag),
-            json!(readers.get(partition)),
+            json!(clients.get(partition)),
         ]);
     }
     Ok(table)
 }
 
-fn people(group: &GroupDescription) -> Table {
-    let mut table =
-        Table::new(["member", "client", "host", "instance", "partitions"]).and_for_programs(&["epoch", "assignment"]);
+fn member_table(group: &GroupDescription) -> Table {
+    let mut table = Table::new(["member", "client", "host", "instance", "partitions"])
+        .with_hidden_columns(&["epoch", "assignment"]);
     for member in &group.members {
         let assignment: Vec<String> = member.assignment.iter().map(ToString::to_string).collect();
         table.row([
@@ -251,39 +251,43 @@ fn people(group: &GroupDescription) -> Table {
 }
 
 impl Reset {
-    fn goal(&self) -> Result<Goal> {
+    fn target(&self) -> Result<ResetTarget> {
         if self.to_earliest {
-            return Ok(Goal::Listed(OffsetSpec::Earliest));
+            return Ok(ResetTarget::Listed(OffsetSpec::Earliest));
         }
         if let Some(offset) = self.to_offset {
-            return Ok(Goal::Offset(offset));
+            return Ok(ResetTarget::Offset(offset));
         }
         if let Some(by) = self.shift_by {
-            return Ok(Goal::Shift(by));
+            return Ok(ResetTarget::Shift(by));
         }
         if let Some(text) = &self.to_datetime {
-            return reset::datetime(text).map(Goal::Timestamp).map_err(|why| usage!("--to-datetime: {why}"));
+            return reset::datetime(text)
+                .map(ResetTarget::Timestamp)
+                .map_err(|reason| usage!("--to-datetime: {reason}"));
         }
         if let Some(text) = &self.by_duration {
-            return reset::ago(text).map(Goal::Timestamp).map_err(|why| usage!("--by-duration: {why}"));
+            return reset::ago(text).map(ResetTarget::Timestamp).map_err(|reason| usage!("--by-duration: {reason}"));
         }
-        Ok(Goal::Listed(OffsetSpec::Latest))
+        Ok(ResetTarget::Listed(OffsetSpec::Latest))
     }
 
     async fn run(&self, admin: &Admin, output: Output) -> Result<ExitCode> {
-        let goal = self.goal()?;
+        let target = self.target()?;
         let mut table = Table::new(["group", "topic", "partition", "committed", "new"]);
-        let mut tally = Tally::new("reset");
+        let mut results = ItemResults::new("reset");
         for (group, described) in admin.describe_groups(&self.groups).await? {
             self.check(&group, described)?;
             let committed: BTreeMap<TopicPartition, CommittedOffset> =
                 admin.committed_offsets(&group).await.with_context(|| format!("group {group}"))?.into_iter().collect();
             let partitions = match &self.topic[..] {
-                [] if committed.is_empty() => bail!("group {group} has committed nothing; name topics with --topic"),
+                [] if committed.is_empty() => {
+                    bail!("group {group} has no committed offsets; select topics with --topic")
+                }
                 [] => committed.keys().cloned().collect(),
                 topics => partitions(admin, topics).await?,
             };
-            let plan = reset::plan(admin, &group, partitions, &goal).await;
+            let plan = reset::plan(admin, &group, partitions, &target).await;
             let offsets = plan.map_err(anyhow::Error::from).with_context(|| format!("group {group}"))?.offsets;
             for (partition, new) in &offsets {
                 let old = committed.get(partition).map(|committed| committed.offset);
@@ -294,16 +298,16 @@ impl Reset {
                     offsets.into_iter().map(|(partition, offset)| (partition, CommittedOffset::at(offset))).collect();
                 for (partition, changed) in admin.alter_offsets(&group, &offsets).await? {
                     if let Err(error) = changed {
-                        tally.add(output, &format!("group {group}, partition {partition}"), Err(error));
+                        results.add(output, &format!("group {group}, partition {partition}"), Err(error));
                     }
                 }
             }
         }
         output.table(&table);
         if !self.execute {
-            output.note("nothing was changed; --execute does it");
+            output.note("nothing was changed; pass --execute to apply the reset");
         }
-        Ok(tally.code())
+        Ok(results.code())
     }
 
     /// The group must have no members. It may be nonexistent if topics are given.

@@ -24,7 +24,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let binary = std::env::current_exe().context("finding this program")?;
     let dir = &arguments.dir;
-    fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     for tool in TOOLS {
         for name in [tool.name.to_owned(), format!("{}.sh", tool.name)] {
             link(&binary, &dir.join(name), arguments.force)?;
@@ -48,7 +48,7 @@ fn link(binary: &Path, at: &Path, force: bool) -> Result<()> {
     }
     match std::os::unix::fs::symlink(binary, at) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            bail!("{} exists already and is no link to this program; --force replaces it", at.display())
+            bail!("{} already exists and is not a link to this program; --force replaces it", at.display())
         }
         other => other.with_context(|| format!("linking {}", at.display())),
     }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_somebody_else_is_left_alone() {
+    fn an_unrelated_file_is_replaced_only_with_force() {
         let dir = tempfile::tempdir().unwrap();
         let (binary, at) = (dir.path().join("milena"), dir.path().join("kafka-topics"));
         link(&binary, &at, false).unwrap();

@@ -8,7 +8,7 @@ use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
 use serde_json::json;
 
-use super::Tally;
+use super::ItemResults;
 use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
@@ -32,7 +32,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
     let time = arguments.time.as_deref().map(|text| {
         let ago = text.starts_with('P').then(|| reset::ago(text));
-        ago.unwrap_or_else(|| reset::datetime(text)).map_err(|why| usage!("--time: {why}"))
+        ago.unwrap_or_else(|| reset::datetime(text)).map_err(|reason| usage!("--time: {reason}"))
     });
     let time = time.transpose()?;
     arguments.at.with_admin(async |admin| {
@@ -83,12 +83,12 @@ async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) 
     let available: Vec<_> =
         starts.iter().filter(|(_, start)| start.is_ok()).map(|(partition, _)| partition.clone()).collect();
     let mut ends = listed(admin, &available, OffsetSpec::Latest).await.into_iter();
-    let mut table = Table::new(["topic", "partition", "start", "end", "offsets"]).and_for_programs(&["records"]);
-    let mut tally = Tally::new("listed");
+    let mut table = Table::new(["topic", "partition", "start", "end", "offsets"]).with_hidden_columns(&["records"]);
+    let mut results = ItemResults::new("listed");
     for (partition, start) in starts {
         let mut end = || ends.next().expect("each available partition has a result, in order").1;
         match start.and_then(|start| Ok((start.offset, end()?.offset))) {
-            Err(error) => tally.add(output, &format!("partition {partition}"), Err(error)),
+            Err(error) => results.add(output, &format!("partition {partition}"), Err(error)),
             Ok((start, end)) => {
                 // An upper bound on the record count: transaction markers use offsets, and compaction leaves gaps.
                 let offsets = start.zip(end).map(|(start, end)| end - start);
@@ -104,15 +104,15 @@ async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) 
         }
     }
     output.table(&table);
-    Ok(tally.code())
+    Ok(results.code())
 }
 
 async fn at_time(admin: &Admin, output: Output, partitions: Vec<TopicPartition>, time: i64) -> Result<ExitCode> {
     let mut table = Table::new(["topic", "partition", "offset", "timestamp"]);
-    let mut tally = Tally::new("listed");
+    let mut results = ItemResults::new("listed");
     for (partition, found) in listed(admin, &partitions, OffsetSpec::Timestamp(time)).await {
         match found {
-            Err(error) => tally.add(output, &format!("partition {partition}"), Err(error)),
+            Err(error) => results.add(output, &format!("partition {partition}"), Err(error)),
             Ok(found) => table.row([
                 json!(&*partition.topic),
                 json!(partition.partition),
@@ -122,5 +122,5 @@ async fn at_time(admin: &Admin, output: Output, partitions: Vec<TopicPartition>,
         }
     }
     output.table(&table);
-    Ok(tally.code())
+    Ok(results.code())
 }

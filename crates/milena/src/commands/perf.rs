@@ -17,17 +17,17 @@ use tokio::time::Instant;
 
 use crate::connect;
 use crate::output::{Output, Table, print_error};
-use crate::perf::{Latencies, Pace};
+use crate::perf::{Latencies, Throttle};
 
 /// Interval between progress lines when there is no progress bar.
-const INTERVAL: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Size of the random buffer that payloads are sliced from.
-const STOCK: usize = 1 << 20;
+const POOL_BYTES: usize = 1 << 20;
 /// Distance in bytes between the starts of consecutive payloads.
 const STRIDE: usize = 61;
 /// Maximum payload size. Several copies of a payload are held in memory.
-const LARGEST: u64 = 1 << 30;
+const MAX_PAYLOAD_BYTES: u64 = 1 << 30;
 
 /// Arguments of `milena perf`.
 #[derive(clap::Args)]
@@ -58,15 +58,15 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 /// Generates payloads of a fixed size that differ within a batch.
-struct Stock {
+struct PayloadPool {
     bytes: Vec<u8>,
     size: usize,
     at: usize,
 }
 
-impl Stock {
+impl PayloadPool {
     fn new(size: usize) -> Self {
-        let mut bytes = vec![0; STOCK + size];
+        let mut bytes = vec![0; POOL_BYTES + size];
         RealRng.fill(&mut bytes);
         // Letters, so that payloads compress like random text.
         bytes.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
@@ -75,7 +75,7 @@ impl Stock {
 
     fn next(&mut self) -> &[u8] {
         let payload = &self.bytes[self.at..self.at + self.size];
-        self.at = (self.at + STRIDE) % STOCK;
+        self.at = (self.at + STRIDE) % POOL_BYTES;
         payload
     }
 }
@@ -85,7 +85,7 @@ struct Progress {
     bar: ProgressBar,
     total: u64,
     done: u64,
-    said: (u64, Instant),
+    last_report: (u64, Instant),
 }
 
 impl Progress {
@@ -99,19 +99,19 @@ impl Progress {
         } else {
             ProgressBar::hidden()
         };
-        Self { bar, total, done: 0, said: (0, Instant::now()) }
+        Self { bar, total, done: 0, last_report: (0, Instant::now()) }
     }
 
     /// Counts `more` records as done.
     fn add(&mut self, more: u64) {
         self.done += more;
         self.bar.inc(more);
-        let (before, since) = self.said;
-        if self.bar.is_hidden() && since.elapsed() >= INTERVAL {
+        let (before, since) = self.last_report;
+        if self.bar.is_hidden() && since.elapsed() >= REPORT_INTERVAL {
             let rate = (self.done - before) as f64 / since.elapsed().as_secs_f64();
             let (done, total, rate) = (HumanCount(self.done), HumanCount(self.total), HumanCount(rate as u64));
             print_error(&format!("{done} of {total} records, {rate}/s\n"));
-            self.said = (self.done, Instant::now());
+            self.last_report = (self.done, Instant::now());
         }
     }
 
@@ -123,7 +123,7 @@ impl Progress {
 
 /// Parses `--size`.
 fn size_parser() -> RangedU64ValueParser<usize> {
-    RangedU64ValueParser::<usize>::new().range(0..=LARGEST)
+    RangedU64ValueParser::<usize>::new().range(0..=MAX_PAYLOAD_BYTES)
 }
 
 /// Parses `--rate`, which must be positive.
@@ -132,13 +132,13 @@ fn parse_rate(text: &str) -> Result<f64, &'static str> {
 }
 
 /// Starts a throttle for `--rate`. Without a rate it is unlimited.
-fn pace(rate: Option<f64>) -> Pace {
-    Pace::new(rate.unwrap_or(-1.0))
+fn throttle(rate: Option<f64>) -> Throttle {
+    Throttle::new(rate.unwrap_or(-1.0))
 }
 
 /// Prints the record count, throughput and latencies.
-fn report(output: Output, records: u64, bytes: u64, took: Duration, latencies: &Latencies) {
-    let seconds = took.as_secs_f64();
+fn report(output: Output, records: u64, bytes: u64, elapsed: Duration, latencies: &Latencies) {
+    let seconds = elapsed.as_secs_f64();
     let rounded = |value: f64| (value * 1000.0).round() / 1000.0;
     let columns = [
         "records",

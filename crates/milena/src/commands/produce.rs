@@ -15,18 +15,18 @@ use crate::input::lines::Layout;
 use crate::input::text::Mode;
 use crate::input::{Sink, max_request_size, unescape};
 use crate::settings::warn;
-use job::{Defaults, Job, Reading};
+use job::{Defaults, Job, LineFormat};
 
 const EXAMPLES: &str = "\
 Examples:
-  milena produce orders                            each line that is typed is a record; Ctrl-D ends
+  milena produce orders                            one record per typed line; Ctrl-D ends the input
   milena produce orders -k : < keyed.txt           key:value in each line
   milena produce orders --headers-delimiter '\\t'   a=1,b=2<tab>value in each line
   milena produce orders --format json < records    {\"key\": …, \"value\": …, \"headers\": {…}, \"partition\": …, \"timestamp\": …}
   milena produce photos --file a.jpg --key a       a whole file as the value of one record
-  milena produce orders -X transactional.id=x      all of them in one transaction, or none
+  milena produce orders -X transactional.id=x      all records in one transaction
 
-In separators, \\t, \\n, \\0 and \\x1f stand for the characters that they name.";
+In separators, \\t, \\n, \\0 and \\x1f are escape sequences.";
 
 /// Arguments of `milena produce`.
 #[derive(clap::Args)]
@@ -90,7 +90,7 @@ enum Format {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if let Ok(one) = super::partition(&arguments.topic) {
         return Err(usage!(
-            "`{}`: is no topic; try `milena produce {} -p {}`",
+            "`{}`: not a topic name; try `milena produce {} -p {}`",
             arguments.topic,
             one.topic,
             one.partition
@@ -114,10 +114,10 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let defaults = Defaults { key: arguments.key.as_deref(), headers: &headers, partition: arguments.partition };
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
         let outcome = arguments.read(&job).await;
-        let ended = job.close(arguments.at.output(), outcome).await;
+        let result = job.close(arguments.at.output(), outcome).await;
         // Every record has already completed, so a short timeout is enough.
         producer.close(Duration::from_secs(1)).await;
-        ended
+        result
     })
 }
 
@@ -125,33 +125,35 @@ impl Arguments {
     async fn read(&self, job: &Job<'_>) -> Result<()> {
         if !self.file.is_empty() {
             if self.format == Format::Json || self.key_separator.is_some() || self.headers_delimiter.is_some() {
-                warn("--file sends each file as one value, unparsed; use `< FILE` for one record a line");
+                warn("--file sends each file as one value, unparsed; use `< FILE` for one record per line");
             }
             return job.files(&self.file).await;
         }
-        let reading = match self.format {
+        let line_format = match self.format {
             Format::Json if self.key_separator.is_some() || self.headers_delimiter.is_some() => {
-                return Err(usage!("--format json: key and headers are in the objects; there are no separators"));
+                return Err(usage!(
+                    "--format json: separators do not apply, because each object has its key and headers"
+                ));
             }
-            Format::Json => Reading::Json,
-            Format::Lines => Reading::Lines(self.layout()?, Mode::Detect),
-            Format::Raw => Reading::Lines(self.layout()?, Mode::Raw),
+            Format::Json => LineFormat::Json,
+            Format::Lines => LineFormat::Lines(self.layout()?, Mode::Detect),
+            Format::Raw => LineFormat::Lines(self.layout()?, Mode::Raw),
         };
-        job.standard_input(&reading).await
+        job.standard_input(&line_format).await
     }
 
     fn layout(&self) -> Result<Layout> {
         let separator = |text: &Option<String>| text.as_deref().map(unescape);
         if [&self.key_separator, &self.headers_delimiter].into_iter().flatten().any(String::is_empty) {
-            return Err(usage!("a separator is not empty"));
+            return Err(usage!("a separator must not be empty"));
         }
         Ok(Layout {
             headers_delimiter: separator(&self.headers_delimiter),
-            headers_separator: Regex::new(",").expect("it is a pattern"),
+            headers_separator: Regex::new(",").expect("a comma is a valid pattern"),
             header_key_separator: "=".to_owned(),
             key_separator: separator(&self.key_separator),
             null_marker: self.null.clone(),
-            forgiving: false,
+            lenient: false,
         })
     }
 }

@@ -11,7 +11,7 @@ use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
-use super::Tally;
+use super::ItemResults;
 use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
@@ -104,29 +104,33 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Create(create) => create.run(admin, output).await.context("creating topics"),
         Command::Alter { topic, partitions, dry_run } => {
             let new = NewPartitions { count: *partitions, assignments: None };
-            let mut tally = Tally::new(if *dry_run { "can be altered" } else { "altered" });
+            let mut results = ItemResults::new(if *dry_run { "can be altered" } else { "altered" });
             for (name, altered) in admin.create_partitions(vec![(topic.clone(), new)], *dry_run).await? {
-                tally.add(output, &format!("topic {name}"), altered.map(drop));
+                results.add(output, &format!("topic {name}"), altered.map(drop));
             }
-            Ok(tally.end(output))
+            Ok(results.end(output))
         }
         Command::Delete { topics, if_exists, internal } => {
             let listed = admin.list_topics().await.context("listing topics")?;
-            if !internal && let Some(own) = listed.iter().find(|topic| topic.internal && topics.contains(&topic.name)) {
-                bail!("topic {}: holds the cluster's groups or transactions; --internal deletes it and them", own.name);
+            if !internal && let Some(found) = listed.iter().find(|topic| topic.internal && topics.contains(&topic.name))
+            {
+                bail!(
+                    "topic {}: stores the cluster's groups or transactions; pass --internal to delete it with them",
+                    found.name
+                );
             }
-            let mut tally = Tally::new("deleted");
+            let mut results = ItemResults::new("deleted");
             for (name, deleted) in admin.delete_topics(topics).await.context("deleting topics")? {
-                let forgiven = *if_exists && is(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-                tally.add(output, &format!("topic {name}"), if forgiven { Ok(()) } else { deleted });
+                let ignored = *if_exists && has_error_code(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+                results.add(output, &format!("topic {name}"), if ignored { Ok(()) } else { deleted });
             }
-            Ok(tally.end(output))
+            Ok(results.end(output))
         }
         Command::DeleteRecords { before } => delete_records(admin, output, before).await,
     })
 }
 
-fn is<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode) -> bool {
+fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode) -> bool {
     outcome.as_ref().is_err_and(|error| error.code() == Some(code))
 }
 
@@ -134,7 +138,7 @@ async fn list(admin: &Admin, output: Output, internal: bool) -> Result<ExitCode>
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| internal || !topic.internal);
     topics.sort_by(|one, other| one.name.cmp(&other.name));
-    let mut table = Table::new(["topic", "partitions", "replication_factor"]).and_for_programs(&["id", "internal"]);
+    let mut table = Table::new(["topic", "partitions", "replication_factor"]).with_hidden_columns(&["id", "internal"]);
     for topic in topics {
         table.row([
             json!(topic.name),
@@ -155,12 +159,12 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
         names = listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
         names.sort();
     }
-    let mut tally = Tally::new("described");
+    let mut results = ItemResults::new("described");
     let mut topics = Vec::new();
     for (name, topic) in admin.describe_topics(&names).await? {
         match topic {
             Ok(topic) => topics.push(topic),
-            Err(error) => tally.add(output, &format!("topic {name}"), Err(error)),
+            Err(error) => results.add(output, &format!("topic {name}"), Err(error)),
         }
     }
     let resources = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
@@ -177,13 +181,17 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     if !output.is_table() {
         output.value(&Value::Array(values));
     }
-    Ok(tally.code())
+    Ok(results.code())
 }
 
 fn partitions(topic: &TopicDescription) -> Table {
     let columns = ["partition", "leader", "replicas", "in_sync"];
-    let mut table =
-        Table::new(columns).and_for_programs(&["leader_epoch", "offline", "eligible_leaders", "last_known_eligible"]);
+    let mut table = Table::new(columns).with_hidden_columns(&[
+        "leader_epoch",
+        "offline",
+        "eligible_leaders",
+        "last_known_eligible",
+    ]);
     for partition in &topic.partitions {
         table.row([
             json!(partition.partition),
@@ -231,44 +239,44 @@ impl Create {
             configs: configs.clone(),
         };
         let topics = self.topics.iter().map(topic).collect();
-        let mut tally = Tally::new(if self.dry_run { "can be created" } else { "created" });
+        let mut results = ItemResults::new(if self.dry_run { "can be created" } else { "created" });
         for (name, created) in admin.create_topics(topics, self.dry_run).await? {
-            let what = match &created {
+            let item = match &created {
                 Ok(created) if created.partitions >= 0 => {
                     let CreatedTopic { partitions, replication_factor, .. } = created;
                     format!("topic {name} (partitions: {partitions}, replication factor: {replication_factor})")
                 }
                 _ => format!("topic {name}"),
             };
-            if self.if_not_exists && is(&created, ErrorCode::TOPIC_ALREADY_EXISTS) {
-                output.note(&format!("topic {name} exists already"));
+            if self.if_not_exists && has_error_code(&created, ErrorCode::TOPIC_ALREADY_EXISTS) {
+                output.note(&format!("topic {name} already exists"));
             } else {
-                tally.add(output, &what, created.map(drop));
+                results.add(output, &item, created.map(drop));
             }
         }
-        Ok(tally.end(output))
+        Ok(results.end(output))
     }
 }
 
 async fn delete_records(admin: &Admin, output: Output, before: &[String]) -> Result<ExitCode> {
-    let mut wanted = Vec::new();
+    let mut offsets = Vec::new();
     for text in before {
         let parsed = text
             .rsplit_once(':')
             .and_then(|(partition, offset)| Some((super::partition(partition).ok()?, offset.parse().ok()?)));
         let Some(parsed): Option<(TopicPartition, i64)> = parsed else {
-            return Err(usage!("`{text}`: is not topic:partition:offset, such as orders:0:1000"));
+            return Err(usage!("`{text}`: expected topic:partition:offset, such as orders:0:1000"));
         };
-        wanted.push(parsed);
+        offsets.push(parsed);
     }
     let mut table = Table::new(["topic", "partition", "start_offset"]);
-    let mut tally = Tally::new("cut");
-    for (partition, deleted) in admin.delete_records(wanted).await {
+    let mut results = ItemResults::new("truncated");
+    for (partition, deleted) in admin.delete_records(offsets).await {
         match deleted {
             Ok(start) => table.row([json!(&*partition.topic), json!(partition.partition), json!(start)]),
-            Err(error) => tally.add(output, &format!("partition {partition}"), Err(error)),
+            Err(error) => results.add(output, &format!("partition {partition}"), Err(error)),
         }
     }
     output.table(&table);
-    Ok(tally.code())
+    Ok(results.code())
 }

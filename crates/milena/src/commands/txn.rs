@@ -8,7 +8,7 @@ use milena_client::admin::TransactionFilter;
 use milena_io::{Clock, RealClock};
 use serde_json::json;
 
-use super::Tally;
+use super::ItemResults;
 use crate::connect;
 use crate::output::{Output, Table};
 
@@ -94,12 +94,12 @@ async fn list(admin: &Admin, output: Output, filter: &TransactionFilter) -> Resu
 async fn describe(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> {
     let columns =
         ["transactional_id", "state", "running_ms", "timeout_ms", "producer_id", "producer_epoch", "partitions"];
-    let mut table = Table::new(columns).and_for_programs(&["started_ms", "coordinator"]);
-    let mut tally = Tally::new("described");
+    let mut table = Table::new(columns).with_hidden_columns(&["started_ms", "coordinator"]);
+    let mut results = ItemResults::new("described");
     let now = RealClock::new().now_ms();
     for (id, found) in admin.describe_transactions(ids).await? {
         match found {
-            Err(error) => tally.add(output, &format!("transactional id {id}"), Err(error)),
+            Err(error) => results.add(output, &format!("transactional id {id}"), Err(error)),
             Ok(found) => {
                 let is_running = found.state == "Ongoing" || found.state.starts_with("Prepare");
                 let partitions: Vec<String> = found.partitions.iter().map(ToString::to_string).collect();
@@ -118,13 +118,13 @@ async fn describe(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitC
         }
     }
     output.table(&table);
-    Ok(tally.code())
+    Ok(results.code())
 }
 
 async fn producers(admin: &Admin, output: Output, partition: &str) -> Result<ExitCode> {
     let partition = super::partition(partition)?;
     let columns = ["producer_id", "producer_epoch", "last_sequence", "last_timestamp", "transaction_start"];
-    let mut table = Table::new(columns).and_for_programs(&["coordinator_epoch"]);
+    let mut table = Table::new(columns).with_hidden_columns(&["coordinator_epoch"]);
     for producer in admin.describe_producers(&partition, None).await? {
         table.row([
             json!(producer.id),
@@ -144,14 +144,12 @@ async fn abort(admin: &Admin, output: Output, text: &str, start: i64) -> Result<
     let producers = admin.describe_producers(&partition, None).await.with_context(|| format!("producers of {text}"))?;
     let found = producers.into_iter().find(|producer| producer.transaction_start == Some(start));
     let Some(found) = found else {
-        bail!(
-            "no transaction begins at offset {start} of {text}; `milena txn producers {text}` shows those that are open"
-        )
+        bail!("no transaction begins at offset {start} of {text}; `milena txn producers {text}` shows the open ones")
     };
-    let epoch = i16::try_from(found.epoch).context("the producer's epoch is none")?;
+    let epoch = i16::try_from(found.epoch).context("the producer epoch is out of range")?;
     let coordinator = found.coordinator_epoch.unwrap_or(0);
-    let mut tally = Tally::new("aborted");
+    let mut results = ItemResults::new("aborted");
     let aborted = admin.abort_transaction(&partition, found.id, epoch, coordinator).await;
-    tally.add(output, &format!("transaction of producer {} on {text}", found.id), aborted);
-    Ok(tally.end(output))
+    results.add(output, &format!("transaction of producer {} on {text}", found.id), aborted);
+    Ok(results.end(output))
 }

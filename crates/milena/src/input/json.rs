@@ -17,7 +17,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
-use super::{Draft, DraftHeader};
+use super::{InputHeader, InputRecord};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -74,7 +74,7 @@ pub fn describe(error: &serde_json::Error) -> String {
 ///
 /// # Errors
 /// A message that describes the invalid input.
-pub fn read(line: &[u8]) -> Result<Draft<'_>, String> {
+pub fn read(line: &[u8]) -> Result<InputRecord<'_>, String> {
     // Serde would accept an array as positional fields.
     if !line.trim_ascii_start().starts_with(b"{") {
         return Err(
@@ -89,7 +89,7 @@ pub fn read(line: &[u8]) -> Result<Draft<'_>, String> {
     if let Some(timestamp) = line.timestamp.filter(|timestamp| *timestamp < -1) {
         return Err(format!("timestamp: {timestamp} is negative; it counts milliseconds since 1970"));
     }
-    Ok(Draft {
+    Ok(InputRecord {
         key: bytes("key", line.key, line.key_base64.as_deref())?,
         value: bytes("value", line.value, line.value_base64.as_deref())?,
         headers: line.headers.map_or(Ok(SmallVec::new()), headers)?,
@@ -101,13 +101,13 @@ pub fn read(line: &[u8]) -> Result<Draft<'_>, String> {
 /// Decodes a field from its JSON or base64 form.
 fn bytes<'l>(name: &str, json: Option<&'l RawValue>, base64: Option<&str>) -> Result<Option<Cow<'l, [u8]>>, String> {
     match (json.map(RawValue::get), base64) {
-        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are both there")),
-        (None, Some(text)) => decoded(text).map(Some).map_err(|why| format!("{name}_base64: {why}")),
+        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 cannot both be set")),
+        (None, Some(text)) => decoded(text).map(Some).map_err(|reason| format!("{name}_base64: {reason}")),
         (Some(text), None) if text.starts_with('"') => Ok(Some(match serde_json::from_str::<&str>(text) {
             Ok(plain) => Cow::Borrowed(plain.as_bytes()),
             // The string contains escapes, so it cannot be borrowed.
             Err(_) => {
-                let whole: String = serde_json::from_str(text).map_err(|why| format!("{name}: {why}"))?;
+                let whole: String = serde_json::from_str(text).map_err(|reason| format!("{name}: {reason}"))?;
                 Cow::Owned(whole.into_bytes())
             }
         })),
@@ -117,10 +117,10 @@ fn bytes<'l>(name: &str, json: Option<&'l RawValue>, base64: Option<&str>) -> Re
 }
 
 fn decoded(text: &str) -> Result<Cow<'static, [u8]>, String> {
-    STANDARD.decode(text).map(Cow::Owned).map_err(|why| why.to_string())
+    STANDARD.decode(text).map(Cow::Owned).map_err(|reason| reason.to_string())
 }
 
-fn headers<'l>(value: Value) -> Result<SmallVec<[DraftHeader<'l>; 4]>, String> {
+fn headers<'l>(value: Value) -> Result<SmallVec<[InputHeader<'l>; 4]>, String> {
     match value {
         Value::Null => Ok(SmallVec::new()),
         Value::Object(fields) => Ok(fields.into_iter().map(|(key, value)| (key.into(), field(value))).collect()),
@@ -129,12 +129,14 @@ fn headers<'l>(value: Value) -> Result<SmallVec<[DraftHeader<'l>; 4]>, String> {
     }
 }
 
-fn item<'l>(item: Value) -> Result<DraftHeader<'l>, String> {
+fn item<'l>(item: Value) -> Result<InputHeader<'l>, String> {
     let bad = || "headers: an item is not {\"key\": …, \"value\": …}".to_owned();
     let Value::Object(mut fields) = item else { return Err(bad()) };
     let Some(Value::String(key)) = fields.remove("key") else { return Err(bad()) };
     let value = match (fields.remove("value"), fields.remove("value_base64")) {
-        (None, Some(Value::String(text))) => Some(decoded(&text).map_err(|why| format!("headers: {key}: {why}"))?),
+        (None, Some(Value::String(text))) => {
+            Some(decoded(&text).map_err(|reason| format!("headers: {key}: {reason}"))?)
+        }
         (value, None) => value.and_then(field),
         _ => return Err(bad()),
     };
@@ -158,32 +160,32 @@ mod tests {
     }
 
     #[test]
-    fn text_is_its_bytes_and_other_json_itself() {
+    fn a_string_becomes_its_bytes_and_other_json_is_kept_verbatim() {
         let line = r#"{"key":"k","value":{"a": [1]},"partition":2,"timestamp":5,"topic":"t","offset":9}"#;
-        let expected = Draft {
+        let expected = InputRecord {
             key: owned("k"),
             value: owned(r#"{"a": [1]}"#),
             partition: Some(2),
             timestamp: Some(5),
-            ..Draft::default()
+            ..InputRecord::default()
         };
         assert_eq!(read(line.as_bytes()), Ok(expected));
         assert_eq!(read(br#"{"value":"a\n\u00e9"}"#).unwrap().value, owned("a\né"));
         assert_eq!(read(br#"{"value":1.50}"#).unwrap().value, owned("1.50"));
-        assert_eq!(read(br#"{"key":null,"value":null}"#), Ok(Draft::default()));
+        assert_eq!(read(br#"{"key":null,"value":null}"#), Ok(InputRecord::default()));
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_base64() {
-        let draft = read(br#"{"key_base64":"/w==","value_base64":""}"#).unwrap();
-        assert_eq!((draft.key.as_deref(), draft.value.as_deref()), (Some(&b"\xff"[..]), Some(&b""[..])));
+    fn non_utf8_bytes_use_base64() {
+        let parsed = read(br#"{"key_base64":"/w==","value_base64":""}"#).unwrap();
+        assert_eq!((parsed.key.as_deref(), parsed.value.as_deref()), (Some(&b"\xff"[..]), Some(&b""[..])));
         assert!(read(br#"{"key_base64":"?"}"#).unwrap_err().starts_with("key_base64: "));
-        assert_eq!(read(br#"{"key":"a","key_base64":""}"#).unwrap_err(), "key and key_base64 are both there");
+        assert_eq!(read(br#"{"key":"a","key_base64":""}"#).unwrap_err(), "key and key_base64 cannot both be set");
     }
 
     #[test]
     fn headers_are_an_object_or_a_list() {
-        let expected: SmallVec<[DraftHeader<'_>; 4]> =
+        let expected: SmallVec<[InputHeader<'_>; 4]> =
             [("a".into(), owned("1")), ("b".into(), None), ("a".into(), owned("\u{ff}"))].into_iter().collect();
         let list = r#"{"headers":[{"key":"a","value":1},{"key":"b"},{"key":"a","value_base64":"w78="}]}"#;
         assert_eq!(read(list.as_bytes()).unwrap().headers, expected);
@@ -199,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn the_only_negative_timestamp_is_that_of_a_record_without_one() {
+    fn minus_one_is_the_only_valid_negative_timestamp() {
         assert_eq!(read(br#"{"timestamp":-1}"#).unwrap().timestamp, Some(-1));
         assert!(read(br#" {"timestamp":-2}"#).unwrap_err().starts_with("timestamp: -2 is negative"));
     }
 
     #[test]
-    fn a_bad_line_is_told_with_its_column() {
+    fn an_invalid_line_is_reported_with_its_column() {
         assert_eq!(read(b"{\"value\":}").unwrap_err(), "column 10: expected value");
         assert!(read(br#"{"valu":1}"#).unwrap_err().contains("unknown field `valu`"));
     }

@@ -110,8 +110,8 @@ impl Decoder {
             return Ok(());
         };
         let start = out.len();
-        let most = decoder.max_utf8_buffer_length_without_replacement(bytes.len()).expect("the input is limited");
-        out.resize(start + most, 0);
+        let max_len = decoder.max_utf8_buffer_length_without_replacement(bytes.len()).expect("the input is limited");
+        out.resize(start + max_len, 0);
         let (result, _, written) = decoder.decode_to_utf8_without_replacement(bytes, &mut out[start..], last);
         out.truncate(start + written);
         match result {

@@ -7,7 +7,7 @@ use milena_client::admin::{ApiRange, BrokerDescription};
 use milena_protocol::{api_info, apis};
 
 use super::options::Flag;
-use super::{ToolError, end, java, need, read, with_admin};
+use super::{ToolError, end, java, read, require, with_admin};
 use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to retrieve broker version information.";
@@ -29,18 +29,18 @@ pub fn run(arguments: &[String]) -> ExitCode {
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
-    need(&options, &["bootstrap-server"])?;
+    require(&options, &["bootstrap-server"])?;
     with_admin(&options, print_all)
 }
 
 /// Prints the API versions of each broker.
 pub async fn print_all(admin: &Admin) -> Result<(), ToolError> {
     for broker in admin.describe_cluster().await?.brokers {
-        let told = match admin.api_versions(broker.id).await {
+        let text = match admin.api_versions(broker.id).await {
             Ok(served) => versions(&served),
             Err(error) => format!("ERROR: {}", java::exception(&error).text()),
         };
-        print(&format!("{} -> {told}\n", escape(&node(&broker))));
+        print(&format!("{} -> {text}\n", escape(&node(&broker))));
     }
     Ok(())
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_lines_by_key() {
+    fn api_versions_are_listed_by_key() {
         let api = |key, min, max| ApiRange { key: ApiKey(key), min, max };
         let text = versions(&[api(1, 4, 30), api(0, 0, 0), api(999, 1, 2)]);
         assert!(

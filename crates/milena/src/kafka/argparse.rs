@@ -22,9 +22,11 @@ pub struct Command {
 /// message.
 pub fn check_bootstrap(options: &Options, names: [&str; 2]) -> Result<(), String> {
     let [server, controller] = names;
-    let ways = ["bootstrap-server", "bootstrap-controller"];
-    let given: Vec<&str> =
-        options.names().filter_map(|given| ways.iter().position(|way| *way == given).map(|at| names[at])).collect();
+    let bootstrap_options = ["bootstrap-server", "bootstrap-controller"];
+    let given: Vec<&str> = options
+        .names()
+        .filter_map(|given| bootstrap_options.iter().position(|option| *option == given).map(|at| names[at]))
+        .collect();
     match given[..] {
         [] => Err(format!("one of the arguments {server} {controller} is required")),
         [first, .., last] if first != last => Err(format!("argument {last}: not allowed with argument {first}")),
@@ -42,7 +44,7 @@ pub fn run(
     report: impl FnOnce(&JavaException),
 ) -> ExitCode {
     let names = commands.iter().map(|command| command.name).collect::<Vec<_>>().join(",");
-    let refuse = |message: &str| {
+    let usage_error = |message: &str| {
         print_error(&format!("usage: {tool} [-h] {{{names}}} ...\n{tool}: error: {message}\n"));
         ExitCode::FAILURE
     };
@@ -56,12 +58,12 @@ pub fn run(
             return ExitCode::SUCCESS;
         }
         Ok(front) => front,
-        Err(misuse) => return refuse(&misuse.message),
+        Err(error) => return usage_error(&error.message),
     };
     let (front, rest) = front;
-    let Some((name, rest)) = rest.split_first() else { return refuse("too few arguments") };
+    let Some((name, rest)) = rest.split_first() else { return usage_error("too few arguments") };
     let Some(command) = commands.iter().find(|command| command.name == name) else {
-        return refuse(&format!("invalid choice: '{name}' (choose from {names})"));
+        return usage_error(&format!("invalid choice: '{name}' (choose from {names})"));
     };
     let options = match Options::parse(command.flags, rest) {
         Ok(options) if options.has("help") => {
@@ -69,14 +71,14 @@ pub fn run(
             return ExitCode::FAILURE;
         }
         Ok(options) => options.and(front),
-        Err(misuse) => return refuse(&misuse.message),
+        Err(error) => return usage_error(&error.message),
     };
     if let Some(missing) = command.required.iter().find(|required| !options.has(required)) {
-        return refuse(&format!("argument --{missing} is required"));
+        return usage_error(&format!("argument --{missing} is required"));
     }
     match execute(name, &options) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(ToolError::Usage(message)) => refuse(&message),
+        Err(ToolError::Usage(message)) => usage_error(&message),
         Err(ToolError::Version) => ExitCode::SUCCESS,
         Err(ToolError::Exception(exception)) => {
             report(&exception);

@@ -85,7 +85,7 @@ pub struct Values(Vec<(&'static str, String)>);
 
 /// Why parsing stopped.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum ParseExit {
     /// `-h` or `--help` was given.
     Help,
     /// The command line is invalid.
@@ -116,18 +116,19 @@ impl Values {
 
 impl Parser {
     /// Parses the arguments after the tool name.
-    pub fn parse(&self, line: &[String]) -> Result<Values, Stop> {
+    pub fn parse(&self, line: &[String]) -> Result<Values, ParseExit> {
         let mut values = Values::default();
         let mut rest = line.iter().map(String::as_str).peekable();
         while let Some(word) = rest.next() {
             if ["-h", "--help"].contains(&word) {
-                return Err(Stop::Help);
+                return Err(ParseExit::Help);
             }
-            let unknown = || Stop::Invalid(format!("unrecognized arguments: '{word}'"));
+            let unknown = || ParseExit::Invalid(format!("unrecognized arguments: '{word}'"));
             let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let argument = name.strip_prefix("--").map(|name| self.find(name)).transpose()?.flatten();
             let argument = argument.ok_or_else(unknown)?;
-            let expected = |what: &str| Stop::Invalid(format!("argument --{}: expected {what}", argument.name));
+            let expected =
+                |expectation: &str| ParseExit::Invalid(format!("argument --{}: expected {expectation}", argument.name));
             match (argument.kind, value) {
                 (Kind::Switch, _) => values.0.push((argument.name, String::new())),
                 (Kind::Many, value) => {
@@ -155,7 +156,7 @@ impl Parser {
     }
 
     /// Finds an argument by its exact name or an unambiguous prefix.
-    fn find(&self, name: &str) -> Result<Option<&'static Argument>, Stop> {
+    fn find(&self, name: &str) -> Result<Option<&'static Argument>, ParseExit> {
         if let Some(exact) = self.arguments.iter().find(|argument| argument.name == name) {
             return Ok(Some(exact));
         }
@@ -166,34 +167,34 @@ impl Parser {
             [one] => Ok(Some(one)),
             _ => {
                 let names: Vec<String> = matching.iter().map(|argument| format!("--{}", argument.name)).collect();
-                Err(Stop::Invalid(format!("ambiguous option: --{name} could match {}", names.join(", "))))
+                Err(ParseExit::Invalid(format!("ambiguous option: --{name} could match {}", names.join(", "))))
             }
         }
     }
 
-    fn check_one_of(&self, values: &Values, name: &'static str) -> Result<(), Stop> {
-        let is_one = self.one_of.contains(&name);
-        let other = self.one_of.iter().find(|other| is_one && **other != name && values.has(other));
+    fn check_one_of(&self, values: &Values, name: &'static str) -> Result<(), ParseExit> {
+        let in_group = self.one_of.contains(&name);
+        let other = self.one_of.iter().find(|other| in_group && **other != name && values.has(other));
         match other {
-            Some(other) => Err(Stop::Invalid(format!("argument --{name}: not allowed with argument --{other}"))),
+            Some(other) => Err(ParseExit::Invalid(format!("argument --{name}: not allowed with argument --{other}"))),
             None => Ok(()),
         }
     }
 
-    fn check_required(&self, values: &Values) -> Result<(), Stop> {
+    fn check_required(&self, values: &Values) -> Result<(), ParseExit> {
         let missing = self.arguments.iter().find(|argument| argument.required && !values.has(argument.name));
         if let Some(missing) = missing {
-            return Err(Stop::Invalid(format!("argument --{} is required", missing.name)));
+            return Err(ParseExit::Invalid(format!("argument --{} is required", missing.name)));
         }
         if self.one_of.is_empty() || self.one_of.iter().any(|name| values.has(name)) {
             return Ok(());
         }
         let names: Vec<String> = self.one_of.iter().map(|name| format!("--{name}")).collect();
-        Err(Stop::Invalid(format!("one of the arguments {} is required", names.join(" "))))
+        Err(ParseExit::Invalid(format!("one of the arguments {} is required", names.join(" "))))
     }
 
     /// Prints the usage and an error message, and returns the failure exit code.
-    pub fn refuse(&self, message: &str) -> ExitCode {
+    pub fn usage_error(&self, message: &str) -> ExitCode {
         print_error(&format!("{}{}: error: {message}\n", self.usage(), self.name));
         ExitCode::FAILURE
     }
@@ -202,28 +203,28 @@ impl Parser {
     fn usage(&self) -> String {
         let front = format!("usage: {}", self.name);
         // After a short name, the arguments start on the same line.
-        let beside = front.len() < LONG_NAME;
-        let indent = if beside { front.len() + 1 } else { "usage: ".len() };
-        let of_group = |argument: &&Argument| self.one_of.contains(&argument.name);
-        let items = self.arguments.iter().filter(|argument| !of_group(argument)).map(|argument| {
+        let same_line = front.len() < LONG_NAME;
+        let indent = if same_line { front.len() + 1 } else { "usage: ".len() };
+        let in_group = |argument: &&Argument| self.one_of.contains(&argument.name);
+        let items = self.arguments.iter().filter(|argument| !in_group(argument)).map(|argument| {
             let usage = argument.usage();
             if argument.required { usage } else { format!("[{usage}]") }
         });
-        let group: Vec<String> = self.arguments.iter().filter(of_group).map(Argument::usage).collect();
+        let group: Vec<String> = self.arguments.iter().filter(in_group).map(Argument::usage).collect();
         let last = group.len().saturating_sub(1);
-        let group = group.iter().enumerate().map(|(place, usage)| {
-            let open = if place == 0 && last > 0 { "(" } else { "" };
+        let group = group.iter().enumerate().map(|(index, usage)| {
+            let open = if index == 0 && last > 0 { "(" } else { "" };
             let close = if last == 0 { "" } else { ")" };
-            format!("{open}{usage}{}", if place == last { close } else { " |" })
+            format!("{open}{usage}{}", if index == last { close } else { " |" })
         });
         let items: Vec<String> = ["[-h]".to_owned()].into_iter().chain(items).chain(group).collect();
-        let between = if beside { " ".to_owned() } else { format!("\n{:indent$}", "") };
+        let between = if same_line { " ".to_owned() } else { format!("\n{:indent$}", "") };
         let (mut text, mut column) = (front + &between, indent);
-        for (place, item) in items.iter().enumerate() {
-            if place > 0 && column + 1 + item.len() > WIDTH {
+        for (index, item) in items.iter().enumerate() {
+            if index > 0 && column + 1 + item.len() > WIDTH {
                 text += &format!("\n{:indent$}", "");
                 column = indent;
-            } else if place > 0 {
+            } else if index > 0 {
                 text.push(' ');
                 column += 1;
             }
@@ -244,20 +245,22 @@ impl Parser {
 
 impl Argument {
     /// Validates a value against the argument's type.
-    fn check(&self, value: &str) -> Result<(), Stop> {
-        let convert = |is_one: bool, class: &str| match is_one {
+    fn check(&self, value: &str) -> Result<(), ParseExit> {
+        let convert = |is_valid: bool, class: &str| match is_valid {
             true => Ok(()),
             false => {
                 let name = self.name;
-                let why = format!("could not convert '{value}' to {class} (For input string: \"{value}\")");
-                Err(Stop::Invalid(format!("argument --{name}: {why}")))
+                let reason = format!("could not convert '{value}' to {class} (For input string: \"{value}\")");
+                Err(ParseExit::Invalid(format!("argument --{name}: {reason}")))
             }
         };
         let chosen = |choices: &[&str]| match choices.contains(&value) {
             true => Ok(()),
             false => {
                 let (name, choices) = (self.name, choices.join(","));
-                Err(Stop::Invalid(format!("argument --{name}: invalid choice: '{value}' (choose from {{{choices}}})")))
+                Err(ParseExit::Invalid(format!(
+                    "argument --{name}: invalid choice: '{value}' (choose from {{{choices}}})"
+                )))
             }
         };
         match self.kind {
@@ -300,9 +303,9 @@ mod tests {
 
     fn parse(line: &str) -> Result<Values, String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        PARSER.parse(&words).map_err(|stop| match stop {
-            Stop::Help => "help".to_owned(),
-            Stop::Invalid(message) => message,
+        PARSER.parse(&words).map_err(|exit| match exit {
+            ParseExit::Help => "help".to_owned(),
+            ParseExit::Invalid(message) => message,
         })
     }
 
@@ -316,22 +319,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_in_the_librarys_words() {
-        let refused = |line: &str| parse(line).unwrap_err();
-        assert_eq!(refused("--size 1"), "argument --topic is required");
-        assert_eq!(refused("--topic t"), "one of the arguments --size --file is required");
-        assert_eq!(refused("--topic t --size 1 --file f"), "argument --file: not allowed with argument --size");
-        assert_eq!(refused("--topic"), "argument --topic: expected one argument");
-        assert_eq!(refused("--props --topic t"), "argument --props: expected at least one argument");
-        assert_eq!(refused("--count x"), "argument --count: could not convert 'x' to Long (For input string: \"x\")");
-        assert_eq!(refused("--acks 5"), "argument --acks: invalid choice: '5' (choose from {0,1,-1})");
-        assert_eq!(refused("--nope 1"), "unrecognized arguments: '--nope'");
-        assert_eq!(refused("--f x"), "ambiguous option: --f could match --file, --flag");
-        assert_eq!(refused("-h"), "help");
+    fn errors_have_the_wording_of_argparse4j() {
+        let error = |line: &str| parse(line).unwrap_err();
+        assert_eq!(error("--size 1"), "argument --topic is required");
+        assert_eq!(error("--topic t"), "one of the arguments --size --file is required");
+        assert_eq!(error("--topic t --size 1 --file f"), "argument --file: not allowed with argument --size");
+        assert_eq!(error("--topic"), "argument --topic: expected one argument");
+        assert_eq!(error("--props --topic t"), "argument --props: expected at least one argument");
+        assert_eq!(error("--count x"), "argument --count: could not convert 'x' to Long (For input string: \"x\")");
+        assert_eq!(error("--acks 5"), "argument --acks: invalid choice: '5' (choose from {0,1,-1})");
+        assert_eq!(error("--nope 1"), "unrecognized arguments: '--nope'");
+        assert_eq!(error("--f x"), "ambiguous option: --f could match --file, --flag");
+        assert_eq!(error("-h"), "help");
     }
 
     #[test]
-    fn a_usage_is_not_wider_than_its_columns() {
+    fn the_usage_is_wrapped_to_its_width() {
         let expected = "usage: tool [-h] --topic TOPIC [--count COUNT] [--props PROP [PROP ...]]\n            \
                         [--acks ACKS] [--flag] (--size SIZE | --file FILE)\n";
         assert_eq!(PARSER.usage(), expected);

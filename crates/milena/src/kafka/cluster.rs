@@ -84,15 +84,15 @@ fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
     })
 }
 
-fn unregistered(what: &str, id: i32, outcome: Result<(), Error>) -> Result<(), ToolError> {
+fn unregistered(role: &str, id: i32, outcome: Result<(), Error>) -> Result<(), ToolError> {
     match outcome {
         Err(Error::UnsupportedVersion { .. }) => {
-            let what = what.to_lowercase();
-            print(&format!("The target cluster does not support the {what} unregistration API.\n"));
+            let role = role.to_lowercase();
+            print(&format!("The target cluster does not support the {role} unregistration API.\n"));
         }
         other => {
             other?;
-            print(&format!("{what} {id} is no longer registered.\n"));
+            print(&format!("{role} {id} is no longer registered.\n"));
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSour
 use milena_client::{Admin, Error};
 
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, literal_properties, read, refuse, with_admin};
+use super::{JavaException, ToolError, end, java, literal_properties, read, reject_combination, with_admin};
 use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
@@ -68,7 +68,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     end(execute(arguments), FLAGS, |exception| {
         let plain = [java::ILLEGAL_ARGUMENT, java::INVALID_CONFIG, java::UNSUPPORTED_VERSION];
         let is_plain = plain.contains(&exception.class.as_ref()) || exception.class.starts_with(java::OPTIONS);
-        if is_plain && !exception.of_future {
+        if is_plain && !exception.from_future {
             print_error(&format!("{}\n", exception.message));
         } else {
             let line = arguments.join(" ");
@@ -120,7 +120,7 @@ impl Entity {
             "client-metrics" => ResourceType::ClientMetrics,
             "groups" => ResourceType::Group,
             other => {
-                let message = format!("The configurations of {other} are not among those that this tool knows");
+                let message = format!("This tool does not support the configurations of {other}");
                 return Err(JavaException::new(java::UNSUPPORTED_VERSION, message));
             }
         })
@@ -145,13 +145,13 @@ fn check(options: &Options) -> Result<Entity, ToolError> {
     if ["alter", "describe"].iter().filter(|action| options.has(action)).count() != 1 {
         return Err(ToolError::Usage("Command must include exactly one action: --describe, --alter".to_owned()));
     }
-    refuse(options, "describe", &["alter", "add-config", "delete-config"])?;
+    reject_combination(options, "describe", &["alter", "add-config", "delete-config"])?;
     let entity = Entity::new(options)?;
     let argument = |message: String| Err(JavaException::argument(message).into());
     let mut seen = BTreeSet::new();
-    let twice: Vec<&str> = entity.types.iter().filter(|kind| !seen.insert(*kind)).map(String::as_str).collect();
-    if !twice.is_empty() {
-        return argument(format!("Duplicate entity type(s) specified: {}", twice.join(",")));
+    let duplicates: Vec<&str> = entity.types.iter().filter(|kind| !seen.insert(*kind)).map(String::as_str).collect();
+    if !duplicates.is_empty() {
+        return argument(format!("Duplicate entity type(s) specified: {}", duplicates.join(",")));
     }
     match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
         (true, true) => {
@@ -162,9 +162,9 @@ fn check(options: &Options) -> Result<Entity, ToolError> {
         }
         _ => {}
     }
-    if let Some(wrong) = entity.types.iter().find(|kind| !TYPES.contains(&kind.as_str())) {
+    if let Some(invalid) = entity.types.iter().find(|kind| !TYPES.contains(&kind.as_str())) {
         return argument(format!(
-            "Invalid entity type {wrong}, the entity type must be one of {} with a --bootstrap-server or \
+            "Invalid entity type {invalid}, the entity type must be one of {} with a --bootstrap-server or \
              --bootstrap-controller argument",
             TYPES.join(", ")
         ));
@@ -252,7 +252,7 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, JavaException> {
             c => {
                 // An equals sign within brackets does not separate a name from its value.
                 let c = if inside && c == '=' { '\0' } else { c };
-                pairs.last_mut().expect("there is always one").push(c);
+                pairs.last_mut().expect("the list starts with one element").push(c);
             }
         }
     }
@@ -274,7 +274,7 @@ async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Re
     for (_, described) in admin.describe_configs(vec![resource], true).await? {
         entries.extend(described?);
     }
-    let own = match (kind, name.is_empty()) {
+    let dynamic_source = match (kind, name.is_empty()) {
         (ResourceType::Topic, _) => Some(ConfigSource::DynamicTopic),
         (ResourceType::Broker, true) => Some(ConfigSource::DynamicDefaultBroker),
         (ResourceType::Broker, false) => Some(ConfigSource::DynamicBroker),
@@ -282,7 +282,7 @@ async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Re
         (ResourceType::ClientMetrics, _) => Some(ConfigSource::ClientMetrics),
         (ResourceType::Group, _) => Some(ConfigSource::Group),
     };
-    entries.retain(|entry| all || own.is_none_or(|own| entry.source == own));
+    entries.retain(|entry| all || dynamic_source.is_none_or(|dynamic_source| entry.source == dynamic_source));
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
 }
@@ -313,7 +313,7 @@ async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, To
 
 async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: ResourceType) -> Result<(), ToolError> {
     let all = options.has("all");
-    let asked = match entity.names.first() {
+    let requested = match entity.names.first() {
         Some(name) => {
             if !all && !name.is_empty() && !names(admin, kind).await?.contains(name) {
                 let (singular, name) = (entity.singular(), escape(name));
@@ -330,7 +330,7 @@ async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: Resou
             names
         }
     };
-    for name in asked {
+    for name in requested {
         let text = if name.is_empty() {
             format!("Default configs for {} in the cluster are:\n", entity.kind())
         } else {
@@ -370,13 +370,15 @@ async fn alter(
     let deleted: Vec<&str> = options.values("delete-config").into_iter().map(str::trim).collect();
     let existing: BTreeSet<String> = entries(admin, kind, &name, true).await?.into_iter().map(|e| e.name).collect();
     let is_logger = kind == ResourceType::BrokerLogger;
-    let mut wrong: Vec<&str> = deleted.iter().copied().filter(|name| !existing.contains(*name)).collect();
+    let mut invalid: Vec<&str> = deleted.iter().copied().filter(|name| !existing.contains(*name)).collect();
     if is_logger {
-        wrong.extend(added.keys().map(String::as_str).filter(|name| !existing.contains(*name)));
+        invalid.extend(added.keys().map(String::as_str).filter(|name| !existing.contains(*name)));
     }
-    if !wrong.is_empty() {
-        let what = if is_logger { "broker logger" } else { "config" };
-        return Err(JavaException::new(java::INVALID_CONFIG, format!("Invalid {what}(s): {}", wrong.join(","))).into());
+    if !invalid.is_empty() {
+        let noun = if is_logger { "broker logger" } else { "config" };
+        return Err(
+            JavaException::new(java::INVALID_CONFIG, format!("Invalid {noun}(s): {}", invalid.join(","))).into()
+        );
     }
     let deleted = deleted.into_iter().map(|name| ConfigChange::Delete(name.to_owned()));
     let changes = deleted.chain(added.into_iter().map(|(name, value)| ConfigChange::Set(name, value))).collect();
@@ -408,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_tells_where_its_value_comes_from() {
+    fn an_entry_shows_the_source_of_its_value() {
         let entry = ConfigEntry {
             name: "cleanup.policy".into(),
             value: Some("delete".into()),
@@ -427,11 +429,11 @@ mod tests {
     }
 
     #[test]
-    fn a_thing_is_named_by_its_own_option_or_by_its_type() {
+    fn an_entity_is_selected_by_its_own_option_or_by_type_and_name() {
         let check = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let entity = Options::parse(FLAGS, &words).map_err(ToolError::from).and_then(|options| check(&options));
-            entity.map(|entity| (entity.types, entity.names)).map_err(|ended| match ended {
+            entity.map(|entity| (entity.types, entity.names)).map_err(|error| match error {
                 ToolError::Exception(exception) => exception.message,
                 other => format!("{other:?}"),
             })

@@ -7,12 +7,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::options::{Flag, Options};
-use super::{ToolError, end, java, literal_properties, need, one_of, pairs, properties, read_with};
+use super::{ToolError, end, java, literal_properties, one_of, pairs, properties, read_with, require};
 use crate::connect::{Connection, Properties, run_client};
 use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
 use formatter::Formatter;
-use reader::{Reader, Wanted};
+use reader::{ConsumeOptions, Reader};
 
 const ABOUT: &str = "This tool helps to read data from Kafka topics and outputs it to standard output.";
 
@@ -51,7 +51,7 @@ const FLAGS: &[Flag] = &[
 const HINT: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set group.protocol=consumer to try it out. \
                     See https://kafka.apache.org/documentation/#consumer_rebalance_protocol\n";
 /// Timeout for committing offsets and leaving the group.
-const CLOSING: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
@@ -83,7 +83,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         properties(&options, &["command-config", "consumer.config"], &["command-property", "consumer-property"])?;
     check_group(&options, &settings)?;
     set_reset(&options, &mut settings)?;
-    let wanted = Wanted::new(&options)?;
+    let config = ConsumeOptions::new(&options)?;
     let formatter = formatter(&options)?;
     let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));
     if let Some(group) = options.value("group")? {
@@ -93,20 +93,20 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     if let Some(level) = options.value("isolation-level")? {
         set("isolation.level", level);
     }
-    let connection = Connection::of_properties("console-consumer", settings).map_err(|error| java::config(&error))?;
+    let connection = Connection::from_properties("console-consumer", settings).map_err(|error| java::config(&error))?;
     // Kafka's tool prints the hint only when it subscribes.
     let protocol = connection.properties().filter(|(key, _)| *key == "group.protocol").last();
     if !options.has("partition") && protocol.is_none_or(|(_, protocol)| !protocol.eq_ignore_ascii_case("consumer")) {
         print_error(HINT);
     }
-    let mut reader = Reader::new(wanted, formatter, connection.properties());
+    let mut reader = Reader::new(config, formatter, connection.properties());
     let outcome = run_client(&connection, async |client| {
         let mut consumer = client.consumer().properties(connection.properties())?.build()?;
         let outcome = tokio::select! {
             outcome = reader.run(client, &mut consumer) => outcome,
-            signal = Signal::to_end() => Err(ToolError::Stopped(signal)),
+            signal = Signal::shutdown_requested() => Err(ToolError::Stopped(signal)),
         };
-        if let Err(error) = consumer.close(CLOSING).await {
+        if let Err(error) = consumer.close(CLOSE_TIMEOUT).await {
             print_error(&format!("ERROR {}\n", java::send_error(&error, "").text()));
         }
         outcome
@@ -132,7 +132,7 @@ fn check(options: &Options) -> Result<(), ToolError> {
     } else if options.has("offset") {
         return usage("The partition is required when offset is specified.");
     }
-    need(options, &["bootstrap-server"])
+    require(options, &["bootstrap-server"])
 }
 
 /// Rejects conflicting group ids, and a group combined with `--partition`.
@@ -201,7 +201,7 @@ fn formatter(options: &Options) -> Result<Formatter, ToolError> {
 mod tests {
     use super::*;
 
-    fn refused(line: &str) -> String {
+    fn usage_error(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         match execute(&words) {
             Err(ToolError::Usage(message)) => message,
@@ -210,21 +210,23 @@ mod tests {
     }
 
     #[test]
-    fn options_that_do_not_go_together_are_refused() {
+    fn incompatible_options_are_rejected() {
         let one = "Exactly one of the following arguments is required: [topic], [include]";
-        assert_eq!(refused("--bootstrap-server b:1"), one);
-        assert_eq!(refused("--topic a --include b"), one);
-        assert_eq!(refused("--include a --partition 0"), "The topic is required when partition is specified.");
-        assert_eq!(refused("--topic a --offset 1"), "The partition is required when offset is specified.");
+        assert_eq!(usage_error("--bootstrap-server b:1"), one);
+        assert_eq!(usage_error("--topic a --include b"), one);
+        assert_eq!(usage_error("--include a --partition 0"), "The topic is required when partition is specified.");
+        assert_eq!(usage_error("--topic a --offset 1"), "The partition is required when offset is specified.");
         let line = "--bootstrap-server b:1 --topic a";
-        let refused = |more: &str| refused(&format!("{line} {more}"));
-        assert!(refused("--partition 0 --offset soon").starts_with("The provided offset value 'soon' is incorrect."));
+        let usage_error = |more: &str| usage_error(&format!("{line} {more}"));
+        assert!(
+            usage_error("--partition 0 --offset soon").starts_with("The provided offset value 'soon' is incorrect.")
+        );
         let group = "Options group and partition cannot be specified together.";
-        assert_eq!(refused("--partition 0 --group g"), group);
-        let ids = refused("--group g --command-property group.id=h");
+        assert_eq!(usage_error("--partition 0 --group g"), group);
+        let ids = usage_error("--group g --command-property group.id=h");
         assert!(ids.ends_with("Detected group ids: 'g', 'h'"), "{ids}");
-        let reset = refused("--from-beginning --command-property auto.offset.reset=latest");
+        let reset = usage_error("--from-beginning --command-property auto.offset.reset=latest");
         assert!(reset.starts_with("Can't simultaneously specify --from-beginning"), "{reset}");
-        assert_eq!(refused("--formatter none.Such"), "none.Such");
+        assert_eq!(usage_error("--formatter none.Such"), "none.Such");
     }
 }

@@ -8,23 +8,23 @@ use milena_client::{Error, Producer};
 
 use super::line_reader;
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, check_servers, end, java, literal_properties, need, properties, read_with};
+use super::{JavaException, ToolError, check_servers, end, java, literal_properties, properties, read_with, require};
 use crate::connect::{Connection, Properties, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::input::lines::Layout;
 use crate::input::text::{self, LineReader, Mode};
-use crate::input::{Draft, Sink, max_request_size};
+use crate::input::{InputRecord, Sink, max_request_size};
 use crate::output::{print, print_error};
 use crate::signal::Signal;
 
 const ABOUT: &str = "This tool helps to read data from standard input and publish it to Kafka.";
 
 const FLAGS: &[Flag] = &[
-    Flag::value("batch-size", "Bytes of a batch. (default: 16384)"),
+    Flag::value("batch-size", "The batch size in bytes. (default: 16384)"),
     Flag::value("bootstrap-server", "REQUIRED: The server(s) to connect to, HOST1:PORT1,HOST2:PORT2."),
     Flag::value("command-config", "Producer config properties file."),
     Flag::value("command-property", "Producer config properties in the form key=value."),
-    Flag::maybe("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip without a value."),
+    Flag::optional("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip without a value."),
     Flag::switch("help", "Print usage information."),
     Flag::value("line-reader", "The class that reads lines. (default: org.apache.kafka.tools.LineMessageReader)"),
     Flag::value("max-block-ms", "How long a send may block. (default: 60000)"),
@@ -52,7 +52,7 @@ const FLAGS: &[Flag] = &[
 ];
 
 /// Timeout for closing the producer, whose records have all completed by then.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each option, the producer config that it sets, and the default if neither is given.
 const SETTINGS: [(&str, &str, &str); 11] = [
@@ -81,15 +81,15 @@ const DEPRECATED: [(&str, &str, &str); 4] = [
 pub fn run(arguments: &[String]) -> ExitCode {
     end(execute(arguments), FLAGS, |exception| {
         let (_, text) = exception.caught();
-        let of_options = exception.class.starts_with(java::OPTIONS);
-        print_error(&format!("{}\n", if of_options { exception.message } else { text }));
+        let is_option_error = exception.class.starts_with(java::OPTIONS);
+        print_error(&format!("{}\n", if is_option_error { exception.message } else { text }));
         1
     })
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
-    need(&options, &["topic"])?;
+    require(&options, &["topic"])?;
     check_servers(options.value("bootstrap-server")?)?;
     check_deprecated(&options)?;
     let properties = client_properties(&options)?;
@@ -99,14 +99,16 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         return Err(JavaException::new("java.lang.ClassNotFoundException", reader).into());
     }
     let layout = line_reader::layout(&reader_properties(&options)?)?;
-    let connection = Connection::of_properties("console-producer", properties).map_err(|error| java::config(&error))?;
+    let connection =
+        Connection::from_properties("console-producer", properties).map_err(|error| java::config(&error))?;
     run_client(&connection, async |client| {
         let producer = client.producer().properties(connection.properties())?.build()?;
         let sink = Sink::Producer(producer.clone());
         let max_line = text::MAX_BYTES.max(max_request_size(connection.properties()));
-        let console = Console { sink, topic, layout, max_line, sync: options.has("sync"), waiting: Deliveries::new() };
+        let console =
+            Console { sink, topic, layout, max_line, sync: options.has("sync"), deliveries: Deliveries::new() };
         let outcome = console.all_lines(&producer).await;
-        producer.close(CLOSING).await;
+        producer.close(CLOSE_TIMEOUT).await;
         outcome
     })
 }
@@ -167,13 +169,13 @@ struct Console<'c> {
     max_line: usize,
     /// Whether to wait for each record's acknowledgement before sending the next.
     sync: bool,
-    waiting: Deliveries<Sizes>,
+    deliveries: Deliveries<Sizes>,
 }
 
 impl Console<'_> {
     /// Sends each line of standard input until EOF or a signal, then waits for the outcome of every record.
     async fn all_lines(&self, producer: &Producer) -> Result<(), ToolError> {
-        let mut arrived = |sizes, outcome: Outcome| {
+        let mut on_delivery = |sizes, outcome: Outcome| {
             if let Err(error) = outcome {
                 self.log(&error, sizes);
             }
@@ -181,11 +183,11 @@ impl Console<'_> {
         let work = async {
             tokio::select! {
                 outcome = self.lines() => outcome,
-                signal = Signal::to_end() => Err(ToolError::Stopped(signal)),
+                signal = Signal::shutdown_requested() => Err(ToolError::Stopped(signal)),
             }
         };
-        let outcome = self.waiting.during(work, &mut arrived).await;
-        self.waiting.flush(producer, &mut arrived).await;
+        let outcome = self.deliveries.during(work, &mut on_delivery).await;
+        self.deliveries.flush(producer, &mut on_delivery).await;
         outcome
     }
 
@@ -204,21 +206,22 @@ impl Console<'_> {
             for (_, bytes) in block.lines() {
                 for line in line_reader::lines(&String::from_utf8_lossy(bytes)) {
                     number += 1;
-                    let draft = self.layout.read(line.as_bytes());
-                    self.send(draft.map_err(|flaw| line_reader::exception(flaw, &self.layout, line, number))?).await?;
+                    let parsed = self.layout.read(line.as_bytes());
+                    self.send(parsed.map_err(|error| line_reader::exception(error, &self.layout, line, number))?)
+                        .await?;
                 }
             }
         }
     }
 
-    async fn send(&self, draft: Draft<'_>) -> Result<(), ToolError> {
+    async fn send(&self, parsed: InputRecord<'_>) -> Result<(), ToolError> {
         let length = |bytes: &Option<std::borrow::Cow<'_, [u8]>>| bytes.as_ref().map(|bytes| bytes.len());
-        let sizes = (length(&draft.key), length(&draft.value));
-        let sent = draft.send(&self.sink, self.topic).await;
-        let exception = |error: Error| JavaException { of_future: true, ..java::send_error(&error, self.topic) };
+        let sizes = (length(&parsed.key), length(&parsed.value));
+        let sent = parsed.send(&self.sink, self.topic).await;
+        let exception = |error: Error| JavaException { from_future: true, ..java::send_error(&error, self.topic) };
         match sent {
             Ok(delivery) if self.sync => drop(delivery.await.map_err(exception)?),
-            Ok(delivery) => self.waiting.add(delivery, sizes),
+            Ok(delivery) => self.deliveries.add(delivery, sizes),
             Err(error @ Error::Config { .. }) => return Err(java::config(&error.into()).into()),
             Err(error) if self.sync => return Err(exception(error).into()),
             Err(error) => self.log(&error, sizes),
@@ -254,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_wins_over_a_setting_and_that_over_the_default() {
+    fn an_option_overrides_a_property_which_overrides_the_default() {
         assert_eq!(setting("--topic t", "acks"), "-1");
         assert_eq!(setting("--command-property acks=1", "acks"), "1");
         assert_eq!(setting("--command-property acks=1 --request-required-acks 0", "acks"), "0");

@@ -14,7 +14,7 @@ use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
 use super::options::{Flag, OptionError, Options};
-use super::{JavaException, ToolError, connection, end, java, need, read, refuse};
+use super::{JavaException, ToolError, connection, end, java, read, reject_combination, require};
 use crate::connect;
 use crate::output::{Cell, column_width, escape, print, print_error};
 
@@ -43,15 +43,15 @@ const FLAGS: &[Flag] = &[
     Flag::switch("offsets", "Describe the group and list all topic partitions in the group along with their offsets."),
     Flag::switch("reset-offsets", "Reset offsets of consumer group."),
     Flag::value("shift-by", "Reset offsets shifting current offset by 'n', where 'n' can be positive or negative."),
-    Flag::maybe("state", "With --describe, the state of the group; with --list, only groups in these states."),
-    Flag::value("timeout", "How long each call to the cluster may take, milliseconds. (default: 30000)"),
+    Flag::optional("state", "With --describe, the state of the group; with --list, only groups in these states."),
+    Flag::value("timeout", "The timeout of each call to the cluster, in milliseconds. (default: 30000)"),
     Flag::switch("to-current", "Reset offsets to current offset."),
     Flag::value("to-datetime", "Reset offsets to offset from datetime. Format: 'YYYY-MM-DDThh:mm:ss.sss'"),
     Flag::switch("to-earliest", "Reset offsets to earliest offset."),
     Flag::switch("to-latest", "Reset offsets to latest offset."),
     Flag::value("to-offset", "Reset offsets to a specific offset."),
     Flag::value("topic", "The topic, or topic:0,1,2 for some of its partitions."),
-    Flag::maybe("type", "With --list, the types of the groups, or only groups of these types."),
+    Flag::optional("type", "With --list, the types of the groups, or only groups of these types."),
     Flag::value("validate-regex", "Validate that the syntax of the provided regular expression is valid."),
     Flag::switch("verbose", "Provide additional information, if any, when describing the group."),
     Flag::switch("version", "Display Kafka version."),
@@ -70,8 +70,8 @@ const ONLY_WITH: [(&str, &[&str]); 5] = [
 pub fn run(arguments: &[String]) -> ExitCode {
     let options = match read(FLAGS, ABOUT, arguments).and_then(|options| check(&options).map(|()| options)) {
         Ok(options) => options,
-        refused => {
-            return end(refused.map(drop), FLAGS, |exception| {
+        failure => {
+            return end(failure.map(drop), FLAGS, |exception| {
                 print_error(&format!("Exception in thread \"main\" {}\n", exception.text()));
                 1
             });
@@ -97,7 +97,7 @@ fn execute(options: &Options) -> Result<(), ToolError> {
     }
     let timeout: i64 = options.number("timeout")?.unwrap_or(30_000);
     let timeout = Duration::from_millis(timeout.max(0).unsigned_abs());
-    let connection = connection(options, options.value("command-config")?)?.within(timeout);
+    let connection = connection(options, options.value("command-config")?)?.with_timeout(timeout);
     connect::run(&connection, async |admin| match ACTIONS.iter().find(|action| options.has(action)) {
         Some(&"list") => list(admin, options).await,
         Some(&"describe") => describe::run(admin, options).await,
@@ -114,9 +114,11 @@ fn check(options: &Options) -> Result<(), ToolError> {
         }
     }
     if !options.has("validate-regex") {
-        need(options, &["bootstrap-server"])?;
+        require(options, &["bootstrap-server"])?;
     }
-    let takes = |action: &str, what: &str| Err(ToolError::Usage(format!("Option [{action}] takes {what}")));
+    let takes = |action: &str, expected_options: &str| {
+        Err(ToolError::Usage(format!("Option [{action}] takes {expected_options}")))
+    };
     let scoped = options.has("group") || options.has("all-groups");
     for action in ["describe", "delete", "reset-offsets"] {
         if options.has(action) && !scoped {
@@ -141,8 +143,8 @@ fn check(options: &Options) -> Result<(), ToolError> {
     if options.has("reset-offsets") {
         reset::check(options)?;
     }
-    refuse(options, "group", &["all-groups", "list"])?;
-    refuse(options, "topic", &["list", "describe"])?;
+    reject_combination(options, "group", &["all-groups", "list"])?;
+    reject_combination(options, "topic", &["list", "describe"])?;
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
         return Err(ToolError::Usage(format!("Command must include exactly one action: {actions}")));
@@ -151,13 +153,14 @@ fn check(options: &Options) -> Result<(), ToolError> {
 }
 
 /// Parses an option's comma-separated values, each of which must be in `valid`.
-fn words(options: &Options, option: &str, of: &str, valid: &[&str]) -> Result<Vec<String>, ToolError> {
+fn words(options: &Options, option: &str, noun: &str, valid: &[&str]) -> Result<Vec<String>, ToolError> {
     let Some(text) = options.value(option)?.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
     let find = |word: &str| valid.iter().find(|valid| valid.eq_ignore_ascii_case(word.trim()));
     let words: Option<Vec<String>> = text.split(',').map(|word| find(word).map(|word| (*word).to_owned())).collect();
     words.ok_or_else(|| {
-        let many = format!("{}s", of.trim_end_matches('s'));
-        JavaException::argument(format!("Invalid {of} list '{text}'. Valid {many} are: {}", valid.join(", "))).into()
+        let plural = format!("{}s", noun.trim_end_matches('s'));
+        JavaException::argument(format!("Invalid {noun} list '{text}'. Valid {plural} are: {}", valid.join(", ")))
+            .into()
     })
 }
 
@@ -171,7 +174,7 @@ async fn consumer_groups(admin: &Admin, states: &[String], kinds: &[String]) -> 
 }
 
 /// The groups selected by the options.
-async fn chosen(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolError> {
+async fn selected(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolError> {
     if options.has("all-groups") {
         return Ok(consumer_groups(admin, &[], &[]).await?.into_iter().map(|group| group.id).collect());
     }
@@ -214,15 +217,15 @@ fn listing(groups: &[GroupListing], with_type: bool, with_state: bool) -> String
 }
 
 async fn delete(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let groups = chosen(admin, options).await?;
+    let groups = selected(admin, options).await?;
     let (mut deleted, mut failed) = (Vec::new(), String::new());
     for (group, outcome) in admin.delete_groups(&groups).await? {
         let group = escape(&group);
         match outcome {
             Ok(()) => deleted.push(format!("'{group}'")),
             Err(error) => {
-                let why = java::exception(&error).text();
-                let _ = writeln!(failed, "* Group '{group}' could not be deleted due to: {why}");
+                let reason = java::exception(&error).text();
+                let _ = writeln!(failed, "* Group '{group}' could not be deleted due to: {reason}");
             }
         }
     }
@@ -265,8 +268,8 @@ async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), ToolErro
         }
         Err(error) => {
             first = Some(error.code().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
-            let why = java::exception(&error).text();
-            results.extend(partitions.into_iter().map(|partition| (partition, Some(why.clone()))));
+            let reason = java::exception(&error).text();
+            results.extend(partitions.into_iter().map(|partition| (partition, Some(reason.clone()))));
         }
     }
     print(&deleted_offsets(group, first, &results));
@@ -298,7 +301,7 @@ fn deleted_offsets(group: &str, failed: Option<ErrorCode>, results: &Deleted) ->
     results.sort_by_key(|(partition, _)| format!("{}{}", partition.topic, partition.partition));
     for (partition, failed) in results {
         let number = if partition.partition < 0 { "-".to_owned() } else { partition.partition.to_string() };
-        let status = failed.as_ref().map_or_else(|| "Successful".to_owned(), |why| format!("Error: {why}"));
+        let status = failed.as_ref().map_or_else(|| "Successful".to_owned(), |reason| format!("Error: {reason}"));
         line(&partition.topic, &number, &status);
     }
     text.push('\n');
@@ -314,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_types_and_states_when_they_are_asked_for() {
+    fn a_list_shows_types_and_states_on_request() {
         let groups = [group("g", "consumer", "Stable"), group("h", "classic", "")];
         assert_eq!(listing(&groups, false, false), "g\nh\n");
         let expected =
@@ -324,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_offsets_are_told_by_partition() {
+    fn deleted_offsets_are_reported_by_partition() {
         let results =
             Deleted::from([(TopicPartition::new("t", 0), None), (TopicPartition::new("gone", -1), Some("x".into()))]);
         let expected = format!(
@@ -332,19 +335,21 @@ mod tests {
             "TOPIC", "PARTITION", "STATUS", "gone", "-", "Error: x", "t", "0", "Successful"
         );
         assert_eq!(deleted_offsets("g", None, &results), expected);
-        let refused = deleted_offsets("g", Some(ErrorCode::GROUP_ID_NOT_FOUND), &Deleted::new());
-        assert!(refused.starts_with("\nError: The group id does not exist.\n\nTOPIC "), "{refused}");
+        let failure = deleted_offsets("g", Some(ErrorCode::GROUP_ID_NOT_FOUND), &Deleted::new());
+        assert!(failure.starts_with("\nError: The group id does not exist.\n\nTOPIC "), "{failure}");
     }
 
     #[test]
-    fn options_have_their_actions() {
+    fn options_are_checked_against_the_action() {
         let parse = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             match Options::parse(FLAGS, &words).map_err(ToolError::from).and_then(|options| check(&options)) {
                 Ok(()) => String::new(),
                 Err(ToolError::Usage(message)) => message,
                 Err(ToolError::Exception(exception)) => exception.message,
-                Err(ToolError::Version | ToolError::Stopped(_)) => unreachable!("nobody asked"),
+                Err(ToolError::Version | ToolError::Stopped(_)) => {
+                    unreachable!("no case passes --version or sends a signal")
+                }
             }
         };
         assert_eq!(parse("--bootstrap-server a --list"), "");

@@ -11,7 +11,9 @@ use milena_io::{RealRng, Rng};
 use parking_lot::Mutex;
 
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, metrics, need, now_ms, one_of, properties, read_with, refuse};
+use super::{
+    JavaException, ToolError, end, java, metrics, now_ms, one_of, properties, read_with, reject_combination, require,
+};
 use crate::connect::{Connection, Properties, run_client};
 use crate::output::{print, print_error};
 use dates::DateFormat;
@@ -24,10 +26,7 @@ const FLAGS: &[Flag] = &[
     Flag::value("command-config", "Config properties file."),
     Flag::value("command-property", "Consumer config properties in the form key=value."),
     Flag::value("consumer.config", "(DEPRECATED) Use --command-config instead."),
-    Flag::value(
-        "date-format",
-        "How times are printed, as java.text.SimpleDateFormat. (default: yyyy-MM-dd HH:mm:ss:SSS)",
-    ),
+    Flag::value("date-format", "The date format, as in java.text.SimpleDateFormat. (default: yyyy-MM-dd HH:mm:ss:SSS)"),
     Flag::value("fetch-size", "The maximum amount of data to fetch from a partition per request. (default: 1048576)"),
     Flag::switch(
         "from-latest",
@@ -43,16 +42,16 @@ const FLAGS: &[Flag] = &[
     Flag::value("reporting-interval", "Milliseconds between two lines of detailed stats. (default: 5000)"),
     Flag::switch("show-detailed-stats", "Report stats for each reporting interval."),
     Flag::value("socket-buffer-size", "The size of the tcp RECV size. (default: 2097152)"),
-    Flag::maybe("timeout", "The maximum milliseconds between returned records. (default: 10000)"),
+    Flag::optional("timeout", "The maximum milliseconds between returned records. (default: 10000)"),
     Flag::value("topic", "The topic to consume from."),
     Flag::switch("version", "Display Kafka version."),
 ];
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// Timeout of one poll.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for committing offsets and leaving the group.
-const CLOSING: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
@@ -64,10 +63,10 @@ pub fn run(arguments: &[String]) -> ExitCode {
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
-    need(&options, &["bootstrap-server"])?;
+    require(&options, &["bootstrap-server"])?;
     one_of(&options, ["topic", "include"])?;
     one_of(&options, ["messages", "num-records"])?;
-    refuse(&options, "consumer.config", &["command-config"])?;
+    reject_combination(&options, "consumer.config", &["command-config"])?;
     for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
         if options.has(old) {
             print(&format!("Warning: --{old} is deprecated. Use --{new} instead.\n"));
@@ -81,7 +80,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
              fetch.MB.sec, fetch.nMsg.sec\n"
         ));
     }
-    let connection = Connection::of_properties("perf-consumer-client", consumer_properties(&options)?)
+    let connection = Connection::from_properties("perf-consumer-client", consumer_properties(&options)?)
         .map_err(|error| java::config(&error))?;
     let test = Test::new(&options)?;
     run_client(&connection, async |client| {
@@ -96,9 +95,9 @@ fn consumer_properties(options: &Options) -> Result<Properties, ToolError> {
     let group = match options.value("group")? {
         Some(group) => group.to_owned(),
         None => {
-            let mut drawn = [0; 4];
-            RealRng.fill(&mut drawn);
-            format!("perf-consumer-{}", u32::from_be_bytes(drawn) % 100_000)
+            let mut random = [0; 4];
+            RealRng.fill(&mut random);
+            format!("perf-consumer-{}", u32::from_be_bytes(random) % 100_000)
         }
     };
     let number = |name, default: i32| Ok::<_, ToolError>(options.number(name)?.unwrap_or(default).to_string());
@@ -168,7 +167,7 @@ impl Test {
         }
         let read = self.read(&mut consumer, &joins, detailed).await?;
         let stopped = now_ms();
-        if let Err(error) = consumer.close(CLOSING).await {
+        if let Err(error) = consumer.close(CLOSE_TIMEOUT).await {
             print_error(&format!("ERROR {}\n", java::send_error(&error, "").text()));
         }
         if !detailed {
@@ -194,7 +193,7 @@ impl Test {
         let mut joining = None;
         let mut read = Read::default();
         while read.records < self.records && now - consumed <= self.timeout {
-            let records = match consumer.poll(LOOK).await {
+            let records = match consumer.poll(POLL_TIMEOUT).await {
                 Err(error) if error.is_retriable() => None,
                 other => other.map_err(|error| java::send_error(&error, ""))?,
             };
@@ -267,7 +266,7 @@ impl Joins {
         self.0.lock().millis
     }
 
-    fn gone(&self, partitions: &[TopicPartition]) {
+    fn remove(&self, partitions: &[TopicPartition]) {
         let mut joining = self.0.lock();
         joining.partitions.retain(|partition| !partitions.contains(partition));
         if joining.partitions.is_empty() {
@@ -290,12 +289,12 @@ impl RebalanceListener for Joins {
         &mut self,
         partitions: &[TopicPartition],
     ) -> Vec<(TopicPartition, milena_client::admin::CommittedOffset)> {
-        self.gone(partitions);
+        self.remove(partitions);
         Vec::new()
     }
 
     fn lost(&mut self, partitions: &[TopicPartition]) {
-        self.gone(partitions);
+        self.remove(partitions);
     }
 }
 
@@ -303,7 +302,7 @@ impl RebalanceListener for Joins {
 mod tests {
     use super::*;
 
-    fn refused(line: &str) -> String {
+    fn error(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         match execute(&words) {
             Err(ToolError::Usage(message)) => message,
@@ -313,22 +312,22 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_lacks_something_or_contradicts_itself_is_refused() {
-        assert_eq!(refused("--topic t"), "Missing required argument \"[bootstrap-server]\"");
-        let refused = |more: &str| refused(&format!("--hide-header --bootstrap-server b:1 {more}"));
+    fn missing_and_conflicting_options_are_rejected() {
+        assert_eq!(error("--topic t"), "Missing required argument \"[bootstrap-server]\"");
+        let error = |more: &str| error(&format!("--hide-header --bootstrap-server b:1 {more}"));
         let one = |names: &str| format!("Exactly one of the following arguments is required: {names}");
-        assert_eq!(refused("--num-records 1"), one("[topic], [include]"));
-        assert_eq!(refused("--topic t"), one("[messages], [num-records]"));
-        assert_eq!(refused("--topic t --num-records 1 --messages 1"), one("[messages], [num-records]"));
+        assert_eq!(error("--num-records 1"), one("[topic], [include]"));
+        assert_eq!(error("--topic t"), one("[messages], [num-records]"));
+        assert_eq!(error("--topic t --num-records 1 --messages 1"), one("[messages], [num-records]"));
         let both = "Option \"[consumer.config]\" can't be used with option \"[command-config]\"";
-        assert_eq!(refused("--topic t --num-records 1 --consumer.config a --command-config b"), both);
+        assert_eq!(error("--topic t --num-records 1 --consumer.config a --command-config b"), both);
         let interval = "--topic t --num-records 1 --reporting-interval";
-        assert_eq!(refused(&format!("{interval} 0")), "Reporting interval must be greater than 0.");
-        assert_eq!(refused(&format!("{interval} x")), "Cannot parse argument 'x' of option reporting-interval");
+        assert_eq!(error(&format!("{interval} 0")), "Reporting interval must be greater than 0.");
+        assert_eq!(error(&format!("{interval} x")), "Cannot parse argument 'x' of option reporting-interval");
     }
 
     #[test]
-    fn no_time_for_fetching_is_told_as_by_java() {
+    fn a_zero_fetch_time_is_printed_as_in_java() {
         let read = Read { records: 10, bytes: 1 << 20 };
         assert_eq!(
             line(read, rates(read, 2000, 1000), 1000, 1000),

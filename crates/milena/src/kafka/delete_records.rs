@@ -7,7 +7,7 @@ use milena_client::admin::TopicPartition;
 
 use super::json::JsonFile;
 use super::options::Flag;
-use super::{JavaException, ToolError, end, java, need, read, with_admin};
+use super::{JavaException, ToolError, end, java, read, require, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to delete records of the given partitions down to the specified offset.";
@@ -33,12 +33,12 @@ pub fn run(arguments: &[String]) -> ExitCode {
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
-    need(&options, &["bootstrap-server", "offset-json-file"])?;
+    require(&options, &["bootstrap-server", "offset-json-file"])?;
     let file = options.value("offset-json-file")?.unwrap_or_default();
-    let wanted = parse(&JsonFile::read(file)?)?;
+    let offsets = parse(&JsonFile::read(file)?)?;
     with_admin(&options, async |admin| {
         print("Executing records delete operation\n");
-        let outcomes = admin.delete_records(wanted).await;
+        let outcomes = admin.delete_records(offsets).await;
         print("Records delete operation completed:\n");
         for (partition, outcome) in outcomes {
             match outcome {
@@ -56,18 +56,18 @@ fn parse(file: &JsonFile) -> Result<Vec<(TopicPartition, i64)>, JavaException> {
     object.check_version()?;
     let partitions = object.get("partitions");
     let partitions = partitions.ok_or_else(|| root.error(java::TOOL_OPERATION, "Missing partitions field"))?;
-    let mut wanted = BTreeMap::new();
-    let (mut twice, mut first_duplicate) = (Vec::new(), None);
+    let mut offsets = BTreeMap::new();
+    let (mut duplicates, mut first_duplicate) = (Vec::new(), None);
     for entry in partitions.array()? {
         let fields = entry.object()?;
-        let partition = TopicPartition::new(fields.need("topic")?.text()?, fields.need("partition")?.int()?);
-        if wanted.insert(partition.clone(), fields.need("offset")?.long()?).is_some() {
-            twice.push(partition.to_string());
+        let partition = TopicPartition::new(fields.require("topic")?.text()?, fields.require("partition")?.int()?);
+        if offsets.insert(partition.clone(), fields.require("offset")?.long()?).is_some() {
+            duplicates.push(partition.to_string());
             first_duplicate.get_or_insert(entry);
         }
     }
-    let Some(entry) = first_duplicate else { return Ok(wanted.into_iter().collect()) };
-    let message = format!("Offset json file contains duplicate topic partitions: {}", twice.join(","));
+    let Some(entry) = first_duplicate else { return Ok(offsets.into_iter().collect()) };
+    let message = format!("Offset json file contains duplicate topic partitions: {}", duplicates.join(","));
     Err(entry.error(java::ADMIN_COMMAND_FAILED, message))
 }
 
@@ -85,7 +85,8 @@ mod tests {
         assert_eq!(message(r#"{"version":2}"#), "Not supported version field value 2");
         assert_eq!(message("{}"), "Missing partitions field");
         assert_eq!(message(r#"{"partitions":{}}"#), "Expected JSON array, received {}");
-        let twice = r#"{"partitions":[{"topic":"a","partition":1,"offset":7},{"topic":"a","partition":1,"offset":8}]}"#;
-        assert_eq!(message(twice), "Offset json file contains duplicate topic partitions: a-1");
+        let duplicates =
+            r#"{"partitions":[{"topic":"a","partition":1,"offset":7},{"topic":"a","partition":1,"offset":8}]}"#;
+        assert_eq!(message(duplicates), "Offset json file contains duplicate topic partitions: a-1");
     }
 }

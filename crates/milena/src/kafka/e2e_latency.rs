@@ -8,7 +8,7 @@ use milena_client::{Client, ConsumerRecord, ConsumerRecords, Error, Header, Reco
 
 use super::options::{Flag, Options};
 use super::random::SplittableRandom;
-use super::{JavaException, ToolError, end, java, need, now_ms, properties, read_with};
+use super::{JavaException, ToolError, end, java, now_ms, properties, read_with, require};
 use crate::connect::{Connection, run_client};
 use crate::java_text;
 use crate::output::{print, print_error};
@@ -18,14 +18,17 @@ const ABOUT: &str = "This tool measures end-to-end latency in Kafka by sending m
 
 const FLAGS: &[Flag] = &[
     Flag::value("bootstrap-server", "REQUIRED: The Kafka broker list string in the form HOST1:PORT1,HOST2:PORT2."),
-    Flag::maybe("command-config", "Optional: A property file for producer, consumer and admin client."),
+    Flag::optional("command-config", "Optional: A property file for producer, consumer and admin client."),
     Flag::switch("help", "Print usage information."),
-    Flag::maybe("num-headers", "Optional: The number of headers to include in each message. (default: 0)"),
+    Flag::optional("num-headers", "Optional: The number of headers to include in each message. (default: 0)"),
     Flag::value("num-records", "REQUIRED: The number of messages to send."),
     Flag::value("producer-acks", "REQUIRED: Producer acknowledgements. Must be '1' or 'all'."),
-    Flag::maybe("record-header-key-size", "Optional: The size of the message header key in bytes. (default: 0)"),
-    Flag::maybe("record-header-size", "Optional: The size of message header value in bytes; -1 for null. (default: 0)"),
-    Flag::maybe("record-key-size", "Optional: The size of the message key in bytes. (default: 0)"),
+    Flag::optional("record-header-key-size", "Optional: The size of the message header key in bytes. (default: 0)"),
+    Flag::optional(
+        "record-header-size",
+        "Optional: The size of message header value in bytes; -1 for null. (default: 0)",
+    ),
+    Flag::optional("record-key-size", "Optional: The size of the message key in bytes. (default: 0)"),
     Flag::value("record-size", "REQUIRED: The size of each message payload in bytes."),
     Flag::value("topic", "REQUIRED: The topic to use for the test."),
     Flag::switch("version", "Display Kafka version."),
@@ -33,11 +36,11 @@ const FLAGS: &[Flag] = &[
 
 const REQUIRED: [&str; 5] = ["bootstrap-server", "topic", "num-records", "producer-acks", "record-size"];
 /// Timeout for consuming a produced message.
-const PATIENCE: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of messages between two progress lines.
 const STEP: usize = 1000;
 /// Timeout for closing the producer and the consumer.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
@@ -48,8 +51,8 @@ pub fn run(arguments: &[String]) -> ExitCode {
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
-    let options = read_with(&[], FLAGS, ABOUT, &named(arguments)?)?;
-    need(&options, &REQUIRED)?;
+    let options = read_with(&[], FLAGS, ABOUT, &to_named(arguments)?)?;
+    require(&options, &REQUIRED)?;
     let test = Test::new(&options)?;
     let mut settings = properties(&options, &["command-config"], &[])?;
     let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));
@@ -62,12 +65,12 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     set("group.id", &format!("test-group-{}", now_ms()));
     set("enable.auto.commit", "false");
     set("auto.offset.reset", "latest");
-    let connection = Connection::of_properties("milena-tool", settings).map_err(|error| java::config(&error))?;
+    let connection = Connection::from_properties("milena-tool", settings).map_err(|error| java::config(&error))?;
     run_client(&connection, async |client| test.run(client, &connection).await)
 }
 
 /// Converts Kafka's deprecated positional arguments to named options.
-fn named(arguments: &[String]) -> Result<Vec<String>, ToolError> {
+fn to_named(arguments: &[String]) -> Result<Vec<String>, ToolError> {
     let by_name = |argument: &String| REQUIRED.iter().any(|name| argument.strip_prefix("--") == Some(name));
     if arguments.is_empty() || arguments.iter().any(by_name) {
         return Ok(arguments.to_vec());
@@ -104,21 +107,22 @@ struct Test {
 impl Test {
     fn new(options: &Options) -> Result<Self, ToolError> {
         let number = |name| Ok::<i32, ToolError>(options.number(name)?.unwrap_or_default());
-        let wrong = |message: String| ToolError::Usage(message);
+        let invalid = |message: String| ToolError::Usage(message);
         let size = |name: &'static str| {
             let size = number(name)?;
-            usize::try_from(size).map_err(|_| wrong(format!("Value for --{name} must be a non-negative integer.")))
+            usize::try_from(size).map_err(|_| invalid(format!("Value for --{name} must be a non-negative integer.")))
         };
         let acks = options.value("producer-acks")?.unwrap_or_default().to_owned();
         if !["1", "all"].contains(&&*acks) {
-            return Err(wrong(
+            return Err(invalid(
                 "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' \
                  or 'all'."
                     .to_owned(),
             ));
         }
         let records = usize::try_from(number("num-records")?).ok().filter(|records| *records > 0);
-        let records = records.ok_or_else(|| wrong("Value for --num-records must be a positive integer.".to_owned()))?;
+        let records =
+            records.ok_or_else(|| invalid("Value for --num-records must be a positive integer.".to_owned()))?;
         let (value, key, header_key) =
             (size("record-size")?, size("record-key-size")?, size("record-header-key-size")?);
         let header_value = match number("record-header-size")? {
@@ -126,7 +130,7 @@ impl Test {
             size => Some(usize::try_from(size).map_err(|_| {
                 let message =
                     "Value for --record-header-size must be a non-negative integer or -1 for null header value.";
-                wrong(message.to_owned())
+                invalid(message.to_owned())
             })?),
         };
         let topic = options.value("topic")?.unwrap_or_default().to_owned();
@@ -134,15 +138,15 @@ impl Test {
     }
 
     async fn run(&self, client: &Client, connection: &Connection) -> Result<(), ToolError> {
-        let topics = client.admin().list_topics().await.map_err(of_consumer)?;
+        let topics = client.admin().list_topics().await.map_err(consumer_exception)?;
         if !topics.iter().any(|topic| topic.name == self.topic) {
             self.create(client).await?;
         }
         let consumer = client.consumer().properties(connection.properties())?.build()?;
         let producer = client.producer().properties(connection.properties())?.build()?;
-        let mut trips = RoundTrips::begin(client, producer, consumer, &self.topic).await.map_err(of_consumer)?;
+        let mut trips = RoundTrips::begin(client, producer, consumer, &self.topic).await.map_err(consumer_exception)?;
         let outcome = self.measure(&mut trips).await;
-        trips.close(CLOSING).await;
+        trips.close(CLOSE_TIMEOUT).await;
         outcome
     }
 
@@ -174,8 +178,10 @@ impl Test {
             let headers: Vec<Header<'_>> =
                 headers.iter().map(|(key, value)| (&**key, value.as_deref().map(str::as_bytes))).collect();
             let record = Record::to(&self.topic).key(&key).value(&value).headers(&headers);
-            let (latency, records) =
-                trips.send(&record, PATIENCE, |_| true).await.map_err(|error| java::send_error(&error, &self.topic))?;
+            let (latency, records) = trips
+                .send(&record, POLL_TIMEOUT, |_| true)
+                .await
+                .map_err(|error| java::send_error(&error, &self.topic))?;
             if let Err(message) = check(records.as_ref(), &key, &value, &headers) {
                 trips.commit().await?;
                 return Err(JavaException::new(java::RUNTIME, message).into());
@@ -208,13 +214,13 @@ fn letters(random: &mut SplittableRandom, size: usize) -> String {
 /// Checks that exactly the sent record was consumed. The error has Kafka's wording.
 fn check(records: Option<&ConsumerRecords>, key: &str, value: &str, headers: &[Header<'_>]) -> Result<(), String> {
     let Some((records, record)) = records.and_then(|records| Some((records, records.get(0)?))) else {
-        let ms = PATIENCE.as_millis();
+        let ms = POLL_TIMEOUT.as_millis();
         return Err(format!("poll() timed out before finding a result (timeout:[{ms}ms])"));
     };
     let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
-    let same = |what: &str, read: String, sent: &str| match read == sent {
+    let same = |field: &str, read: String, sent: &str| match read == sent {
         true => Ok(()),
-        false => Err(format!("The message {what} read [{read}] did not match the message {what} sent [{sent}]")),
+        false => Err(format!("The message {field} read [{read}] did not match the message {field} sent [{sent}]")),
     };
     same("value", text(record.value), value)?;
     if record.key.is_none() {
@@ -246,7 +252,7 @@ fn check_headers(record: &ConsumerRecord<'_>, sent: &[Header<'_>]) -> Result<(),
 }
 
 /// The exception that Java's consumer would throw.
-fn of_consumer(error: Error) -> JavaException {
+fn consumer_exception(error: Error) -> JavaException {
     match error {
         Error::Timeout { .. } => JavaException::new(java::TIMEOUT, "Timeout expired while fetching topic metadata"),
         other => java::send_error(&other, ""),
@@ -262,12 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn places_stand_for_names() {
+    fn positional_arguments_become_named_options() {
         let expected = "--bootstrap-server b:1 --topic t --num-records 5 --producer-acks 1 --record-size 20";
-        assert_eq!(named(&words("b:1 t 5 1 20")).unwrap().join(" "), expected);
-        assert_eq!(named(&words("b:1 t 5 1 20 f")).unwrap().join(" "), format!("{expected} --command-config f"));
-        assert_eq!(named(&words(expected)).unwrap(), words(expected));
-        let Err(ToolError::Exception(exception)) = named(&words("--help")) else { panic!("it is one place") };
+        assert_eq!(to_named(&words("b:1 t 5 1 20")).unwrap().join(" "), expected);
+        assert_eq!(to_named(&words("b:1 t 5 1 20 f")).unwrap().join(" "), format!("{expected} --command-config f"));
+        assert_eq!(to_named(&words(expected)).unwrap(), words(expected));
+        let Err(ToolError::Exception(exception)) = to_named(&words("--help")) else {
+            panic!("one positional argument is too few")
+        };
         assert!(
             exception
                 .message
@@ -276,23 +284,23 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_acks_that_make_no_sense_are_refused() {
-        let refused = |more: &str| {
+    fn invalid_sizes_and_acks_are_rejected() {
+        let usage_error = |more: &str| {
             let line = format!("--bootstrap-server b:1 --topic t {more}");
             match execute(&words(&line)) {
                 Err(ToolError::Usage(message)) => message,
                 other => panic!("{line}: {other:?}"),
             }
         };
-        assert_eq!(refused("--num-records 1"), "Missing required argument \"[producer-acks]\"");
-        let refused = |more: &str| refused(&format!("{more} --record-size 1"));
-        assert!(refused("--num-records 1 --producer-acks 0").starts_with("Invalid value for --producer-acks."));
+        assert_eq!(usage_error("--num-records 1"), "Missing required argument \"[producer-acks]\"");
+        let usage_error = |more: &str| usage_error(&format!("{more} --record-size 1"));
+        assert!(usage_error("--num-records 1 --producer-acks 0").starts_with("Invalid value for --producer-acks."));
         let positive = "Value for --num-records must be a positive integer.";
-        assert_eq!(refused("--num-records 0 --producer-acks all"), positive);
-        let refused = |more: &str| refused(&format!("--num-records 1 --producer-acks all {more}"));
+        assert_eq!(usage_error("--num-records 0 --producer-acks all"), positive);
+        let usage_error = |more: &str| usage_error(&format!("--num-records 1 --producer-acks all {more}"));
         let headers = "Value for --num-headers must be a non-negative integer.";
-        assert_eq!(refused("--num-headers -1"), headers);
+        assert_eq!(usage_error("--num-headers -1"), headers);
         let value = "Value for --record-header-size must be a non-negative integer or -1 for null header value.";
-        assert_eq!(refused("--record-header-size -2"), value);
+        assert_eq!(usage_error("--record-header-size -2"), value);
     }
 }

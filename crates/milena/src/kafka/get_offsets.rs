@@ -8,7 +8,7 @@ use milena_client::admin::{OffsetSpec, TopicPartition};
 use regex_lite::Regex;
 
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, need, read, with_admin};
+use super::{JavaException, ToolError, end, java, read, require, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
@@ -38,7 +38,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
-    need(&options, &["bootstrap-server"])?;
+    require(&options, &["bootstrap-server"])?;
     if options.has("topic-partitions") && (options.has("topic") || options.has("partitions")) {
         return Err(JavaException::argument("--topic-partitions cannot be used with --topic or --partitions").into());
     }
@@ -47,18 +47,19 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     with_admin(&options, async |admin| offsets(admin, spec, &filters, options.has("exclude-internal-topics")).await)
 }
 
-async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], own_only: bool) -> Result<(), ToolError> {
-    let mut asked = Vec::new();
-    for topic in admin.list_topics().await?.into_iter().filter(|topic| !(own_only && topic.internal)) {
+async fn offsets(admin: &Admin, spec: OffsetSpec, filters: &[Filter], exclude_internal: bool) -> Result<(), ToolError> {
+    let mut requested = Vec::new();
+    for topic in admin.list_topics().await?.into_iter().filter(|topic| !(exclude_internal && topic.internal)) {
         let partitions = (0..).take(topic.partitions);
-        let chosen = partitions.filter(|partition| filters.iter().any(|filter| filter.takes(&topic.name, *partition)));
-        asked.extend(chosen.map(|partition| (TopicPartition::new(&*topic.name, partition), spec)));
+        let chosen =
+            partitions.filter(|partition| filters.iter().any(|filter| filter.accepts(&topic.name, *partition)));
+        requested.extend(chosen.map(|partition| (TopicPartition::new(&*topic.name, partition), spec)));
     }
-    if asked.is_empty() {
+    if requested.is_empty() {
         return Err(JavaException::argument("Could not match any topic-partitions with the specified filters").into());
     }
     let mut lines = Vec::new();
-    for (partition, listed) in admin.list_offsets(asked).await {
+    for (partition, listed) in admin.list_offsets(requested).await {
         match listed {
             Ok(listed) => lines.extend(listed.offset.map(|offset| (partition.to_string(), partition, offset))),
             Err(error) => print_error(&format!(
@@ -110,7 +111,7 @@ enum Partitions {
 }
 
 impl Filter {
-    fn takes(&self, topic: &str, partition: i32) -> bool {
+    fn accepts(&self, topic: &str, partition: i32) -> bool {
         let number = match &self.partitions {
             Partitions::All => true,
             Partitions::These(numbers) => numbers.contains(&partition),
@@ -173,7 +174,7 @@ mod tests {
         assert_eq!(partitions(":-3"), Some(Partitions::Between(0, 3)));
         assert_eq!(partitions("t:x"), None);
         let filter = rule("a.*:-3").ok().unwrap();
-        assert!(filter.takes("abc", 2) && !filter.takes("abc", 3) && !filter.takes("xabc", 0));
+        assert!(filter.accepts("abc", 2) && !filter.accepts("abc", 3) && !filter.accepts("xabc", 0));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use milena_client::admin::GroupListing;
 
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, read_with, refuse, with_admin};
+use super::{JavaException, ToolError, end, java, read_with, reject_combination, with_admin};
 use crate::output::{Cell, column_width, print, print_error};
 
 const ABOUT: &str = "This tool helps to list groups of all types.";
@@ -43,12 +43,12 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         return Err(ToolError::Usage("Command must include exactly one action: --list.".to_owned()));
     }
     let filter = Filter::new(&options)?;
-    refuse(&options, "consumer", &["group-type", "protocol", "share", "streams"])?;
-    refuse(&options, "share", &["consumer", "group-type", "protocol", "streams"])?;
-    refuse(&options, "streams", &["consumer", "group-type", "protocol", "share"])?;
+    reject_combination(&options, "consumer", &["group-type", "protocol", "share", "streams"])?;
+    reject_combination(&options, "share", &["consumer", "group-type", "protocol", "streams"])?;
+    reject_combination(&options, "streams", &["consumer", "group-type", "protocol", "share"])?;
     with_admin(&options, async |admin| {
         let mut groups = admin.list_groups(&[], &[]).await?;
-        groups.retain(|group| filter.takes(group));
+        groups.retain(|group| filter.accepts(group));
         print(&table(&groups));
         Ok(())
     })
@@ -78,12 +78,12 @@ impl Filter {
         })
     }
 
-    fn takes(&self, group: &GroupListing) -> bool {
+    fn accepts(&self, group: &GroupListing) -> bool {
         let is = |kind: &str| group.kind.eq_ignore_ascii_case(kind);
-        let speaks = |protocol: &String| group.protocol_type == *protocol;
+        let has_protocol = |protocol: &String| group.protocol_type == *protocol;
         match (&self.kind, &self.protocol) {
-            (Some(kind), protocol) => is(kind) && protocol.as_ref().is_none_or(speaks),
-            (None, Some(protocol)) => speaks(protocol),
+            (Some(kind), protocol) => is(kind) && protocol.as_ref().is_none_or(has_protocol),
+            (None, Some(protocol)) => has_protocol(protocol),
             _ if self.consumers => {
                 group.protocol_type == "consumer" || group.protocol_type.is_empty() || is("consumer")
             }
@@ -124,9 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn consumer_groups_are_of_any_type_that_consumers_are_in() {
+    fn the_consumer_filter_accepts_classic_and_simple_consumer_groups() {
         let consumers = Filter { kind: None, protocol: None, consumers: true, shares: false, streams: false };
-        let taken = [("classic", ""), ("classic", "consumer"), ("classic", "connect"), ("share", "share")];
-        assert_eq!(taken.map(|(kind, protocol)| consumers.takes(&group(kind, protocol))), [true, true, false, false]);
+        let groups = [("classic", ""), ("classic", "consumer"), ("classic", "connect"), ("share", "share")];
+        assert_eq!(
+            groups.map(|(kind, protocol)| consumers.accepts(&group(kind, protocol))),
+            [true, true, false, false]
+        );
     }
 }

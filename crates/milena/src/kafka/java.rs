@@ -56,7 +56,7 @@ pub fn exception(error: &Error) -> JavaException {
         }
         other => JavaException::new(KAFKA_EXCEPTION, other.to_string()),
     };
-    JavaException { of_future: true, ..exception }
+    JavaException { from_future: true, ..exception }
 }
 
 /// The exception for a failed producer send.
@@ -90,18 +90,18 @@ fn call(api: &str) -> String {
 }
 
 /// Sorts items into the iteration order of a Java `HashMap` keyed by `name`.
-pub fn hash_order<T>(things: &mut [T], name: impl Fn(&T) -> &str) {
-    let buckets = (things.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
-    let bucket = |thing: &T| {
-        let hash = name(thing).encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+pub fn hash_order<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
+    let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
+    let bucket = |item: &T| {
+        let hash = name(item).encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
         (hash ^ (hash >> 16)) & (buckets - 1)
     };
-    things.sort_by_key(bucket);
+    items.sort_by_key(bucket);
 }
 
 /// Handles an uncaught exception or a signal like the JVM, and returns the exit code.
-pub fn uncaught(ended: ToolError) -> ExitCode {
-    match ended {
+pub fn uncaught(error: ToolError) -> ExitCode {
+    match error {
         ToolError::Exception(exception) => {
             print_error(&format!("Exception in thread \"main\" {}\n", exception.caught().1))
         }
@@ -164,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_has_the_servers_words_or_the_codes() {
-        let refused = exception(&Error::from(ErrorCode::TOPIC_ALREADY_EXISTS));
+    fn an_exception_has_the_brokers_message_or_the_error_codes_text() {
+        let without_message = exception(&Error::from(ErrorCode::TOPIC_ALREADY_EXISTS));
         assert_eq!(
-            refused.text(),
+            without_message.text(),
             "org.apache.kafka.common.errors.TopicExistsException: Topic with this name already exists."
         );
-        let told = milena_client::check(36, Some("Topic 't' already exists.")).unwrap_err();
-        assert_eq!(exception(&told).message, "Topic 't' already exists.");
+        let with_message = milena_client::check(36, Some("Topic 't' already exists.")).unwrap_err();
+        assert_eq!(exception(&with_message).message, "Topic 't' already exists.");
         let quoting = milena_client::check(69, Some("Group a\nb not found.")).unwrap_err();
         assert_eq!(exception(&quoting).message, r"Group a\nb not found.");
     }

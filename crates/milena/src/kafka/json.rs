@@ -127,7 +127,7 @@ impl<'f> Object<'f> {
     }
 
     /// A required field.
-    pub fn need(&self, name: &str) -> Result<Json<'f>, JavaException> {
+    pub fn require(&self, name: &str) -> Result<Json<'f>, JavaException> {
         self.get(name).ok_or_else(|| self.whole.error(java::JSON_MAPPING, format!("No such field exists: `{name}`")))
     }
 
@@ -154,10 +154,10 @@ mod tests {
     fn an_unexpected_value_is_reported_with_its_line() {
         let file = JsonFile::of("\n{ \"topic\": 5,\r\n\n \"partition\": \"x\", \"dirs\": [\n[ 1 ]] }");
         let object = file.root(ToString::to_string).unwrap().object().unwrap();
-        let field = |name| object.need(name).unwrap();
+        let field = |name| object.require(name).unwrap();
         assert_eq!(failure(field("topic").text()), "Expected `String` value, received 5 at test.json: line 2");
         assert_eq!(failure(field("partition").int()), "Expected `Integer` value, received \"x\" at test.json: line 4");
-        assert_eq!(failure(object.need("replicas")), "No such field exists: `replicas` at test.json: line 2");
+        assert_eq!(failure(object.require("replicas")), "No such field exists: `replicas` at test.json: line 2");
         let item = field("dirs").array().unwrap().next().unwrap();
         assert_eq!(failure(item.object()), "Expected JSON object, received [1] at test.json: line 5");
     }

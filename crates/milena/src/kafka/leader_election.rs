@@ -9,7 +9,7 @@ use milena_protocol::ErrorCode;
 
 use super::json::{Json, JsonFile};
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, read, refuse, with_admin};
+use super::{JavaException, ToolError, end, java, read, reject_combination, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool attempts to elect a new leader for a set of topic partitions. The type of elections \
@@ -72,10 +72,10 @@ fn check(options: &Options) -> Result<(), ToolError> {
     if !missing.is_empty() {
         return Err(failed(format!("Missing required option(s): {}", missing.join(", "))));
     }
-    refuse(options, "admin.config", &["command-config"])?;
-    let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
-    if ways.iter().filter(|way| options.has(way)).count() != 1 {
-        return Err(failed(format!("One and only one of the following options is required: {}", ways.join(", "))));
+    reject_combination(options, "admin.config", &["command-config"])?;
+    let selectors = ["topic", "all-topic-partitions", "path-to-json-file"];
+    if selectors.iter().filter(|selector| options.has(selector)).count() != 1 {
+        return Err(failed(format!("One and only one of the following options is required: {}", selectors.join(", "))));
     }
     match (options.has("topic"), options.has("partition")) {
         (true, false) => Err(failed("Missing required option(s): partition")),
@@ -99,22 +99,23 @@ fn parse(file: &JsonFile) -> Result<Vec<TopicPartition>, JavaException> {
     // Kafka's tool wraps unexpected exceptions in a `RuntimeException`.
     let listed = root.object().map_err(JavaException::wrapped)?.get("partitions");
     let missing = || root.error(java::TOOL_OPERATION, "Replica election data is missing \"partitions\" field");
-    let (mut partitions, mut twice, mut first_duplicate) = (BTreeSet::new(), BTreeSet::new(), None);
+    let (mut partitions, mut duplicates, mut first_duplicate) = (BTreeSet::new(), BTreeSet::new(), None);
     for entry in listed.ok_or_else(missing)?.array().map_err(JavaException::wrapped)? {
         let partition = partition(entry).map_err(JavaException::wrapped)?;
         if !partitions.insert(partition.clone()) {
-            twice.insert(partition.to_string());
+            duplicates.insert(partition.to_string());
             first_duplicate.get_or_insert(entry);
         }
     }
     let Some(entry) = first_duplicate else { return Ok(partitions.into_iter().collect()) };
-    let twice = twice.into_iter().collect::<Vec<_>>().join(", ");
-    Err(entry.error(java::TOOL_OPERATION, format!("Replica election data contains duplicate partitions: [{twice}]")))
+    let duplicates = duplicates.into_iter().collect::<Vec<_>>().join(", ");
+    Err(entry
+        .error(java::TOOL_OPERATION, format!("Replica election data contains duplicate partitions: [{duplicates}]")))
 }
 
 fn partition(entry: Json<'_>) -> Result<TopicPartition, JavaException> {
     let entry = entry.object()?;
-    Ok(TopicPartition::new(entry.need("topic")?.text()?, entry.need("partition")?.int()?))
+    Ok(TopicPartition::new(entry.require("topic")?.text()?, entry.require("partition")?.int()?))
 }
 
 async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPartition]>) -> Result<(), ToolError> {
@@ -123,9 +124,9 @@ async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPart
         ElectionType::Unclean => "UNCLEAN",
     };
     let outcomes = match admin.elect_leaders(kind, partitions).await {
-        Err(Error::Timeout { .. }) => return Err(told("Timeout waiting for election results")),
+        Err(Error::Timeout { .. }) => return Err(print_and_fail("Timeout waiting for election results")),
         Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            return Err(told("Not authorized to perform leader election"));
+            return Err(print_and_fail("Not authorized to perform leader election"));
         }
         Err(error) => {
             let (_, text) = java::exception(&error).caught();
@@ -133,33 +134,35 @@ async fn elect(admin: &Admin, kind: ElectionType, partitions: Option<&[TopicPart
         }
         Ok(outcomes) => outcomes,
     };
-    let (mut elected, mut right, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut elected, mut not_needed, mut errors) = (Vec::new(), Vec::new(), Vec::new());
     for (partition, outcome) in outcomes {
         match outcome {
             Ok(()) => elected.push(partition.to_string()),
-            Err(error) if error.code() == Some(ErrorCode::ELECTION_NOT_NEEDED) => right.push(partition.to_string()),
-            Err(error) => refused.push((partition, error)),
+            Err(error) if error.code() == Some(ErrorCode::ELECTION_NOT_NEEDED) => {
+                not_needed.push(partition.to_string())
+            }
+            Err(error) => errors.push((partition, error)),
         }
     }
     if !elected.is_empty() {
         let all = elected.join(", ");
         print(&format!("Successfully completed leader election ({name}) for partitions {all}\n"));
     }
-    if !right.is_empty() {
-        print(&format!("Valid replica already elected for partitions {}\n", right.join(", ")));
+    if !not_needed.is_empty() {
+        print(&format!("Valid replica already elected for partitions {}\n", not_needed.join(", ")));
     }
-    for (partition, error) in &refused {
-        let why = java::exception(error).text();
-        print(&format!("Error completing leader election ({name}) for partition: {partition}: {why}\n"));
+    for (partition, error) in &errors {
+        let reason = java::exception(error).text();
+        print(&format!("Error completing leader election ({name}) for partition: {partition}: {reason}\n"));
     }
-    if refused.is_empty() {
+    if errors.is_empty() {
         return Ok(());
     }
-    Err(failed(format!("{} replica(s) could not be elected", refused.len())))
+    Err(failed(format!("{} replica(s) could not be elected", errors.len())))
 }
 
 /// Creates an error and also prints its message to standard output.
-fn told(message: &str) -> ToolError {
+fn print_and_fail(message: &str) -> ToolError {
     print(&format!("{message}\n"));
     failed(message)
 }
@@ -169,14 +172,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_names_partitions_each_once() {
+    fn a_file_lists_each_partition_once() {
         let parse = |text| parse(&JsonFile::of(text));
         let parsed = parse(r#"{"partitions":[{"topic":"b","partition":1},{"topic":"a","partition":0}]}"#).unwrap();
         assert_eq!(parsed, [TopicPartition::new("a", 0), TopicPartition::new("b", 1)]);
         let message = |text| parse(text).unwrap_err().message;
         assert_eq!(message("nothing"), "Replica election data is empty");
         assert_eq!(message("{}"), "Replica election data is missing \"partitions\" field");
-        let twice = r#"{"partitions":[{"topic":"b","partition":1},{"topic":"b","partition":1}]}"#;
-        assert_eq!(message(twice), "Replica election data contains duplicate partitions: [b-1]");
+        let duplicates = r#"{"partitions":[{"topic":"b","partition":1},{"topic":"b","partition":1}]}"#;
+        assert_eq!(message(duplicates), "Replica election data contains duplicate partitions: [b-1]");
     }
 }

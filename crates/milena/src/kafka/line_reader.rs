@@ -6,7 +6,7 @@ use regex_lite::Regex;
 
 use super::{JavaException, java};
 use crate::connect::Properties;
-use crate::input::lines::{Flaw, Layout};
+use crate::input::lines::{Layout, LineError};
 
 /// The default line reader class.
 pub const CLASS: &str = "org.apache.kafka.tools.LineMessageReader";
@@ -42,24 +42,24 @@ pub fn layout(properties: &Properties) -> Result<Layout, JavaException> {
         header_key_separator,
         key_separator: is_set("parse.key").then_some(key_separator),
         null_marker,
-        forgiving: is_set("ignore.error"),
+        lenient: is_set("ignore.error"),
     })
 }
 
 /// The exception for an invalid line.
-pub fn exception(flaw: Flaw, layout: &Layout, line: &str, number: u64) -> JavaException {
-    let missing = |what: &str| format!("No {what} found on line number {number}: '{line}'");
-    let message = match flaw {
-        Flaw::NoHeadersDelimiter => missing("headers delimiter"),
-        Flaw::NoKeySeparator => missing("key separator"),
-        Flaw::NoHeaderKeySeparator(pair) => {
+pub fn exception(error: LineError, layout: &Layout, line: &str, number: u64) -> JavaException {
+    let missing = |part: &str| format!("No {part} found on line number {number}: '{line}'");
+    let message = match error {
+        LineError::NoHeadersDelimiter => missing("headers delimiter"),
+        LineError::NoKeySeparator => missing("key separator"),
+        LineError::NoHeaderKeySeparator(pair) => {
             format!("No header key separator found in pair '{pair}' on line number {number}")
         }
-        Flaw::NullHeaderKey => {
+        LineError::NullHeaderKey => {
             let marker = layout.null_marker.as_deref().unwrap_or_default();
             format!("Header keys should not be equal to the null marker '{marker}' as they can't be null")
         }
-        Flaw::NotText => unreachable!("the line is text"),
+        LineError::NotText => unreachable!("the line is text"),
     };
     JavaException::with_layout(java::KAFKA_EXCEPTION, message)
 }
@@ -78,23 +78,23 @@ mod tests {
     }
 
     #[test]
-    fn properties_tell_what_a_line_is_made_of() {
+    fn properties_define_the_line_layout() {
         let plain = layout(&properties(&[])).unwrap();
-        assert_eq!((plain.key_separator, plain.headers_delimiter, plain.forgiving), (None, None, false));
+        assert_eq!((plain.key_separator, plain.headers_delimiter, plain.lenient), (None, None, false));
         let given =
             [("parse.key", " TRUE "), ("key.separator", "|"), ("parse.headers", "true"), ("ignore.error", "true")];
         let layout = layout(&properties(&given)).unwrap();
         assert_eq!(layout.key_separator.as_deref(), Some("|"));
         assert_eq!(layout.headers_delimiter.as_deref(), Some("\t"));
-        assert!(layout.forgiving);
+        assert!(layout.lenient);
     }
 
     #[test]
     fn separators_must_differ() {
-        let refused = |pairs: &[(&str, &str)]| layout(&properties(pairs)).unwrap_err().message;
+        let error = |pairs: &[(&str, &str)]| layout(&properties(pairs)).unwrap_err().message;
         let message = "headers.separator and headers.key.separator may not be equal";
-        assert_eq!(refused(&[("headers.separator", ":")]), message);
-        assert_eq!(refused(&[("null.marker", "\t")]), "null.marker and key.separator may not be equal");
+        assert_eq!(error(&[("headers.separator", ":")]), message);
+        assert_eq!(error(&[("null.marker", "\t")]), "null.marker and key.separator may not be equal");
         assert!(layout(&properties(&[("headers.separator", "(")])).is_err());
     }
 

@@ -8,7 +8,7 @@ use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use serde_json::{Value, json};
 
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, need, read, with_admin};
+use super::{JavaException, ToolError, end, java, read, require, with_admin};
 use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";
@@ -36,7 +36,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
-    need(&options, &["bootstrap-server", "describe"])?;
+    require(&options, &["bootstrap-server", "describe"])?;
     with_admin(&options, async |admin| describe(admin, &options).await)
 }
 
@@ -46,14 +46,14 @@ fn parts<'o>(options: &'o Options, name: &str) -> Result<BTreeSet<&'o str>, Tool
 
 async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let topics = parts(options, "topic-list")?;
-    let asked = parts(options, "broker-list")?.into_iter().map(|text| {
+    let requested = parts(options, "broker-list")?.into_iter().map(|text| {
         text.parse::<i32>()
             .map_err(|_| JavaException::new(java::NUMBER_FORMAT, format!("For input string: \"{text}\"")))
     });
-    let asked = asked.collect::<Result<BTreeSet<i32>, _>>()?;
+    let requested = requested.collect::<Result<BTreeSet<i32>, _>>()?;
     let existing: BTreeSet<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     let list = |ids: &BTreeSet<i32>| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let missing: BTreeSet<i32> = asked.difference(&existing).copied().collect();
+    let missing: BTreeSet<i32> = requested.difference(&existing).copied().collect();
     if !missing.is_empty() {
         let message = format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
@@ -62,7 +62,7 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
         );
         return Err(JavaException::argument(message).into());
     }
-    let brokers = if asked.is_empty() { existing } else { asked };
+    let brokers = if requested.is_empty() { existing } else { requested };
     print("Querying brokers for log directories information\n");
     let mut described = Vec::new();
     for (broker, dirs) in admin.describe_log_dirs(&Vec::from_iter(brokers.iter().copied())).await? {

@@ -141,7 +141,8 @@ fn nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
         }
         let endpoints = quorum.endpoints.get(&replica.id).map(Vec::as_slice).unwrap_or_default();
         if !endpoints.is_empty() {
-            let endpoints: Vec<String> = endpoints.iter().map(|endpoint| format!("\"{}\"", shown(endpoint))).collect();
+            let endpoints: Vec<String> =
+                endpoints.iter().map(|endpoint| format!("\"{}\"", format_endpoint(endpoint))).collect();
             text += &format!(", \"endpoints\": [{}]", endpoints.join(", "));
         }
         text + "}"
@@ -150,16 +151,16 @@ fn nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
 }
 
 /// Formats an endpoint as `CONTROLLER://host:9093`.
-fn shown(endpoint: &VoterEndpoint) -> String {
+fn format_endpoint(endpoint: &VoterEndpoint) -> String {
     let host = if endpoint.host.contains(':') { format!("[{}]", endpoint.host) } else { endpoint.host.clone() };
     format!("{}://{host}:{}", endpoint.listener, endpoint.port)
 }
 
 fn replicas(quorum: &QuorumDescription, human: bool) -> Result<String, JavaException> {
     let leader = leader(quorum)?;
-    let time = |timestamp: Option<i64>, what: &str| match timestamp {
+    let time = |timestamp: Option<i64>, field: &str| match timestamp {
         None => Ok("-1".to_owned()),
-        Some(timestamp) if human => ago(timestamp, now_ms(), what),
+        Some(timestamp) if human => ago(timestamp, now_ms(), field),
         Some(timestamp) => Ok(timestamp.to_string()),
     };
     let row = |replica: &QuorumReplica, status: &str| {
@@ -181,12 +182,12 @@ fn replicas(quorum: &QuorumDescription, human: bool) -> Result<String, JavaExcep
     Ok(table(&HEADERS, rows.collect::<Result<_, JavaException>>()?))
 }
 
-fn ago(timestamp: i64, now: i64, what: &str) -> Result<String, JavaException> {
+fn ago(timestamp: i64, now: i64, field: &str) -> Result<String, JavaException> {
     if timestamp > 0 && timestamp <= now {
         return Ok(format!("{} ms ago", now - timestamp));
     }
     let message = format!(
-        "Error while computing relative time, possible drift in system clock.\nCurrent timestamp is {now}, {what} \
+        "Error while computing relative time, possible drift in system clock.\nCurrent timestamp is {now}, {field} \
          timestamp is {timestamp}"
     );
     Err(JavaException::new(java::KAFKA_EXCEPTION, message))
@@ -213,7 +214,7 @@ fn add(options: &Options) -> Result<(), ToolError> {
         with_admin(options, async |admin: &Admin| Ok(admin.add_raft_voter(*id, *directory_id, endpoints).await?))?;
         "Added"
     };
-    let endpoints = endpoints.iter().map(shown).collect::<Vec<_>>().join(", ");
+    let endpoints = endpoints.iter().map(format_endpoint).collect::<Vec<_>>().join(", ");
     print(&format!("{done} controller {id} with directory id {directory_id} and endpoints: {endpoints}\n"));
     Ok(())
 }
@@ -287,7 +288,7 @@ fn remove(options: &Options) -> Result<(), ToolError> {
         "DRY RUN of removing"
     } else {
         with_admin(options, async |admin: &Admin| match admin.remove_raft_voter(id, directory_id).await {
-            Err(error) if unregister && is_no_voter(&error) => Err(still_registered("remove KRaft voter", id, &error)),
+            Err(error) if unregister && is_not_voter(&error) => Err(still_registered("remove KRaft voter", id, &error)),
             other => Ok(other?),
         })?;
         "Removed"
@@ -304,14 +305,14 @@ fn remove(options: &Options) -> Result<(), ToolError> {
 }
 
 /// Whether the controller is not a voter, or the cluster does not support voter changes.
-fn is_no_voter(error: &Error) -> bool {
+fn is_not_voter(error: &Error) -> bool {
     matches!(error, Error::UnsupportedVersion { .. })
         || matches!(error.code(), Some(ErrorCode::UNSUPPORTED_VERSION | ErrorCode::VOTER_NOT_FOUND))
 }
 
-fn still_registered(tried: &str, id: i32, error: &Error) -> ToolError {
+fn still_registered(action: &str, id: i32, error: &Error) -> ToolError {
     terse(format!(
-        "Failed to {tried} {id}: {}. To unregister the controller from the cluster, run `kafka-cluster.sh \
+        "Failed to {action} {id}: {}. To unregister the controller from the cluster, run `kafka-cluster.sh \
          unregister-controller --id {id}`.",
         java::exception(error).message
     ))
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_tells_how_far_behind_the_slowest_voter_is() {
+    fn the_summary_shows_the_lag_of_the_slowest_voter() {
         let expected = "ClusterId:              c\nLeaderId:               1\nLeaderEpoch:            3\n\
             HighWatermark:          20\nMaxFollowerLag:         6\nMaxFollowerLagTimeMs:   500\n\
             CurrentVoters:          [{\"id\": 1, \"endpoints\": [\"C://[::1]:9093\"]}, {\"id\": 2}]\n\
@@ -359,12 +360,12 @@ mod tests {
     }
 
     #[test]
-    fn a_controllers_file_says_who_and_where_it_is() {
+    fn a_controllers_file_gives_its_id_and_endpoints() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("c.properties");
         let read = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            Controller::read(&file).map(|found| found.endpoints.iter().map(shown).collect::<Vec<_>>())
+            Controller::read(&file).map(|found| found.endpoints.iter().map(format_endpoint).collect::<Vec<_>>())
         };
         let hint = "Is this a valid controller configuration file?";
         assert_eq!(read("a=b"), Err(format!("node.id not found in configuration file. {hint}")));

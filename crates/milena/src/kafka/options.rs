@@ -12,20 +12,20 @@ pub struct Flag {
     /// A one-letter alias; empty if there is none.
     pub short: &'static str,
     /// Whether the option takes a value.
-    pub takes: Takes,
+    pub value_kind: ValueKind,
     /// One line of help.
     pub help: &'static str,
 }
 
 /// The kind of value that an option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Takes {
+pub enum ValueKind {
     /// No value.
-    Nothing,
+    None,
     /// A required value.
-    Value,
+    Required,
     /// An optional value: the next argument, unless that is an option. A negative number is a value.
-    Maybe,
+    Optional,
     /// Comma-separated values.
     List,
 }
@@ -33,22 +33,22 @@ pub enum Takes {
 impl Flag {
     /// An option without a value.
     pub const fn switch(name: &'static str, help: &'static str) -> Self {
-        Self { name, short: "", takes: Takes::Nothing, help }
+        Self { name, short: "", value_kind: ValueKind::None, help }
     }
 
     /// An option with a required value.
     pub const fn value(name: &'static str, help: &'static str) -> Self {
-        Self { name, short: "", takes: Takes::Value, help }
+        Self { name, short: "", value_kind: ValueKind::Required, help }
     }
 
     /// An option with an optional value.
-    pub const fn maybe(name: &'static str, help: &'static str) -> Self {
-        Self { name, short: "", takes: Takes::Maybe, help }
+    pub const fn optional(name: &'static str, help: &'static str) -> Self {
+        Self { name, short: "", value_kind: ValueKind::Optional, help }
     }
 
     /// An option with comma-separated values.
     pub const fn list(name: &'static str, help: &'static str) -> Self {
-        Self { name, short: "", takes: Takes::List, help }
+        Self { name, short: "", value_kind: ValueKind::List, help }
     }
 }
 
@@ -95,10 +95,10 @@ impl Options {
         let mut options = Self::default();
         let mut rest = arguments;
         while !rest.is_empty() {
-            let (front, behind) = Self::parse_front(flags, rest)?;
+            let (front, remaining) = Self::parse_front(flags, rest)?;
             options.given.extend(front.given);
-            rest = behind.get(1..).unwrap_or_default();
-            if behind.first().is_some_and(|argument| argument == "--") {
+            rest = remaining.get(1..).unwrap_or_default();
+            if remaining.first().is_some_and(|argument| argument == "--") {
                 break;
             }
         }
@@ -115,7 +115,7 @@ impl Options {
     ) -> Result<(Self, &'a [String]), OptionError> {
         let mut given = Vec::new();
         let mut rest = arguments.iter().peekable();
-        let mut behind = arguments;
+        let mut remaining = arguments;
         while let Some(argument) = rest.next() {
             let Some(text) = name_of(argument) else { break };
             let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
@@ -123,27 +123,27 @@ impl Options {
             let mut add = |value: Option<&str>| given.push((flag.name, value.map(str::to_owned)));
             let value = value.filter(|value| !value.is_empty());
             let looks_like_option = |text: &&String| name_of(text).is_some() || text.as_str() == "--";
-            match flag.takes {
-                Takes::Nothing => add(None),
-                Takes::Maybe if value.is_none() => {
+            match flag.value_kind {
+                ValueKind::None => add(None),
+                ValueKind::Optional if value.is_none() => {
                     let is_value = |text: &&String| !looks_like_option(text) || text.parse::<i64>().is_ok();
                     add(rest.next_if(is_value).map(String::as_str));
                 }
-                Takes::Maybe => add(value),
-                Takes::Value | Takes::List => {
+                ValueKind::Optional => add(value),
+                ValueKind::Required | ValueKind::List => {
                     let value = value.or_else(|| rest.next().map(String::as_str));
                     let value = value.ok_or_else(|| {
                         let message = format!("Option {} requires an argument", flag.name);
                         OptionError::new("joptsimple.OptionMissingRequiredArgumentException", message)
                     })?;
-                    let list = flag.takes == Takes::List;
+                    let list = flag.value_kind == ValueKind::List;
                     let values = if list { value.split(',').collect() } else { vec![value] };
                     values.into_iter().for_each(|value| add(Some(value)));
                 }
             }
-            behind = &arguments[arguments.len() - rest.len()..];
+            remaining = &arguments[arguments.len() - rest.len()..];
         }
-        Ok((Self { given }, behind))
+        Ok((Self { given }, remaining))
     }
 
     /// Appends other options.
@@ -217,11 +217,11 @@ fn unrecognized(argument: &str, name: &str) -> OptionError {
 
 /// The usage text, with one option per line.
 pub fn usage(flags: &[Flag]) -> String {
-    let left = |flag: &Flag| match flag.takes {
-        Takes::Nothing => format!("--{}", flag.name),
-        Takes::Value => format!("--{} <value>", flag.name),
-        Takes::Maybe => format!("--{} [value]", flag.name),
-        Takes::List => format!("--{} <value,...>", flag.name),
+    let left = |flag: &Flag| match flag.value_kind {
+        ValueKind::None => format!("--{}", flag.name),
+        ValueKind::Required => format!("--{} <value>", flag.name),
+        ValueKind::Optional => format!("--{} [value]", flag.name),
+        ValueKind::List => format!("--{} <value,...>", flag.name),
     };
     let width = flags.iter().map(|flag| left(flag).len()).max().unwrap_or(0);
     let mut text = format!("{:<width$}  Description\n{:<width$}  -----------\n", "Option", "------");
@@ -240,7 +240,7 @@ mod tests {
         Flag::value("topic", "Topic."),
         Flag::value("topic-id", "Id."),
         Flag::value("bootstrap-server", "Where."),
-        Flag::maybe("state", "State."),
+        Flag::optional("state", "State."),
         Flag::list("delete-config", "Keys."),
     ];
 
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_behind_a_blank_or_an_equals_sign() {
+    fn a_value_follows_a_space_or_an_equals_sign() {
         for line in ["--topic a --list", "--topic=a --list", "-topic a -list", "--topic= a -- --state"] {
             assert_eq!(parse(line).unwrap().value("topic"), Ok(Some("a")), "{line}");
         }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_be_shortened_while_it_is_the_only_one() {
+    fn an_unambiguous_prefix_selects_an_option() {
         let options = parse("--boot here --li --topic x").unwrap();
         assert!(options.has("bootstrap-server") && options.has("list") && options.has("topic"));
         assert_eq!(parse("--topi x").unwrap_err().message, "topi is not a recognized option");
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_second_value_is_told() {
+    fn a_missing_or_repeated_value_is_an_error() {
         assert_eq!(parse("--topic").unwrap_err().message, "Option topic requires an argument");
         let twice = parse("--topic a --topic b").unwrap();
         assert_eq!(twice.values("topic"), ["a", "b"]);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_optional_value_is_no_other_option() {
+    fn an_option_is_not_taken_as_an_optional_value() {
         assert_eq!(parse("--state --list").unwrap().value("state"), Ok(None));
         assert_eq!(parse("--state Stable --list").unwrap().value("state"), Ok(Some("Stable")));
         assert_eq!(parse("--delete-config a,b").unwrap().values("delete-config"), ["a", "b"]);

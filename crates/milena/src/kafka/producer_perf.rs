@@ -12,7 +12,7 @@ use milena_client::{Error, Producer, Record};
 use regex_lite::Regex;
 use tokio::time::Instant;
 
-use super::arguments::{Argument, Kind, Parser, Stop, Values};
+use super::arguments::{Argument, Kind, ParseExit, Parser, Values};
 use super::random::SplittableRandom;
 use super::{JavaException, ToolError, java, metrics};
 use crate::connect::{Connection, Properties, properties_in, run_client};
@@ -20,7 +20,7 @@ use crate::deliveries::{Deliveries, Outcome};
 use crate::input::Sink;
 use crate::input::text;
 use crate::output::{print, print_error};
-use crate::perf::Pace;
+use crate::perf::Throttle;
 use stats::Stats;
 
 const PARSER: Parser = Parser {
@@ -37,20 +37,19 @@ const PARSER: Parser = Parser {
             Kind::Text,
             "Delimiter in the payload file. (default: \\n)",
         ),
-        Argument::new("throughput", "THROUGHPUT", Kind::Double, "At most so many records/sec; -1 is no limit.")
-            .required(),
+        Argument::new("throughput", "THROUGHPUT", Kind::Double, "Maximum records/sec; -1 for no limit.").required(),
         Argument::new("producer-props", "PROP-NAME=PROP-VALUE", Kind::Many, "(DEPRECATED) Use --command-property."),
         Argument::new("command-property", "PROP-NAME=PROP-VALUE", Kind::Many, "Properties of the producer."),
         Argument::new("producer.config", "CONFIG-FILE", Kind::Text, "(DEPRECATED) Use --command-config."),
         Argument::new("command-config", "CONFIG-FILE", Kind::Text, "Producer config properties file."),
         Argument::new("print-metrics", "", Kind::Switch, "Print out metrics at the end of the test."),
         Argument::new("transactional-id", "TRANSACTIONAL-ID", Kind::Text, "The transactional id to use."),
-        Argument::new("transaction-duration-ms", "TRANSACTION-DURATION", Kind::Long, "How long a transaction is."),
+        Argument::new("transaction-duration-ms", "TRANSACTION-DURATION", Kind::Long, "Duration of each transaction."),
         Argument::new(
             "warmup-records",
             "WARMUP-RECORDS",
             Kind::Long,
-            "Records that steady-state statistics leave out.",
+            "Number of records excluded from the steady-state statistics.",
         ),
         Argument::new("reporting-interval", "INTERVAL-MS", Kind::Long, "Milliseconds between reports. (default: 5000)"),
         Argument::new("record-key-range", "KEY-RANGE", Kind::Integer, "Keys are integers in [0, KEY-RANGE)."),
@@ -58,7 +57,7 @@ const PARSER: Parser = Parser {
             "key-distribution",
             "KEY-DISTRIBUTION",
             Kind::Choice(&["none", "range", "random"]),
-            "Which keys records have. (default: none)",
+            "The distribution of record keys. (default: none)",
         ),
         Argument::new("random-seed", "RANDOM-SEED", Kind::Long, "Seed of keys and payloads. (default: 0)"),
         Argument::new("record-size", "RECORD-SIZE", Kind::Integer, "Record size in bytes."),
@@ -70,7 +69,7 @@ const PARSER: Parser = Parser {
 
 const DEFAULT_TRANSACTION_MS: i64 = 3000;
 /// Timeout for closing the producer, whose records have all completed by then.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Largest payload file; all of it is kept in memory.
 const MAX_PAYLOAD_BYTES: usize = 1 << 30;
 const NO_PAYLOADS: &str = "File does not exist or empty file provided.";
@@ -79,15 +78,15 @@ const NO_PAYLOADS: &str = "File does not exist or empty file provided.";
 pub fn run(arguments: &[String]) -> ExitCode {
     let values = match PARSER.parse(arguments) {
         Ok(values) => values,
-        Err(Stop::Invalid(message)) if !arguments.is_empty() => return PARSER.refuse(&message),
-        Err(stop) => {
+        Err(ParseExit::Invalid(message)) if !arguments.is_empty() => return PARSER.usage_error(&message),
+        Err(exit) => {
             PARSER.print_help();
-            return if arguments.is_empty() || stop != Stop::Help { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+            return if arguments.is_empty() || exit != ParseExit::Help { ExitCode::SUCCESS } else { ExitCode::FAILURE };
         }
     };
     let test = match Test::new(&values) {
         Ok(test) => test,
-        Err(ToolError::Usage(message)) => return PARSER.refuse(&message),
+        Err(ToolError::Usage(message)) => return PARSER.usage_error(&message),
         Err(other) => return java::uncaught(other),
     };
     test.run().map_or_else(java::uncaught, |()| ExitCode::SUCCESS)
@@ -130,7 +129,7 @@ enum Keys {
 
 impl Test {
     fn new(values: &Values) -> Result<Self, ToolError> {
-        let wrong = |message: &str| ToolError::Usage(message.to_owned());
+        let invalid = |message: &str| ToolError::Usage(message.to_owned());
         let records: i64 = values.number("num-records").unwrap_or_default();
         let warmup: i64 = values.number("warmup-records").unwrap_or_default();
         let positive = |name: &str| match values.number::<i64>(name) {
@@ -141,19 +140,19 @@ impl Test {
         if warmup >= records {
             let message = "The value for --warmup-records must be strictly fewer than the number of records in the test, \
                            --num-records.";
-            return Err(wrong(message));
+            return Err(invalid(message));
         }
         positive("record-size")?;
         let sources = ["bootstrap-server", "command-property", "producer-props", "producer.config", "command-config"];
         if !sources.iter().any(|name| values.has(name)) {
-            return Err(wrong(
+            return Err(invalid(
                 "At least one of --bootstrap-server, --command-property, --producer-props, --producer.config or \
                  --command-config must be specified.",
             ));
         }
         for (new, old) in [("command-property", "producer-props"), ("command-config", "producer.config")] {
             if values.has(new) && values.has(old) {
-                return Err(wrong(&format!("--{new} and --{old} cannot be specified together.")));
+                return Err(invalid(&format!("--{new} and --{old} cannot be specified together.")));
             }
         }
         let duration = positive("transaction-duration-ms")?;
@@ -193,7 +192,7 @@ impl Test {
     }
 
     fn run(&self) -> Result<(), ToolError> {
-        let connection = Connection::of_properties("perf-producer-client", self.properties.clone())
+        let connection = Connection::from_properties("perf-producer-client", self.properties.clone())
             .map_err(|error| java::config(&error))?;
         run_client(&connection, async |client| {
             let producer = client.producer().properties(connection.properties())?.build()?;
@@ -206,7 +205,7 @@ impl Test {
             let all = RefCell::new(Stats::new(self.interval, false));
             let run = Run { test: self, producer: &producer, all, steady: RefCell::default(), failed: Cell::new(0) };
             run.send_all().await?;
-            producer.close(CLOSING).await;
+            producer.close(CLOSE_TIMEOUT).await;
             run.all.borrow().print_total();
             if let Some(steady) = &*run.steady.borrow() {
                 steady.print_total();
@@ -314,16 +313,16 @@ impl Run<'_> {
     /// Sends all records and waits for their outcomes.
     async fn send_all(&self) -> Result<(), ToolError> {
         let deliveries = Deliveries::new();
-        let mut arrived = |sent, outcome| self.arrived(sent, outcome);
-        let outcome = deliveries.during(self.send(&deliveries), &mut arrived).await;
-        deliveries.flush(self.producer, &mut arrived).await;
+        let mut on_delivery = |sent, outcome| self.on_delivery(sent, outcome);
+        let outcome = deliveries.during(self.send(&deliveries), &mut on_delivery).await;
+        deliveries.flush(self.producer, &mut on_delivery).await;
         outcome
     }
 
     async fn send(&self, deliveries: &Deliveries<Sent>) -> Result<(), ToolError> {
         let test = self.test;
         let mut random = SplittableRandom::new(test.seed);
-        let pace = Pace::new(test.throughput);
+        let throttle = Throttle::new(test.throughput);
         let (mut payload, mut key) = (Vec::new(), String::new());
         let mut sink = Sink::Producer(self.producer.clone());
         let mut begun = None;
@@ -351,12 +350,12 @@ impl Run<'_> {
                 commit(std::mem::replace(&mut sink, Sink::Producer(self.producer.clone()))).await?;
                 begun = None;
             }
-            pace.wait(number + 1).await;
+            throttle.wait(number + 1).await;
         }
         commit(sink).await
     }
 
-    fn arrived(&self, sent: Sent, outcome: Outcome) {
+    fn on_delivery(&self, sent: Sent, outcome: Outcome) {
         if let Err(error) = outcome {
             return self.failed(&error);
         }
@@ -387,8 +386,8 @@ impl Payloads {
         match self {
             Self::Random(size) => payload.extend((0..*size).map(|_| b'A' + random.below(26) as u8)),
             Self::Given(payloads) => {
-                let place = random.below(i32::try_from(payloads.len()).unwrap_or(i32::MAX));
-                payload.extend_from_slice(payloads[place as usize].as_bytes());
+                let index = random.below(i32::try_from(payloads.len()).unwrap_or(i32::MAX));
+                payload.extend_from_slice(payloads[index as usize].as_bytes());
             }
             Self::Monotonic => payload.extend_from_slice(number.to_string().as_bytes()),
         }
@@ -414,25 +413,25 @@ mod tests {
 
     fn test(line: &str) -> Result<Test, String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let values = PARSER.parse(&words).map_err(|stop| format!("{stop:?}"))?;
-        Test::new(&values).map_err(|ended| format!("{ended:?}"))
+        let values = PARSER.parse(&words).map_err(|exit| format!("{exit:?}"))?;
+        Test::new(&values).map_err(|error| format!("{error:?}"))
     }
 
     #[test]
-    fn a_line_that_contradicts_itself_is_refused() {
-        let refused = |more: &str| test(&format!("--topic t --num-records 10 --throughput -1 {more}")).err().unwrap();
-        assert!(refused("--record-size 1").contains("At least one of --bootstrap-server"));
-        let refused = |more: &str| refused(&format!("--bootstrap-server b:1 {more}"));
-        assert!(refused("--record-size 0").contains("--record-size should be greater than zero."));
-        assert!(refused("--record-size 1 --warmup-records 10").contains("must be strictly fewer"));
-        assert!(refused("--record-size 1 --key-distribution range").contains("--record-key-range is required"));
-        assert!(refused("--record-size 1 --record-key-range 2").contains("must be 'range' or 'random'"));
-        assert!(refused("--record-size 1 --command-property a").contains("Invalid property: a"));
-        assert!(refused("--record-size 1 --command-property a=b --producer-props c=d").contains("cannot be specified"));
+    fn invalid_and_conflicting_options_are_rejected() {
+        let error = |more: &str| test(&format!("--topic t --num-records 10 --throughput -1 {more}")).err().unwrap();
+        assert!(error("--record-size 1").contains("At least one of --bootstrap-server"));
+        let error = |more: &str| error(&format!("--bootstrap-server b:1 {more}"));
+        assert!(error("--record-size 0").contains("--record-size should be greater than zero."));
+        assert!(error("--record-size 1 --warmup-records 10").contains("must be strictly fewer"));
+        assert!(error("--record-size 1 --key-distribution range").contains("--record-key-range is required"));
+        assert!(error("--record-size 1 --record-key-range 2").contains("must be 'range' or 'random'"));
+        assert!(error("--record-size 1 --command-property a").contains("Invalid property: a"));
+        assert!(error("--record-size 1 --command-property a=b --producer-props c=d").contains("cannot be specified"));
     }
 
     #[test]
-    fn any_mention_of_transactions_makes_them() {
+    fn any_transaction_option_enables_transactions() {
         let line = "--topic t --num-records 1 --throughput 1 --payload-monotonic --bootstrap-server b:1";
         let of = |more: &str| test(&format!("{line}{more}")).unwrap();
         let id =
@@ -446,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn payloads_of_a_file_are_split_as_java_scans() {
+    fn a_payload_file_is_split_like_javas_scanner() {
         assert_eq!(split("a\n\nb\n", "\n").unwrap(), ["a", "", "b"]);
         assert_eq!(split("\na", "\n").unwrap(), ["a"]);
         assert_eq!(split("a1b22c", "[0-9]+").unwrap(), ["a", "b", "c"]);

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_java() {
+    fn the_sequence_matches_java() {
         let drawn = |seed, bound| {
             let mut random = SplittableRandom::new(seed);
             (0..10).map(|_| random.below(bound)).collect::<Vec<_>>()

@@ -17,7 +17,7 @@ use milena_protocol::ErrorCode;
 use self::plan::Plan;
 use super::json::JsonFile;
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, need, read, with_admin};
+use super::{JavaException, ToolError, end, java, read, require, with_admin};
 use crate::output::print;
 
 const ABOUT: &str = "This tool helps to move topic partitions between replicas.";
@@ -44,9 +44,9 @@ const FLAGS: &[Flag] = &[
         "{\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \"replicas\": [1,2], \"log_dirs\": [\"any\",\"/dir\"]}], \
          \"version\":1}; \"log_dirs\" is optional.",
     ),
-    Flag::value("replica-alter-log-dirs-throttle", "Bytes a second at most between log directories of a broker."),
-    Flag::value("throttle", "Bytes a second at most between brokers."),
-    Flag::value("timeout", "How long to wait for moves between log directories to begin, milliseconds."),
+    Flag::value("replica-alter-log-dirs-throttle", "Maximum bytes per second between log directories of a broker."),
+    Flag::value("throttle", "Maximum bytes per second between brokers."),
+    Flag::value("timeout", "The timeout for starting moves between log directories, in milliseconds."),
     Flag::value("topics-to-move-json-file", "{\"topics\": [{\"topic\": \"foo\"}], \"version\":1}, with --generate."),
     Flag::switch("verify", "Verify if the reassignment completed; then throttles are removed."),
     Flag::switch("version", "Display Kafka version."),
@@ -80,7 +80,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
             _ => {
                 let (message, text) = exception.caught();
                 let cause =
-                    if exception.of_future { format!("Caused by: {}\n", exception.text()) } else { String::new() };
+                    if exception.from_future { format!("Caused by: {}\n", exception.text()) } else { String::new() };
                 format!("Error: {message}\n{text}\n{cause}\n")
             }
         });
@@ -98,7 +98,7 @@ fn terse(message: String) -> ToolError {
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     let given: Vec<_> = ACTIONS.iter().filter(|(action, ..)| options.has(action)).collect();
-    let [(action, needed, allowed)] = given[..] else {
+    let [(action, required, allowed)] = given[..] else {
         let all: Vec<String> = ACTIONS.iter().map(|(action, ..)| format!("--{action}")).collect();
         return Err(ToolError::Usage(format!("Command must include exactly one action: {}", all.join(", "))));
     };
@@ -113,9 +113,9 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         }
         _ => {}
     }
-    need(&options, needed)?;
+    require(&options, required)?;
     let common = [action, "bootstrap-server", "command-config"];
-    let fits = |name: &&'static str| common.contains(name) || needed.contains(name) || allowed.contains(name);
+    let fits = |name: &&'static str| common.contains(name) || required.contains(name) || allowed.contains(name);
     if let Some(name) = options.names().find(|name| !fits(name)) {
         return Err(ToolError::Usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")));
     }
@@ -150,21 +150,21 @@ fn file(options: &Options, name: &str) -> Result<JsonFile, ToolError> {
 }
 
 /// Joins items as `1,2,3`.
-fn commas<T: ToString>(things: impl IntoIterator<Item = T>) -> String {
-    things.into_iter().map(|thing| thing.to_string()).collect::<Vec<_>>().join(",")
+fn commas<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn plural<T>(things: &[T]) -> &'static str {
-    if things.len() == 1 { "" } else { "s" }
+fn plural<T>(items: &[T]) -> &'static str {
+    if items.len() == 1 { "" } else { "s" }
 }
 
 fn listed(reassignments: &[Reassignment]) -> String {
     let mut sorted: Vec<&Reassignment> = reassignments.iter().collect();
     sorted.sort_by_key(|moving| (&moving.topic, moving.partition));
     let line = |moving: &&Reassignment| {
-        let part = |what: &str, brokers: &[i32]| match brokers {
+        let part = |label: &str, brokers: &[i32]| match brokers {
             [] => String::new(),
-            brokers => format!(" {what}: {}.", commas(brokers)),
+            brokers => format!(" {label}: {}.", commas(brokers)),
         };
         let Reassignment { topic, partition, replicas, adding, removing } = moving;
         let (adding, removing) = (part("adding", adding), part("removing", removing));
@@ -184,7 +184,7 @@ async fn assignment_of(admin: &Admin, topics: &[String]) -> Result<Assignment, T
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 let message = format!("Topic {name} not found.");
                 return Err(
-                    JavaException { of_future: true, ..JavaException::new(java::UNKNOWN_TOPIC, message) }.into()
+                    JavaException { from_future: true, ..JavaException::new(java::UNKNOWN_TOPIC, message) }.into()
                 );
             }
             other => other?,
@@ -198,40 +198,40 @@ async fn assignment_of(admin: &Admin, topics: &[String]) -> Result<Assignment, T
 }
 
 async fn start(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
-    let going_on = admin.list_reassignments().await?;
-    if !options.has("additional") && !going_on.is_empty() {
+    let in_progress = admin.list_reassignments().await?;
+    if !options.has("additional") && !in_progress.is_empty() {
         return Err(terse(EXISTING.to_owned()));
     }
-    let wanted: Assignment = plan.partitions.iter().cloned().collect();
+    let target: Assignment = plan.partitions.iter().cloned().collect();
     let existing: BTreeSet<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
-    if let Some(unknown) = wanted.values().flatten().find(|broker| !existing.contains(broker)) {
+    if let Some(unknown) = target.values().flatten().find(|broker| !existing.contains(broker)) {
         return Err(JavaException::new(java::TOOL_COMMAND_FAILED, format!("Unknown broker id {unknown}")).into());
     }
-    let mut now = assignment_of(admin, &plan.topics()).await?;
-    now.retain(|partition, _| wanted.contains_key(partition));
-    let missing: Vec<&TopicPartition> = wanted.keys().filter(|partition| !now.contains_key(partition)).collect();
+    let mut current = assignment_of(admin, &plan.topics()).await?;
+    current.retain(|partition, _| target.contains_key(partition));
+    let missing: Vec<&TopicPartition> = target.keys().filter(|partition| !current.contains_key(partition)).collect();
     if !missing.is_empty() {
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
         let message = format!("Unable to find partition: {}", missing.join(", "));
-        return Err(JavaException { of_future: true, ..JavaException::new(java::UNKNOWN_TOPIC, message) }.into());
+        return Err(JavaException { from_future: true, ..JavaException::new(java::UNKNOWN_TOPIC, message) }.into());
     }
     print(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
          rollback\n",
-        plan::json(&now, &log_dirs::of(admin, &now).await?)
+        plan::json(&current, &log_dirs::current_dirs(admin, &current).await?)
     ));
     let limits = throttle::Limits {
         between_brokers: options.number("throttle")?.filter(|limit| *limit >= 0),
         between_dirs: options.number("replica-alter-log-dirs-throttle")?.filter(|limit| *limit >= 0),
     };
-    throttle::set(admin, limits, &going_on, &wanted, &now, &plan.log_dirs).await?;
-    let moves = wanted.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone()))).collect();
+    throttle::set(admin, limits, &in_progress, &target, &current, &plan.log_dirs).await?;
+    let moves = target.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone()))).collect();
     let may_change_factor = !options.has("disallow-replication-factor-change");
-    let failed = refused(admin.alter_reassignments(&moves, may_change_factor).await?);
+    let failed = error_lines(admin.alter_reassignments(&moves, may_change_factor).await?);
     if !failed.is_empty() {
         return Err(terse(format!("Error reassigning partition(s):\n{failed}")));
     }
-    let names: Vec<String> = wanted.keys().map(ToString::to_string).collect();
+    let names: Vec<String> = target.keys().map(ToString::to_string).collect();
     print(&format!("Successfully started partition reassignment{} for {}\n", plural(&names), names.join(",")));
     log_dirs::start(admin, plan.log_dirs.clone(), timeout(options)?).await
 }
@@ -242,7 +242,7 @@ fn timeout(options: &Options) -> Result<Duration, ToolError> {
 }
 
 /// One line for each partition that failed.
-fn refused(outcomes: Outcomes<TopicPartition, ()>) -> String {
+fn error_lines(outcomes: Outcomes<TopicPartition, ()>) -> String {
     let mut outcomes = outcomes;
     outcomes.sort_by(|(one, _), (other, _)| one.cmp(other));
     let lines = outcomes.into_iter().filter_map(|(partition, outcome)| {
@@ -252,51 +252,51 @@ fn refused(outcomes: Outcomes<TopicPartition, ()>) -> String {
 }
 
 async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
-    let going_on = admin.list_reassignments().await?;
+    let in_progress = admin.list_reassignments().await?;
     let is_moving = |partition: &TopicPartition| {
-        going_on.iter().any(|moving| *moving.topic == *partition.topic && moving.partition == partition.partition)
+        in_progress.iter().any(|moving| *moving.topic == *partition.topic && moving.partition == partition.partition)
     };
-    let mut now = BTreeMap::new();
+    let mut current = BTreeMap::new();
     for (name, described) in admin.describe_topics(&plan.topics()).await? {
         match described {
-            Ok(topic) => drop(now.insert(name, topic.partitions)),
+            Ok(topic) => drop(current.insert(name, topic.partitions)),
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
             Err(error) => return Err(error.into()),
         }
     }
     let mut text = "Status of partition reassignment:\n".to_owned();
-    for (partition, wanted) in plan.partitions.iter().cloned().collect::<Assignment>() {
+    for (partition, target) in plan.partitions.iter().cloned().collect::<Assignment>() {
         if is_moving(&partition) {
             text += &format!("Reassignment of partition {partition} is still in progress.\n");
             continue;
         }
         let index = usize::try_from(partition.partition).unwrap_or(usize::MAX);
-        let found = now.get(&*partition.topic).and_then(|partitions| partitions.get(index));
+        let found = current.get(&*partition.topic).and_then(|partitions| partitions.get(index));
         let replicas = found.map(|found| found.replicas.clone()).unwrap_or_default();
-        text += &if replicas == wanted {
+        text += &if replicas == target {
             format!("Reassignment of partition {partition} is completed.\n")
         } else {
             format!(
                 "There is no active reassignment of partition {partition}, but replica set is {} rather than {}.\n",
                 commas(&replicas),
-                commas(&wanted)
+                commas(&target)
             )
         };
     }
     print(&text);
-    let all_there = log_dirs::verify(admin, &plan.log_dirs).await?;
-    if going_on.is_empty() && all_there && !options.has("preserve-throttles") {
+    let moves_complete = log_dirs::verify(admin, &plan.log_dirs).await?;
+    if in_progress.is_empty() && moves_complete && !options.has("preserve-throttles") {
         throttle::clear(admin, plan).await?;
     }
     Ok(())
 }
 
 async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), ToolError> {
-    let wanted: BTreeSet<&TopicPartition> = plan.partitions.iter().map(|(partition, _)| partition).collect();
+    let target: BTreeSet<&TopicPartition> = plan.partitions.iter().map(|(partition, _)| partition).collect();
     let mut moving = BTreeMap::new();
     for found in admin.list_reassignments().await? {
         let partition = TopicPartition::new(found.topic, found.partition);
-        if wanted.contains(&partition) {
+        if target.contains(&partition) {
             moving.insert(partition, None);
         }
     }
@@ -304,7 +304,7 @@ async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Too
         print("None of the specified partition reassignments are active.\n");
     } else {
         let names: Vec<String> = moving.keys().map(ToString::to_string).collect();
-        let failed = refused(admin.alter_reassignments(&moving, true).await?);
+        let failed = error_lines(admin.alter_reassignments(&moving, true).await?);
         if !failed.is_empty() {
             let plural = plural(&failed.lines().collect::<Vec<_>>());
             return Err(terse(format!("Error cancelling partition reassignment{plural} for:\n{failed}")));
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moves_are_listed_in_order_with_what_comes_and_goes() {
+    fn reassignments_are_sorted_and_show_the_added_replicas() {
         assert_eq!(listed(&[]), "No partition reassignments found.\n");
         let moving = |partition, adding: &[i32]| Reassignment {
             topic: "t".to_owned(),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn an_action_takes_only_what_goes_with_it() {
+    fn an_action_rejects_unrelated_options() {
         let run = |line: &str| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             match execute(&words) {

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_have_tabs_behind_them() {
+    fn each_column_ends_with_a_tab() {
         let rows = vec![vec!["tx-open".to_owned(), "1".to_owned()]];
         assert_eq!(
             table(&["TransactionalId", "Coordinator"], rows),

@@ -11,7 +11,7 @@ use milena_client::admin::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::options::{Flag, Options};
-use super::{JavaException, ToolError, end, java, need, read, refuse, with_admin};
+use super::{JavaException, ToolError, end, java, read, reject_combination, require, with_admin};
 use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to create, delete, describe, or change a topic.";
@@ -33,7 +33,7 @@ const FLAGS: &[Flag] = &[
     Flag::switch("exclude-internal", "Exclude internal topics when listing or describing topics."),
     Flag::switch("help", "Print usage information."),
     Flag::switch("if-exists", "Alter, delete or describe only if the topic exists."),
-    Flag::switch("if-not-exists", "Do not fail if the topic to be created exists already."),
+    Flag::switch("if-not-exists", "Do not fail if the topic to be created already exists."),
     Flag::switch("list", "List all available topics."),
     Flag::value("partition-size-limit-per-response", "Maximum number of partitions in one response."),
     Flag::value("partitions", "The number of partitions for the topic being created or altered."),
@@ -52,8 +52,8 @@ const FLAGS: &[Flag] = &[
 pub fn run(arguments: &[String]) -> ExitCode {
     let options = match read(FLAGS, ABOUT, arguments).and_then(|options| check(&options).map(|()| options)) {
         Ok(options) => options,
-        refused => {
-            return end(refused.map(drop), FLAGS, |exception| {
+        failure => {
+            return end(failure.map(drop), FLAGS, |exception| {
                 print_error(&format!("{}\n", exception.message));
                 1
             });
@@ -103,10 +103,10 @@ fn check(options: &Options) -> Result<(), ToolError> {
         }
     }
     if !options.has("list") && !options.has("describe") {
-        need(options, &["topic"])?;
+        require(options, &["topic"])?;
     }
     if options.has("alter") {
-        need(options, &["partitions"])?;
+        require(options, &["partitions"])?;
     }
     check_invalid(options)
 }
@@ -115,19 +115,19 @@ fn check(options: &Options) -> Result<(), ToolError> {
 fn check_invalid(options: &Options) -> Result<(), ToolError> {
     let only_with = |option: &str, allowed: &[&str]| {
         let others: Vec<&str> = ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect();
-        refuse(options, option, &others)
+        reject_combination(options, option, &others)
     };
     only_with("config", &["create"])?;
     only_with("partitions", &["alter", "create"])?;
     only_with("replication-factor", &["create"])?;
     only_with("replica-assignment", &["alter", "create"])?;
     if options.has("create") {
-        refuse(options, "replica-assignment", &["partitions", "replication-factor"])?;
+        reject_combination(options, "replica-assignment", &["partitions", "replication-factor"])?;
     }
     let reports =
         ["under-replicated-partitions", "under-min-isr-partitions", "at-min-isr-partitions", "unavailable-partitions"];
     for report in reports {
-        refuse(options, report, &["topics-with-overrides"])?;
+        reject_combination(options, report, &["topics-with-overrides"])?;
         only_with(report, &["describe"])?;
     }
     only_with("topics-with-overrides", &["describe"])?;
@@ -156,8 +156,8 @@ async fn topics(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolErr
 async fn existing(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolError> {
     let topics = topics(admin, options).await?;
     match options.value("topic")? {
-        Some(asked) if !asked.is_empty() && topics.is_empty() && !options.has("if-exists") => {
-            Err(JavaException::argument(format!("Topic '{asked}' does not exist as expected")).into())
+        Some(requested) if !requested.is_empty() && topics.is_empty() && !options.has("if-exists") => {
+            Err(JavaException::argument(format!("Topic '{requested}' does not exist as expected")).into())
         }
         _ => Ok(topics),
     }
@@ -232,12 +232,13 @@ fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, JavaException> {
             })
         };
         let brokers = brokers.split(':').map(parse).collect::<Result<Vec<_>, _>>()?;
-        let twice: Vec<String> = (1..brokers.len())
-            .filter(|&place| brokers[..place].contains(&brokers[place]))
-            .map(|place| brokers[place].to_string())
+        let duplicates: Vec<String> = (1..brokers.len())
+            .filter(|&index| brokers[..index].contains(&brokers[index]))
+            .map(|index| brokers[index].to_string())
             .collect();
-        if !twice.is_empty() {
-            let message = format!("Partition replica lists may not contain duplicate entries: {}", twice.join(","));
+        if !duplicates.is_empty() {
+            let message =
+                format!("Partition replica lists may not contain duplicate entries: {}", duplicates.join(","));
             return Err(JavaException::new(java::ADMIN_COMMAND_FAILED, message));
         }
         if partitions.first().is_some_and(|first| first.len() != brokers.len()) {
@@ -291,7 +292,7 @@ async fn described(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescripti
 }
 
 /// Describes the topics selected by id or by name.
-async fn asked(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>, ToolError> {
+async fn requested(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>, ToolError> {
     let id = options.value("topic-id")?.map(|text| {
         text.parse::<Uuid>()
             .map_err(|_| JavaException::argument(format!("Input string with prefix `{text}` is not an id")))
@@ -313,7 +314,7 @@ async fn asked(admin: &Admin, options: &Options) -> Result<Vec<TopicDescription>
 }
 
 async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let topics = asked(admin, options).await?;
+    let topics = requested(admin, options).await?;
     if topics.is_empty() {
         return Ok(());
     }
@@ -360,7 +361,7 @@ impl Report {
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_unfiltered(&self) -> bool {
         !(self.under_replicated || self.unavailable || self.under_min_isr || self.at_min_isr)
     }
 
@@ -372,14 +373,14 @@ impl Report {
         live: &[i32],
         moving: &[Reassignment],
     ) {
-        let own: Vec<String> = configs
+        let overridden: Vec<String> = configs
             .iter()
             .filter(|entry| !entry.is_default())
             .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null")))
             .collect();
         let move_of =
             |partition: i32| moving.iter().find(|moving| moving.topic == topic.name && moving.partition == partition);
-        if self.is_whole() && !(self.overrides && own.is_empty()) {
+        if self.is_unfiltered() && !(self.overrides && overridden.is_empty()) {
             let factor =
                 topic.partitions.first().map_or(0, |first| replication_factor(first, move_of(first.partition)));
             let _ = write!(text, "Topic: {}", topic.name);
@@ -390,13 +391,13 @@ impl Report {
                 text,
                 "\tPartitionCount: {}\tReplicationFactor: {factor}\tConfigs: {}",
                 topic.partitions.len(),
-                escape(&own.join(","))
+                escape(&overridden.join(","))
             );
         }
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or(1);
         for partition in topic.partitions.iter().filter(|_| !self.overrides) {
-            if self.is_whole() || self.shows(partition, move_of(partition.partition), min_isr, live) {
+            if self.is_unfiltered() || self.shows(partition, move_of(partition.partition), min_isr, live) {
                 text.push_str(&partition_line(&topic.name, partition, move_of(partition.partition)));
             }
         }
@@ -461,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_a_line_of_tabs() {
+    fn a_partition_is_one_tab_separated_line() {
         let expected = "\tTopic: t\tPartition: 0\tLeader: 1\tReplicas: 1,2\tIsr: 1\tElr: \tLastKnownElr: N/A\n";
         assert_eq!(partition_line("t", &partition(), None), expected);
         let moving = Reassignment {

@@ -90,18 +90,18 @@ pub fn run(arguments: &[String]) -> ExitCode {
 }
 
 /// Converts a failed request to the tool's error message.
-fn failed(what: &str) -> impl Fn(milena_client::Error) -> ToolError + '_ {
+fn failed(context: &str) -> impl Fn(milena_client::Error) -> ToolError + '_ {
     move |error| {
-        let why = match error.code() {
+        let reason = match error.code() {
             Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {
-                let id = what.split('`').nth(1).unwrap_or_default();
+                let id = context.split('`').nth(1).unwrap_or_default();
                 format!(
                     "DescribeTransactions request for transactionalId `{id}` failed because the ID could not be found"
                 )
             }
             _ => java::exception(&error).message,
         };
-        let message = format!("{what}: {why}. Enable debug logging for additional detail.");
+        let message = format!("{context}: {reason}. Enable debug logging for additional detail.");
         JavaException::argument(message.replace("..", ".")).into()
     }
 }
@@ -117,8 +117,8 @@ fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
         "abort" => abort(admin, options).await,
         "forceTerminateTransaction" => {
             let id = options.value("transactionalId")?.unwrap_or_default();
-            let what = format!("Failed to force terminate transactionalId `{id}`");
-            admin.terminate_transaction(id).await.map_err(failed(&what))
+            let context = format!("Failed to force terminate transactionalId `{id}`");
+            admin.terminate_transaction(id).await.map_err(failed(&context))
         }
         _ => find_hanging(admin, options).await,
     })
@@ -140,9 +140,9 @@ async fn list(admin: &Admin, options: &Options) -> Result<(), ToolError> {
 
 async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let id = options.value("transactional-id")?.unwrap_or_default();
-    let what = format!("Failed to describe transaction state of transactional-id `{id}`");
+    let context = format!("Failed to describe transaction state of transactional-id `{id}`");
     let Some((_, found)) = admin.describe_transactions(&[id.to_owned()]).await?.pop() else { return Ok(()) };
-    let found = found.map_err(failed(&what))?;
+    let found = found.map_err(failed(&context))?;
     let none = || "None".to_owned();
     let partitions: Vec<String> = found.partitions.iter().map(ToString::to_string).collect();
     let row = vec![
@@ -179,9 +179,9 @@ fn partition_of(options: &Options) -> Result<TopicPartition, ToolError> {
 async fn describe_producers(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let partition = partition_of(options)?;
     let broker: Option<i32> = options.number("broker-id")?;
-    let whom = broker.map_or("leader".to_owned(), |id| format!("broker {id}"));
-    let what = format!("Failed to describe producers for partition {partition} on {whom}");
-    let producers = admin.describe_producers(&partition, broker).await.map_err(failed(&what))?;
+    let target = broker.map_or("leader".to_owned(), |id| format!("broker {id}"));
+    let context = format!("Failed to describe producers for partition {partition} on {target}");
+    let producers = admin.describe_producers(&partition, broker).await.map_err(failed(&context))?;
     let row = |producer: ProducerState| {
         vec![
             producer.id.to_string(),
@@ -215,8 +215,8 @@ async fn abort(admin: &Admin, options: &Options) -> Result<(), ToolError> {
             return Err(JavaException::argument(message).into());
         }
         (Some(start), _) => {
-            let what = format!("Failed to validate producer state for partition {partition}");
-            let producers = admin.describe_producers(&partition, None).await.map_err(failed(&what))?;
+            let context = format!("Failed to validate producer state for partition {partition}");
+            let producers = admin.describe_producers(&partition, None).await.map_err(failed(&context))?;
             let found = producers.into_iter().find(|producer| producer.transaction_start == Some(start));
             let found = found.ok_or_else(|| {
                 let message =
@@ -232,11 +232,11 @@ async fn abort(admin: &Admin, options: &Options) -> Result<(), ToolError> {
             (id, epoch, coordinator.max(0))
         }
     };
-    let what = format!(
+    let context = format!(
         "Failed to abort transaction AbortTransactionSpec(topicPartition={partition}, producerId={id}, \
          producerEpoch={epoch}, coordinatorEpoch={coordinator})"
     );
-    admin.abort_transaction(&partition, id, epoch, coordinator).await.map_err(failed(&what))
+    admin.abort_transaction(&partition, id, epoch, coordinator).await.map_err(failed(&context))
 }
 
 /// An open transaction on a partition.
@@ -255,9 +255,9 @@ async fn find_hanging(admin: &Admin, options: &Options) -> Result<(), ToolError>
     let minutes: i64 = options.number("max-transaction-timeout")?.unwrap_or(15);
     let oldest = now_ms() - minutes * 60_000;
     let mut open: Vec<Open> = Vec::new();
-    for partition in searched(admin, options, broker).await? {
-        let what = format!("Failed to describe producers for partition {partition}");
-        let producers = admin.describe_producers(&partition, broker).await.map_err(failed(&what))?;
+    for partition in partitions_to_search(admin, options, broker).await? {
+        let context = format!("Failed to describe producers for partition {partition}");
+        let producers = admin.describe_producers(&partition, broker).await.map_err(failed(&context))?;
         let old = |producer: &ProducerState| producer.transaction_start.is_some() && producer.last_timestamp < oldest;
         open.extend(producers.into_iter().filter(old).map(|producer| (partition.clone(), producer)));
     }
@@ -289,7 +289,11 @@ async fn find_hanging(admin: &Admin, options: &Options) -> Result<(), ToolError>
 }
 
 /// The partitions to search for hanging transactions.
-async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Result<Vec<TopicPartition>, ToolError> {
+async fn partitions_to_search(
+    admin: &Admin,
+    options: &Options,
+    broker: Option<i32>,
+) -> Result<Vec<TopicPartition>, ToolError> {
     let names = match options.value("topic")? {
         Some(_) if options.has("partition") => return Ok(vec![partition_of(options)?]),
         Some(topic) => vec![topic.to_owned()],
@@ -298,10 +302,10 @@ async fn searched(admin: &Admin, options: &Options, broker: Option<i32>) -> Resu
             listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect()
         }
     };
-    let what = format!("Failed to describe {} topics", names.len());
+    let context = format!("Failed to describe {} topics", names.len());
     let mut partitions = Vec::new();
-    for (name, topic) in admin.describe_topics(&names).await.map_err(failed(&what))? {
-        let here = topic.map_err(failed(&what))?.partitions.into_iter();
+    for (name, topic) in admin.describe_topics(&names).await.map_err(failed(&context))? {
+        let here = topic.map_err(failed(&context))?.partitions.into_iter();
         let here = here.filter(|known| broker.is_none_or(|broker| known.replicas.contains(&broker)));
         partitions.extend(here.map(|known| TopicPartition::new(name.as_str(), known.partition)));
     }
@@ -316,8 +320,8 @@ async fn hanging(admin: &Admin, open: Vec<Open>) -> Result<Vec<Open>, ToolError>
     let producer_ids: BTreeSet<i64> = open.iter().map(|(_, producer)| producer.id).collect();
     let producers = producer_ids.len();
     let filter = TransactionFilter { producer_ids: producer_ids.into_iter().collect(), ..Default::default() };
-    let what = format!("Failed to list transactions for {producers} producers");
-    let listed = admin.list_transactions(&filter).await.map_err(failed(&what))?;
+    let context = format!("Failed to list transactions for {producers} producers");
+    let listed = admin.list_transactions(&filter).await.map_err(failed(&context))?;
     let mut known: BTreeMap<i64, Vec<TopicPartition>> = BTreeMap::new();
     for listed in listed {
         for (_, described) in admin.describe_transactions(&[listed.id]).await? {

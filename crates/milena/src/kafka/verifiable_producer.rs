@@ -9,12 +9,12 @@ use milena_client::{Error, Producer, Record};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::arguments::{Argument, Kind, Parser, Stop, Values};
+use super::arguments::{Argument, Kind, ParseExit, Parser, Values};
 use super::{ToolError, java, now_ms};
 use crate::connect::{Connection, Properties, properties_in, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::output::print;
-use crate::perf::Pace;
+use crate::perf::Throttle;
 use crate::signal::Signal;
 
 const PARSER: Parser = Parser {
@@ -23,22 +23,32 @@ const PARSER: Parser = Parser {
             request, making externally visible which messages have been acked and which have not.",
     arguments: &[
         Argument::new("topic", "TOPIC", Kind::Text, "Produce messages to this topic.").required(),
-        Argument::new("max-messages", "MAX-MESSAGES", Kind::Integer, "So many; -1 is no end. (default: -1)"),
+        Argument::new(
+            "max-messages",
+            "MAX-MESSAGES",
+            Kind::Integer,
+            "Number of messages; -1 for no limit. (default: -1)",
+        ),
         Argument::new(
             "throughput",
             "THROUGHPUT",
             Kind::Integer,
-            "At most so many a second; -1 is no limit. (default: -1)",
+            "Maximum messages per second; -1 for no limit. (default: -1)",
         ),
-        Argument::new("acks", "ACKS", Kind::IntChoice(&["0", "1", "-1"]), "Acks of each message. (default: -1)"),
+        Argument::new(
+            "acks",
+            "ACKS",
+            Kind::IntChoice(&["0", "1", "-1"]),
+            "Required acks for each message. (default: -1)",
+        ),
         Argument::new("producer.config", "CONFIG-FILE", Kind::Text, "(DEPRECATED) Use --command-config instead."),
         Argument::new("message-create-time", "CREATE-TIME", Kind::Long, "Time of the first message. (default: -1)"),
-        Argument::new("value-prefix", "VALUE-PREFIX", Kind::Integer, "Stands before each value, with a dot behind it."),
+        Argument::new("value-prefix", "VALUE-PREFIX", Kind::Integer, "Prefix of each value, followed by a dot."),
         Argument::new(
             "repeating-keys",
             "REPEATING-KEYS",
             Kind::Integer,
-            "Keys are numbers below this, again and again.",
+            "Keys cycle through the numbers below this one.",
         ),
         Argument::new("command-config", "CONFIG-FILE", Kind::Text, "Config properties file."),
         Argument::new("bootstrap-server", "HOST1:PORT1[,HOST2:PORT2[...]]", Kind::Text, "The server(s) to connect to."),
@@ -47,21 +57,21 @@ const PARSER: Parser = Parser {
 };
 
 /// Timeout for closing the producer, whose records have all completed by then.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
     let values = match PARSER.parse(arguments) {
         Ok(values) => values,
-        Err(Stop::Invalid(message)) if !arguments.is_empty() => return PARSER.refuse(&message),
-        Err(stop) => {
+        Err(ParseExit::Invalid(message)) if !arguments.is_empty() => return PARSER.usage_error(&message),
+        Err(exit) => {
             PARSER.print_help();
-            return if stop == Stop::Help { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+            return if exit == ParseExit::Help { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
     };
     let settings = match properties(&values) {
         Ok(settings) => settings,
-        Err(message) => return PARSER.refuse(&message),
+        Err(message) => return PARSER.usage_error(&message),
     };
     execute(&values, settings).map_or_else(java::uncaught, |()| ExitCode::SUCCESS)
 }
@@ -90,13 +100,13 @@ fn properties(values: &Values) -> Result<Properties, String> {
 }
 
 fn execute(values: &Values, settings: Properties) -> Result<(), ToolError> {
-    let connection = Connection::of_properties("producer-1", settings).map_err(|error| java::config(&error))?;
+    let connection = Connection::from_properties("producer-1", settings).map_err(|error| java::config(&error))?;
     run_client(&connection, async |client| {
         let producer = client.producer().properties(connection.properties())?.build()?;
         let run = Run::new(values, &producer);
         let outcome = run.send_all().await;
-        producer.close(CLOSING).await;
-        tell("shutdown_complete", ());
+        producer.close(CLOSE_TIMEOUT).await;
+        print_event("shutdown_complete", ());
         run.summarize();
         outcome
     })
@@ -123,7 +133,7 @@ struct Event<T: Serialize> {
     timestamp: i64,
     name: &'static str,
     #[serde(flatten)]
-    what: T,
+    fields: T,
 }
 
 #[derive(Serialize)]
@@ -152,9 +162,9 @@ struct Data {
     avg_throughput: f64,
 }
 
-fn tell(name: &'static str, what: impl Serialize) {
-    let event = Event { timestamp: now_ms(), name, what };
-    print(&format!("{}\n", serde_json::to_string(&event).expect("names and plain values")));
+fn print_event(name: &'static str, fields: impl Serialize) {
+    let event = Event { timestamp: now_ms(), name, fields };
+    print(&format!("{}\n", serde_json::to_string(&event).expect("an event has only string keys")));
 }
 
 /// The key and value of an in-flight record.
@@ -178,22 +188,22 @@ impl<'r> Run<'r> {
 
     /// Sends all messages, or stops early on a signal, and waits for their outcomes.
     async fn send_all(&self) -> Result<(), ToolError> {
-        tell("startup_complete", ());
+        print_event("startup_complete", ());
         let deliveries = Deliveries::new();
-        let mut arrived = |sent, outcome| self.arrived(sent, outcome);
+        let mut on_delivery = |sent, outcome| self.on_delivery(sent, outcome);
         let work = async {
             tokio::select! {
                 () = self.send(&deliveries) => Ok(()),
-                signal = Signal::to_end() => Err(ToolError::Stopped(signal)),
+                signal = Signal::shutdown_requested() => Err(ToolError::Stopped(signal)),
             }
         };
-        let outcome = deliveries.during(work, &mut arrived).await;
-        deliveries.flush(self.producer, &mut arrived).await;
+        let outcome = deliveries.during(work, &mut on_delivery).await;
+        deliveries.flush(self.producer, &mut on_delivery).await;
         outcome
     }
 
     async fn send(&self, deliveries: &Deliveries<Sent>) {
-        let pace = Pace::new(self.throughput as f64);
+        let throttle = Throttle::new(self.throughput as f64);
         let end = u64::try_from(self.messages).unwrap_or(u64::MAX);
         let mut created = self.created;
         for number in 0..end {
@@ -212,17 +222,17 @@ impl<'r> Run<'r> {
                 Ok(delivery) => deliveries.add(delivery, (key, value)),
                 Err(error) => self.failed(key.as_deref(), &value, &error),
             }
-            pace.wait(number + 1).await;
+            throttle.wait(number + 1).await;
         }
     }
 
-    fn arrived(&self, (key, value): Sent, outcome: Outcome) {
+    fn on_delivery(&self, (key, value): Sent, outcome: Outcome) {
         match outcome {
             Ok(written) => {
                 self.acked.set(self.acked.get() + 1);
                 let (offset, partition) = (written.offset.unwrap_or(-1), written.partition);
-                let what = Success { key: key.as_deref(), value: &value, offset, topic: self.topic, partition };
-                tell("producer_send_success", what);
+                let fields = Success { key: key.as_deref(), value: &value, offset, topic: self.topic, partition };
+                print_event("producer_send_success", fields);
             }
             Err(error) => self.failed(key.as_deref(), &value, &error),
         }
@@ -231,14 +241,14 @@ impl<'r> Run<'r> {
     fn failed(&self, key: Option<&str>, value: &str, error: &Error) {
         let exception = java::send_error(error, self.topic);
         let (exception, message) = (format!("class {}", exception.class), exception.message);
-        tell("producer_send_error", Failure { key, value, topic: self.topic, exception, message });
+        print_event("producer_send_error", Failure { key, value, topic: self.topic, exception, message });
     }
 
     fn summarize(&self) {
         let (sent, acked) = (self.sent.get(), self.acked.get());
         // Avoid dividing by zero: JSON cannot represent an infinite rate.
         let avg_throughput = 1000.0 * acked as f64 / self.start.elapsed().as_millis().max(1) as f64;
-        tell("tool_data", Data { sent, acked, target_throughput: self.throughput, avg_throughput });
+        print_event("tool_data", Data { sent, acked, target_throughput: self.throughput, avg_throughput });
     }
 }
 
@@ -248,11 +258,11 @@ mod tests {
 
     #[test]
     fn an_event_has_its_time_and_name_before_the_rest() {
-        let what = Success { key: None, value: "1", offset: 7, topic: "t", partition: 0 };
-        let event = Event { timestamp: 5, name: "producer_send_success", what };
+        let fields = Success { key: None, value: "1", offset: 7, topic: "t", partition: 0 };
+        let event = Event { timestamp: 5, name: "producer_send_success", fields };
         let expected = r#"{"timestamp":5,"name":"producer_send_success","key":null,"value":"1","offset":7,"topic":"t","partition":0}"#;
         assert_eq!(serde_json::to_string(&event).unwrap(), expected);
-        let bare = Event { timestamp: 5, name: "startup_complete", what: () };
+        let bare = Event { timestamp: 5, name: "startup_complete", fields: () };
         assert_eq!(serde_json::to_string(&bare).unwrap(), r#"{"timestamp":5,"name":"startup_complete"}"#);
     }
 }

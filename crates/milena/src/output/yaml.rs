@@ -39,7 +39,7 @@ mod tests {
     use crate::output::escape::escape_except_layout;
 
     #[test]
-    fn yaml_is_quoted_where_it_could_be_taken_for_something_else() {
+    fn ambiguous_strings_are_quoted() {
         let value = json!([{ "name": "a.b-c", "n": 1, "nested": { "x": [1, "no", "1.5", ""], "y": [] } }, "z: \n", {}]);
         let expected = "- name: a.b-c\n  \"n\": 1\n  nested:\n    x:\n      - 1\n      - \"no\"\n      - \"1.5\"\n      - \"\"\n    \
             \"y\": []\n- \"z: \\n\"\n- {}\n";

@@ -10,8 +10,8 @@ fn outputs(server: &Server, line: &str) -> String {
     let template = command(server, line);
     let mut command = command(server, "");
     command.args(template.get_args().map(|word| word.to_string_lossy().replace("{name}", NAME)));
-    let output = command.output().expect("built");
-    String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+    let output = command.output().expect("milena runs");
+    String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8")
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! Runs commands and tools against a broker, including long-running ones that a signal stops.
 
+mod broker_log;
 mod doctor;
 mod escaping;
+mod image;
 mod input;
+mod kafka_storage;
 mod released_data;
 mod signals;
 
@@ -15,13 +18,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 /// A timeout that only a hang reaches.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the condition becomes true before the timeout.
 fn eventually(mut is_true: impl FnMut() -> bool) -> bool {
-    let until = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_true() {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return false;
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -45,9 +48,9 @@ fn command(server: &Server, line: &str) -> Command {
 
 /// Runs a command that must succeed, and returns its standard output.
 fn run(server: &Server, line: &str) -> String {
-    let output = command(server, line).output().expect("the binary was built");
+    let output = command(server, line).output().expect("milena runs");
     assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stdout).expect("text")
+    String::from_utf8(output.stdout).expect("UTF-8")
 }
 
 /// Creates a topic and produces one record for each line.
@@ -57,9 +60,10 @@ fn topic(server: &Server, name: &str, partitions: u32, lines: &str) {
 }
 
 fn produce(server: &Server, arguments: &str, lines: &str) {
-    let mut child = command(server, &format!("produce {arguments}")).stdin(Stdio::piped()).spawn().expect("built");
-    child.stdin.take().expect("a pipe").write_all(lines.as_bytes()).expect("it reads");
-    let output = child.wait_with_output().expect("it ends");
+    let mut child =
+        command(server, &format!("produce {arguments}")).stdin(Stdio::piped()).spawn().expect("milena runs");
+    child.stdin.take().expect("a pipe").write_all(lines.as_bytes()).expect("stdin is open");
+    let output = child.wait_with_output().expect("the process exits");
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -69,7 +73,7 @@ fn lines(child: &mut Child, count: usize) -> Vec<String> {
     let mut text = BufReader::with_capacity(1, &mut out);
     let lines = (0..count).map(|_| {
         let mut line = String::new();
-        text.read_line(&mut line).expect("text");
+        text.read_line(&mut line).expect("UTF-8");
         line.trim_end().to_owned()
     });
     let lines = lines.collect();
@@ -78,11 +82,11 @@ fn lines(child: &mut Child, count: usize) -> Vec<String> {
 }
 
 fn terminate(mut child: Child) -> Output {
-    kill_process(Pid::from_child(&child), Signal::TERM).expect("it runs");
+    kill_process(Pid::from_child(&child), Signal::TERM).expect("the process is running");
     if !eventually(|| child.try_wait().expect("a child").is_some()) {
-        child.kill().expect("it runs");
+        child.kill().expect("the process is running");
     }
-    child.wait_with_output().expect("it ends")
+    child.wait_with_output().expect("the process exits")
 }
 
 /// The log end offset of the only partition of topic `t`.
@@ -92,9 +96,9 @@ fn end_offset(server: &Server) -> u64 {
 
 /// The committed offset of the only partition of a group, and how many members it has.
 fn group(server: &Server, name: &str) -> (Value, usize) {
-    let told = run(server, &format!("group describe {name} -o json"));
-    let told: Value = serde_json::from_str(&told).expect("JSON");
-    (told[0]["offsets"][0]["committed"].clone(), told[0]["members"].as_array().expect("a list").len())
+    let json = run(server, &format!("group describe {name} -o json"));
+    let groups: Value = serde_json::from_str(&json).expect("JSON");
+    (groups[0]["offsets"][0]["committed"].clone(), groups[0]["members"].as_array().expect("a list").len())
 }
 
 #[test]
@@ -102,7 +106,7 @@ fn a_console_consumer_that_is_terminated_commits_and_leaves_its_group() {
     let server = server();
     topic(&server, "t", 1, "one\ntwo\nthree\n");
     let line = "kafka-console-consumer {at} --topic t --group g --from-beginning --enable-systest-events";
-    let mut consumer = command(&server, line).spawn().expect("built");
+    let mut consumer = command(&server, line).spawn().expect("milena runs");
     assert_eq!(lines(&mut consumer, 3), ["one", "two", "three"]);
     let output = terminate(consumer);
     assert_eq!(output.status.code(), Some(143), "{output:?}");
@@ -115,7 +119,7 @@ fn a_console_consumer_that_is_terminated_commits_and_leaves_its_group() {
 fn a_consumer_that_is_terminated_commits_and_leaves_its_group() {
     let server = server();
     topic(&server, "t", 1, "one\ntwo\n");
-    let mut consumer = command(&server, "consume t -g g --from beginning").spawn().expect("built");
+    let mut consumer = command(&server, "consume t -g g --from beginning").spawn().expect("milena runs");
     assert_eq!(lines(&mut consumer, 2), ["one", "two"]);
     assert!(terminate(consumer).status.success());
     assert_eq!(group(&server, "g"), (2.into(), 0));
@@ -127,17 +131,17 @@ fn a_second_signal_ends_a_consumer_whose_standard_output_is_blocked() {
     // One record that is larger than the pipe buffer.
     topic(&server, "t", 1, &"x".repeat(900_000));
     for line in ["consume t --from beginning", "kafka-console-consumer {at} --topic t --from-beginning"] {
-        let mut consumer = command(&server, line).spawn().expect("built");
+        let mut consumer = command(&server, line).spawn().expect("milena runs");
         let mut out = consumer.stdout.take().expect("a pipe");
-        out.read_exact(&mut [0]).expect("it has begun to print");
-        kill_process(Pid::from_child(&consumer), Signal::INT).expect("it runs");
+        out.read_exact(&mut [0]).expect("the output has begun");
+        kill_process(Pid::from_child(&consumer), Signal::INT).expect("the process is running");
         let output = terminate(consumer);
         assert!(matches!(output.status.code(), Some(130 | 143)), "{line}: {output:?}");
     }
 }
 
 #[test]
-fn what_nobody_read_from_standard_output_is_not_committed() {
+fn records_written_to_a_closed_pipe_are_not_committed() {
     let server = server();
     topic(&server, "t", 1, "one\ntwo\n");
     for (name, line) in [
@@ -146,8 +150,8 @@ fn what_nobody_read_from_standard_output_is_not_committed() {
     ] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        let ended = command(&server, line).stdout(writer).status().expect("built");
-        assert!(ended.success());
+        let status = command(&server, line).stdout(writer).status().expect("milena runs");
+        assert!(status.success());
         assert_eq!(group(&server, name), (0.into(), 0), "{line}");
     }
 }
@@ -158,7 +162,7 @@ fn a_message_that_cannot_be_printed_is_the_last_that_is_committed() {
     topic(&server, "t", 1, "12345678\nfour\n12345678\n");
     let line = "kafka-console-consumer {at} --topic t --group g --from-beginning \
                 --value-deserializer org.apache.kafka.common.serialization.LongDeserializer";
-    let output = command(&server, line).output().expect("built");
+    let output = command(&server, line).output().expect("milena runs");
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(String::from_utf8_lossy(&output.stdout), "3544952156018063160\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("Processed a total of 2 messages\n"), "{output:?}");
@@ -171,10 +175,10 @@ fn a_console_producer_that_is_terminated_writes_what_it_has_read() {
     topic(&server, "t", 1, "");
     // A full batch is sent at once; the last line lingers in the next batch.
     let line = "kafka-console-producer {at} --topic t --timeout 600000 --batch-size 1000";
-    let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("built");
+    let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("milena runs");
     let mut input = producer.stdin.take().expect("a pipe");
     let long = "x".repeat(900);
-    input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("it reads");
+    input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("stdin is open");
     assert!(eventually(|| end_offset(&server) == 1));
     let output = terminate(producer);
     assert_eq!(output.status.code(), Some(143), "{output:?}");
@@ -187,9 +191,9 @@ fn a_console_consumer_without_group_finds_partitions_and_topics_that_are_new() {
     topic(&server, "t1", 1, "one\n");
     let often = "--from-beginning --command-property metadata.max.age.ms=200";
     let mut one =
-        command(&server, &format!("kafka-console-consumer {{at}} --topic t1 {often}")).spawn().expect("built");
+        command(&server, &format!("kafka-console-consumer {{at}} --topic t1 {often}")).spawn().expect("milena runs");
     let mut all =
-        command(&server, &format!("kafka-console-consumer {{at}} --include t.* {often}")).spawn().expect("built");
+        command(&server, &format!("kafka-console-consumer {{at}} --include t.* {often}")).spawn().expect("milena runs");
     assert_eq!((lines(&mut one, 1), lines(&mut all, 1)), (vec!["one".to_owned()], vec!["one".to_owned()]));
     run(&server, "topic alter t1 -p 2");
     produce(&server, "t1 -p 1", "two\n");
@@ -202,16 +206,16 @@ fn a_console_consumer_without_group_finds_partitions_and_topics_that_are_new() {
 }
 
 #[test]
-fn a_producer_that_is_interrupted_says_what_it_wrote() {
+fn an_interrupted_producer_reports_the_records_written() {
     let server = server();
     topic(&server, "t", 1, "");
     let mut producer = command(&server, "produce t -X linger.ms=600000 -X batch.size=1000")
         .stdin(Stdio::piped())
         .spawn()
-        .expect("built");
+        .expect("milena runs");
     let mut input = producer.stdin.take().expect("a pipe");
     let long = "x".repeat(900);
-    input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("it reads");
+    input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("stdin is open");
     assert!(eventually(|| end_offset(&server) == 1));
     let output = terminate(producer);
     assert!(output.status.success(), "{output:?}");
@@ -223,40 +227,40 @@ fn a_transaction_that_is_interrupted_is_aborted() {
     let server = server();
     topic(&server, "t", 1, "");
     let mut producer =
-        command(&server, "produce t -X transactional.id=i").stdin(Stdio::piped()).spawn().expect("built");
+        command(&server, "produce t -X transactional.id=i").stdin(Stdio::piped()).spawn().expect("milena runs");
     let mut input = producer.stdin.take().expect("a pipe");
-    input.write_all(b"half\n").expect("it reads");
+    input.write_all(b"half\n").expect("stdin is open");
     assert!(eventually(|| end_offset(&server) == 1));
-    let told = || serde_json::from_str::<Value>(&run(&server, "txn describe i -o json")).expect("JSON")[0].take();
-    assert!(told()["running_ms"].is_number());
+    let describe = || serde_json::from_str::<Value>(&run(&server, "txn describe i -o json")).expect("JSON")[0].take();
+    assert!(describe()["running_ms"].is_number());
     assert_eq!(terminate(producer).status.code(), Some(1));
-    assert!(eventually(|| told()["state"] == "CompleteAbort"));
-    assert_eq!(told()["running_ms"], Value::Null);
+    assert!(eventually(|| describe()["state"] == "CompleteAbort"));
+    assert_eq!(describe()["running_ms"], Value::Null);
     assert_eq!(run(&server, "consume t --from beginning -e --committed"), "");
 }
 
 #[test]
-fn a_group_without_coordinator_is_waited_for_only_so_long() {
+fn a_group_without_a_coordinator_times_out() {
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
     let server = options.set("offsets.topic.replication.factor", "3").start().expect("a broker");
-    let output = command(&server, "consume t -g x --timeout 0.5").output().expect("built");
+    let output = command(&server, "consume t -g x --timeout 0.5").output().expect("milena runs");
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     assert!(output.stderr.starts_with(b"milena: the coordinator of group x: "), "{output:?}");
 }
 
 #[test]
-fn a_tool_warns_of_a_broker_that_is_not_there() {
+fn a_tool_warns_of_an_unreachable_broker() {
     let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
     tool.args(["kafka-topics", "--bootstrap-server", "localhost:1", "--list"]);
-    let mut tool = tool.stderr(Stdio::piped()).spawn().expect("built");
+    let mut tool = tool.stderr(Stdio::piped()).spawn().expect("milena runs");
     let mut line = String::new();
-    BufReader::new(tool.stderr.take().expect("a pipe")).read_line(&mut line).expect("text");
+    BufReader::new(tool.stderr.take().expect("a pipe")).read_line(&mut line).expect("UTF-8");
     terminate(tool);
     assert!(line.starts_with("WARN no connection to localhost:1"), "{line}");
 }
 
 #[test]
-fn what_a_newcomer_tries_is_answered_with_what_to_do() {
+fn common_mistakes_get_a_helpful_message() {
     let server = server();
     topic(&server, "t", 1, "one\n");
     run(&server, "consume t -g g --from beginning -c 1");
@@ -264,6 +268,7 @@ fn what_a_newcomer_tries_is_answered_with_what_to_do() {
         // Kafka's tool also exits with 1.
         ("kafka-cluster --help", 1, "Unregister a broker."),
         ("produce t:0", 2, "`milena produce t -p 0`"),
+        ("consume t:0 -g g", 1, "Invalid topics: [t:0]"),
         ("start server.properties", 2, "--config server.properties"),
         ("doctor --data-dir /nowhere", 1, "automatically"),
         ("config unset topic t nope", 4, "has no configuration nope"),
@@ -272,48 +277,53 @@ fn what_a_newcomer_tries_is_answered_with_what_to_do() {
         ("topic delete __consumer_offsets", 1, "--internal"),
         ("topic delete __consumer_offsets --internal", 0, "deleted"),
     ] {
-        let output = command(&server, line).output().expect("built");
-        let told = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
-        assert!(output.status.code() == Some(code) && told.contains(hint), "{line}: {}: {told}", output.status);
+        let output = command(&server, line).output().expect("milena runs");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert!(output.status.code() == Some(code) && text.contains(hint), "{line}: {}: {text}", output.status);
     }
 }
 
 #[test]
-fn the_readmes_file_can_be_formatted_and_the_doctor_finds_no_fault_with_it() {
+fn the_readmes_config_can_be_formatted_and_passes_doctor() {
     let (_, rest) = include_str!("../../../../README.md").split_once("```properties\n").expect("a file");
-    let dir = tempfile::tempdir().expect("a folder");
-    std::fs::write(dir.path().join("f"), rest.split_once("```").expect("its end").0).expect("room");
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("f"), rest.split_once("```").expect("a closing fence").0)
+        .expect("the file is written");
     let run = |line: &str| {
-        Command::new(env!("CARGO_BIN_EXE_milena")).args(line.split(' ')).current_dir(&dir).output().expect("built")
+        Command::new(env!("CARGO_BIN_EXE_milena"))
+            .args(line.split(' '))
+            .current_dir(&dir)
+            .output()
+            .expect("milena runs")
     };
     assert!(run("storage format --config f --standalone").status.success());
-    let told = String::from_utf8(run("doctor --config f").stdout).expect("text");
-    let settings: Vec<_> = told.lines().filter(|line| line.contains(" settings ")).collect();
-    assert!(matches!(settings[..], [only] if only.starts_with("ok")), "{told}");
+    let text = String::from_utf8(run("doctor --config f").stdout).expect("UTF-8");
+    let settings: Vec<_> = text.lines().filter(|line| line.contains(" settings ")).collect();
+    assert!(matches!(settings[..], [only] if only.starts_with("ok")), "{text}");
 }
 
 #[test]
-fn measurements_tell_records_and_times() {
+fn perf_commands_report_records_and_latencies() {
     let server = server();
     topic(&server, "t", 2, "one\ntwo\nthree\n");
-    let told = |line: &str| -> Value { serde_json::from_str(&run(&server, line)).expect("JSON") };
-    let read = told("perf consume t -o json");
+    let report = |line: &str| -> Value { serde_json::from_str(&run(&server, line)).expect("JSON") };
+    let read = report("perf consume t -o json");
     assert_eq!(read["records"], 3, "{read}");
     assert!(read["max_ms"].as_f64() > Some(0.0), "{read}");
-    assert_eq!(told("perf consume t:1 -o json")["records"], 0);
-    let back = told("perf e2e t -n 20 -s 0 -o json");
-    assert_eq!(back["records"], 20, "{back}");
-    assert!(back["p50_ms"].as_f64() <= back["p99_ms"].as_f64(), "{back}");
-    assert_eq!(told("perf produce t -n 10 -o json")["records"], 10);
-    assert_eq!(told("perf consume t -o json")["records"], 33);
+    assert_eq!(report("perf consume t:1 -o json")["records"], 0);
+    let round_trips = report("perf e2e t -n 20 -s 0 -o json");
+    assert_eq!(round_trips["records"], 20, "{round_trips}");
+    assert!(round_trips["p50_ms"].as_f64() <= round_trips["p99_ms"].as_f64(), "{round_trips}");
+    assert_eq!(report("perf produce t -n 10 -o json")["records"], 10);
+    assert_eq!(report("perf consume t -o json")["records"], 33);
 }
 
 #[test]
-fn a_measurement_that_fails_at_its_first_record_tells_no_figures() {
+fn a_perf_command_that_fails_at_its_first_record_prints_no_results() {
     let server = server();
     run(&server, "topic create t -c max.message.bytes=100");
     for line in ["perf produce t -n 1", "perf e2e t -n 1"] {
-        let output = command(&server, line).output().expect("built");
+        let output = command(&server, line).output().expect("milena runs");
         assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("MESSAGE_TOO_LARGE"), "{output:?}");
     }
@@ -330,51 +340,51 @@ fn acks_may_be_given_as_minus_one() {
 }
 
 #[test]
-fn a_setting_that_does_not_exist_is_refused() {
+fn an_unknown_config_is_rejected() {
     let server = server();
     topic(&server, "t", 1, "");
     for line in ["produce t", "consume t -e", "perf produce t -n 1", "perf consume t", "perf e2e t -n 1"] {
-        let output = command(&server, &format!("{line} -X linger.mss=5")).output().expect("built");
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
+        let output = command(&server, &format!("{line} -X linger.mss=5")).output().expect("milena runs");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
-            !output.status.success() && told.starts_with("milena: --property linger.mss: is no setting of"),
-            "{told}"
+            !output.status.success() && text.starts_with("milena: --property linger.mss: not a config of"),
+            "{text}"
         );
     }
     run(&server, "perf e2e t -n 1 -X linger.ms=1 -X fetch.max.wait.ms=10");
 }
 
 #[test]
-fn a_measurement_that_is_stopped_tells_what_it_has() {
+fn a_stopped_perf_command_reports_its_partial_results() {
     let server = server();
     topic(&server, "t", 1, "");
     for line in ["perf produce t -r 20 -o json", "perf e2e t -r 20 -o json"] {
         let before = end_offset(&server);
-        let measurement = command(&server, line).spawn().expect("built");
+        let measurement = command(&server, line).spawn().expect("milena runs");
         // A round trip is counted before the next one begins.
         assert!(eventually(|| end_offset(&server) >= before + 2));
         let output = terminate(measurement);
         assert!(output.status.success(), "{output:?}");
-        let told: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let (records, written) = (told["records"].as_u64().expect("a number"), end_offset(&server) - before);
-        assert!((written - 1..=written).contains(&records), "{written} were written: {told}");
+        let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let (records, written) = (report["records"].as_u64().expect("a number"), end_offset(&server) - before);
+        assert!((written - 1..=written).contains(&records), "{written} were written: {report}");
     }
 }
 
 #[test]
 fn every_alias_is_the_tool_that_it_is_named_after() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let binary = env!("CARGO_BIN_EXE_milena");
-    let installed = Command::new(binary).arg("install-aliases").arg(dir.path()).output().expect("built");
+    let installed = Command::new(binary).arg("install-aliases").arg(dir.path()).output().expect("milena runs");
     assert!(installed.status.success(), "{installed:?}");
     let help = |command: &mut Command| {
-        let Output { stdout, stderr, status } = command.arg("--help").output().expect("built");
+        let Output { stdout, stderr, status } = command.arg("--help").output().expect("milena runs");
         (status.code(), stdout, stderr)
     };
     let (mut plain, mut scripts) = (0, 0);
-    for alias in std::fs::read_dir(dir.path()).expect("a folder") {
+    for alias in std::fs::read_dir(dir.path()).expect("a directory") {
         let alias = alias.expect("a link");
-        let name = alias.file_name().into_string().expect("text");
+        let name = alias.file_name().into_string().expect("UTF-8");
         let tool = name.strip_suffix(".sh").unwrap_or(&name);
         if tool == name {
             plain += 1
@@ -387,7 +397,7 @@ fn every_alias_is_the_tool_that_it_is_named_after() {
 }
 
 #[test]
-fn the_exit_code_tells_what_makes_no_sense_from_what_does_not_exist() {
+fn the_exit_code_distinguishes_invalid_arguments_from_missing_resources() {
     let server = server();
     topic(&server, "t", 1, "one\n");
     for (code, lines) in [
@@ -431,7 +441,7 @@ fn the_exit_code_tells_what_makes_no_sense_from_what_does_not_exist() {
         ),
     ] {
         for line in lines {
-            let output = command(&server, line).output().expect("built");
+            let output = command(&server, line).output().expect("milena runs");
             assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
             assert!(
                 output.stderr.starts_with(b"milena: ") || output.stderr.starts_with(b"error: "),
@@ -442,25 +452,26 @@ fn the_exit_code_tells_what_makes_no_sense_from_what_does_not_exist() {
 }
 
 #[test]
-fn a_json_line_that_is_no_record_is_refused_in_plain_words() {
+fn an_invalid_json_record_is_rejected_with_the_reason() {
     let server = server();
     topic(&server, "t", 1, "");
-    for (line, why) in [("[]", "not a JSON object"), (r#"{"timestamp":-5}"#, "timestamp: -5 is negative")] {
-        let mut producer = command(&server, "produce t --format json").stdin(Stdio::piped()).spawn().expect("built");
-        producer.stdin.take().expect("a pipe").write_all(line.as_bytes()).expect("it reads");
-        let output = producer.wait_with_output().expect("it ends");
+    for (line, reason) in [("[]", "not a JSON object"), (r#"{"timestamp":-5}"#, "timestamp: -5 is negative")] {
+        let mut producer =
+            command(&server, "produce t --format json").stdin(Stdio::piped()).spawn().expect("milena runs");
+        producer.stdin.take().expect("a pipe").write_all(line.as_bytes()).expect("stdin is open");
+        let output = producer.wait_with_output().expect("the process exits");
         assert_eq!(output.status.code(), Some(1), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("milena: line 1: {why}")), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("milena: line 1: {reason}")), "{output:?}");
     }
     assert_eq!(end_offset(&server), 0);
 }
 
 #[test]
-fn a_consumer_does_not_create_the_topic_that_it_asks_for() {
+fn a_consumer_does_not_auto_create_its_topic() {
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
     let server = options.set("auto.create.topics.enable", "true").start().expect("a broker");
     topic(&server, "t", 1, "one\n");
-    assert_eq!(command(&server, "consume none -e").output().expect("built").status.code(), Some(4));
+    assert_eq!(command(&server, "consume none -e").output().expect("milena runs").status.code(), Some(4));
     // A group member waits for the missing topic. The record from the other topic ends the command.
     assert_eq!(run(&server, "consume none t -g g --from beginning -c 1"), "one\n");
     // This would fail if the topic had been auto-created.
@@ -468,29 +479,29 @@ fn a_consumer_does_not_create_the_topic_that_it_asks_for() {
 }
 
 #[test]
-fn a_check_of_files_counts_one_in_the_singular() {
+fn log_verify_uses_the_singular_for_a_count_of_one() {
     let mut server = server();
     topic(&server, "t", 1, "one\n");
-    server.stop().expect("it runs");
+    server.stop().expect("the process is running");
     let partition = server.data_dir().join("t-0");
-    std::fs::write(partition.join("leader-epoch-checkpoint"), "0\n1\n").expect("room");
-    let output = command(&server, "log verify").arg(&partition).output().expect("built");
-    let told = String::from_utf8(output.stdout).expect("text");
+    std::fs::write(partition.join("leader-epoch-checkpoint"), "0\n1\n").expect("the file is written");
+    let output = command(&server, "log verify").arg(&partition).output().expect("milena runs");
+    let text = String::from_utf8(output.stdout).expect("UTF-8");
     for part in [": 1 entry announced, 0 found\n", "\n1 partition, 1 segment, 1 batch, ", "\n1 problem, 0 notes\n"] {
-        assert!(told.contains(part), "{part}: {told}");
+        assert!(text.contains(part), "{part}: {text}");
     }
 }
 
 #[test]
 fn indexes_are_not_rebuilt_until_the_broker_is_stopped() {
     let server = server();
-    let output = command(&server, "log rebuild-index").arg(server.data_dir()).output().expect("built");
+    let output = command(&server, "log rebuild-index").arg(server.data_dir()).output().expect("milena runs");
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(output.stderr.ends_with(b": stop that one first.\n"), "{output:?}");
+    assert!(output.stderr.ends_with(b": stop that broker first.\n"), "{output:?}");
 }
 
 #[test]
-fn a_group_without_commits_begins_where_its_own_setting_says() {
+fn a_group_without_commits_starts_at_auto_offset_reset() {
     let server = server();
     topic(&server, "t", 1, "one\ntwo\n");
     assert_eq!(run(&server, "consume t -g g -X auto.offset.reset=earliest -c 2"), "one\ntwo\n");
@@ -498,14 +509,14 @@ fn a_group_without_commits_begins_where_its_own_setting_says() {
 }
 
 #[test]
-fn what_finds_no_room_on_standard_output_is_an_error() {
+fn a_full_disk_on_standard_output_is_an_error() {
     let server = server();
     topic(&server, "t", 1, "one\ntwo\n");
     for line in
         ["topic list", "topic list -o json", "consume t --from beginning -e", "consume t -g g --from beginning -c 2"]
     {
-        let full = std::fs::File::options().write(true).open("/dev/full").expect("Linux has it");
-        let output = command(&server, line).stdout(full).output().expect("built");
+        let full = std::fs::File::options().write(true).open("/dev/full").expect("the device exists on Linux");
+        let output = command(&server, line).stdout(full).output().expect("milena runs");
         assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("No space left on device"), "{line}: {output:?}");
     }
@@ -513,19 +524,19 @@ fn what_finds_no_room_on_standard_output_is_an_error() {
 }
 
 #[test]
-fn the_timeout_of_consumer_groups_wins_over_the_file() {
+fn the_timeout_flag_of_consumer_groups_overrides_the_config_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, "default.api.timeout.ms=3600000").expect("room");
+    std::fs::write(&file, "default.api.timeout.ms=3600000").expect("the file is written");
     let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
     tool.args("kafka-consumer-groups --bootstrap-server localhost:1 --list --timeout 1 --command-config".split(' '));
-    let begun = Instant::now();
-    let mut tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("built");
+    let started = Instant::now();
+    let mut tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("milena runs");
     if !eventually(|| tool.try_wait().expect("a child").is_some()) {
-        tool.kill().expect("it runs");
+        tool.kill().expect("the process is running");
     }
-    let output = tool.wait_with_output().expect("it ends");
+    let output = tool.wait_with_output().expect("the process exits");
     assert!(String::from_utf8_lossy(&output.stdout).contains("TimeoutException"), "{output:?}");
-    assert!(begun.elapsed() < Duration::from_secs(30), "it has waited as long as without the flag");
+    assert!(started.elapsed() < Duration::from_secs(30), "the --timeout flag was ignored");
 }
 
 #[test]
@@ -533,18 +544,21 @@ fn a_transaction_whose_producer_is_gone_is_aborted_by_its_start_offset() {
     let server = server();
     topic(&server, "t", 1, "");
     let line = "produce t -X transactional.id=i -X transaction.timeout.ms=900000";
-    let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("built");
-    producer.stdin.as_ref().expect("a pipe").write_all(b"half\n").expect("it reads");
+    let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("milena runs");
+    producer.stdin.as_ref().expect("a pipe").write_all(b"half\n").expect("stdin is open");
     assert!(eventually(|| end_offset(&server) == 1));
-    producer.kill().and_then(|()| producer.wait()).expect("it runs");
+    producer.kill().and_then(|()| producer.wait()).expect("the process is running");
     produce(&server, "t", "behind\n");
-    assert_eq!(command(&server, "txn abort t:0 --start-offset 1").output().expect("built").status.code(), Some(1));
+    assert_eq!(
+        command(&server, "txn abort t:0 --start-offset 1").output().expect("milena runs").status.code(),
+        Some(1)
+    );
     assert!(run(&server, "txn abort t:0 --start-offset 0").ends_with(" on t:0 aborted\n"));
     assert_eq!(run(&server, "consume t --from beginning -e --committed"), "behind\n");
 }
 
 #[test]
-fn the_cluster_tells_its_log_directories_and_apis() {
+fn cluster_shows_log_directories_and_api_versions() {
     let server = server();
     topic(&server, "t", 1, "one\n");
     let first = |line: &str| serde_json::from_str::<Value>(&run(&server, line)).expect("JSON")[0].take();
@@ -558,32 +572,34 @@ fn headings_are_bold_on_a_terminal_unless_no_color_is_set() {
     let server = server();
     for (no_color, begins) in [("", "^[[1mFEATURE"), ("1", "FEATURE")] {
         // The master of a pseudoterminal is a terminal too, and gets the echo of what is written to it.
-        let terminal = std::fs::File::options().read(true).write(true).open("/dev/ptmx").expect("Linux has it");
+        let terminal =
+            std::fs::File::options().read(true).write(true).open("/dev/ptmx").expect("the device exists on Linux");
         let mut features = command(&server, "cluster features");
         features.env("NO_COLOR", no_color).stdout(terminal.try_clone().expect("a descriptor"));
-        assert!(features.status().expect("built").success());
-        let heading = BufReader::new(terminal).lines().next().expect("a line").expect("text");
+        assert!(features.status().expect("milena runs").success());
+        let heading = BufReader::new(terminal).lines().next().expect("a line").expect("UTF-8");
         assert!(heading.starts_with(begins), "{heading}");
     }
 }
 
 #[test]
-fn a_shell_is_told_the_commands_and_their_options() {
-    let output = Command::new(env!("CARGO_BIN_EXE_milena")).args(["completion", "bash"]).output().expect("built");
-    let script = String::from_utf8(output.stdout).expect("text");
+fn the_completion_script_has_the_commands_and_their_options() {
+    let output = Command::new(env!("CARGO_BIN_EXE_milena")).args(["completion", "bash"]).output().expect("milena runs");
+    let script = String::from_utf8(output.stdout).expect("UTF-8");
     assert!(["complete -F _milena", "delete-offsets", "--headers-delimiter"].iter().all(|part| script.contains(part)));
 }
 
 #[test]
-fn an_acknowledgement_is_heard_while_the_next_record_is_not_due() {
+fn an_acknowledgement_is_reported_while_the_producer_is_throttled() {
     let server = server();
     topic(&server, "t", 1, "");
-    let told = tempfile::NamedTempFile::new().expect("a file");
+    let events = tempfile::NamedTempFile::new().expect("a file");
     let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
     tool.args("kafka-verifiable-producer --topic t --throughput 0 --bootstrap-server".split(' '));
-    let mut tool = tool.arg(server.addr().to_string()).stdout(told.reopen().expect("a file")).spawn().expect("built");
-    let is_heard = eventually(|| std::fs::read_to_string(&told).expect("text").contains("producer_send_success"));
-    tool.kill().expect("it runs");
-    tool.wait().expect("it ends");
-    assert!(is_heard);
+    let mut tool =
+        tool.arg(server.addr().to_string()).stdout(events.reopen().expect("a file")).spawn().expect("milena runs");
+    let is_reported = eventually(|| std::fs::read_to_string(&events).expect("UTF-8").contains("producer_send_success"));
+    tool.kill().expect("the process is running");
+    tool.wait().expect("the process exits");
+    assert!(is_reported);
 }

@@ -64,13 +64,15 @@ impl Printer {
                 Some('S') => Piece::ValueLength,
                 Some('R') => Piece::ValueLengthBytes,
                 Some('h') => Piece::Headers,
-                Some(other) => return Err(usage!("--format: %{other} stands for nothing; --help tells what there is")),
+                Some(other) => {
+                    return Err(usage!("--format: unknown placeholder %{other}; --help lists the placeholders"));
+                }
                 // `%%` is a literal percent sign, and the next part is plain text.
                 None => {
                     pieces.push(Piece::Text("%".to_owned()));
                     match parts.next() {
                         Some(rest) => pieces.extend(text(rest)),
-                        None => return Err(usage!("--format: there is nothing behind the last %")),
+                        None => return Err(usage!("--format: missing placeholder after the last %")),
                     }
                     continue;
                 }
@@ -115,8 +117,8 @@ impl Piece {
 
 /// `name=value,name=value`.
 fn print_headers(record: &ConsumerRecord<'_>, out: &mut Vec<u8>) {
-    for (place, header) in record.headers.iter().enumerate() {
-        if place > 0 {
+    for (index, header) in record.headers.iter().enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         out.extend_from_slice(header.key);
@@ -159,12 +161,12 @@ mod tests {
     fn pieces(format: &str) -> Result<Vec<Piece>, String> {
         match Printer::new(format).map_err(|error| error.to_string())? {
             Printer::Format(pieces) => Ok(pieces),
-            Printer::Json => unreachable!("it is a format"),
+            Printer::Json => unreachable!("`Printer::new` returns a format"),
         }
     }
 
     #[test]
-    fn a_format_is_text_and_what_a_percent_sign_stands_for() {
+    fn a_format_string_is_parsed_into_text_and_placeholders() {
         let text = |text: &str| Piece::Text(text.to_owned());
         assert_eq!(pieces(r"%s\n").unwrap(), [Piece::Value, text("\n")]);
         assert_eq!(pieces("a%t[%p]").unwrap(), [text("a"), Piece::Topic, text("["), Piece::Partition, text("]")]);
@@ -173,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_format_does_not_have_is_refused() {
-        assert!(pieces("%x").unwrap_err().contains("%x stands for nothing"));
-        assert!(pieces("a%").unwrap_err().contains("nothing behind the last %"));
+    fn unknown_and_missing_placeholders_are_rejected() {
+        assert!(pieces("%x").unwrap_err().contains("unknown placeholder %x"));
+        assert!(pieces("a%").unwrap_err().contains("missing placeholder after the last %"));
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_base64() {
+    fn non_utf8_bytes_use_base64() {
         let mut object = json!({});
         put(&mut object, "key", None);
         put(&mut object, "value", Some(b"\xff"));

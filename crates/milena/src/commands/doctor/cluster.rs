@@ -17,15 +17,15 @@ use tokio::time::timeout;
 use super::{Findings, Level, abbreviate, check_disk_space, writes};
 
 /// Connect timeout per broker.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Clock skew above which a warning and an error are reported. Large skew breaks timestamps and timeouts.
 const SKEW_MS: (i64, i64) = (1000, 60_000);
 /// Age above which a transaction is reported: the default of `transaction.max.timeout.ms`.
-const LONG_MS: i64 = 900_000;
+const MAX_TRANSACTION_AGE_MS: i64 = 900_000;
 /// Lag in records at which an active group is reported.
-const FAR_BEHIND: i64 = 100_000;
+const HIGH_LAG: i64 = 100_000;
 /// Maximum number of partitions checked for open transactions, with one request each.
-const MOST_PARTITIONS: usize = 1000;
+const MAX_PARTITIONS_CHECKED: usize = 1000;
 
 /// Runs all cluster checks.
 ///
@@ -42,7 +42,7 @@ pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> 
     findings.ok("cluster", format!("{}: {count}, controller {controller}", cluster.id));
     if !fenced.is_empty() {
         let ids = abbreviate(fenced.iter().map(|broker| broker.id));
-        let advice = "Start them, or `milena cluster unregister` those that will not come back.";
+        let advice = "Start these brokers, or run `milena cluster unregister` for any that are permanently removed.";
         findings.add(Level::Warning, "brokers", format!("fenced: {ids}"), advice);
     }
     let reachable = addresses(&brokers, findings).await;
@@ -71,23 +71,23 @@ async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Ve
         let location = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
         let port = u16::try_from(broker.port).unwrap_or(0);
         let reason = match lookup_host((broker.host.as_str(), port)).await {
-            Err(error) => Some(format!("its name can't be resolved: {error}")),
-            Ok(_) => match timeout(PATIENCE, TcpStream::connect((broker.host.as_str(), port))).await {
-                Err(_) => Some(format!("no connection within {} s", PATIENCE.as_secs())),
+            Err(error) => Some(format!("cannot resolve the host name: {error}")),
+            Ok(_) => match timeout(CONNECT_TIMEOUT, TcpStream::connect((broker.host.as_str(), port))).await {
+                Err(_) => Some(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())),
                 Ok(Err(error)) => Some(error.to_string()),
                 Ok(Ok(_)) => None,
             },
         };
         match reason {
             None => {
-                findings.ok("advertised address", format!("{location} takes connections"));
+                findings.ok("advertised address", format!("{location} accepts connections"));
                 reachable.push(broker.id);
             }
             Some(reason) => findings.add(
                 Level::Error,
                 "advertised address",
                 format!("{location}: {reason}"),
-                "Clients are told this address: set the broker's advertised.listeners to one that they can reach.",
+                "Clients connect to this address. Set the broker's advertised.listeners to one that they can reach.",
             ),
         }
     }
@@ -107,8 +107,8 @@ async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     if others.is_empty() {
         findings.ok("API versions", format!("{} APIs, the same on all brokers", first.len()));
     } else {
-        let advice = "They run different releases: finish the upgrade.";
-        findings.add(Level::Warning, "API versions", format!("others on brokers {}", abbreviate(others)), advice);
+        let advice = "The brokers run different releases. Finish the upgrade.";
+        findings.add(Level::Warning, "API versions", format!("different on brokers {}", abbreviate(others)), advice);
     }
 }
 
@@ -119,12 +119,12 @@ async fn features(admin: &Admin, findings: &mut Findings) {
             let low = found.features.iter().filter(|feature| feature.finalized < feature.supported_max);
             let low = low.map(|it| format!("{} {} of {}", it.name, it.finalized, it.supported_max));
             match abbreviate(low) {
-                none if none.is_empty() => findings.ok("features", "all at their newest level"),
+                none if none.is_empty() => findings.ok("features", "all at the latest level"),
                 low => findings.add(
                     Level::Note,
                     "features",
-                    format!("not at their newest level: {low}"),
-                    "When no older broker will come back: `milena kafka-features --bootstrap-server … upgrade \
+                    format!("not at the latest level: {low}"),
+                    "Once no older broker will rejoin, run `milena kafka-features --bootstrap-server … upgrade \
                      --release-version 4.4`.",
                 ),
             }
@@ -142,15 +142,15 @@ async fn clock(admin: &Admin, findings: &mut Findings) {
     };
     let after = local.now_ms();
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
-    let Some(there) = leader.and_then(|leader| leader.last_caught_up) else { return };
+    let Some(remote) = leader.and_then(|leader| leader.last_caught_up) else { return };
     // The response was built at some point between `before` and `after`, so latency does not count as skew.
-    let skew = there.saturating_sub(there.max(before).min(after));
-    let message = format!("controller {} is {skew} ms away from this machine", quorum.leader);
-    let advice = "Have both follow the same time servers: retention and timestamps go by these clocks.";
+    let skew = remote.saturating_sub(remote.max(before).min(after));
+    let message = format!("the clock of controller {} differs from this machine's by {skew} ms", quorum.leader);
+    let advice = "Synchronize both with the same time servers. Retention and timestamps depend on these clocks.";
     match skew.saturating_abs() {
-        away if away > SKEW_MS.1 => findings.add(Level::Error, "clock", message, advice),
-        away if away > SKEW_MS.0 => findings.add(Level::Warning, "clock", message, advice),
-        _ => findings.ok("clock", "the same as this machine's"),
+        abs_skew if abs_skew > SKEW_MS.1 => findings.add(Level::Error, "clock", message, advice),
+        abs_skew if abs_skew > SKEW_MS.0 => findings.add(Level::Warning, "clock", message, advice),
+        _ => findings.ok("clock", "in sync with this machine"),
     }
 }
 
@@ -170,7 +170,7 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
         for dir in dirs {
             let location = format!("{} on broker {broker}", dir.path);
             if let Some(error) = dir.error {
-                let advice = "Its partitions are offline: look at the disk, then restart the broker.";
+                let advice = "Its partitions are offline. Check the disk, then restart the broker.";
                 findings.add(Level::Error, "log directories", format!("{location}: {}", error.name()), advice);
             } else if let (Some(usable), Some(total)) = (dir.usable_bytes, dir.total_bytes) {
                 check_disk_space(findings, &location, usable.unsigned_abs(), total.unsigned_abs());
@@ -189,7 +189,7 @@ async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
 }
 
 fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
-    let (mut count, mut leaderless, mut behind) = (0, Vec::new(), Vec::new());
+    let (mut count, mut leaderless, mut under_replicated) = (0, Vec::new(), Vec::new());
     for topic in topics {
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.partition);
@@ -197,30 +197,31 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
             if partition.leader.is_none() {
                 leaderless.push(name);
             } else if partition.in_sync.len() < partition.replicas.len() {
-                behind.push(name);
+                under_replicated.push(name);
             }
         }
     }
-    if leaderless.is_empty() && behind.is_empty() {
+    if leaderless.is_empty() && under_replicated.is_empty() {
         findings.ok("partitions", format!("{count}, all with a leader and all replicas in sync"));
     }
     if !leaderless.is_empty() {
         let message = format!("{} without a leader: {}", leaderless.len(), abbreviate(leaderless));
         let advice =
-            "Nobody can read or write them: start the brokers that have their replicas, or see to their disks.";
+            "They cannot be read or written. Start the brokers that hold their replicas, or check their disks.";
         findings.add(Level::Error, "partitions", message, advice);
     }
-    if !behind.is_empty() {
-        let message = format!("{} with replicas that are not in sync: {}", behind.len(), abbreviate(behind));
-        let advice = "A broker is down or too slow; `milena cluster` shows who is there.";
+    if !under_replicated.is_empty() {
+        let message = format!("{} under-replicated: {}", under_replicated.len(), abbreviate(under_replicated));
+        let advice =
+            "A broker is down or too slow to stay in the ISR. `milena cluster` shows the state of each broker.";
         findings.add(Level::Warning, "partitions", message, advice);
     }
 }
 
 /// For each internal topic: its name, what creates it, what fails without it, and its replication factor config.
 const INTERNAL: [(&str, &str, &str, &str); 2] = [
-    ("__consumer_offsets", "a group commits", "no group", "offsets.topic.replication.factor"),
-    ("__transaction_state", "a transaction begins", "no transaction", "transaction.state.log.replication.factor"),
+    ("__consumer_offsets", "a group commits", "Groups", "offsets.topic.replication.factor"),
+    ("__transaction_state", "a transaction begins", "Transactions", "transaction.state.log.replication.factor"),
 ];
 
 /// The configured replication factors in the order of `INTERNAL`, from the first broker that responds.
@@ -236,24 +237,25 @@ async fn replication_factors(admin: &Admin, brokers: &[i32]) -> Vec<usize> {
 }
 
 fn internal_topics(topics: &[TopicDescription], brokers: usize, factors: &[usize], findings: &mut Findings) {
-    for (at, (name, purpose, without, key)) in INTERNAL.into_iter().enumerate() {
+    for (at, (name, purpose, feature, key)) in INTERNAL.into_iter().enumerate() {
         let Some(topic) = topics.iter().find(|topic| topic.name == name) else {
             if let Some(factor) = factors.get(at).filter(|factor| **factor > brokers) {
-                let message =
-                    format!("{name} can't be made: {key} is {factor}, and there are so many brokers: {brokers}");
-                let advice =
-                    format!("Until then {without} works: set it to {brokers} or less in the file and restart.");
+                let message = format!("{name} cannot be created: {key} is {factor}, but the broker count is {brokers}");
+                let advice = format!(
+                    "{feature} do not work without it. Set the factor to {brokers} or less in the properties file and \
+                     restart."
+                );
                 findings.add(Level::Error, "internal topics", message, advice);
                 continue;
             }
-            findings.ok("internal topics", format!("{name} is not there yet; it is made when {purpose}"));
+            findings.ok("internal topics", format!("{name} does not exist yet; it is created when {purpose}"));
             continue;
         };
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
         let message = format!("{name}: {} partitions, {replicas} replicas", topic.partitions.len());
         if brokers > 1 && replicas < 2 {
-            let advice = "With one replica, the loss of one broker stops groups or transactions: `milena \
-                          kafka-reassign-partitions` gives it more.";
+            let advice = "With one replica, the loss of one broker stops groups or transactions. Add replicas with \
+                          `milena kafka-reassign-partitions`.";
             findings.add(Level::Warning, "internal topics", message, advice);
         } else {
             findings.ok("internal topics", message);
@@ -267,13 +269,13 @@ async fn transactions(
     rejecting: &BTreeSet<String>,
     findings: &mut Findings,
 ) {
-    let filter = TransactionFilter { longer_than: Some(LONG_MS), ..TransactionFilter::default() };
+    let filter = TransactionFilter { longer_than: Some(MAX_TRANSACTION_AGE_MS), ..TransactionFilter::default() };
     match admin.list_transactions(&filter).await {
         Err(error) => return findings.failed("transactions", &error),
         Ok(long) if !long.is_empty() => {
-            let message =
-                format!("going on for more than 15 minutes: {}", abbreviate(long.into_iter().map(|it| it.id)));
-            let advice = "`milena txn describe ID` shows what they have written to; their readers wait.";
+            let message = format!("running for more than 15 minutes: {}", abbreviate(long.into_iter().map(|it| it.id)));
+            let advice =
+                "`milena txn describe ID` shows their partitions, on which read_committed consumers are blocked.";
             findings.add(Level::Warning, "transactions", message, advice);
         }
         Ok(_) => {}
@@ -281,26 +283,26 @@ async fn transactions(
     let led = topics.iter().filter(|topic| !topic.internal).flat_map(led_partitions);
     // The client would retry these until its timeout.
     let led = led.filter(|partition| !rejecting.contains(&partition.to_string()));
-    let (mut hanging, mut looked_at) = (Vec::new(), 0);
+    let (mut hanging, mut checked) = (Vec::new(), 0);
     let now = RealClock::new().now_ms();
-    for partition in led.clone().take(MOST_PARTITIONS) {
-        looked_at += 1;
+    for partition in led.clone().take(MAX_PARTITIONS_CHECKED) {
+        checked += 1;
         let Ok(producers) = admin.describe_producers(&partition, None).await else { continue };
-        if producers.iter().any(|producer| hangs(producer, now)) {
+        if producers.iter().any(|producer| is_hanging(producer, now)) {
             hanging.push(format!("{}:{}", partition.topic, partition.partition));
         }
     }
-    let left_out = led.count() - looked_at;
-    if left_out > 0 {
-        let advice = "`milena kafka-transactions find-hanging --broker-id ID` looks at all partitions of a broker.";
-        findings.add(Level::Note, "transactions", format!("{left_out} partitions were not looked at"), advice);
+    let skipped = led.count() - checked;
+    if skipped > 0 {
+        let advice = "`milena kafka-transactions find-hanging --broker-id ID` checks all partitions of a broker.";
+        findings.add(Level::Note, "transactions", format!("{skipped} partitions were not checked"), advice);
     }
     if hanging.is_empty() {
-        findings.ok("transactions", "none hangs");
+        findings.ok("transactions", "no hanging transactions");
     } else {
         let message = format!("open for more than 15 minutes on {}", abbreviate(hanging));
-        let advice =
-            "Readers of committed records stop there: `milena txn producers TOPIC:PARTITION`, then `milena txn abort`.";
+        let advice = "They block read_committed consumers. Run `milena txn producers TOPIC:PARTITION`, then \
+                      `milena txn abort`.";
         findings.add(Level::Error, "transactions", message, advice);
     }
 }
@@ -310,28 +312,28 @@ async fn groups(admin: &Admin, topics: &[TopicDescription], findings: &mut Findi
         Err(error) => return findings.failed("groups", &error),
         Ok(groups) => groups,
     };
-    let (mut left, mut slow) = (Vec::new(), Vec::new());
+    let (mut inactive, mut slow) = (Vec::new(), Vec::new());
     let led: BTreeSet<TopicPartition> = topics.iter().flat_map(led_partitions).collect();
     // Share groups do not commit offsets.
     for group in groups.iter().filter(|group| group.kind != "share") {
         match lag(admin, group, &led).await {
             Err(error) => findings.failed("groups", &format!("{}: {error}", group.id)),
-            Ok(lag) if lag > 0 && group.state == "Empty" => left.push(format!("{} ({lag} records)", group.id)),
-            Ok(lag) if lag >= FAR_BEHIND => slow.push(format!("{} ({lag} records)", group.id)),
+            Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
+            Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
             Ok(_) => {}
         }
     }
-    if left.is_empty() && slow.is_empty() {
-        findings.ok("groups", format!("{}, none left behind", groups.len()));
+    if inactive.is_empty() && slow.is_empty() {
+        findings.ok("groups", format!("{}, none lagging", groups.len()));
     }
-    if !left.is_empty() {
-        let advice =
-            "Nobody reads for them: start their consumers, or `milena group delete` those that are not needed.";
-        findings.add(Level::Note, "groups", format!("without members, behind: {}", abbreviate(left)), advice);
+    if !inactive.is_empty() {
+        let advice = "Start their consumers, or remove unused groups with `milena group delete`.";
+        findings.add(Level::Note, "groups", format!("lagging and without members: {}", abbreviate(inactive)), advice);
     }
     if !slow.is_empty() {
-        let advice = "Their consumers are too slow or stuck: `milena group describe GROUP` shows where.";
-        findings.add(Level::Warning, "groups", format!("far behind: {}", abbreviate(slow)), advice);
+        let advice =
+            "Their consumers are too slow or stuck. `milena group describe GROUP` shows the lag of each partition.";
+        findings.add(Level::Warning, "groups", format!("high lag: {}", abbreviate(slow)), advice);
     }
 }
 
@@ -342,9 +344,9 @@ fn led_partitions(topic: &TopicDescription) -> impl Iterator<Item = TopicPartiti
 }
 
 /// Whether a producer's transaction has been open for too long. False if its records have no timestamp.
-fn hangs(producer: &ProducerState, now: i64) -> bool {
+fn is_hanging(producer: &ProducerState, now: i64) -> bool {
     let since = producer.last_timestamp;
-    producer.transaction_start.is_some() && since >= 0 && now.saturating_sub(since) > LONG_MS
+    producer.transaction_start.is_some() && since >= 0 && now.saturating_sub(since) > MAX_TRANSACTION_AGE_MS
 }
 
 /// The total lag of a group, over the partitions that have a leader and return an end offset.
@@ -352,8 +354,8 @@ async fn lag(admin: &Admin, group: &GroupListing, led: &BTreeSet<TopicPartition>
     let mut committed: BTreeMap<TopicPartition, i64> =
         admin.committed_offsets(&group.id).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
     committed.retain(|partition, _| led.contains(partition));
-    let asked = committed.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-    let ends = admin.list_offsets(asked).await.into_iter();
+    let requested = committed.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    let ends = admin.list_offsets(requested).await.into_iter();
     let ends = ends.filter_map(|(partition, end)| Some((partition, end.ok()?.offset?)));
     Ok(ends.fold(0, |sum: i64, (partition, end)| sum.saturating_add(end.saturating_sub(committed[&partition]).max(0))))
 }
@@ -379,17 +381,16 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn partitions_without_leader_are_wrong_and_those_behind_a_warning() {
+    fn leaderless_partitions_are_an_error_and_under_replicated_ones_a_warning() {
         let mut findings = Findings::default();
         partitions(&[topic("a", None, &[]), topic("b", Some(1), &[1]), topic("c", Some(1), &[1, 2])], &mut findings);
         let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.message.as_str())).collect();
-        let expected =
-            [(Level::Error, "1 without a leader: a-0"), (Level::Warning, "1 with replicas that are not in sync: b-0")];
+        let expected = [(Level::Error, "1 without a leader: a-0"), (Level::Warning, "1 under-replicated: b-0")];
         assert_eq!(seen, expected);
     }
 
     #[test]
-    fn an_internal_topic_that_needs_more_replicas_than_there_are_brokers_can_not_be_made() {
+    fn an_internal_topic_that_needs_more_replicas_than_brokers_is_an_error() {
         let levels = |brokers, factors: &[usize]| {
             let mut findings = Findings::default();
             internal_topics(&[], brokers, factors, &mut findings);
@@ -401,7 +402,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_nobody_listens_on_is_wrong() {
+    async fn an_unreachable_advertised_address_is_an_error() {
         let broker = |host: &str, port| BrokerDescription { id: 1, host: host.into(), port, rack: None, fenced: false };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = i32::from(listener.local_addr().unwrap().port());
@@ -414,7 +415,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_transaction_without_times_is_not_taken_for_one_that_hangs() {
+    fn a_transaction_without_timestamps_is_not_reported_as_hanging() {
         let producer = |transaction_start, last_timestamp| ProducerState {
             id: 1,
             epoch: 0,
@@ -423,9 +424,9 @@ pub(super) mod tests {
             last_timestamp,
             transaction_start,
         };
-        let now = 10 * LONG_MS;
-        assert!(hangs(&producer(Some(5), 0), now));
-        assert!(!hangs(&producer(None, 0), now) && !hangs(&producer(Some(5), now), now));
-        assert!(!hangs(&producer(Some(5), -1), now) && !hangs(&producer(Some(5), i64::MIN), now));
+        let now = 10 * MAX_TRANSACTION_AGE_MS;
+        assert!(is_hanging(&producer(Some(5), 0), now));
+        assert!(!is_hanging(&producer(None, 0), now) && !is_hanging(&producer(Some(5), now), now));
+        assert!(!is_hanging(&producer(Some(5), -1), now) && !is_hanging(&producer(Some(5), i64::MIN), now));
     }
 }

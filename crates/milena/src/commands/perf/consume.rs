@@ -7,16 +7,16 @@ use anyhow::{Context, Result};
 use milena_client::{Consumer, SeekTo};
 use tokio::time::Instant;
 
-use super::super::consume::{Ends, partitions};
+use super::super::consume::{EndOffsets, partitions};
 use super::{Progress, report};
 use crate::connect::{self, run_client};
 use crate::perf::Latencies;
 use crate::signal::Signal;
 
 /// Poll timeout between checks of the end offsets.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for closing the consumer.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Arguments of `milena perf consume`.
 #[derive(clap::Args)]
@@ -36,7 +36,7 @@ pub struct Arguments {
 }
 
 /// The measurements.
-struct Figures {
+struct Measurements {
     records: u64,
     bytes: u64,
     waits: Latencies,
@@ -56,44 +56,49 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         let mut consumer =
             client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let partitions = partitions(client, &arguments.topics).await?;
-        let mut ends = Ends::of(&mut consumer, &partitions).await?;
-        let mut there = 0;
+        let mut ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
+        let mut available = 0;
         for (partition, start) in consumer.beginning_offsets(&partitions).await {
             let start = start.with_context(|| format!("partition {partition}"))?;
-            there += u64::try_from(ends.of_partition(&partition).saturating_sub(start)).unwrap_or(0);
+            available += u64::try_from(ends.get(&partition).saturating_sub(start)).unwrap_or(0);
         }
         consumer.assign(partitions.iter().cloned());
         partitions.iter().try_for_each(|partition| consumer.seek(partition, SeekTo::Beginning))?;
-        let most = arguments.records.unwrap_or(u64::MAX);
-        let progress = Progress::new(there.min(most));
-        let mut figures = Figures { records: 0, bytes: 0, waits: Latencies::new(), progress };
+        let limit = arguments.records.unwrap_or(u64::MAX);
+        let progress = Progress::new(available.min(limit));
+        let mut measurements = Measurements { records: 0, bytes: 0, waits: Latencies::new(), progress };
         let start = Instant::now();
         let outcome = tokio::select! {
-            outcome = measure(&mut consumer, &mut ends, most, &mut figures) => outcome,
-            _ = Signal::to_end() => Ok(()),
+            outcome = measure(&mut consumer, &mut ends, limit, &mut measurements) => outcome,
+            _ = Signal::shutdown_requested() => Ok(()),
         };
-        let took = start.elapsed();
-        figures.progress.end();
-        if figures.records > 0 || outcome.is_ok() {
-            report(at.output(), figures.records, figures.bytes, took, &figures.waits);
+        let elapsed = start.elapsed();
+        measurements.progress.end();
+        if measurements.records > 0 || outcome.is_ok() {
+            report(at.output(), measurements.records, measurements.bytes, elapsed, &measurements.waits);
         }
-        let closed = consumer.close(CLOSING).await;
+        let closed = consumer.close(CLOSE_TIMEOUT).await;
         outcome?;
         Ok(closed.map(|()| ExitCode::SUCCESS)?)
     })
 }
 
-async fn measure(consumer: &mut Consumer, ends: &mut Ends, most: u64, figures: &mut Figures) -> Result<()> {
+async fn measure(
+    consumer: &mut Consumer,
+    ends: &mut EndOffsets,
+    limit: u64,
+    measurements: &mut Measurements,
+) -> Result<()> {
     let mut since = Instant::now();
-    while figures.records < most && !ends.reached(consumer).await? {
-        let Some(records) = consumer.poll(LOOK).await? else { continue };
-        figures.waits.add(since.elapsed());
+    while measurements.records < limit && !ends.reached(consumer).await? {
+        let Some(records) = consumer.poll(POLL_TIMEOUT).await? else { continue };
+        measurements.waits.add(since.elapsed());
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| bytes.len() as u64);
-        let count = (records.len() as u64).min(most - figures.records);
+        let count = (records.len() as u64).min(limit - measurements.records);
         let counted = records.iter().take(count as usize);
-        figures.bytes += counted.map(|record| length(record.key) + length(record.value)).sum::<u64>();
-        figures.records += count;
-        figures.progress.add(count);
+        measurements.bytes += counted.map(|record| length(record.key) + length(record.value)).sum::<u64>();
+        measurements.records += count;
+        measurements.progress.add(count);
         since = Instant::now();
     }
     Ok(())

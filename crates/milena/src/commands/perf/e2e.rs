@@ -7,13 +7,13 @@ use anyhow::{Context, Result, bail};
 use milena_client::Record;
 use tokio::time::Instant;
 
-use super::{Progress, Stock, pace, parse_rate, report, size_parser};
+use super::{PayloadPool, Progress, parse_rate, report, size_parser, throttle};
 use crate::connect::{self, run_client};
-use crate::perf::{Latencies, Pace, RoundTrips};
+use crate::perf::{Latencies, RoundTrips, Throttle};
 use crate::signal::Signal;
 
 /// Timeout for closing the producer and the consumer.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Arguments of `milena perf e2e`.
 #[derive(clap::Args)]
@@ -38,39 +38,39 @@ pub struct Arguments {
 }
 
 /// The measurements.
-struct Figures {
+struct Measurements {
     latencies: Latencies,
     progress: Progress,
 }
 
 /// Runs the end-to-end latency benchmark.
 pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
-    let (pace, patience) = (pace(arguments.rate), at.timeout()?);
+    let (throttle, timeout) = (throttle(arguments.rate), at.timeout()?);
     let mut properties = vec![("linger.ms".to_owned(), "0".to_owned())];
     properties.extend(super::super::producer_properties(&arguments.property, &None, &arguments.acks)?);
     let connection = at.connection(properties.clone())?;
     run_client(&connection, async |client| {
-        let (mut sends, mut reads) = (client.producer(), client.consumer());
+        let (mut producer_configs, mut consumer_configs) = (client.producer(), client.consumer());
         super::super::check_known(&connection, &properties, "a producer or a consumer", |key, value| {
-            Ok(sends.property(key, value)? || reads.property(key, value)?)
+            Ok(producer_configs.property(key, value)? || consumer_configs.property(key, value)?)
         })?;
-        let producer = client.producer().max_block(patience).properties(connection.properties())?.build()?;
+        let producer = client.producer().max_block(timeout).properties(connection.properties())?.build()?;
         let consumer =
             client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let trips = RoundTrips::begin(client, producer, consumer, &arguments.topic).await;
         let mut trips = trips.with_context(|| format!("topic {}", arguments.topic))?;
-        let mut figures = Figures { latencies: Latencies::new(), progress: Progress::new(arguments.records) };
+        let mut measurements = Measurements { latencies: Latencies::new(), progress: Progress::new(arguments.records) };
         let start = Instant::now();
         let outcome = tokio::select! {
-            outcome = measure(arguments, pace, patience, &mut trips, &mut figures) => outcome,
-            _ = Signal::to_end() => Ok(()),
+            outcome = measure(arguments, throttle, timeout, &mut trips, &mut measurements) => outcome,
+            _ = Signal::shutdown_requested() => Ok(()),
         };
-        let took = start.elapsed();
-        trips.close(CLOSING).await;
-        figures.progress.end();
-        let back = figures.latencies.len();
-        if back > 0 || outcome.is_ok() {
-            report(at.output(), back, back * arguments.size as u64, took, &figures.latencies);
+        let elapsed = start.elapsed();
+        trips.close(CLOSE_TIMEOUT).await;
+        measurements.progress.end();
+        let received = measurements.latencies.len();
+        if received > 0 || outcome.is_ok() {
+            report(at.output(), received, received * arguments.size as u64, elapsed, &measurements.latencies);
         }
         outcome.map(|()| ExitCode::SUCCESS)
     })
@@ -78,26 +78,26 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
 
 async fn measure(
     arguments: &Arguments,
-    pace: Pace,
-    patience: Duration,
+    throttle: Throttle,
+    timeout: Duration,
     trips: &mut RoundTrips,
-    figures: &mut Figures,
+    measurements: &mut Measurements,
 ) -> Result<()> {
-    let mut stock = Stock::new(arguments.size);
+    let mut payloads = PayloadPool::new(arguments.size);
     for number in 0..arguments.records {
         // Each record has a unique key, so that no other record is mistaken for it.
-        let (key, value) = (number.to_be_bytes(), stock.next());
+        let (key, value) = (number.to_be_bytes(), payloads.next());
         let record = Record::to(&arguments.topic).key(&key).value(value);
-        let sent = trips.send(&record, patience, |records| {
+        let sent = trips.send(&record, timeout, |records| {
             records.iter().any(|record| record.key == Some(&key) && record.value == Some(value))
         });
         let (latency, records) = sent.await?;
         if records.is_none() {
-            bail!("a record did not come back within {patience:?}");
+            bail!("a record was not consumed within {timeout:?}");
         }
-        figures.latencies.add(latency);
-        figures.progress.add(1);
-        pace.wait(number + 1).await;
+        measurements.latencies.add(latency);
+        measurements.progress.add(1);
+        throttle.wait(number + 1).await;
     }
     Ok(())
 }

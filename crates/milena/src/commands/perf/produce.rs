@@ -8,14 +8,14 @@ use anyhow::{Context, Result};
 use milena_client::{Error, Producer, Record};
 use tokio::time::Instant;
 
-use super::{Progress, Stock, pace, parse_rate, report, size_parser};
+use super::{PayloadPool, Progress, parse_rate, report, size_parser, throttle};
 use crate::connect::{self, run_client};
 use crate::deliveries::{Deliveries, Outcome};
 use crate::perf::Latencies;
 use crate::signal::Signal;
 
 /// Timeout for closing the producer, whose records have all completed by then.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Arguments of `milena perf produce`.
 #[derive(clap::Args)]
@@ -56,15 +56,15 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         // Fetch metadata before the measurement starts.
         producer.partitions(&arguments.topic).await.with_context(|| format!("topic {}", arguments.topic))?;
         let run = Run::new(arguments, &producer);
-        let took = run.send_all().await?;
-        producer.close(CLOSING).await;
-        let figures = run.figures.into_inner();
-        figures.progress.end();
-        let written = figures.latencies.len();
-        if written > 0 || figures.failed.is_none() {
-            report(at.output(), written, figures.bytes, took, &figures.latencies);
+        let elapsed = run.send_all().await?;
+        producer.close(CLOSE_TIMEOUT).await;
+        let measurements = run.measurements.into_inner();
+        measurements.progress.end();
+        let written = measurements.latencies.len();
+        if written > 0 || measurements.failed.is_none() {
+            report(at.output(), written, measurements.bytes, elapsed, &measurements.latencies);
         }
-        match figures.failed {
+        match measurements.failed {
             None => Ok(ExitCode::SUCCESS),
             Some((error, count)) => {
                 Err(anyhow::Error::from(error).context(format!("{count} records were not written")))
@@ -74,7 +74,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
 }
 
 /// The measurements.
-struct Figures {
+struct Measurements {
     latencies: Latencies,
     bytes: u64,
     progress: Progress,
@@ -86,58 +86,58 @@ struct Figures {
 struct Run<'r> {
     arguments: &'r Arguments,
     producer: &'r Producer,
-    figures: RefCell<Figures>,
+    measurements: RefCell<Measurements>,
 }
 
 impl<'r> Run<'r> {
     fn new(arguments: &'r Arguments, producer: &'r Producer) -> Self {
         let progress = Progress::new(arguments.records);
-        let figures = Figures { latencies: Latencies::new(), bytes: 0, progress, failed: None };
-        Self { arguments, producer, figures: RefCell::new(figures) }
+        let measurements = Measurements { latencies: Latencies::new(), bytes: 0, progress, failed: None };
+        Self { arguments, producer, measurements: RefCell::new(measurements) }
     }
 
     /// Sends all records, or stops early on a signal, and waits for their outcomes. Returns the elapsed time.
     async fn send_all(&self) -> Result<Duration> {
         let start = Instant::now();
         let deliveries = Deliveries::new();
-        let mut arrived = |sent, outcome| self.arrived(sent, outcome);
+        let mut on_delivery = |sent, outcome| self.on_delivery(sent, outcome);
         let work = async {
             tokio::select! {
                 outcome = self.send(&deliveries) => outcome,
-                _ = Signal::to_end() => Ok(()),
+                _ = Signal::shutdown_requested() => Ok(()),
             }
         };
-        deliveries.during(work, &mut arrived).await?;
-        deliveries.flush(self.producer, &mut arrived).await;
+        deliveries.during(work, &mut on_delivery).await?;
+        deliveries.flush(self.producer, &mut on_delivery).await;
         Ok(start.elapsed())
     }
 
     async fn send(&self, deliveries: &Deliveries<Instant>) -> Result<(), Error> {
         let Arguments { topic, records, size, rate, keys, .. } = self.arguments;
-        let pace = pace(*rate);
-        let mut stock = Stock::new(*size);
+        let throttle = throttle(*rate);
+        let mut payloads = PayloadPool::new(*size);
         for number in 0..*records {
-            let mut record = Record::to(topic).value(stock.next());
+            let mut record = Record::to(topic).value(payloads.next());
             let key = keys.map(|keys| (number % keys).to_be_bytes());
             if let Some(key) = &key {
                 record = record.key(key);
             }
             let sent = Instant::now();
             deliveries.add(self.producer.send(&record).await?, sent);
-            pace.wait(number + 1).await;
+            throttle.wait(number + 1).await;
         }
         Ok(())
     }
 
-    fn arrived(&self, sent: Instant, outcome: Outcome) {
-        let mut figures = self.figures.borrow_mut();
+    fn on_delivery(&self, sent: Instant, outcome: Outcome) {
+        let mut measurements = self.measurements.borrow_mut();
         match outcome {
             Ok(_) => {
-                figures.latencies.add(sent.elapsed());
-                figures.bytes += self.arguments.size as u64;
+                measurements.latencies.add(sent.elapsed());
+                measurements.bytes += self.arguments.size as u64;
             }
-            Err(error) => figures.failed.get_or_insert((error, 0)).1 += 1,
+            Err(error) => measurements.failed.get_or_insert((error, 0)).1 += 1,
         }
-        figures.progress.add(1);
+        measurements.progress.add(1);
     }
 }

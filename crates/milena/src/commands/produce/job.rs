@@ -19,30 +19,30 @@ use tokio::io::Stdin;
 use crate::commands::check_partition;
 use crate::deliveries::{Deliveries, Outcome};
 use crate::failure::usage;
-use crate::input::lines::{Flaw, Layout};
+use crate::input::lines::{Layout, LineError};
 use crate::input::text::{self, Block, LineReader, Mode};
-use crate::input::{self, Draft, Sink};
+use crate::input::{self, InputRecord, Sink};
 use crate::output::{Output, print_error};
 use crate::settings::warn;
 use crate::signal::Signal;
 
 /// Records between updates of the progress bar.
-const STEP: u64 = 256;
+const PROGRESS_INTERVAL: u64 = 256;
 /// How long a transaction waits for a signal after its input ends. Ctrl-C also kills the writer of a pipe, and the EOF
 /// may arrive before the signal.
-const LATE_SIGNAL: Duration = Duration::from_millis(100);
+const LATE_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The format of input lines.
-pub enum Reading {
+pub enum LineFormat {
     /// Text with separators.
     Lines(Layout, Mode),
     /// JSON objects.
     Json,
 }
 
-impl Reading {
+impl LineFormat {
     /// `None` for a blank line, unless that is a valid record.
-    fn read<'l>(&self, line: &'l [u8]) -> Result<Option<Draft<'l>>, String> {
+    fn read<'l>(&self, line: &'l [u8]) -> Result<Option<InputRecord<'l>>, String> {
         // Concatenated files have a byte order mark at the start of a later line.
         let unmarked = line.strip_prefix(text::BOM).unwrap_or(line);
         match self.record(if matches!(self, Self::Json) { unmarked } else { line }) {
@@ -51,21 +51,21 @@ impl Reading {
         }
     }
 
-    fn record<'l>(&self, line: &'l [u8]) -> Result<Draft<'l>, String> {
+    fn record<'l>(&self, line: &'l [u8]) -> Result<InputRecord<'l>, String> {
         match self {
             Self::Json => input::json::read(line),
-            Self::Lines(layout, _) => layout.read(line).map_err(|flaw| match flaw {
-                Flaw::NoHeadersDelimiter => {
+            Self::Lines(layout, _) => layout.read(line).map_err(|error| match error {
+                LineError::NoHeadersDelimiter => {
                     let text = layout.headers_delimiter.as_deref().unwrap_or_default();
-                    format!("there is no {text:?} behind the headers")
+                    format!("missing {text:?} after the headers")
                 }
-                Flaw::NoKeySeparator => {
+                LineError::NoKeySeparator => {
                     let text = layout.key_separator.as_deref().unwrap_or_default();
-                    format!("there is no {text:?} between key and value")
+                    format!("missing {text:?} between key and value")
                 }
-                Flaw::NoHeaderKeySeparator(header) => format!("header `{header}`: is not name=value"),
-                Flaw::NullHeaderKey => "a header has no name".to_owned(),
-                Flaw::NotText => "a header is not UTF-8".to_owned(),
+                LineError::NoHeaderKeySeparator(header) => format!("header `{header}`: expected name=value"),
+                LineError::NullHeaderKey => "a header has no name".to_owned(),
+                LineError::NotText => "a header is not UTF-8".to_owned(),
             }),
         }
     }
@@ -73,18 +73,18 @@ impl Reading {
 
 /// Running totals of the records.
 #[derive(Debug, Default)]
-struct Tally {
+struct Totals {
     sent: u64,
     written: u64,
     bytes: u64,
-    partitions: BTreeMap<i32, Place>,
+    partitions: BTreeMap<i32, PartitionTotals>,
     /// The first error and the number of failed records.
     failed: Option<(Error, u64)>,
 }
 
 /// The totals for one partition, with offsets if the broker returned them.
 #[derive(Debug, Default)]
-struct Place {
+struct PartitionTotals {
     first: Option<i64>,
     last: Option<i64>,
     records: u64,
@@ -110,7 +110,7 @@ pub struct Job<'j> {
     sink: Sink,
     bar: ProgressBar,
     deliveries: Deliveries<()>,
-    tally: RefCell<Tally>,
+    totals: RefCell<Totals>,
 }
 
 impl<'j> Job<'j> {
@@ -125,8 +125,8 @@ impl<'j> Job<'j> {
         max_request_size: usize,
         sink: Sink,
     ) -> Result<Self> {
-        let (deliveries, tally) = (Deliveries::new(), RefCell::default());
-        let job = Self { topic, defaults, producer, max_request_size, sink, bar: bar(), deliveries, tally };
+        let (deliveries, totals) = (Deliveries::new(), RefCell::default());
+        let job = Self { topic, defaults, producer, max_request_size, sink, bar: bar(), deliveries, totals };
         job.check(defaults.partition)?;
         Ok(job)
     }
@@ -139,11 +139,11 @@ impl<'j> Job<'j> {
     ///
     /// # Errors
     /// A line that is not a record. From a file nothing was sent; from a pipe, the lines that arrived in earlier reads.
-    pub async fn standard_input(&self, reading: &Reading) -> Result<()> {
+    pub async fn standard_input(&self, line_format: &LineFormat) -> Result<()> {
         if stdin().is_terminal() && stderr().is_terminal() {
-            print_error("each line is a record; Ctrl-D ends\n");
+            print_error("each line is a record; Ctrl-D ends the input\n");
         }
-        self.to_the_end(self.lines(reading)).await
+        self.run_and_flush(self.lines(line_format)).await
     }
 
     /// Sends each file, or standard input for `-`, unchanged as the value of one record.
@@ -154,11 +154,11 @@ impl<'j> Job<'j> {
         if paths.iter().filter(|path| text::is_stdin(path)).count() > 1 {
             return Err(usage!("--file -: standard input can be read only once"));
         }
-        let reading = |path: &Path| format!("reading {}", text::name(path));
+        let context = |path: &Path| format!("reading {}", text::name(path));
         for path in paths.iter().filter(|path| !text::is_stdin(path)) {
-            self.check_file(path).with_context(|| reading(path))?;
+            self.check_file(path).with_context(|| context(path))?;
         }
-        self.to_the_end(async {
+        self.run_and_flush(async {
             for path in paths {
                 // On another thread, so that a signal ends the wait for a pipe.
                 let (owned, limit) = (path.clone(), self.max_request_size);
@@ -166,9 +166,9 @@ impl<'j> Job<'j> {
                     Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(self.too_large()),
                     value => value.map_err(Into::into),
                 };
-                let value = value.with_context(|| reading(path))?;
-                let draft = Draft { value: Some(Cow::Borrowed(&value)), ..Draft::default() };
-                self.send(draft).await.with_context(|| text::name(path))?;
+                let value = value.with_context(|| context(path))?;
+                let parsed = InputRecord { value: Some(Cow::Borrowed(&value)), ..InputRecord::default() };
+                self.send(parsed).await.with_context(|| text::name(path))?;
             }
             Ok(())
         })
@@ -177,18 +177,18 @@ impl<'j> Job<'j> {
 
     /// Runs `work` until it finishes or a signal arrives, then waits for the outcome of every sent record. In a
     /// transaction a signal is an error, because partial input must not be committed.
-    async fn to_the_end(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
-        let mut arrived = |(), outcome| self.arrived(outcome);
+    async fn run_and_flush(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+        let mut on_delivery = |(), outcome| self.on_delivery(outcome);
         let work = async {
             tokio::select! {
                 outcome = work => outcome,
-                _ = Signal::to_end() => Ok(()),
+                _ = Signal::shutdown_requested() => Ok(()),
             }
         };
-        let outcome = self.deliveries.during(work, &mut arrived).await;
-        self.deliveries.flush(self.producer, &mut arrived).await;
+        let outcome = self.deliveries.during(work, &mut on_delivery).await;
+        self.deliveries.flush(self.producer, &mut on_delivery).await;
         if matches!(self.sink, Sink::Transaction(_))
-            && let Ok(signal) = tokio::time::timeout(LATE_SIGNAL, Signal::to_end()).await
+            && let Ok(signal) = tokio::time::timeout(LATE_SIGNAL_TIMEOUT, Signal::shutdown_requested()).await
         {
             bail!("interrupted by {}", signal.name());
         }
@@ -206,98 +206,98 @@ impl<'j> Job<'j> {
     }
 
     fn too_large(&self) -> anyhow::Error {
-        anyhow!("the record is larger than max.request.size ({} bytes); -X sets another limit", self.max_request_size)
+        anyhow!("the record is larger than max.request.size ({} bytes); raise the limit with -X", self.max_request_size)
     }
 
     /// Checks as much input as possible before it sends any: all of a file, or what has arrived from a pipe. A transaction
     /// needs no such check, because a bad line aborts it.
-    async fn lines(&self, reading: &Reading) -> Result<()> {
-        let checked = matches!(self.sink, Sink::Transaction(_)) || self.check_redirected_file(reading).await?;
-        let mut input = self.reader(reading);
+    async fn lines(&self, line_format: &LineFormat) -> Result<()> {
+        let checked = matches!(self.sink, Sink::Transaction(_)) || self.check_redirected_file(line_format).await?;
+        let mut input = self.reader(line_format);
         while let Some(block) = input.next_block().await.context("reading standard input")? {
             if !checked {
-                self.check_block(reading, block)?;
+                self.check_block(line_format, block)?;
             }
             for (number, line) in block.lines() {
-                if self.tally.borrow().failed.is_some() {
+                if self.totals.borrow().failed.is_some() {
                     return Ok(());
                 }
                 let has_inner_cr = || line.split_last().is_some_and(|(_, start)| start.contains(&b'\r'));
-                if number == 1 && matches!(reading, Reading::Lines(_, Mode::Detect)) && has_inner_cr() {
+                if number == 1 && matches!(line_format, LineFormat::Lines(_, Mode::Detect)) && has_inner_cr() {
                     warn("line 1: a CR without LF does not end a line, and stays in the record");
                 }
-                if let Some(draft) = self.draft(reading, number, line)? {
-                    self.send(draft).await.with_context(|| format!("line {number}"))?;
+                if let Some(parsed) = self.parse_line(line_format, number, line)? {
+                    self.send(parsed).await.with_context(|| format!("line {number}"))?;
                 }
             }
         }
         Ok(())
     }
 
-    fn reader(&self, reading: &Reading) -> LineReader<Stdin> {
-        let mode = match reading {
-            Reading::Lines(_, mode) => *mode,
-            Reading::Json => Mode::Text,
+    fn reader(&self, line_format: &LineFormat) -> LineReader<Stdin> {
+        let mode = match line_format {
+            LineFormat::Lines(_, mode) => *mode,
+            LineFormat::Json => Mode::Text,
         };
         // JSON escapes and base64 make a line longer than its record.
         LineReader::new(tokio::io::stdin(), mode, text::MAX_BYTES.max(self.max_request_size.saturating_mul(2)))
     }
 
     /// If standard input is a regular file, checks all its lines, rewinds it and returns true.
-    async fn check_redirected_file(&self, reading: &Reading) -> Result<bool> {
+    async fn check_redirected_file(&self, line_format: &LineFormat) -> Result<bool> {
         let is_file = rustix::fs::fstat(stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
         let Some(start) = rustix::fs::tell(stdin()).ok().filter(|_| is_file) else { return Ok(false) };
-        let mut input = self.reader(reading);
+        let mut input = self.reader(line_format);
         while let Some(block) = input.next_block().await.context("reading standard input")? {
-            self.check_block(reading, block)?;
+            self.check_block(line_format, block)?;
         }
         rustix::fs::seek(stdin(), SeekFrom::Start(start)).context("rewinding standard input")?;
         Ok(true)
     }
 
-    fn check_block(&self, reading: &Reading, block: Block<'_>) -> Result<()> {
-        block.lines().try_for_each(|(number, line)| self.draft(reading, number, line).map(drop))
+    fn check_block(&self, line_format: &LineFormat, block: Block<'_>) -> Result<()> {
+        block.lines().try_for_each(|(number, line)| self.parse_line(line_format, number, line).map(drop))
     }
 
     /// Parses a line, and validates the record's partition and size.
-    fn draft<'l>(&self, reading: &Reading, number: u64, line: &'l [u8]) -> Result<Option<Draft<'l>>> {
+    fn parse_line<'l>(&self, line_format: &LineFormat, number: u64, line: &'l [u8]) -> Result<Option<InputRecord<'l>>> {
         let checked = || {
-            let Some(draft) = reading.read(line).map_err(anyhow::Error::msg)? else { return Ok(None) };
-            self.check(draft.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
-            if draft.len() > self.max_request_size { Err(self.too_large()) } else { Ok(Some(draft)) }
+            let Some(parsed) = line_format.read(line).map_err(anyhow::Error::msg)? else { return Ok(None) };
+            self.check(parsed.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
+            if parsed.len() > self.max_request_size { Err(self.too_large()) } else { Ok(Some(parsed)) }
         };
         checked().with_context(|| format!("line {number}"))
     }
 
-    async fn send<'d>(&'d self, mut draft: Draft<'d>) -> Result<()> {
-        if draft.key.is_none() {
-            draft.key = self.defaults.key.map(|key| Cow::Borrowed(key.as_bytes()));
+    async fn send<'d>(&'d self, mut parsed: InputRecord<'d>) -> Result<()> {
+        if parsed.key.is_none() {
+            parsed.key = self.defaults.key.map(|key| Cow::Borrowed(key.as_bytes()));
         }
-        draft.partition = draft.partition.or(self.defaults.partition);
+        parsed.partition = parsed.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));
-        draft.headers.insert_many(0, self.defaults.headers.iter().map(header));
-        self.deliveries.add(draft.send(&self.sink, &self.topic.name).await?, ());
-        let mut tally = self.tally.borrow_mut();
-        tally.sent += 1;
-        tally.bytes += draft.len() as u64;
-        if tally.sent.is_multiple_of(STEP) {
-            self.bar.set_message(format!("{} records, {}", HumanCount(tally.sent), HumanBytes(tally.bytes)));
-            self.bar.set_position(tally.sent);
+        parsed.headers.insert_many(0, self.defaults.headers.iter().map(header));
+        self.deliveries.add(parsed.send(&self.sink, &self.topic.name).await?, ());
+        let mut totals = self.totals.borrow_mut();
+        totals.sent += 1;
+        totals.bytes += parsed.len() as u64;
+        if totals.sent.is_multiple_of(PROGRESS_INTERVAL) {
+            self.bar.set_message(format!("{} records, {}", HumanCount(totals.sent), HumanBytes(totals.bytes)));
+            self.bar.set_position(totals.sent);
         }
         Ok(())
     }
 
-    fn arrived(&self, outcome: Outcome) {
-        let mut tally = self.tally.borrow_mut();
+    fn on_delivery(&self, outcome: Outcome) {
+        let mut totals = self.totals.borrow_mut();
         match outcome {
             Ok(written) => {
-                tally.written += 1;
-                let place = tally.partitions.entry(written.partition).or_default();
-                place.first = place.first.or(written.offset);
-                place.last = written.offset.or(place.last);
-                place.records += 1;
+                totals.written += 1;
+                let entry = totals.partitions.entry(written.partition).or_default();
+                entry.first = entry.first.or(written.offset);
+                entry.last = written.offset.or(entry.last);
+                entry.records += 1;
             }
-            Err(error) => tally.failed.get_or_insert((error, 0)).1 += 1,
+            Err(error) => totals.failed.get_or_insert((error, 0)).1 += 1,
         }
     }
 
@@ -307,40 +307,40 @@ impl<'j> Job<'j> {
     /// The error in `outcome`, or that of the first failed record.
     pub async fn close(self, output: Output, outcome: Result<()>) -> Result<ExitCode> {
         self.bar.finish_and_clear();
-        let tally = self.tally.into_inner();
-        let well = outcome.is_ok() && tally.failed.is_none();
-        let ended = match self.sink {
+        let totals = self.totals.into_inner();
+        let succeeded = outcome.is_ok() && totals.failed.is_none();
+        let result = match self.sink {
             Sink::Producer(_) => Ok(true),
-            Sink::Transaction(transaction) if well => transaction.commit().await.map(|()| true),
+            Sink::Transaction(transaction) if succeeded => transaction.commit().await.map(|()| true),
             Sink::Transaction(transaction) => transaction.abort().await.map(|()| false),
         };
-        match ended {
-            Ok(true) => tally.report(output, &self.topic.name),
+        match result {
+            Ok(true) => totals.report(output, &self.topic.name),
             Ok(false) => output.note("nothing was committed: the transaction was aborted"),
             // The outcome of the transaction is unknown.
             Err(_) => {}
         }
         outcome?;
-        if let Some((error, count)) = tally.failed {
-            let what = format!("topic {}: {count} of {} records were not written", self.topic.name, tally.sent);
-            return Err(anyhow::Error::from(error).context(what));
+        if let Some((error, count)) = totals.failed {
+            let message = format!("topic {}: {count} of {} records were not written", self.topic.name, totals.sent);
+            return Err(anyhow::Error::from(error).context(message));
         }
-        ended.map(|_| ExitCode::SUCCESS).context("committing the transaction")
+        result.map(|_| ExitCode::SUCCESS).context("committing the transaction")
     }
 }
 
-impl Tally {
+impl Totals {
     fn report(&self, output: Output, topic: &str) {
         output.note(&format!("{} written to {topic}", counted(self.written, "record", "records")));
         if output.is_table() {
             return;
         }
-        let partition = |(partition, place): (&i32, &Place)| {
+        let partition = |(partition, entry): (&i32, &PartitionTotals)| {
             json!({
                 "partition": partition,
-                "records": place.records,
-                "first_offset": place.first,
-                "last_offset": place.last,
+                "records": entry.records,
+                "first_offset": entry.first,
+                "last_offset": entry.last,
             })
         };
         let partitions: Vec<Value> = self.partitions.iter().map(partition).collect();

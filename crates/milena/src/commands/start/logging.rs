@@ -13,7 +13,9 @@ pub(super) fn init(directives: Option<&str>) -> Result<()> {
     let (levels, filter) = filter(directives)?;
     for name in unknown_names(directives.unwrap_or_default()) {
         let levels = "error, warn, info, debug and trace";
-        crate::settings::warn(&format!("MILENA_LOG: `{name}` is no level, logger or module; the levels are {levels}"));
+        crate::settings::warn(&format!(
+            "MILENA_LOG: `{name}` is not a level, logger or module; the levels are {levels}"
+        ));
     }
     let builder = tracing_subscriber::fmt().with_target(false).log_internal_errors(false).with_writer(|| LogLine);
     let builder = builder.with_env_filter(filter).with_filter_reloading();
@@ -77,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_filter_of_log_lines_is_refused() {
+    fn an_invalid_log_filter_is_rejected() {
         let kafka = "WARN,kafka.network.RequestChannel$=DEBUG,kafka=FATAL";
         for good in [None, Some(""), Some("debug"), Some("milena_net=debug,info"), Some("[span]=debug"), Some(kafka)] {
             assert!(filter(good).is_ok(), "{good:?}");

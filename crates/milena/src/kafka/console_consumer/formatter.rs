@@ -79,8 +79,8 @@ fn as_json(
     let decoded = match decode(coordinator, key, value) {
         Ok(decoded) => decoded,
         Err(Undecodable::Type(_)) => return Ok(None),
-        Err(Undecodable::Key(why) | Undecodable::Value(why)) => {
-            let message = format!("Could not read record at offset {offset} due to: {why}");
+        Err(Undecodable::Key(reason) | Undecodable::Value(reason)) => {
+            let message = format!("Could not read record at offset {offset} due to: {reason}");
             return Err(JavaException::new(java::RUNTIME, message));
         }
     };
@@ -205,8 +205,8 @@ impl Columns {
         if record.headers.is_empty() {
             out.extend_from_slice(b"NO_HEADERS");
         }
-        for (place, header) in record.headers.iter().enumerate() {
-            if place > 0 {
+        for (index, header) in record.headers.iter().enumerate() {
+            if index > 0 {
                 out.extend_from_slice(self.headers_separator.as_bytes());
             }
             out.extend_from_slice(String::from_utf8_lossy(header.key).as_bytes());
@@ -236,7 +236,7 @@ impl Type {
     }
 
     fn read(self, bytes: &[u8]) -> Result<Cow<'_, [u8]>, JavaException> {
-        let wrong = |class: &str, size: usize| {
+        let wrong_size = |class: &str, size: usize| {
             JavaException::new(SERIALIZATION, format!("Size of data received by {class} is not {size}"))
         };
         let text = |text: String| Cow::Owned(text.into_bytes());
@@ -247,23 +247,23 @@ impl Type {
                 Cow::Owned(text) => Cow::Owned(text.into_bytes()),
             },
             Self::Short => {
-                let bytes = bytes.try_into().map_err(|_| wrong("ShortDeserializer", 2))?;
+                let bytes = bytes.try_into().map_err(|_| wrong_size("ShortDeserializer", 2))?;
                 text(i16::from_be_bytes(bytes).to_string())
             }
             Self::Integer => {
-                let bytes = bytes.try_into().map_err(|_| wrong("IntegerDeserializer", 4))?;
+                let bytes = bytes.try_into().map_err(|_| wrong_size("IntegerDeserializer", 4))?;
                 text(i32::from_be_bytes(bytes).to_string())
             }
             Self::Long => {
-                let bytes = bytes.try_into().map_err(|_| wrong("LongDeserializer", 8))?;
+                let bytes = bytes.try_into().map_err(|_| wrong_size("LongDeserializer", 8))?;
                 text(i64::from_be_bytes(bytes).to_string())
             }
             Self::Float => {
-                let bytes = bytes.try_into().map_err(|_| wrong("Deserializer", 4))?;
+                let bytes = bytes.try_into().map_err(|_| wrong_size("Deserializer", 4))?;
                 text(java_text::float(f32::from_be_bytes(bytes)))
             }
             Self::Double => {
-                let bytes = bytes.try_into().map_err(|_| wrong("Deserializer", 8))?;
+                let bytes = bytes.try_into().map_err(|_| wrong_size("Deserializer", 8))?;
                 text(java_text::double(f64::from_be_bytes(bytes)))
             }
             Self::Boolean => match bytes {
@@ -273,7 +273,7 @@ impl Type {
                     let message = format!("Unexpected byte received by BooleanDeserializer: {}", other.cast_signed());
                     return Err(JavaException::new(SERIALIZATION, message));
                 }
-                _ => return Err(wrong("BooleanDeserializer", 1)),
+                _ => return Err(wrong_size("BooleanDeserializer", 1)),
             },
         })
     }
@@ -290,12 +290,12 @@ mod tests {
         assert_eq!(read(of("LongDeserializer"), &[0, 0, 0, 0, 0, 0, 1, 0]).unwrap(), b"256");
         assert_eq!(read(of("ShortDeserializer"), &[255, 254]).unwrap(), b"-2");
         assert_eq!(read(of("StringDeserializer"), b"a\xff").unwrap(), "a\u{fffd}".as_bytes());
-        let refused = read(of("IntegerDeserializer"), b"null?").unwrap_err();
-        assert_eq!(refused.message, "Size of data received by IntegerDeserializer is not 4");
+        let error = read(of("IntegerDeserializer"), b"null?").unwrap_err();
+        assert_eq!(error.message, "Size of data received by IntegerDeserializer is not 4");
     }
 
     #[test]
-    fn numbers_with_a_fraction_and_truths_are_text_as_in_java() {
+    fn floats_and_booleans_are_formatted_as_in_java() {
         let of = |name: &str| Type::of(&format!("org.apache.kafka.common.serialization.{name}"));
         let read = |name: &str, bytes: &[u8]| {
             let read = of(name).read(bytes).map(|text| String::from_utf8_lossy(&text).into_owned());
@@ -310,26 +310,26 @@ mod tests {
     }
 
     #[test]
-    fn another_class_is_no_formatter() {
+    fn an_unknown_class_gives_no_formatter() {
         let of = |class: &str| Formatter::new(class, &Properties::new());
         assert!(of("none.Such").is_none() && of(&format!("{PACKAGE}Such")).is_none());
         assert!(matches!(of(&format!("{PACKAGE}NoOpMessageFormatter")), Some(Formatter::Silent)));
     }
 
     #[test]
-    fn records_of_a_coordinator_are_json_where_they_are_wanted() {
+    fn coordinator_records_of_the_selected_types_are_printed_as_json() {
         let Some(Formatter::Coordinator(coordinator, types)) =
             Formatter::new(&format!("{PACKAGE}GroupMetadataMessageFormatter"), &Properties::new())
         else {
-            panic!("it is the one of a coordinator");
+            panic!("expected a coordinator formatter");
         };
         let text = |key: &[u8]| as_json(coordinator, types, 7, key, None);
         let deleted = r#"{"key":{"type":2,"data":{"group":"g"}},"value":null}"#;
         assert_eq!(text(&[0, 2, 0, 1, b'g']), Ok(Some(deleted.to_owned())));
         assert_eq!(text(&[0, 99]), Ok(None));
         assert_eq!(text(&[0, 3, 0, 1, b'g']), Ok(None));
-        let refused = text(&[0]).unwrap_err();
-        let why = "Could not read record at offset 7 due to: Could not read version from key's buffer.";
-        assert_eq!(refused.message, why);
+        let error = text(&[0]).unwrap_err();
+        let reason = "Could not read record at offset 7 due to: Could not read version from key's buffer.";
+        assert_eq!(error.message, reason);
     }
 }

@@ -11,24 +11,24 @@ use super::formatter::Formatter;
 use crate::kafka::options::Options;
 use crate::kafka::{JavaException, ToolError, java};
 use crate::output::print_error;
-use crate::printed::{Printed, Printing};
+use crate::record_writer::{RecordWriter, WriteOutcome};
 
 /// Backoff before looking up a missing topic again.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// An effectively infinite timeout.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 /// The default of `metadata.max.age.ms`.
 const MAX_AGE_MS: u64 = 300_000;
 
 /// The topics to consume and the stop conditions.
-pub struct Wanted {
+pub struct ConsumeOptions {
     topics: Topics,
     partition: Option<i32>,
     offset: SeekTo,
     /// Maximum number of messages.
     max: u64,
     /// How long to wait for a message.
-    patience: Duration,
+    idle_timeout: Duration,
     /// Whether to skip messages that cannot be formatted.
     skip: bool,
 }
@@ -38,7 +38,7 @@ enum Topics {
     Matching(Regex),
 }
 
-impl Wanted {
+impl ConsumeOptions {
     /// Reads the options.
     pub fn new(options: &Options) -> Result<Self, ToolError> {
         let topics = match (options.value("topic")?, options.value("include")?) {
@@ -49,13 +49,13 @@ impl Wanted {
             (topic, _) => Topics::One(topic.unwrap_or_default().to_owned()),
         };
         let max: i32 = options.number("max-messages")?.unwrap_or(-1);
-        let patience: i64 = options.number("timeout-ms")?.unwrap_or(-1);
+        let idle_timeout: i64 = options.number("timeout-ms")?.unwrap_or(-1);
         Ok(Self {
             topics,
             partition: options.number("partition")?,
             offset: offset(options.value("offset")?, options.has("from-beginning"))?,
             max: if max == -1 { u64::MAX } else { max.try_into().unwrap_or(0) },
-            patience: u64::try_from(patience).map_or(FOREVER, Duration::from_millis),
+            idle_timeout: u64::try_from(idle_timeout).map_or(FOREVER, Duration::from_millis),
             skip: options.has("skip-message-on-error"),
         })
     }
@@ -75,7 +75,7 @@ fn offset(text: Option<&str>, from_beginning: bool) -> Result<SeekTo, ToolError>
 
 /// The state of the consume loop.
 pub struct Reader {
-    wanted: Wanted,
+    config: ConsumeOptions,
     formatter: Formatter,
     /// Whether to subscribe as a group member instead of assigning all partitions.
     in_group: bool,
@@ -84,13 +84,17 @@ pub struct Reader {
     /// Interval between checks for new partitions.
     max_age: Duration,
     /// Time of the next check for new partitions, if any.
-    look: Option<Instant>,
+    next_refresh: Option<Instant>,
     read: u64,
 }
 
 impl Reader {
     /// Creates a reader, taking the group and metadata configs from the consumer's properties.
-    pub fn new<'p>(wanted: Wanted, formatter: Formatter, properties: impl Iterator<Item = (&'p str, &'p str)>) -> Self {
+    pub fn new<'p>(
+        config: ConsumeOptions,
+        formatter: Formatter,
+        properties: impl Iterator<Item = (&'p str, &'p str)>,
+    ) -> Self {
         let (mut in_group, mut internal, mut max_age) = (false, false, MAX_AGE_MS);
         for (key, value) in properties {
             match key {
@@ -100,7 +104,15 @@ impl Reader {
                 _ => {}
             }
         }
-        Self { wanted, formatter, in_group, internal, max_age: Duration::from_millis(max_age), look: None, read: 0 }
+        Self {
+            config,
+            formatter,
+            in_group,
+            internal,
+            max_age: Duration::from_millis(max_age),
+            next_refresh: None,
+            read: 0,
+        }
     }
 
     /// How many messages were read.
@@ -110,19 +122,19 @@ impl Reader {
 
     /// Prints messages until `--max-messages` is reached, or until a timeout or a consumer error.
     pub async fn run(&mut self, client: &Client, consumer: &mut Consumer) -> Result<(), ToolError> {
-        if let Err(why) = self.begin(client, consumer).await {
-            return terminate(&why);
+        if let Err(reason) = self.begin(client, consumer).await {
+            return terminate(&reason);
         }
-        let mut printing = Printing::default();
-        while self.read < self.wanted.max {
+        let mut writer = RecordWriter::default();
+        while self.read < self.config.max {
             let records = match self.next(client, consumer).await {
                 Ok(Some(records)) => records,
                 Ok(None) => return terminate(java::TIMEOUT),
                 Err(error) => return terminate(&java::send_error(&error, "").text()),
             };
-            let (skip, formatter, read) = (self.wanted.skip, &self.formatter, &mut self.read);
-            let most = self.wanted.max - *read;
-            let printed = printing.print(consumer, &records, most, |record, text| {
+            let (skip, formatter, read) = (self.config.skip, &self.formatter, &mut self.read);
+            let limit = self.config.max - *read;
+            let printed = writer.print(consumer, &records, limit, |record, text| {
                 *read += 1;
                 match formatter.write(&records, record, text) {
                     Err(exception) if skip => {
@@ -133,7 +145,7 @@ impl Reader {
                     other => other.map_err(ToolError::from),
                 }
             });
-            if let Printed::Nothing(_) = printed? {
+            if let WriteOutcome::Failed(_) = printed? {
                 print_error("Unable to write to standard out, closing consumer.\n");
                 return Ok(());
             }
@@ -144,38 +156,38 @@ impl Reader {
     /// Subscribes or assigns the partitions. The error is the text to log.
     async fn begin(&mut self, client: &Client, consumer: &mut Consumer) -> Result<(), String> {
         let text = |error: Error| java::send_error(&error, "").text();
-        match &self.wanted.topics {
+        match &self.config.topics {
             Topics::One(topic) if self.in_group => return consumer.subscribe([topic]).map_err(text),
             Topics::Matching(pattern) if self.in_group => {
                 return consumer.subscribe_pattern(pattern.as_str()).map_err(text);
             }
             _ => {}
         }
-        let partitions = timeout(self.wanted.patience, self.partitions(client)).await;
+        let partitions = timeout(self.config.idle_timeout, self.partitions(client)).await;
         consumer.assign(partitions.map_err(|_| java::TIMEOUT.to_owned())?.map_err(text)?);
-        if self.wanted.partition.is_some() {
-            let place = self.wanted.offset;
-            consumer.assignment().iter().try_for_each(|partition| consumer.seek(partition, place)).map_err(text)?;
+        if self.config.partition.is_some() {
+            let position = self.config.offset;
+            consumer.assignment().iter().try_for_each(|partition| consumer.seek(partition, position)).map_err(text)?;
         } else {
-            self.look = Some(Instant::now() + self.max_age);
+            self.next_refresh = Some(Instant::now() + self.max_age);
         }
         Ok(())
     }
 
     /// Polls for the next messages, assigning new partitions in the meantime. Returns `None` on timeout.
     async fn next(&mut self, client: &Client, consumer: &mut Consumer) -> Result<Option<ConsumerRecords>, Error> {
-        let until = Instant::now() + self.wanted.patience;
+        let until = Instant::now() + self.config.idle_timeout;
         loop {
-            if self.look.is_some_and(|look| look <= Instant::now()) {
+            if self.next_refresh.is_some_and(|next_refresh| next_refresh <= Instant::now()) {
                 // A failed lookup is retried at the next check.
                 if let Ok(partitions) = self.find(client).await
                     && !partitions.is_empty()
                 {
                     consumer.assign(partitions);
                 }
-                self.look = Some(Instant::now() + self.max_age.max(RETRY));
+                self.next_refresh = Some(Instant::now() + self.max_age.max(RETRY_BACKOFF));
             }
-            let wake = self.look.map_or(until, |look| look.min(until));
+            let wake = self.next_refresh.map_or(until, |next_refresh| next_refresh.min(until));
             match consumer.poll(wake.saturating_duration_since(Instant::now())).await? {
                 None if Instant::now() < until => {}
                 found => return Ok(found),
@@ -189,14 +201,14 @@ impl Reader {
             match self.find(client).await {
                 Ok(partitions) if !partitions.is_empty() => return Ok(partitions),
                 Err(error) if !error.is_retriable() => return Err(error),
-                _ => tokio::time::sleep(RETRY).await,
+                _ => tokio::time::sleep(RETRY_BACKOFF).await,
             }
         }
     }
 
     /// Looks up the currently matching partitions.
     async fn find(&self, client: &Client) -> Result<Vec<TopicPartition>, Error> {
-        match (&self.wanted.topics, self.wanted.partition) {
+        match (&self.config.topics, self.config.partition) {
             (Topics::One(topic), Some(partition)) => Ok(vec![TopicPartition::new(topic.as_str(), partition)]),
             (Topics::One(topic), None) => client.topic(topic, true).await.map(|topic| all(&topic).collect()),
             (Topics::Matching(pattern), _) => {
@@ -213,7 +225,7 @@ fn all(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
 }
 
 /// Logs why the tool stops. The exit code is still 0.
-fn terminate(why: &str) -> Result<(), ToolError> {
-    print_error(&format!("ERROR Error processing message, terminating consumer process: {why}\n"));
+fn terminate(reason: &str) -> Result<(), ToolError> {
+    print_error(&format!("ERROR Error processing message, terminating consumer process: {reason}\n"));
     Ok(())
 }

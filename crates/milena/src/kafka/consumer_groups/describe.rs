@@ -12,7 +12,7 @@ use crate::output::{Cell, column_width, escape, print, print_error};
 
 /// Runs the action.
 pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let ids = super::chosen(admin, options).await?;
+    let ids = super::selected(admin, options).await?;
     let mut groups = Vec::new();
     for (_, group) in admin.describe_groups(&ids).await? {
         groups.push(group?);
@@ -108,15 +108,15 @@ async fn offsets_of<'g>(
             rows.extend(partitions.iter().map(|partition| row(partition, &member.id, &member.host, &member.client_id)));
             assigned.extend(partitions);
         }
-        let free = committed.keys().filter(|partition| !assigned.contains(partition));
-        rows.extend(free.map(|partition| row(partition, "-", "-", "-")));
+        let unassigned = committed.keys().filter(|partition| !assigned.contains(partition));
+        rows.extend(unassigned.map(|partition| row(partition, "-", "-", "-")));
         described.push((group, rows));
     }
     let partitions: BTreeSet<TopicPartition> =
         described.iter().flat_map(|(_, rows)| rows.iter().filter_map(|row| row.partition.clone())).collect();
-    let asked = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
+    let requested = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
     let mut ends = BTreeMap::new();
-    for (partition, found) in admin.list_offsets(asked).await {
+    for (partition, found) in admin.list_offsets(requested).await {
         match found {
             Ok(listed) => drop(ends.insert(partition, listed.offset)),
             // The row is shown without a log end offset.
@@ -228,18 +228,18 @@ fn members(group: &GroupDescription, verbose: bool) -> String {
         "TARGET-ASSIGNMENT",
         "UPGRADED",
     ]);
-    for (place, member) in all.iter().enumerate() {
+    for (index, member) in all.iter().enumerate() {
         line([
             &group.id,
             &member.id,
-            &instances[place],
+            &instances[index],
             &member.host,
             &member.client_id,
             &member.assignment.len().to_string(),
             &number(member.epoch),
-            &current[place],
+            &current[index],
             &number(group.assignment_epoch),
-            &target[place],
+            &target[index],
             &number(member.upgraded),
         ]);
     }
@@ -339,7 +339,7 @@ g-classic       t-multi         1          -               -               100  
 ";
 
     #[test]
-    fn offsets_stand_in_columns() {
+    fn offsets_are_aligned_in_columns() {
         let row = |partition, committed, consumer: &str, host: &str, client: &str| Row {
             partition: Some(TopicPartition::new("t-multi", partition)),
             committed,
@@ -356,7 +356,7 @@ g-classic       t-multi         1          -               -               100  
     }
 
     #[test]
-    fn members_have_their_partitions_when_all_is_to_be_told() {
+    fn verbose_members_show_their_assignment() {
         let text = members(&group(), true);
         let line = text.lines().nth(2).unwrap();
         assert!(line.ends_with("c-classic       3               -               t-multi:0,1,2        -               -                   "), "{line}|");
@@ -377,7 +377,7 @@ g-classic       127.0.0.1:29092  (1)      range                Stable           
 ";
 
     #[test]
-    fn a_state_has_its_coordinator() {
+    fn the_state_table_shows_the_coordinator() {
         assert_eq!(state(&group(), "127.0.0.1:29092  (1)", false), STATE);
         assert!(state(&group(), "x", true).contains("GROUP-EPOCH     TARGET-ASSIGNMENT-EPOCH   #MEMBERS"));
     }

@@ -9,11 +9,11 @@ use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
 use milena_protocol::ErrorCode;
 
 use super::super::options::Options;
-use super::super::{JavaException, ToolError, java, refuse};
+use super::super::{JavaException, ToolError, java, reject_combination};
 use super::offsets_csv::{self, Plan, Row};
 use crate::input::text;
 use crate::output::{Cell, column_width, escape, print, print_data, print_error};
-use crate::reset::{self, Goal};
+use crate::reset::{self, ResetTarget};
 
 /// The mutually exclusive options that select the new offsets.
 const SCENARIOS: [&str; 8] =
@@ -35,14 +35,14 @@ pub fn check(options: &Options) -> Result<(), ToolError> {
     }
     for scenario in SCENARIOS {
         let others: Vec<&str> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-        refuse(options, scenario, &others)?;
+        reject_combination(options, scenario, &others)?;
     }
     Ok(())
 }
 
 /// Runs the action. Every group is planned before the first is changed.
 pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let groups = super::chosen(admin, options).await?;
+    let groups = super::selected(admin, options).await?;
     let single = options.values("group").len() == 1;
     let given = match options.value("from-file")? {
         Some(path) => from_file(admin, Path::new(path), &groups, single).await?,
@@ -56,7 +56,7 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
             Err(error) => return Err(error.into()),
         };
         let offsets = if ["Empty", "Dead"].contains(&state.as_str()) {
-            of_group(admin, options, &group, &given).await?
+            plan_group(admin, options, &group, &given).await?
         } else {
             print(&format!(
                 "\nError: Assignments can only be reset if the group '{}' is inactive, but the current state is \
@@ -89,7 +89,7 @@ async fn commit(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
 }
 
 /// The new offsets of a group. `given` holds those of `--from-file`.
-async fn of_group(
+async fn plan_group(
     admin: &Admin,
     options: &Options,
     group: &str,
@@ -97,12 +97,12 @@ async fn of_group(
 ) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
     let partitions = partitions(admin, options, group).await?;
     check_exist(admin, &partitions).await?;
-    let goal = goal(options, group, given)?;
-    let outcome = reset::plan(admin, group, partitions, &goal).await.map_err(|refused| match refused {
-        reset::Refused::NeverCommitted(partition) => ToolError::from(JavaException::argument(format!(
+    let target = target(options, group, given)?;
+    let outcome = reset::plan(admin, group, partitions, &target).await.map_err(|error| match error {
+        reset::PlanError::NeverCommitted(partition) => ToolError::from(JavaException::argument(format!(
             "Cannot shift offset for partition {partition} since there is no current committed offset"
         ))),
-        reset::Refused::Client(error) => error.into(),
+        reset::PlanError::Client(error) => error.into(),
     })?;
     for partition in &outcome.empty {
         print(&format!(
@@ -158,8 +158,10 @@ async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(),
     for (topic, described) in admin.describe_topics(&topics).await? {
         known.insert(topic, described?.partitions);
     }
-    let find = |asked: &TopicPartition| known[&*asked.topic].iter().find(|known| known.partition == asked.partition);
-    let names = |chosen: Vec<&TopicPartition>| chosen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let find = |requested: &TopicPartition| {
+        known[&*requested.topic].iter().find(|known| known.partition == requested.partition)
+    };
+    let names = |selected: Vec<&TopicPartition>| selected.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let missing: Vec<_> = partitions.iter().filter(|partition| find(partition).is_none()).collect();
     if !missing.is_empty() {
         let message = format!("The partitions \"{}\" do not exist", names(missing));
@@ -174,19 +176,19 @@ async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(),
     Ok(())
 }
 
-fn goal(options: &Options, group: &str, given: &Plan) -> Result<Goal, ToolError> {
+fn target(options: &Options, group: &str, given: &Plan) -> Result<ResetTarget, ToolError> {
     let scenario = SCENARIOS.into_iter().find(|scenario| options.has(scenario));
     let text = |name: &str| Ok::<_, ToolError>(options.value(name)?.unwrap_or_default());
     let bad = |message: String| ToolError::from(JavaException::new(java::PARSE_EXCEPTION, message));
     Ok(match scenario {
-        Some("to-offset") => Goal::Offset(options.number("to-offset")?.unwrap_or_default()),
-        Some("shift-by") => Goal::Shift(options.number("shift-by")?.unwrap_or_default()),
-        Some("to-datetime") => Goal::Timestamp(reset::datetime(text("to-datetime")?).map_err(bad)?),
-        Some("by-duration") => Goal::Timestamp(reset::ago(text("by-duration")?).map_err(bad)?),
-        Some("to-earliest") => Goal::Listed(OffsetSpec::Earliest),
-        Some("to-latest") => Goal::Listed(OffsetSpec::Latest),
-        Some("to-current") => Goal::Current,
-        Some(_) => Goal::Given(given.get(group).cloned().unwrap_or_else(|| {
+        Some("to-offset") => ResetTarget::Offset(options.number("to-offset")?.unwrap_or_default()),
+        Some("shift-by") => ResetTarget::Shift(options.number("shift-by")?.unwrap_or_default()),
+        Some("to-datetime") => ResetTarget::Timestamp(reset::datetime(text("to-datetime")?).map_err(bad)?),
+        Some("by-duration") => ResetTarget::Timestamp(reset::ago(text("by-duration")?).map_err(bad)?),
+        Some("to-earliest") => ResetTarget::Listed(OffsetSpec::Earliest),
+        Some("to-latest") => ResetTarget::Listed(OffsetSpec::Latest),
+        Some("to-current") => ResetTarget::Current,
+        Some(_) => ResetTarget::Given(given.get(group).cloned().unwrap_or_else(|| {
             print(&format!("\nError: No reset plan for group {} found.\n", escape(group)));
             BTreeMap::new()
         })),

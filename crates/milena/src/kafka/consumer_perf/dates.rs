@@ -80,18 +80,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_as_by_java() {
+    fn times_are_formatted_as_in_java() {
         // Printed by a Java program.
-        let told = |pattern: &str| DateFormat::new(pattern).unwrap().format_in(1_796_070_653_645, TimeZone::UTC);
-        assert_eq!(told("yyyy-MM-dd HH:mm:ss:SSS"), "2026-11-30 20:30:53:645");
-        assert_eq!(told("EEE, d MMM yy h 'o''clock' a"), "Mon, 30 Nov 26 8 o'clock PM");
-        assert_eq!(told("EEEE MMMM D K k Z z X"), "Monday November 334 8 20 +0000 UTC Z");
+        let format = |pattern: &str| DateFormat::new(pattern).unwrap().format_in(1_796_070_653_645, TimeZone::UTC);
+        assert_eq!(format("yyyy-MM-dd HH:mm:ss:SSS"), "2026-11-30 20:30:53:645");
+        assert_eq!(format("EEE, d MMM yy h 'o''clock' a"), "Mon, 30 Nov 26 8 o'clock PM");
+        assert_eq!(format("EEEE MMMM D K k Z z X"), "Monday November 334 8 20 +0000 UTC Z");
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused() {
-        let refused = |pattern: &str| DateFormat::new(pattern).unwrap_err().message;
-        assert_eq!(refused("yyyy-bb"), "Illegal pattern character 'b'");
-        assert_eq!(refused("yyyy'T"), "Unterminated quote");
+    fn an_invalid_pattern_is_rejected() {
+        let error = |pattern: &str| DateFormat::new(pattern).unwrap_err().message;
+        assert_eq!(error("yyyy-bb"), "Illegal pattern character 'b'");
+        assert_eq!(error("yyyy'T"), "Unterminated quote");
     }
 }

@@ -7,7 +7,7 @@ use milena_client::admin::TopicPartition;
 use milena_io::{RealRng, Rng};
 
 use super::super::json::JsonFile;
-use super::plan::{self, twice};
+use super::plan::{self, duplicates};
 use super::{Assignment, JavaException, ToolError, assignment_of, java, log_dirs};
 use crate::output::print;
 
@@ -16,11 +16,11 @@ type Brokers = BTreeMap<i32, Option<String>>;
 
 /// Prints the current and the proposed assignment of the topics in a file.
 pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool) -> Result<(), ToolError> {
-    let wanted = broker_list(brokers)?;
+    let target = broker_list(brokers)?;
     let topics = topics(file)?;
-    let now = assignment_of(admin, &topics).await?;
+    let current = assignment_of(admin, &topics).await?;
     let cluster = admin.describe_cluster().await?;
-    let chosen = cluster.brokers.into_iter().filter(|broker| wanted.contains(&broker.id));
+    let chosen = cluster.brokers.into_iter().filter(|broker| target.contains(&broker.id));
     let chosen: Brokers = chosen.map(|broker| (broker.id, broker.rack.filter(|_| racks))).collect();
     let without = chosen.values().filter(|rack| rack.is_none()).count();
     if racks && without != 0 && without != chosen.len() {
@@ -30,16 +30,16 @@ pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool
     }
     let mut proposed = Assignment::new();
     let mut by_topic = BTreeMap::<&str, Vec<&Vec<i32>>>::new();
-    for (partition, replicas) in &now {
+    for (partition, replicas) in &current {
         by_topic.entry(&partition.topic).or_default().push(replicas);
     }
     for (topic, partitions) in by_topic {
-        let placed = place(&chosen, partitions.len(), partitions[0].len(), &mut RealRng)?;
+        let placed = assign_replicas(&chosen, partitions.len(), partitions[0].len(), &mut RealRng)?;
         proposed.extend((0..).zip(placed).map(|(index, replicas)| (TopicPartition::new(topic, index), replicas)));
     }
     print(&format!(
         "Current partition replica assignment\n{}\n\n",
-        plan::json(&now, &log_dirs::of(admin, &now).await?)
+        plan::json(&current, &log_dirs::current_dirs(admin, &current).await?)
     ));
     print(&format!("Proposed partition reassignment configuration\n{}\n", plan::json(&proposed, &Default::default())));
     Ok(())
@@ -51,29 +51,33 @@ fn broker_list(text: &str) -> Result<Vec<i32>, JavaException> {
         text.parse().map_err(|_| JavaException::new(java::NUMBER_FORMAT, message()))
     };
     let brokers = text.split(',').map(parse).collect::<Result<Vec<i32>, _>>()?;
-    let twice = Vec::from_iter(twice(&brokers));
-    if twice.is_empty() {
+    let duplicates = Vec::from_iter(duplicates(&brokers));
+    if duplicates.is_empty() {
         return Ok(brokers);
     }
-    Err(JavaException::new(java::TOOL_COMMAND_FAILED, format!("Broker list contains duplicate entries: {twice:?}")))
+    Err(JavaException::new(
+        java::TOOL_COMMAND_FAILED,
+        format!("Broker list contains duplicate entries: {duplicates:?}"),
+    ))
 }
 
 fn topics(file: &JsonFile) -> Result<Vec<String>, JavaException> {
     let file = file.root(|_| "The input string is not a valid JSON".to_owned())?.object()?;
     file.check_version()?;
     let Some(listed) = file.get("topics") else { return Ok(Vec::new()) };
-    let topics = listed.array()?.map(|entry| entry.object()?.need("topic")?.text()).collect::<Result<Vec<_>, _>>()?;
-    let twice: Vec<&str> = twice(topics.iter().map(String::as_str)).into_iter().collect();
-    if twice.is_empty() {
+    let topics =
+        listed.array()?.map(|entry| entry.object()?.require("topic")?.text()).collect::<Result<Vec<_>, _>>()?;
+    let duplicates: Vec<&str> = duplicates(topics.iter().map(String::as_str)).into_iter().collect();
+    if duplicates.is_empty() {
         return Ok(topics);
     }
-    let message = format!("List of topics to reassign contains duplicate entries: [{}]", twice.join(", "));
+    let message = format!("List of topics to reassign contains duplicate entries: [{}]", duplicates.join(", "));
     Err(listed.error(java::TOOL_COMMAND_FAILED, message))
 }
 
 /// Assigns the replicas of a topic. Leaders are placed round-robin, and the followers shift by one in each round. A
 /// rack or broker is reused only after all others were used.
-fn place(
+fn assign_replicas(
     brokers: &Brokers,
     partitions: usize,
     replicas: usize,
@@ -105,7 +109,7 @@ fn place(
         let mut chosen = vec![ring[first]];
         let mut candidates = (0..).map(|step| ring[follower(first, shift * racks, step, count)]);
         while chosen.len() < replicas {
-            let candidate = candidates.next().expect("the numbers do not end");
+            let candidate = candidates.next().expect("the range is infinite");
             let in_racks: BTreeSet<&Option<String>> = chosen.iter().map(|broker| &brokers[broker]).collect();
             let fits_rack = racks == 1 || in_racks.len() == racks || !in_racks.contains(&brokers[&candidate]);
             if fits_rack && !chosen.contains(&candidate) {
@@ -129,8 +133,8 @@ fn alternating(brokers: &Brokers) -> Vec<i32> {
     for (broker, rack) in brokers {
         racks.entry(rack).or_default().push(*broker);
     }
-    let most = racks.values().map(Vec::len).max().unwrap_or(0);
-    (0..most).flat_map(|round| racks.values().filter_map(move |rack| rack.get(round).copied())).collect()
+    let largest_rack = racks.values().map(Vec::len).max().unwrap_or(0);
+    (0..largest_rack).flat_map(|round| racks.values().filter_map(move |rack| rack.get(round).copied())).collect()
 }
 
 fn below(rng: &mut dyn Rng, bound: usize) -> usize {
@@ -156,31 +160,34 @@ mod tests {
     }
 
     #[test]
-    fn leaders_go_round_and_followers_come_behind_them() {
+    fn leaders_are_assigned_round_robin_and_followers_shift() {
         let three = brokers(&[(1, ""), (2, ""), (3, "")]);
-        let placed = place(&three, 4, 2, &mut Zeros).unwrap();
+        let placed = assign_replicas(&three, 4, 2, &mut Zeros).unwrap();
         assert_eq!(placed, [vec![1, 2], vec![2, 3], vec![3, 1], vec![1, 3]]);
-        let message = place(&three, 1, 4, &mut Zeros).unwrap_err().message;
+        let message = assign_replicas(&three, 1, 4, &mut Zeros).unwrap_err().message;
         assert!(message.starts_with("The target replication factor of 4 cannot be reached because only 3 broker(s)"));
     }
 
     #[test]
-    fn replicas_are_in_different_racks_as_long_as_there_are_any() {
+    fn a_rack_is_reused_only_after_all_others() {
         let four = brokers(&[(1, "a"), (2, "a"), (3, "b"), (4, "b")]);
         assert_eq!(alternating(&four), [1, 3, 2, 4]);
-        for replicas in place(&four, 8, 2, &mut Zeros).unwrap() {
+        for replicas in assign_replicas(&four, 8, 2, &mut Zeros).unwrap() {
             assert_ne!(four[&replicas[0]], four[&replicas[1]], "{replicas:?}");
         }
-        assert_eq!(place(&four, 1, 4, &mut Zeros).unwrap()[0].len(), 4);
+        assert_eq!(assign_replicas(&four, 1, 4, &mut Zeros).unwrap()[0].len(), 4);
     }
 
     #[test]
-    fn a_broker_or_topic_is_named_once() {
+    fn duplicate_brokers_and_topics_are_rejected() {
         let topics = |text| topics(&JsonFile::of(text));
         assert_eq!(broker_list("1,2,1").unwrap_err().message, "Broker list contains duplicate entries: [1]");
         assert_eq!(broker_list("1,x").unwrap_err().message, "For input string: \"x\"");
         assert_eq!(topics("x").unwrap_err().message, "The input string is not a valid JSON");
-        let twice = r#"{"topics":[{"topic":"t"},{"topic":"t"}]}"#;
-        assert_eq!(topics(twice).unwrap_err().message, "List of topics to reassign contains duplicate entries: [t]");
+        let duplicates = r#"{"topics":[{"topic":"t"},{"topic":"t"}]}"#;
+        assert_eq!(
+            topics(duplicates).unwrap_err().message,
+            "List of topics to reassign contains duplicate entries: [t]"
+        );
     }
 }

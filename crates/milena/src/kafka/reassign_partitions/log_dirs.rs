@@ -13,11 +13,11 @@ use super::{Assignment, JavaException, ToolError, commas, java, plural, terse};
 use crate::output::{escape, print};
 
 /// Backoff before retrying a move that could not start.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The current and future log directory of a replica.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-struct Place {
+struct ReplicaDirs {
     current: Option<String>,
     future: Option<String>,
 }
@@ -29,23 +29,23 @@ fn name((broker, partition): &Replica) -> String {
     format!("{partition}-{broker}")
 }
 
-/// Starts the moves. Retries for up to `patience` while a broker does not have the replica yet.
-pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(), ToolError> {
-    let until = Instant::now() + patience;
-    let mut open = wanted;
-    while !open.is_empty() {
-        let moves = open.iter().map(|((broker, partition), to)| ReplicaMove {
+/// Starts the moves. Retries for up to `timeout` while a broker does not have the replica yet.
+pub async fn start(admin: &Admin, target: Moves, timeout: Duration) -> Result<(), ToolError> {
+    let deadline = Instant::now() + timeout;
+    let mut pending = target;
+    while !pending.is_empty() {
+        let moves = pending.iter().map(|((broker, partition), to)| ReplicaMove {
             partition: partition.clone(),
             broker: *broker,
             to: to.clone(),
         });
-        let brokers: BTreeSet<i32> = open.keys().map(|(broker, _)| *broker).collect();
+        let brokers: BTreeSet<i32> = pending.keys().map(|(broker, _)| *broker).collect();
         let mut waiting = Moves::new();
         for broker in brokers {
-            let moves: Vec<ReplicaMove> = moves.clone().filter(|wanted| wanted.broker == broker).collect();
+            let moves: Vec<ReplicaMove> = moves.clone().filter(|target| target.broker == broker).collect();
             for (partition, outcome) in admin.alter_replica_log_dirs(moves).await? {
                 let replica = (broker, partition);
-                let Some(to) = open.get(&replica) else { continue };
+                let Some(to) = pending.get(&replica) else { continue };
                 match outcome {
                     Ok(()) => print(&format!(
                         "Successfully started moving log directory to {} for replica {} with broker {broker} \n",
@@ -62,7 +62,7 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
                 }
             }
         }
-        if !waiting.is_empty() && Instant::now() >= until {
+        if !waiting.is_empty() && Instant::now() >= deadline {
             let names: Vec<String> = waiting.keys().map(name).collect();
             return Err(terse(format!(
                 "Timed out before log directory move{} could be started for: {}",
@@ -71,83 +71,88 @@ pub async fn start(admin: &Admin, wanted: Moves, patience: Duration) -> Result<(
             )));
         }
         if !waiting.is_empty() {
-            sleep(PAUSE).await;
+            sleep(RETRY_BACKOFF).await;
         }
-        open = waiting;
+        pending = waiting;
     }
     Ok(())
 }
 
 /// Prints the status of each move. Returns whether none is in progress.
-pub async fn verify(admin: &Admin, wanted: &Moves) -> Result<bool, ToolError> {
-    let places = places(admin, wanted).await?;
-    let lines: Vec<String> = wanted
+pub async fn verify(admin: &Admin, target: &Moves) -> Result<bool, ToolError> {
+    let locations = locations(admin, target).await?;
+    let lines: Vec<String> = target
         .iter()
-        .zip(&places)
-        .map(|((replica, to), place)| escape(&status(replica, to, place)).into_owned())
+        .zip(&locations)
+        .map(|((replica, to), replica_dirs)| escape(&status(replica, to, replica_dirs)).into_owned())
         .collect();
     print(&format!("{}\n", lines.join("\n")));
-    Ok(places.iter().all(|place| place.future.is_none()))
+    Ok(locations.iter().all(|replica_dirs| replica_dirs.future.is_none()))
 }
 
 /// Cancels active moves by moving each replica back to its current directory.
-pub async fn cancel(admin: &Admin, wanted: &Moves, patience: Duration) -> Result<(), ToolError> {
-    let places = places(admin, wanted).await?;
-    let active = wanted.keys().zip(places).filter(|(_, place)| place.future.is_some());
-    let back: Moves = active.filter_map(|(replica, place)| Some((replica.clone(), place.current?))).collect();
+pub async fn cancel(admin: &Admin, target: &Moves, timeout: Duration) -> Result<(), ToolError> {
+    let locations = locations(admin, target).await?;
+    let active = target.keys().zip(locations).filter(|(_, replica_dirs)| replica_dirs.future.is_some());
+    let back: Moves =
+        active.filter_map(|(replica, replica_dirs)| Some((replica.clone(), replica_dirs.current?))).collect();
     if back.is_empty() {
         // No line feed, as in Kafka.
         print("None of the specified partition moves are active.");
         return Ok(());
     }
-    start(admin, back, patience).await
+    start(admin, back, timeout).await
 }
 
 /// The current log directory of each replica, where known.
-pub async fn of(admin: &Admin, assignment: &Assignment) -> Result<Moves, ToolError> {
+pub async fn current_dirs(admin: &Admin, assignment: &Assignment) -> Result<Moves, ToolError> {
     let all = assignment
         .iter()
         .flat_map(|(partition, replicas)| replicas.iter().map(|broker| ((*broker, partition.clone()), String::new())));
     let all: Moves = all.collect();
-    let places = places(admin, &all).await?;
-    Ok(all.into_keys().zip(places).filter_map(|(replica, place)| Some((replica, place.current?))).collect())
+    let locations = locations(admin, &all).await?;
+    Ok(all
+        .into_keys()
+        .zip(locations)
+        .filter_map(|(replica, replica_dirs)| Some((replica, replica_dirs.current?)))
+        .collect())
 }
 
-/// The log directories of the replicas, in the order of `wanted`.
-async fn places(admin: &Admin, wanted: &Moves) -> Result<Vec<Place>, ToolError> {
-    let brokers: BTreeSet<i32> = wanted.keys().map(|(broker, _)| *broker).collect();
+/// The log directories of the replicas, in the order of `target`.
+async fn locations(admin: &Admin, target: &Moves) -> Result<Vec<ReplicaDirs>, ToolError> {
+    let brokers: BTreeSet<i32> = target.keys().map(|(broker, _)| *broker).collect();
     let mut described = BTreeMap::new();
     for (broker, dirs) in admin.describe_log_dirs(&Vec::from_iter(brokers)).await? {
         described.insert(broker, dirs?);
     }
-    let place = |(broker, partition): &Replica| {
+    let replica_dirs = |(broker, partition): &Replica| {
         let dirs = described.get(broker).map(Vec::as_slice).unwrap_or_default();
         let find = |future: bool| {
             let has = |dir: &&LogDir| dir.replicas.iter().any(|(it, info)| it == partition && info.is_future == future);
             dirs.iter().find(has).map(|dir| dir.path.clone())
         };
-        Place { current: find(false), future: find(true) }
+        ReplicaDirs { current: find(false), future: find(true) }
     };
-    Ok(wanted.keys().map(place).collect())
+    Ok(target.keys().map(replica_dirs).collect())
 }
 
-fn status(replica: &Replica, to: &str, place: &Place) -> String {
+fn status(replica: &Replica, to: &str, replica_dirs: &ReplicaDirs) -> String {
     let (broker, partition) = replica;
-    match place {
-        Place { current: None, .. } => format!(
+    match replica_dirs {
+        ReplicaDirs { current: None, .. } => format!(
             "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an offline log \
              directory on the broker."
         ),
-        Place { future: Some(future), .. } if future == to => {
+        ReplicaDirs { future: Some(future), .. } if future == to => {
             format!("Reassignment of replica {} is still in progress.", name(replica))
         }
-        Place { future: Some(future), .. } => {
+        ReplicaDirs { future: Some(future), .. } => {
             format!("Partition {partition} on broker {broker} is being moved to log dir {future} instead of {to}.")
         }
-        Place { current: Some(current), .. } if current == to => {
+        ReplicaDirs { current: Some(current), .. } if current == to => {
             format!("Reassignment of replica {} completed successfully.", name(replica))
         }
-        Place { current: Some(current), .. } => {
+        ReplicaDirs { current: Some(current), .. } => {
             format!("Partition {partition} on broker {broker} is not being moved from log dir {current} to {to}.")
         }
     }
@@ -158,11 +163,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_done_goes_on_or_was_given_up() {
+    fn a_move_is_reported_as_complete_in_progress_or_cancelled() {
         let replica = (1, TopicPartition::new("t", 0));
         let at = |current: Option<&str>, future: Option<&str>| {
-            let place = Place { current: current.map(Into::into), future: future.map(Into::into) };
-            status(&replica, "/b", &place)
+            let replica_dirs = ReplicaDirs { current: current.map(Into::into), future: future.map(Into::into) };
+            status(&replica, "/b", &replica_dirs)
         };
         assert_eq!(at(Some("/b"), None), "Reassignment of replica t-0-1 completed successfully.");
         assert_eq!(at(Some("/a"), Some("/b")), "Reassignment of replica t-0-1 is still in progress.");

@@ -27,10 +27,10 @@ pub type Moves = BTreeMap<(i32, TopicPartition), String>;
 impl Plan {
     /// Parses a reassignment file.
     pub fn parse(file: &JsonFile) -> Result<Self, JavaException> {
-        Self::of_entries(&entries(file)?.1)
+        Self::from_entries(&entries(file)?.1)
     }
 
-    fn of_entries(entries: &[Json<'_>]) -> Result<Self, JavaException> {
+    fn from_entries(entries: &[Json<'_>]) -> Result<Self, JavaException> {
         let mut plan = Self::default();
         entries.iter().try_for_each(|entry| plan.add(*entry))?;
         Ok(plan)
@@ -38,8 +38,8 @@ impl Plan {
 
     fn add(&mut self, entry: Json<'_>) -> Result<(), JavaException> {
         let fields = entry.object()?;
-        let partition = TopicPartition::new(fields.need("topic")?.text()?, fields.need("partition")?.int()?);
-        let replicas = fields.need("replicas")?.array()?.map(Json::int).collect::<Result<Vec<i32>, _>>()?;
+        let partition = TopicPartition::new(fields.require("topic")?.text()?, fields.require("partition")?.int()?);
+        let replicas = fields.require("replicas")?.array()?.map(Json::int).collect::<Result<Vec<i32>, _>>()?;
         let dirs = match fields.get("log_dirs") {
             Some(dirs) => dirs.array()?.map(Json::text).collect::<Result<Vec<String>, _>>()?,
             None => vec![ANY.to_owned(); replicas.len()],
@@ -60,7 +60,7 @@ impl Plan {
     /// Parses a file for `--execute`, rejecting empty lists and duplicates.
     pub fn to_execute(file: &JsonFile) -> Result<Self, JavaException> {
         let (root, entries) = entries(file)?;
-        let plan = Self::of_entries(&entries)?;
+        let plan = Self::from_entries(&entries)?;
         let bad = |index: usize, message: String| Err(entries[index].error(java::TOOL_COMMAND_FAILED, message));
         if plan.partitions.is_empty() {
             return Err(root.error(java::TOOL_COMMAND_FAILED, "Partition reassignment list cannot be empty"));
@@ -68,16 +68,17 @@ impl Plan {
         if let Some(index) = plan.partitions.iter().position(|(_, replicas)| replicas.is_empty()) {
             return bad(index, "Partition replica list cannot be empty".to_owned());
         }
-        let twice = twice(plan.partitions.iter().map(|(partition, _)| partition));
-        if let Some(index) = plan.partitions.iter().rposition(|(partition, _)| twice.contains(partition)) {
+        let duplicates = duplicates(plan.partitions.iter().map(|(partition, _)| partition));
+        if let Some(index) = plan.partitions.iter().rposition(|(partition, _)| duplicates.contains(partition)) {
             return bad(
                 index,
-                format!("Partition reassignment contains duplicate topic partitions: {}", commas(twice)),
+                format!("Partition reassignment contains duplicate topic partitions: {}", commas(duplicates)),
             );
         }
         let repeated = plan.partitions.iter().enumerate().filter_map(|(index, (partition, replicas))| {
-            let twice = self::twice(replicas);
-            (!twice.is_empty()).then(|| (index, format!("{partition} contains multiple entries for {}", commas(twice))))
+            let duplicates = self::duplicates(replicas);
+            (!duplicates.is_empty())
+                .then(|| (index, format!("{partition} contains multiple entries for {}", commas(duplicates))))
         });
         let (indexes, repeated): (Vec<usize>, Vec<String>) = repeated.unzip();
         if let Some(&index) = indexes.first() {
@@ -104,21 +105,21 @@ fn entries(file: &JsonFile) -> Result<(Json<'_>, Vec<Json<'_>>), JavaException> 
 }
 
 /// The items that occur more than once.
-pub fn twice<T: Ord + Copy>(things: impl IntoIterator<Item = T>) -> BTreeSet<T> {
-    let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
-    for thing in things {
-        if !seen.insert(thing) {
-            twice.insert(thing);
+pub fn duplicates<T: Ord + Copy>(items: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+    let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
+    for item in items {
+        if !seen.insert(item) {
+            duplicates.insert(item);
         }
     }
-    twice
+    duplicates
 }
 
 /// Formats an assignment as a reassignment file, with Kafka's field order and the known log directories.
 pub fn json(assignment: &Assignment, dirs: &Moves) -> String {
     let mut text = r#"{"version":1,"partitions":["#.to_owned();
-    for (place, (partition, replicas)) in assignment.iter().enumerate() {
-        let comma = if place > 0 { "," } else { "" };
+    for (index, (partition, replicas)) in assignment.iter().enumerate() {
+        let comma = if index > 0 { "," } else { "" };
         let dir = |broker: &i32| dirs.get(&(*broker, partition.clone())).map_or(ANY, String::as_str);
         let dirs: Vec<&str> = replicas.iter().map(dir).collect();
         let _ = write!(
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_kafkas_words() {
+    fn an_invalid_plan_is_rejected_with_kafkas_message() {
         let message = |text: &str| Plan::to_execute(&JsonFile::of(text)).unwrap_err().message;
         assert_eq!(message(r#"{"version":2}"#), "Not supported version field value 2");
         assert_eq!(message("{}"), "Partition reassignment list cannot be empty");

@@ -38,9 +38,9 @@ struct Move {
 pub async fn set(
     admin: &Admin,
     limits: Limits,
-    going_on: &[Reassignment],
-    wanted: &Assignment,
-    now: &Assignment,
+    in_progress: &[Reassignment],
+    target: &Assignment,
+    current: &Assignment,
     dirs: &Moves,
 ) -> Result<(), ToolError> {
     if limits.between_brokers.is_none() && limits.between_dirs.is_none() {
@@ -48,7 +48,7 @@ pub async fn set(
     }
     print(WARNING);
     if let Some(limit) = limits.between_brokers {
-        let moves = moves(going_on, wanted, now);
+        let moves = moves(in_progress, target, current);
         let topics = throttled(&moves).into_iter().map(|(topic, [leaders, followers])| {
             let set = |name: &str, value: String| ConfigChange::Set(name.to_owned(), value);
             (ConfigResource::topic(topic), vec![set(LEADER_REPLICAS, leaders), set(FOLLOWER_REPLICAS, followers)])
@@ -96,16 +96,16 @@ async fn alter(admin: &Admin, changes: Vec<(ConfigResource, Vec<ConfigChange>)>)
 }
 
 /// The requested moves, merged with the reassignments in progress.
-fn moves(going_on: &[Reassignment], wanted: &Assignment, now: &Assignment) -> BTreeMap<TopicPartition, Move> {
+fn moves(in_progress: &[Reassignment], target: &Assignment, current: &Assignment) -> BTreeMap<TopicPartition, Move> {
     let mut moves = BTreeMap::<TopicPartition, Move>::new();
-    for moving in going_on {
+    for moving in in_progress {
         let to: BTreeSet<i32> = moving.adding.iter().copied().collect();
         let from = moving.replicas.iter().filter(|broker| !to.contains(broker)).copied().collect();
         moves.insert(TopicPartition::new(moving.topic.as_str(), moving.partition), Move { from, to });
     }
-    for (partition, replicas) in wanted {
+    for (partition, replicas) in target {
         let moving = moves.entry(partition.clone()).or_insert_with(|| Move {
-            from: now.get(partition).into_iter().flatten().copied().collect(),
+            from: current.get(partition).into_iter().flatten().copied().collect(),
             to: BTreeSet::new(),
         });
         moving.to = replicas.iter().filter(|broker| !moving.from.contains(broker)).copied().collect();
@@ -130,13 +130,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leaders_are_where_partitions_come_from_and_followers_where_they_go_to() {
+    fn sources_get_the_leader_throttle_and_destinations_the_follower_throttle() {
         let (a, b) = (TopicPartition::new("t", 0), TopicPartition::new("t", 1));
-        let now = Assignment::from([(a.clone(), vec![1, 2]), (b.clone(), vec![1])]);
-        let wanted = Assignment::from([(a, vec![2, 3]), (b, vec![1, 4])]);
-        let going_on =
+        let current = Assignment::from([(a.clone(), vec![1, 2]), (b.clone(), vec![1])]);
+        let target = Assignment::from([(a, vec![2, 3]), (b, vec![1, 4])]);
+        let in_progress =
             [Reassignment { topic: "t".into(), partition: 1, replicas: vec![5, 6], adding: vec![6], removing: vec![] }];
-        let moves = moves(&going_on, &wanted, &now);
+        let moves = moves(&in_progress, &target, &current);
         let expected = ["0:1,0:2,1:5".to_owned(), "0:3,1:1,1:4".to_owned()];
         assert_eq!(throttled(&moves), BTreeMap::from([("t", expected)]));
     }

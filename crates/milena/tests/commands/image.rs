@@ -139,7 +139,7 @@ fn as_test_containers(command: &mut Command) -> &mut Command {
 }
 
 #[tokio::test]
-async fn a_script_that_comes_later_sets_what_clients_are_told() {
+async fn a_script_copied_in_later_sets_the_advertised_listeners() {
     let image = Image::new();
     let script = image.path("tmp/start.sh");
     let wait = format!("while [ ! -x {0} ]; do sleep 0.1; done; {0}", script.display());
@@ -161,7 +161,7 @@ async fn a_script_that_comes_later_sets_what_clients_are_told() {
 }
 
 #[tokio::test]
-async fn a_stopped_container_starts_again_on_its_folder() {
+async fn a_stopped_container_restarts_on_its_data_directory() {
     let image = Image::new();
     for round in 0..2 {
         let mut command = image.run();
@@ -176,7 +176,7 @@ async fn a_stopped_container_starts_again_on_its_folder() {
 }
 
 #[tokio::test]
-async fn a_mounted_file_holds_where_the_environment_says_nothing() {
+async fn a_mounted_file_supplies_the_settings_that_the_environment_omits() {
     let image = Image::new();
     let defaults = fs::read_to_string(image.path("etc/kafka/docker/server.properties")).unwrap();
     let mounted = defaults.replace("9092", "0") + "num.partitions=7\n";
@@ -192,7 +192,7 @@ async fn a_mounted_file_holds_where_the_environment_says_nothing() {
 }
 
 #[test]
-fn the_images_own_settings_hold_when_nothing_is_said() {
+fn the_images_default_settings_start_a_broker() {
     let image = Image::new();
     let defaults = image.path("etc/kafka/docker/server.properties");
     let text = fs::read_to_string(&defaults).unwrap();
@@ -248,7 +248,7 @@ fn a_read_only_mounted_file_in_latin1_keeps_its_voters() {
 }
 
 #[test]
-fn a_controller_alone_is_refused_an_address_for_clients() {
+fn advertised_listeners_are_rejected_on_a_controller_only_node() {
     let image = Image::new();
     let mut command = image.run();
     command.env("KAFKA_PROCESS_ROLES", "controller").env("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092");
@@ -262,72 +262,72 @@ fn broker() -> Server {
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&["env", "-u", "MILENA_LOG"]);
     let server = options.set("offsets.topic.num.partitions", "1").set("log.retention.ms", "-1").start().unwrap();
     let topics = json!([{"name": "t", "numPartitions": 1, "replicationFactor": 1}]);
-    ask(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}), "/topics/0");
+    call_ok(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}), "/topics/0");
     server
 }
 
 /// Sends a request until `part` of the response has no error. Only coordinator-not-ready errors are retried.
-fn ask(server: &Server, api: &str, version: i16, body: &Value, part: &str) {
+fn call_ok(server: &Server, api: &str, version: i16, body: &Value, part: &str) {
     let mut client = server.client().unwrap();
     loop {
-        let answer = client.call(api, version, body).unwrap();
-        match answer.pointer(part).unwrap()["errorCode"].as_i64() {
+        let response = client.call(api, version, body).unwrap();
+        match response.pointer(part).unwrap()["errorCode"].as_i64() {
             Some(0) => return,
             Some(14..=16) => std::thread::yield_now(),
-            _ => panic!("{answer}"),
+            _ => panic!("{response}"),
         }
     }
 }
 
 /// Asserts that exactly one log line contains all of `parts`.
 #[track_caller]
-fn assert_says_once(server: &Server, parts: &[&str]) {
+fn assert_logged_once(server: &Server, parts: &[&str]) {
     let log = server.log();
     let lines = log.lines().filter(|line| parts.iter().all(|part| line.contains(part)));
     assert_eq!(lines.count(), 1, "{parts:?} in\n{log}");
 }
 
 #[test]
-fn a_broker_says_that_it_has_started_and_stops_in_order_at_ctrl_c() {
+fn a_broker_logs_its_startup_and_shuts_down_cleanly_on_ctrl_c() {
     let mut server = broker();
     assert!(server.interrupt().unwrap().success());
-    assert_says_once(&server, &["[KafkaRaftServer nodeId=1] Kafka Server started"]);
-    assert_says_once(&server, &["SIGINT received"]);
+    assert_logged_once(&server, &["[KafkaRaftServer nodeId=1] Kafka Server started"]);
+    assert_logged_once(&server, &["SIGINT received"]);
     server.start().unwrap();
-    assert_says_once(&server, &["Skipping recovery of 1 logs"]);
+    assert_logged_once(&server, &["Skipping recovery of 1 logs"]);
 }
 
 #[test]
-fn a_start_after_a_kill_says_what_it_recovers_and_cuts() {
+fn startup_after_a_kill_logs_recovery_and_truncation() {
     let mut server = broker();
     let batch = Batch::of(3, 1_700_000_000_000).build();
     let topics = json!([{"name": "t", "partitionData": [{"index": 0, "records": wire::base64(&batch)}]}]);
     let produce = json!({"acks": -1, "timeoutMs": 30000, "topicData": topics});
-    ask(&server, "Produce", 9, &produce, "/responses/0/partitionResponses/0");
+    call_ok(&server, "Produce", 9, &produce, "/responses/0/partitionResponses/0");
     server.kill().unwrap();
     let file = server.data_dir().join("t-0/00000000000000000000.log");
     fs::write(&file, [&fs::read(&file).unwrap()[..], &batch[..30]].concat()).unwrap();
     server.start().unwrap();
     server.stop().unwrap();
-    assert_says_once(&server, &["Recovering 1 logs", "no clean shutdown file"]);
-    assert_says_once(&server, &["Recovered a log (1/1 completed)", "partition=t-0", "end=3"]);
-    let place = format!("position={} offset=3 bytes=30", batch.len());
-    assert_says_once(&server, &["the log was cut", file.to_str().unwrap(), &place]);
-    assert_says_once(&server, &["not stopped in order last time; 1 checked, 30 bytes cut"]);
+    assert_logged_once(&server, &["Recovering 1 logs", "no clean shutdown file"]);
+    assert_logged_once(&server, &["Recovered a log (1/1 completed)", "partition=t-0", "end=3"]);
+    let location = format!("position={} offset=3 bytes=30", batch.len());
+    assert_logged_once(&server, &["the log was cut", file.to_str().unwrap(), &location]);
+    assert_logged_once(&server, &["not stopped in order last time; 1 checked, 30 bytes cut"]);
 }
 
 #[test]
-fn a_restart_says_how_many_commits_it_has_read_for_how_many_keys() {
+fn a_restart_logs_the_number_of_loaded_commits_and_keys() {
     let mut server = broker();
-    ask(&server, "FindCoordinator", 3, &json!({"key": "g"}), "");
+    call_ok(&server, "FindCoordinator", 3, &json!({"key": "g"}), "");
     for (offset, group) in ["g", "g", "h"].into_iter().enumerate() {
         let topics = json!([{"name": "t", "partitions": [{"partitionIndex": 0, "committedOffset": offset}]}]);
-        ask(&server, "OffsetCommit", 8, &json!({"groupId": group, "topics": topics}), "/topics/0/partitions/0");
+        call_ok(&server, "OffsetCommit", 8, &json!({"groupId": group, "topics": topics}), "/topics/0/partitions/0");
     }
     server.stop().unwrap();
     server.start().unwrap();
-    ask(&server, "OffsetFetch", 7, &json!({"groupId": "g", "topics": null}), "");
-    assert_says_once(&server, &["loaded 3 commits for 2 keys of 2 groups", "__consumer_offsets-0"]);
+    call_ok(&server, "OffsetFetch", 7, &json!({"groupId": "g", "topics": null}), "");
+    assert_logged_once(&server, &["loaded 3 commits for 2 keys of 2 groups", "__consumer_offsets-0"]);
 }
 
 #[test]
@@ -338,6 +338,6 @@ fn bad_input_is_one_line_with_its_sender_and_the_reason() {
     assert_eq!(client.next_event(client.patience).unwrap(), Event::Closed);
     drop(client);
     server.stop().unwrap();
-    assert_says_once(&server, &["peer="]);
-    assert_says_once(&server, &["peer=127.0.0.1:", "a frame of -7 bytes"]);
+    assert_logged_once(&server, &["peer="]);
+    assert_logged_once(&server, &["peer=127.0.0.1:", "a frame of -7 bytes"]);
 }

@@ -27,13 +27,13 @@ fn broker(levels: &str) -> Server {
     server
 }
 
-fn eventually<T>(server: &Server, wanted: &str, mut find: impl FnMut() -> Option<T>) -> T {
+fn eventually<T>(server: &Server, expected: &str, mut find: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         if let Some(found) = find() {
             return found;
         }
-        assert!(Instant::now() < deadline, "{wanted} is missing:\n{}", server.log());
+        assert!(Instant::now() < deadline, "{expected} is missing:\n{}", server.log());
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -7,21 +7,21 @@ use milena_client::{Consumer, ConsumerRecord, ConsumerRecords, Error, SeekTo};
 
 /// The outcome of printing records.
 #[derive(Debug)]
-pub enum Printed {
+pub enum WriteOutcome {
     /// This many records were printed.
     Records(u64),
     /// Writing to standard output failed. No record counts as printed, although some may have been written.
-    Nothing(io::Error),
+    Failed(io::Error),
 }
 
 /// A reusable output buffer.
 #[derive(Debug, Default)]
-pub struct Printing {
+pub struct RecordWriter {
     text: Vec<u8>,
 }
 
-impl Printing {
-    /// Prints at most `most` records, formatted by `write`. If `write` fails, the earlier records are printed and the
+impl RecordWriter {
+    /// Prints at most `limit` records, formatted by `write`. If `write` fails, the earlier records are printed and the
     /// consumer resumes after the failed one.
     ///
     /// # Errors
@@ -30,13 +30,13 @@ impl Printing {
         &mut self,
         consumer: &mut Consumer,
         records: &ConsumerRecords,
-        most: u64,
+        limit: u64,
         mut write: impl FnMut(&ConsumerRecord<'_>, &mut Vec<u8>) -> Result<(), E>,
-    ) -> Result<Printed, E> {
+    ) -> Result<WriteOutcome, E> {
         self.text.clear();
         let (mut count, mut next, mut failed) = (0, None, None);
         for record in records.iter() {
-            if count == most {
+            if count == limit {
                 next = Some(record.offset);
                 break;
             }
@@ -47,17 +47,17 @@ impl Printing {
             }
         }
         let mut out = stdout().lock();
-        let unwritten = out.write_all(&self.text).and_then(|()| out.flush()).err();
-        if unwritten.is_some() {
+        let write_error = out.write_all(&self.text).and_then(|()| out.flush()).err();
+        if write_error.is_some() {
             next = records.iter().next().map(|first| first.offset);
         }
         if let Some(next) = next {
             consumer.seek(records.topic_partition(), SeekTo::Offset(next))?;
         }
-        match (failed, unwritten) {
+        match (failed, write_error) {
             (Some(error), _) => Err(error),
-            (None, Some(error)) => Ok(Printed::Nothing(error)),
-            (None, None) => Ok(Printed::Records(count)),
+            (None, Some(error)) => Ok(WriteOutcome::Failed(error)),
+            (None, None) => Ok(WriteOutcome::Records(count)),
         }
     }
 }

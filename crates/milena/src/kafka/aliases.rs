@@ -36,8 +36,8 @@ fn run(command: &[&str], arguments: &[String], help: u8) -> ExitCode {
         }
         Err(error) => {
             let _ = error.print();
-            let asked = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
-            if asked { help.into() } else { ExitCode::FAILURE }
+            let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+            if is_help { help.into() } else { ExitCode::FAILURE }
         }
     }
 }

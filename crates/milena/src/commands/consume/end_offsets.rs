@@ -7,11 +7,11 @@ use milena_client::{Consumer, TopicPartition};
 
 /// The end offsets of the partitions that have not been read to the end yet.
 #[derive(Debug, Default)]
-pub struct Ends(BTreeMap<TopicPartition, i64>);
+pub struct EndOffsets(BTreeMap<TopicPartition, i64>);
 
-impl Ends {
+impl EndOffsets {
     /// Fetches the end offset of each partition.
-    pub async fn of(consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<Self> {
+    pub async fn fetch(consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<Self> {
         let mut ends = BTreeMap::new();
         for (partition, end) in consumer.end_offsets(partitions).await {
             let end = end.with_context(|| format!("partition {partition}"))?;
@@ -26,7 +26,7 @@ impl Ends {
     }
 
     /// The end offset of a remaining partition.
-    pub fn of_partition(&self, partition: &TopicPartition) -> i64 {
+    pub fn get(&self, partition: &TopicPartition) -> i64 {
         self.0[partition]
     }
 
