@@ -1,79 +1,215 @@
-//! Dynamic broker configuration: which keys may change at runtime, per broker or cluster-wide, with or without a
-//! listener prefix, and their synonyms. `change` validates changes.
+//! Validates changes to dynamic broker configuration, with Kafka's error messages. Kafka's broker runs these checks
+//! before it forwards the request to the controller.
 
-mod change;
-mod references;
-
-pub use change::{check_alter, check_replacement};
-pub(crate) use change::{refuse_names, remove_invalid};
-pub(crate) use references::resolve;
+use std::collections::HashSet;
 
 use crate::Overrides;
-use crate::definition::{self, Definition, UpdateMode};
-use crate::error::ConfigError;
+use crate::alter::{Edit, Operation};
+use crate::broker::{BrokerConfig, DynamicConfig};
+use crate::definition::{self, ConfigType, UpdateMode};
+use crate::error::{AlterError, ConfigError};
+use crate::value::Value;
 
-/// Keys that take a listener's and a SASL mechanism's prefix: `listener.name.{listener}.{mechanism}.{key}`.
-const LISTENER_MECHANISM_KEYS: [&str; 5] = [
-    "connections.max.reauth.ms",
-    "sasl.jaas.config",
-    "sasl.login.callback.handler.class",
-    "sasl.login.class",
-    "sasl.server.callback.handler.class",
+/// Keys that may only change with a listener's prefix.
+const LISTENER_ONLY: [&str; 10] = [
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
 ];
 
-/// Groups of synonyms, highest precedence first.
-const SYNONYMS: [&[&str]; 3] = [
-    &["log.roll.ms", "log.roll.hours"],
-    &["log.roll.jitter.ms", "log.roll.jitter.hours"],
-    &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
+/// Keys that may be set cluster-wide even with a listener prefix.
+const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
+    ["max.connection.creation.rate", "max.connections", "num.network.threads"];
+
+/// Thread counts that one change may at most double or halve.
+const THREAD_COUNTS: [&str; 8] = [
+    "background.threads",
+    "num.io.threads",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.follower.thread.pool.size",
+    "remote.log.reader.threads",
 ];
 
-/// Base key of `listener.name.{listener}.{key}`, without a mechanism's prefix if the key takes one.
-pub fn listener_base(name: &str) -> Option<&str> {
-    let rest = name.strip_prefix("listener.name.")?;
-    let (_, base) = rest.split_once('.')?;
-    let mechanism_key = LISTENER_MECHANISM_KEYS.into_iter().find(|key| base.ends_with(key));
-    Some(mechanism_key.map_or(base, |key| &base[base.len() - key.len()..]))
-}
-
-/// Names under which a broker key's value may be set, in the order they are looked up.
-pub fn synonyms(name: &str) -> Vec<&str> {
-    if let Some(group) = SYNONYMS.iter().find(|group| group.contains(&name)) {
-        return group.to_vec();
-    }
-    if name == "log.flush.interval.ms" {
-        return vec!["log.flush.interval.ms", "log.flush.scheduler.interval.ms"];
-    }
-    std::iter::once(name).chain(listener_base(name)).collect()
-}
-
-/// The definition of a broker key, with or without a listener's prefix.
-pub fn definition_of(name: &str) -> Option<&'static Definition> {
-    let catalog = definition::broker();
-    catalog.get(name).or_else(|| listener_base(name).and_then(|base| catalog.get(base)))
-}
-
-/// Whether a key may change at runtime. False for listener-prefixed and unknown keys.
-pub fn is_dynamic(name: &str) -> bool {
-    definition::broker().get(name).is_some_and(|d| d.update_mode != UpdateMode::ReadOnly)
-}
-
-/// Validates a value against its key's definition. Unknown keys accept any value.
+/// Validates IncrementalAlterConfigs for this broker (`per_broker`) or for the cluster-wide default.
 ///
 /// # Errors
-/// Kafka's message.
-pub fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
-    definition_of(name).map_or(Ok(()), |definition| definition.parse(text).map(drop))
-}
-
-/// Merges `above` over `below`. An entry in `above` also hides its synonyms.
-pub(crate) fn overlay(below: &Overrides, above: &Overrides) -> Overrides {
-    let mut result = below.clone();
-    for name in above.keys() {
-        for hidden in SYNONYMS.iter().find(|group| group.contains(&name.as_str())).copied().unwrap_or_default() {
-            result.remove(*hidden);
+/// INVALID_CONFIG or INVALID_REQUEST with Kafka's message.
+pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) -> Result<(), AlterError> {
+    let dynamic = config.dynamic();
+    let mut props = if per_broker { dynamic.broker.clone() } else { dynamic.default.clone() };
+    for edit in edits {
+        let value = edit.value.unwrap_or_default();
+        match edit.operation {
+            Operation::Set => drop(props.insert(edit.name.to_owned(), value.to_owned())),
+            Operation::Delete => drop(props.remove(edit.name)),
+            Operation::Append | Operation::Subtract => {
+                let list = edit_list(edit, props.get(edit.name))?;
+                props.insert(edit.name.to_owned(), list);
+            }
         }
     }
-    result.extend(above.iter().map(|(n, v)| (n.clone(), v.clone())));
-    result
+    check_replacement(config, per_broker, &props)
+}
+
+/// Validates `props` as the complete dynamic configuration of this broker (`per_broker`) or of the cluster-wide
+/// default, as set by AlterConfigs.
+///
+/// # Errors
+/// INVALID_REQUEST with Kafka's message.
+pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overrides) -> Result<(), AlterError> {
+    refuse_names(props, "Cannot update these configs dynamically", is_read_only)?;
+    refuse_names(
+        props,
+        "These security configs can be dynamically updated only per-listener using the listener prefix",
+        |name| LISTENER_ONLY.contains(&name),
+    )?;
+    // As in Kafka, types are checked with the providers of the same resource only.
+    if let Some((_, error)) = super::resolve(props, props).1.into_iter().next() {
+        return Err(invalid_request(error));
+    }
+    if !per_broker {
+        let what = "Cannot update these configs at default cluster level, broker id must be specified";
+        refuse_names(props, what, is_per_broker)?;
+    }
+    let dynamic = config.dynamic().clone();
+    let dynamic = match per_broker {
+        true => DynamicConfig { broker: props.clone(), ..dynamic },
+        false => DynamicConfig { default: props.clone(), ..dynamic },
+    };
+    let new = config.try_with_dynamic(dynamic).map_err(invalid_request)?;
+    check_transition(config, &new).map_err(|sentence| {
+        AlterError::InvalidRequest(format!(
+            "Invalid value org.apache.kafka.common.config.ConfigException: {sentence} for configuration Invalid \
+             dynamic configuration"
+        ))
+    })
+}
+
+/// Removes the stored entries that [`check_replacement`] would reject on their own, so that they neither take effect nor block
+/// later changes. Returns the reason for each.
+pub(crate) fn remove_invalid(props: &mut Overrides, per_broker: bool) -> Vec<ConfigError> {
+    let (_, mut invalid) = super::resolve(props, props);
+    let misplaced = |name: &&String| {
+        is_read_only(name) || LISTENER_ONLY.contains(&name.as_str()) || (!per_broker && is_per_broker(name))
+    };
+    for name in props.keys().filter(misplaced) {
+        invalid
+            .push((name.clone(), ConfigError::rule(name, format!("{name} cannot be set dynamically at this level"))));
+    }
+    for (name, _) in &invalid {
+        props.remove(name);
+    }
+    invalid.into_iter().map(|(_, error)| error).collect()
+}
+
+fn is_read_only(name: &str) -> bool {
+    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::ReadOnly)
+}
+
+fn is_per_broker(name: &str) -> bool {
+    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::PerBroker)
+        || super::listener_base(name).is_some_and(|base| !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base))
+}
+
+fn invalid_request(error: ConfigError) -> AlterError {
+    AlterError::InvalidRequest(error.to_string())
+}
+
+pub(crate) fn refuse_names(props: &Overrides, what: &str, refused: impl Fn(&str) -> bool) -> Result<(), AlterError> {
+    let names: Vec<&str> = props.keys().map(String::as_str).filter(|name| refused(name)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(AlterError::InvalidRequest(format!("{what}: [{}]", names.join(", "))))
+}
+
+fn edit_list(edit: &Edit<'_>, current: Option<&String>) -> Result<String, AlterError> {
+    let name = edit.name;
+    let Some(definition) = definition::broker().get(name) else {
+        return Err(AlterError::InvalidConfig(format!("Unknown config name: {name}")));
+    };
+    let append = edit.operation == Operation::Append;
+    if definition.kind != ConfigType::List {
+        let operation = if append { "append" } else { "subtract" };
+        let message = format!("Config value {operation} is not allowed for config key: {name}");
+        return Err(AlterError::InvalidConfig(message));
+    }
+    let base = current.cloned().or_else(|| definition.default_text()).unwrap_or_default();
+    let mut entries: Vec<&str> = base.split(',').filter(|entry| !entry.is_empty()).collect();
+    let named = edit.value.unwrap_or_default().split(',');
+    if append {
+        let known: HashSet<&str> = entries.iter().copied().collect();
+        entries.extend(named.filter(|entry| !known.contains(entry)));
+    } else {
+        let named: HashSet<&str> = named.collect();
+        entries.retain(|entry| !named.contains(entry));
+    }
+    Ok(entries.join(","))
+}
+
+/// The checks that a running broker's components apply on reconfiguration.
+fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
+    for name in THREAD_COUNTS {
+        check_threads(name, old.integer(name), new.integer(name))?;
+    }
+    for listener in new.broker_listeners() {
+        let name = "num.network.threads";
+        let count = |config: &BrokerConfig| config.for_listener(&listener.name, name).integer();
+        check_threads(name, count(old), count(new))?;
+    }
+    check_cleaner_threads(old.log_cleaner_threads(), new.log_cleaner_threads())?;
+    let rate = |listener: &str| new.for_listener(listener, "max.connection.creation.rate").integer();
+    if let Some(rate) = new.broker_listeners().filter_map(|l| rate(&l.name)).find(|rate| *rate <= 0) {
+        return Err(format!("Invalid max.connection.creation.rate {rate}"));
+    }
+    check_local_retention(new, "ms", new.log_retention_ms())?;
+    check_local_retention(new, "bytes", new.integer("log.retention.bytes").unwrap_or(-1))
+}
+
+fn check_threads(name: &str, old: Option<i64>, new: Option<i64>) -> Result<(), String> {
+    let (Some(old), Some(new)) = (old, new) else { return Ok(()) };
+    let limit = match new {
+        _ if new == old => return Ok(()),
+        _ if new <= 0 => "value should be at least 1".to_owned(),
+        _ if new < old / 2 => format!("value should be at least half the current value {old}"),
+        _ if new > old * 2 => format!("value should not be greater than double the current value {old}"),
+        _ => return Ok(()),
+    };
+    Err(format!("Dynamic thread count update validation failed for {name}={new}, {limit}"))
+}
+
+fn check_cleaner_threads(old: i32, new: i32) -> Result<(), String> {
+    match new {
+        _ if new < 1 => Err("Log cleaner threads should be at least 1".to_owned()),
+        _ if new < old / 2 => {
+            Err(format!("Log cleaner threads cannot be reduced to less than half the current value {old}"))
+        }
+        _ if i64::from(new) > i64::from(old) * 2 => {
+            Err(format!("Log cleaner threads cannot be increased to more than double the current value {old}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_local_retention(config: &BrokerConfig, unit: &str, total: i64) -> Result<(), String> {
+    let (local_name, total_name) = (format!("log.local.retention.{unit}"), format!("log.retention.{unit}"));
+    let Value::Long(local) = *config.value(&local_name) else { return Ok(()) };
+    let reason = match local {
+        -2 => return Ok(()),
+        _ if total == -1 => return Ok(()),
+        -1 => format!("Value must not be -1 as {total_name} value is set as {total}."),
+        _ if local > total => format!("Value must not be more than {total_name} property value: {total}"),
+        _ => return Ok(()),
+    };
+    Err(ConfigError::invalid(&local_name, local.to_string(), reason).to_string())
 }

@@ -1,0 +1,79 @@
+//! The docs match the repository, and no file contains a forbidden word.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use crate::{files, members, root, table};
+
+#[test]
+fn no_forbidden_words() {
+    // The words are split so that this file passes the check.
+    let words = [
+        concat!("TO", "DO"),
+        concat!("FIX", "ME"),
+        concat!("for", " now"),
+        concat!("shared", "/facts"),
+        concat!("crates", ".io"),
+        concat!("registry.", "npmjs"),
+        concat!("pypi", ".org"),
+        concat!("proxy.", "golang"),
+        concat!("repo.", "maven"),
+        concat!("repo1.", "maven"),
+    ];
+    let mut found = Vec::new();
+    files(&root(), &mut found);
+    let mut wrong = Vec::new();
+    for path in found {
+        // The lock file names where its packages come from; a worktree's `.git` is a file.
+        if path.ends_with("Cargo.lock") || path.ends_with(".git") {
+            continue;
+        }
+        let Ok(text) = fs::read_to_string(&path) else { continue };
+        for (number, line) in text.lines().enumerate() {
+            for word in words.iter().filter(|word| line.contains(**word)) {
+                let name = path.strip_prefix(root()).unwrap_or(&path).display().to_string();
+                wrong.push(format!("{name}:{}: {word}", number + 1));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The external crates that any workspace member depends on.
+fn used_dependencies() -> BTreeSet<String> {
+    let mut used = BTreeSet::new();
+    for manifest in members().into_values().chain([table("fuzz/Cargo.toml")]) {
+        for section in ["dependencies", "build-dependencies", "dev-dependencies"] {
+            let Some(section) = manifest.get(section).and_then(|s| s.as_table()) else { continue };
+            used.extend(section.keys().filter(|name| !name.starts_with("milena-")).cloned());
+        }
+    }
+    used
+}
+
+#[test]
+fn each_dependency_is_used_and_has_one_reason() {
+    let page = fs::read_to_string(root().join("docs/dependencies.md")).expect("docs/dependencies.md");
+    let rows = page.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
+    let reasons = rows.filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));
+    let mut reasons: Vec<String> =
+        reasons.flat_map(|(names, _)| names.split(", ").map(str::to_owned).collect::<Vec<_>>()).collect();
+    reasons.sort();
+    assert_eq!(reasons, Vec::from_iter(used_dependencies()), "docs/dependencies.md differs from the manifests");
+    let workspace = table("Cargo.toml");
+    let declared = workspace["workspace"]["dependencies"].as_table().expect("the workspace has dependencies");
+    let used = used_dependencies();
+    let unused: Vec<_> = declared.keys().filter(|name| !name.starts_with("milena-") && !used.contains(*name)).collect();
+    assert!(unused.is_empty(), "no member uses {unused:?}");
+}
+
+#[test]
+fn the_architecture_page_names_files_that_exist() {
+    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
+    let quoted = page.split('`').skip(1).step_by(2);
+    let is_file = |text: &&str| text.contains('/') && text.ends_with(".rs") && !text.contains(['<', '*']);
+    let handlers = root().join("crates/broker/src/handlers");
+    let missing = |text: &&str| !root().join("crates").join(text).exists() && !handlers.join(text).exists();
+    let missing: Vec<_> = quoted.filter(is_file).filter(missing).collect();
+    assert!(missing.is_empty(), "ARCHITECTURE.md names {missing:?}");
+}

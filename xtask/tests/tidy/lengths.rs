@@ -1,0 +1,79 @@
+//! Limits on the length of functions and files.
+
+use syn::spanned::Spanned;
+use syn::visit::{self, Visit};
+
+use crate::{sources, table};
+
+const FUNCTION_LIMIT: usize = 100;
+const FILE_LIMIT: usize = 800;
+
+/// The limit that `tidy.toml` gives a file or function, if any.
+fn exception(tidy: &toml::Table, kind: &str, name: &str) -> Option<usize> {
+    let entry = tidy.get(kind)?.get(name)?;
+    let reason = entry.get("reason").and_then(|r| r.as_str()).unwrap_or_default();
+    assert!(!reason.is_empty(), "tidy.toml: {name} has no reason");
+    entry.get("lines").and_then(toml::Value::as_integer).and_then(|n| usize::try_from(n).ok())
+}
+
+#[derive(Default)]
+struct Functions {
+    found: Vec<(String, usize)>,
+}
+
+impl Functions {
+    fn add(&mut self, signature: &syn::Signature, block: &syn::Block) {
+        let lines = block.span().end().line - signature.span().start().line + 1;
+        self.found.push((signature.ident.to_string(), lines));
+    }
+}
+
+impl<'a> Visit<'a> for Functions {
+    fn visit_item_fn(&mut self, item: &'a syn::ItemFn) {
+        self.add(&item.sig, &item.block);
+        visit::visit_item_fn(self, item);
+    }
+
+    fn visit_impl_item_fn(&mut self, item: &'a syn::ImplItemFn) {
+        self.add(&item.sig, &item.block);
+        visit::visit_impl_item_fn(self, item);
+    }
+
+    fn visit_trait_item_fn(&mut self, item: &'a syn::TraitItemFn) {
+        if let Some(block) = &item.default {
+            self.add(&item.sig, block);
+        }
+        visit::visit_trait_item_fn(self, item);
+    }
+}
+
+#[test]
+fn functions_have_at_most_a_hundred_lines() {
+    let tidy = table("tidy.toml");
+    let mut long = Vec::new();
+    for (file, text) in sources() {
+        let parsed = syn::parse_file(&text).unwrap_or_else(|e| panic!("{file}: {e}"));
+        let mut functions = Functions::default();
+        functions.visit_file(&parsed);
+        for (name, lines) in functions.found {
+            let limit = exception(&tidy, "functions", &format!("{file}::{name}")).unwrap_or(FUNCTION_LIMIT);
+            if lines > limit {
+                long.push(format!("{file}::{name} has {lines} lines"));
+            }
+        }
+    }
+    assert!(long.is_empty(), "{}", long.join("\n"));
+}
+
+#[test]
+fn files_have_at_most_eight_hundred_lines() {
+    let tidy = table("tidy.toml");
+    let mut long = Vec::new();
+    for (file, text) in sources() {
+        let lines = text.lines().count();
+        if lines > exception(&tidy, "files", &file).unwrap_or(FILE_LIMIT) {
+            long.push(format!("{file} has {lines} lines"));
+        }
+    }
+    assert!(long.is_empty(), "{}", long.join("\n"));
+}

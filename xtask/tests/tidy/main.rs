@@ -1,0 +1,63 @@
+//! The repository's own rules: function and file lengths, layers of crates and modules, and the accuracy of the docs.
+
+mod docs;
+mod graph;
+mod layers;
+mod lengths;
+mod modules;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the repository").to_owned()
+}
+
+/// All files under a directory, except build output and installed packages.
+fn files(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).expect("a folder of the repository can be read") {
+        let entry = entry.expect("an entry can be read");
+        let name = entry.file_name();
+        let skipped = ["target", ".git", "node_modules", "milena-data", ".cache", "__pycache__"];
+        if skipped.iter().any(|s| name == *s) {
+            continue;
+        }
+        if entry.file_type().expect("an entry has a type").is_dir() {
+            files(&entry.path(), found);
+        } else {
+            found.push(entry.path());
+        }
+    }
+}
+
+/// The path, relative to the repository, and text of every Rust file.
+fn sources() -> Vec<(String, String)> {
+    let root = root();
+    let mut found = Vec::new();
+    for dir in ["crates", "xtask", "bench"] {
+        files(&root.join(dir), &mut found);
+    }
+    found.retain(|path| path.extension().is_some_and(|e| e == "rs"));
+    found.sort();
+    let name = |path: &Path| path.strip_prefix(&root).unwrap_or(path).display().to_string();
+    found.into_iter().map(|path| (name(&path), fs::read_to_string(&path).expect("a source is text"))).collect()
+}
+
+fn table(file: &str) -> toml::Table {
+    let text = fs::read_to_string(root().join(file)).unwrap_or_else(|e| panic!("{file}: {e}"));
+    text.parse().unwrap_or_else(|e| panic!("{file}: {e}"))
+}
+
+/// The workspace's members by folder name, with their manifests.
+fn members() -> BTreeMap<String, toml::Table> {
+    let mut members = BTreeMap::new();
+    for entry in fs::read_dir(root().join("crates")).expect("crates can be listed") {
+        let name = entry.expect("an entry can be read").file_name().to_string_lossy().into_owned();
+        members.insert(name.clone(), table(&format!("crates/{name}/Cargo.toml")));
+    }
+    for name in ["bench", "xtask"] {
+        members.insert(name.to_owned(), table(&format!("{name}/Cargo.toml")));
+    }
+    members
+}
