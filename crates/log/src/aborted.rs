@@ -42,7 +42,7 @@ impl IndexEntry for AbortedTxn {
         }
     }
 
-    /// An entry of an unknown version decodes to one that fails [`is_sound`](AbortedTxn::is_sound).
+    /// An entry of an unknown version decodes to one that fails [`is_valid`](AbortedTxn::is_valid).
     fn decode(_base_offset: i64, bytes: &[u8]) -> Self {
         let known = i16::from_be_bytes(field(bytes, 0)) == VERSION;
         let number = |at| i64::from_be_bytes(field(bytes, at));
@@ -61,7 +61,7 @@ impl IndexEntry for AbortedTxn {
 
 impl AbortedTxn {
     /// Whether this entry is valid after one with last offset `previous`, in a segment that ends at `end`.
-    pub(crate) fn is_sound(&self, previous: i64, end: i64) -> bool {
+    pub(crate) fn is_valid(&self, previous: i64, end: i64) -> bool {
         let began = self.producer_id >= 0 && (0..self.last_offset).contains(&self.first_offset);
         let stable = (0..=self.last_offset.saturating_add(1)).contains(&self.last_stable_offset);
         began && stable && previous < self.last_offset && self.last_offset < end
@@ -71,31 +71,34 @@ impl AbortedTxn {
 impl Index<AbortedTxn> {
     /// Loads and validates the index; `None` if an entry is invalid. `end` is the next segment's base offset or the log
     /// end offset.
-    pub(crate) fn load_sound(home: &PartitionFiles, base_offset: i64, end: i64) -> Result<Option<Self>> {
-        let index = Self::load(home, base_offset)?;
-        let len = index.file(home)?.len().context_at("measuring", || home.segment_file(base_offset, TXN_INDEX))?;
-        let (mut previous, mut sound) = (base_offset - 1, len == index.len() * Self::ENTRY);
+    pub(crate) fn load_valid(files: &PartitionFiles, base_offset: i64, end: i64) -> Result<Option<Self>> {
+        let index = Self::load(files, base_offset)?;
+        let len = index
+            .file(files)?
+            .len()
+            .context_at("checking the size of", || files.segment_file(base_offset, TXN_INDEX))?;
+        let (mut previous, mut valid) = (base_offset - 1, len == index.len() * Self::ENTRY);
         let mut check = |entry: AbortedTxn| {
-            sound &= entry.is_sound(previous, end);
+            valid &= entry.is_valid(previous, end);
             previous = entry.last_offset;
-            sound
+            valid
         };
-        index.for_each_after(home, |_| false, &mut check)?;
-        Ok(sound.then_some(index))
+        index.for_each_after(files, |_| false, &mut check)?;
+        Ok(valid.then_some(index))
     }
 
     /// Adds the transactions that overlap offsets `from` to `upper` (exclusive). Returns whether later segments may
     /// have more.
     pub(crate) fn collect(
         &self,
-        home: &PartitionFiles,
+        files: &PartitionFiles,
         from: i64,
         upper: i64,
         found: &mut Vec<AbortedTxn>,
     ) -> Result<bool> {
         let mut more = true;
         self.for_each_after(
-            home,
+            files,
             |entry| entry.last_offset < from,
             |entry| {
                 if entry.first_offset < upper {
@@ -129,22 +132,22 @@ mod tests {
     }
 
     #[test]
-    fn zeros_and_entries_that_contradict_themselves_are_not_sound() {
-        let sound = AbortedTxn { producer_id: 7, first_offset: 4, last_offset: 9, last_stable_offset: 3 };
-        assert!(sound.is_sound(8, 10));
-        assert!(!sound.is_sound(9, 10), "the entry before says so");
-        assert!(!sound.is_sound(8, 9), "it ends behind the segment");
+    fn zeroed_and_inconsistent_entries_are_invalid() {
+        let valid = AbortedTxn { producer_id: 7, first_offset: 4, last_offset: 9, last_stable_offset: 3 };
+        assert!(valid.is_valid(8, 10));
+        assert!(!valid.is_valid(9, 10), "it does not follow the previous entry");
+        assert!(!valid.is_valid(8, 9), "it ends after the segment");
         let broken = [
-            AbortedTxn { producer_id: -1, ..sound },
-            AbortedTxn { first_offset: 9, ..sound },
-            AbortedTxn { first_offset: -1, ..sound },
-            AbortedTxn { last_stable_offset: 11, ..sound },
-            AbortedTxn { last_stable_offset: -1, ..sound },
+            AbortedTxn { producer_id: -1, ..valid },
+            AbortedTxn { first_offset: 9, ..valid },
+            AbortedTxn { first_offset: -1, ..valid },
+            AbortedTxn { last_stable_offset: 11, ..valid },
+            AbortedTxn { last_stable_offset: -1, ..valid },
             AbortedTxn::decode(0, &[0; 34]),
             AbortedTxn::decode(0, &[1; 34]),
         ];
         for entry in broken {
-            assert!(!entry.is_sound(-1, 10), "{entry:?}");
+            assert!(!entry.is_valid(-1, 10), "{entry:?}");
         }
     }
 }

@@ -1,16 +1,14 @@
-//! Log compaction: keeps only the latest record for each key. Covers the offset map, segment grouping, batch filtering
-//! and the cleaned segment's files. The swap is in `log/clean`. Scheduling and threads belong to the broker.
+//! Log compaction: keeps only the latest record for each key. Covers the offset map, segment grouping and batch
+//! filtering. The files and the swap are in `log/clean`. Scheduling and threads belong to the broker.
 //!
 //! A cleaning reads the dirty section once to build the map. It then rewrites all segments up to the map's last offset,
 //! swapping in one new segment per group. It needs memory for the map, two buffers and any single batch larger than a
 //! buffer.
 
-mod chunks;
 mod filter;
 mod group;
 mod offset_map;
 mod superseded;
-mod target;
 mod transactions;
 
 use std::io::IoSlice;
@@ -21,21 +19,17 @@ use std::time::{Duration, Instant};
 use milena_records::{AnyBatch, Batch, BatchError, BuildError, RecordError, any_batches};
 use parking_lot::Mutex;
 
-pub(crate) use chunks::Source;
-pub(crate) use filter::LastWritten;
-use filter::{Kept, Rules, Workbench, control_kind};
-pub(crate) use group::SegmentSizes;
+use filter::{Kept, Rules, Scratch, control_kind};
 use group::group;
 use offset_map::OffsetMap;
-pub(crate) use target::Target;
 use transactions::Transactions;
 
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError};
-use crate::log::{Log, LogView, Version, look};
+use crate::log::{Log, LogVersion, LogView, SegmentSizes, Source, Target, look};
 
 /// Minimum buffer size: it must hold a batch header.
-const LEAST_BUFFER: usize = 4 << 10;
+const MIN_BUFFER_BYTES: usize = 4 << 10;
 
 /// The settings of one cleaner.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -116,10 +110,10 @@ pub struct Cleaned {
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// Aborted by the host or by a change to the log. The cleaning can be retried.
-    #[error("the cleaning was given up")]
+    #[error("the cleaning was aborted")]
     GivenUp,
     /// Not even one batch's keys fit into the map.
-    #[error("the keys of the batch behind offset {offset} do not fit into log.cleaner.dedupe.buffer.size")]
+    #[error("the keys of the batch after offset {offset} do not fit into log.cleaner.dedupe.buffer.size")]
     MapTooSmall {
         /// Where the dirty section begins.
         offset: i64,
@@ -131,7 +125,7 @@ pub enum CleanError {
 
 /// An error in reading or rewriting a batch.
 #[derive(Debug, thiserror::Error)]
-enum BatchFault {
+enum RewriteError {
     #[error(transparent)]
     Batch(#[from] BatchError),
     #[error(transparent)]
@@ -147,7 +141,7 @@ pub struct Cleaner {
     chunk: Vec<u8>,
     rewritten: Vec<u8>,
     pieces: Vec<Piece>,
-    bench: Workbench,
+    scratch: Scratch,
 }
 
 /// A byte range to write, from the input chunk or the rewrite buffer.
@@ -162,7 +156,7 @@ struct Round<'c> {
     log: &'c Mutex<Log>,
     task: Task,
     host: &'c mut dyn Host,
-    version: &'c Version,
+    version: &'c LogVersion,
     map: OffsetMap,
     transactions: Transactions,
     /// Tombstones of formats 0 and 1 have no delete horizon. They stay if their segment was modified after this, ms since 1970.
@@ -204,7 +198,7 @@ impl Cleaner {
             chunk: Vec::new(),
             rewritten: Vec::new(),
             pieces: Vec::new(),
-            bench: Workbench::new(config.decompressed_bytes),
+            scratch: Scratch::new(config.decompressed_bytes),
         }
     }
 
@@ -226,9 +220,9 @@ impl Cleaner {
         log: &Mutex<Log>,
         task: Task,
         host: &mut dyn Host,
-        version: &Version,
+        version: &LogVersion,
     ) -> Result<Cleaned, CleanError> {
-        #[expect(clippy::disallowed_methods, reason = "the time is told, nothing is decided by it")]
+        #[expect(clippy::disallowed_methods, reason = "the duration is only reported")]
         let begun = Instant::now();
         let config = std::sync::Arc::clone(log.lock().config());
         let segments = look(log, |log| log.view_below(task.end), LogView::sizes).0?;
@@ -247,8 +241,8 @@ impl Cleaner {
             let modified_ms = round.modified_ms(&round.source(last_clean.base_offset)?)?;
             round.legacy_horizon_ms = modified_ms.saturating_sub(task.delete_retention_ms);
         }
-        self.chunk = vec![0; self.config.buffer_bytes.max(LEAST_BUFFER)];
-        self.bench.decompressor.set_max_record_size(task.max_record_bytes);
+        self.chunk = vec![0; self.config.buffer_bytes.max(MIN_BUFFER_BYTES)];
+        self.scratch.decompressor.set_max_record_size(task.max_record_bytes);
         self.build_map(&mut round, &segments[first..])?;
         round.stats.map_time = begun.elapsed();
         round.stats.map_utilization = round.map.utilization();
@@ -283,8 +277,8 @@ impl Cleaner {
                 let (mut position, mut converted) = (start, Vec::new());
                 for entry in any_batches(&self.chunk[..len]) {
                     let entry = entry.map_err(|error| source.corrupt(position, error))?;
-                    let batch = source.check(&entry, position, &mut self.bench.decompressor, &mut converted)?;
-                    let mapped = map_batch(round, &mut self.bench, &batch);
+                    let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
+                    let mapped = map_batch(round, &mut self.scratch, &batch);
                     if !mapped.map_err(|fault| source.corrupt(position, fault))? {
                         return Ok(());
                     }
@@ -359,14 +353,14 @@ impl Cleaner {
                 for entry in any_batches(&self.chunk[..len]) {
                     let position = start + at as u64;
                     let entry = entry.map_err(|error| source.corrupt(position, error))?;
-                    let batch = source.check(&entry, position, &mut self.bench.decompressor, &mut converted)?;
+                    let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
                     let legacy_codec = match entry {
                         AnyBatch::Batch(_) => None,
                         AnyBatch::Legacy(message) => message.header().compression(),
                     };
                     let (transactions, stats) = (&mut round.transactions, &mut round.stats);
                     let kept =
-                        rules.judge(&batch, legacy_codec, transactions, &mut self.bench, stats, &mut self.rewritten);
+                        rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
                     match kept.map_err(|fault| source.corrupt(position, fault))? {
                         Kept::Nothing => {}
                         Kept::Verbatim => {
@@ -425,14 +419,14 @@ fn push(pieces: &mut Vec<Piece>, piece: Piece) {
 }
 
 /// Adds a batch's keys to the map. Returns false if the map is full; it then covers only the offsets before this batch.
-fn map_batch(round: &mut Round<'_>, bench: &mut Workbench, batch: &Batch<'_>) -> Result<bool, BatchFault> {
+fn map_batch(round: &mut Round<'_>, scratch: &mut Scratch, batch: &Batch<'_>) -> Result<bool, RewriteError> {
     if batch.is_control() {
         round.transactions.marker(batch, control_kind(batch)?);
         round.stats.map_messages_read += 1;
     } else if round.transactions.batch(batch) {
         round.stats.map_messages_read += u64::try_from(batch.count()).unwrap_or(0);
     } else {
-        let records = batch.records(&mut bench.decompressor)?;
+        let records = batch.records(&mut scratch.decompressor)?;
         if !round.map.put_all(batch, records, &mut round.stats.map_messages_read)? {
             return Ok(false);
         }

@@ -241,7 +241,7 @@ impl LogDirectory {
             let Some(name) = PartitionDirName::parse(&entry.name) else {
                 return Err(bad(
                     &path,
-                    "is neither topic-partition nor one with a suffix; a log directory holds nothing else",
+                    "is not named topic-partition; a log directory must contain only partition directories",
                 ));
             };
             found.push(PartitionDir { name, path });

@@ -70,7 +70,7 @@ impl EpochCache {
     }
 
     /// Marks the cache as identical to its file.
-    pub(crate) fn is_as_in_file(&mut self) {
+    pub(crate) fn mark_unchanged(&mut self) {
         self.version = 0;
     }
 
@@ -91,7 +91,14 @@ impl EpochCache {
         }
         self.entries.retain(|entry| entry.epoch < epoch && entry.start_offset < start_offset);
         self.entries.push(EpochEntry { epoch, start_offset });
-        self.version += 1;
+        self.changed(true);
+    }
+
+    /// Counts a change, if there was one, and checks that epochs and offsets still increase.
+    fn changed(&mut self, changed: bool) {
+        self.version += u64::from(changed);
+        let increasing = |a: &EpochEntry, b: &EpochEntry| a.epoch < b.epoch && a.start_offset < b.start_offset;
+        assert!(self.entries.is_sorted_by(increasing), "leader epochs are out of order: {:?}", self.entries);
     }
 
     /// Removes the epochs that start at or above `end_offset`.
@@ -107,9 +114,10 @@ impl EpochCache {
     pub(crate) fn truncate_from_start(&mut self, start_offset: i64) {
         let below = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(holder) = below.checked_sub(1) else { return };
-        self.version += u64::from(holder > 0 || self.entries[holder].start_offset != start_offset);
+        let changed = holder > 0 || self.entries[holder].start_offset != start_offset;
         self.entries.drain(..holder);
         self.entries[0].start_offset = start_offset;
+        self.changed(changed);
     }
 
     pub(crate) fn clear(&mut self) {

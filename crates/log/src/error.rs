@@ -27,7 +27,7 @@ pub enum LogError {
         segment_bytes: u64,
     },
     /// The bytes to append are not whole batches; nothing was written.
-    #[error("what is to be appended is no record batch: {0}")]
+    #[error("the data to append is not a valid record batch: {0}")]
     Malformed(#[from] BatchError),
     /// A batch with preassigned offsets cannot follow the log end offset; nothing was written.
     #[error(
@@ -70,7 +70,7 @@ pub enum LogError {
         reason: String,
     },
     /// An earlier failure left the log end unknown. The log rejects all modifications until it is reopened.
-    #[error("the log in {} takes no writes after an earlier failure", dir.display())]
+    #[error("the log in {} rejects writes after an earlier failure", dir.display())]
     Poisoned {
         /// Directory of the partition.
         dir: PathBuf,
@@ -78,7 +78,7 @@ pub enum LogError {
     /// A partition is in two log directories.
     #[error(
         "{} and {} are one partition: a move between log directories was interrupted by the failure of one, or a directory \
-         was copied; remove the one that lacks records, which is mostly that in a directory that has failed",
+         was copied; remove the one that lacks records, usually the one in the failed directory",
         first.display(), second.display()
     )]
     Duplicate {

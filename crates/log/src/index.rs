@@ -20,7 +20,7 @@ const WINDOW: usize = 1536;
 /// Reads that an offset search spends on interpolation before it bisects.
 const GUESSES: usize = 4;
 /// Bytes of the longest entry.
-const LONGEST: usize = 34;
+const MAX_ENTRY_BYTES: usize = 34;
 
 /// An index entry and its on-disk encoding.
 pub(crate) trait IndexEntry: Copy + fmt::Debug + fmt::Display + PartialEq {
@@ -129,30 +129,30 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// An empty index. Truncates any existing file.
-    pub(crate) fn reset(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
+    pub(crate) fn reset(files: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let mut index = Self::new(base_offset);
-        index.trim(home)?;
+        index.trim(files)?;
         // Close it: most segments do not need the file again before they roll.
         index.release();
         Ok(index)
     }
 
     /// Loads an index from its file, ignoring the zero padding that Kafka preallocates.
-    pub(crate) fn load(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
+    pub(crate) fn load(files: &PartitionFiles, base_offset: i64) -> Result<Self> {
         let mut index = Self::new(base_offset);
-        let path = home.segment_file(base_offset, E::SUFFIX);
-        let len = home.disk.metadata(&path).context("looking for", &path)?.map_or(0, |found| found.len);
+        let path = files.segment_file(base_offset, E::SUFFIX);
+        let len = files.disk.metadata(&path).context("checking", &path)?.map_or(0, |found| found.len);
         index.written = len / E::SIZE as u64;
-        index.skip_padding(home)?;
-        index.last = index.written.checked_sub(1).map(|last| index.entry(home, last)).transpose()?;
+        index.skip_padding(files)?;
+        index.last = index.written.checked_sub(1).map(|last| index.entry(files, last)).transpose()?;
         Ok(index)
     }
 
     /// No entry but the first can be all zeros: their offsets or timestamps increase.
-    fn skip_padding(&mut self, home: &PartitionFiles) -> Result<()> {
-        let zero = E::decode(self.base_offset, &[0; LONGEST]);
-        if self.written > 0 && self.entry(home, self.written - 1)? == zero {
-            self.written = self.partition_point(home, |entry| *entry != zero)?;
+    fn skip_padding(&mut self, files: &PartitionFiles) -> Result<()> {
+        let zero = E::decode(self.base_offset, &[0; MAX_ENTRY_BYTES]);
+        if self.written > 0 && self.entry(files, self.written - 1)? == zero {
+            self.written = self.partition_point(files, |entry| *entry != zero)?;
         }
         Ok(())
     }
@@ -182,17 +182,17 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The file, opened or created on first use.
-    pub(crate) fn file(&self, home: &PartitionFiles) -> Result<&Arc<dyn File>> {
+    pub(crate) fn file(&self, files: &PartitionFiles) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let path = home.segment_file(self.base_offset, E::SUFFIX);
-        let file = home.disk.open(&path, OpenMode::Create).context("opening", &path)?;
+        let path = files.segment_file(self.base_offset, E::SUFFIX);
+        let file = files.disk.open(&path, OpenMode::Create).context("opening", &path)?;
         Ok(self.file.get_or_init(|| file))
     }
 
     /// Appends the pending entries to the file in one write.
-    pub(crate) fn write_out(&mut self, home: &PartitionFiles) -> Result<()> {
+    pub(crate) fn write_out(&mut self, files: &PartitionFiles) -> Result<()> {
         if self.pending.is_empty() {
             return Ok(());
         }
@@ -200,19 +200,19 @@ impl<E: IndexEntry> Index<E> {
         for entry in &self.pending {
             entry.encode(self.base_offset, &mut bytes);
         }
-        let path = home.segment_file(self.base_offset, E::SUFFIX);
-        self.file(home)?.write_at(&bytes, self.written * E::SIZE as u64).context("writing", &path)?;
+        let path = files.segment_file(self.base_offset, E::SUFFIX);
+        self.file(files)?.write_at(&bytes, self.written * E::SIZE as u64).context("writing", &path)?;
         self.written += self.pending.len() as u64;
         self.pending = Vec::new();
         Ok(())
     }
 
     /// Truncates the file to its entries.
-    pub(crate) fn trim(&self, home: &PartitionFiles) -> Result<()> {
-        let path = home.segment_file(self.base_offset, E::SUFFIX);
-        let file = self.file(home)?;
+    pub(crate) fn trim(&self, files: &PartitionFiles) -> Result<()> {
+        let path = files.segment_file(self.base_offset, E::SUFFIX);
+        let file = self.file(files)?;
         let exact = self.written * E::SIZE as u64;
-        if file.len().context("measuring", &path)? != exact {
+        if file.len().context("checking the size of", &path)? != exact {
             file.truncate(exact).context("truncating", &path)?;
         }
         Ok(())
@@ -223,23 +223,23 @@ impl<E: IndexEntry> Index<E> {
         self.file = OnceLock::new();
     }
 
-    fn entry(&self, home: &PartitionFiles, number: u64) -> Result<E> {
+    fn entry(&self, files: &PartitionFiles, number: u64) -> Result<E> {
         if let Some(in_memory) = number.checked_sub(self.written) {
             return Ok(self.pending[in_memory as usize]);
         }
-        let mut bytes = [0; LONGEST];
-        self.read(home, &mut bytes[..E::SIZE], number)?;
+        let mut bytes = [0; MAX_ENTRY_BYTES];
+        self.read(files, &mut bytes[..E::SIZE], number)?;
         Ok(E::decode(self.base_offset, &bytes))
     }
 
     /// Reads entries of the file from number `first` on.
-    fn read(&self, home: &PartitionFiles, bytes: &mut [u8], first: u64) -> Result<()> {
-        let path = || home.segment_file(self.base_offset, E::SUFFIX);
+    fn read(&self, files: &PartitionFiles, bytes: &mut [u8], first: u64) -> Result<()> {
+        let path = || files.segment_file(self.base_offset, E::SUFFIX);
         let file = match self.file.get() {
             Some(file) => file,
             None => {
                 // Do not create the file: if it is missing, a deletion has raced with this search.
-                let file = home.disk.open(&path(), OpenMode::Write).context_at("opening", path)?;
+                let file = files.disk.open(&path(), OpenMode::Write).context_at("opening", path)?;
                 self.file.get_or_init(|| file)
             }
         };
@@ -247,15 +247,15 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The number of leading entries that satisfy `before`. No later entry may satisfy it.
-    fn partition_point(&self, home: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<u64> {
-        Ok(self.search(home, None, before)?.0)
+    fn partition_point(&self, files: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<u64> {
+        Ok(self.search(files, None, before)?.0)
     }
 
     /// The number of leading entries that satisfy `before`, and the last of them. Given an offset `near` that entry,
     /// the first reads interpolate. All other reads bisect.
     fn search(
         &self,
-        home: &PartitionFiles,
+        files: &PartitionFiles,
         near: Option<i64>,
         before: impl Fn(&E) -> bool,
     ) -> Result<(u64, Option<E>)> {
@@ -274,7 +274,7 @@ impl<E: IndexEntry> Index<E> {
             let count = (high - low).min(Self::WINDOW);
             let guess = low + ((high - low) as f64 * fraction) as u64;
             let first = guess.saturating_sub(count / 2).clamp(low, high - count);
-            self.read(home, &mut bytes[..count as usize * E::SIZE], first)?;
+            self.read(files, &mut bytes[..count as usize * E::SIZE], first)?;
             let (mut from, mut to) = (first, first + count);
             while from < to {
                 let number = from.midpoint(to);
@@ -293,16 +293,16 @@ impl<E: IndexEntry> Index<E> {
     /// satisfy `before`.
     pub(crate) fn for_each_after(
         &self,
-        home: &PartitionFiles,
+        files: &PartitionFiles,
         before: impl Fn(&E) -> bool,
         mut each: impl FnMut(E) -> bool,
     ) -> Result<()> {
-        let mut number = self.partition_point(home, before)?;
+        let mut number = self.partition_point(files, before)?;
         let mut bytes = [0; WINDOW];
         while number < self.written {
             let count = (self.written - number).min(Self::WINDOW);
             let bytes = &mut bytes[..count as usize * E::SIZE];
-            self.read(home, bytes, number)?;
+            self.read(files, bytes, number)?;
             if !bytes.chunks_exact(E::SIZE).all(|entry| each(E::decode(self.base_offset, entry))) {
                 return Ok(());
             }
@@ -313,29 +313,29 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The first entry that satisfies `after`, by binary search.
-    pub(crate) fn first_where(&self, home: &PartitionFiles, after: impl Fn(&E) -> bool) -> Result<Option<E>> {
-        let number = self.partition_point(home, |entry| !after(entry))?;
-        (number < self.len()).then(|| self.entry(home, number)).transpose()
+    pub(crate) fn first_where(&self, files: &PartitionFiles, after: impl Fn(&E) -> bool) -> Result<Option<E>> {
+        let number = self.partition_point(files, |entry| !after(entry))?;
+        (number < self.len()).then(|| self.entry(files, number)).transpose()
     }
 
     /// The last entry that satisfies `before`, by binary search.
-    pub(crate) fn last_where(&self, home: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<Option<E>> {
-        Ok(self.search(home, None, before)?.1)
+    pub(crate) fn last_where(&self, files: &PartitionFiles, before: impl Fn(&E) -> bool) -> Result<Option<E>> {
+        Ok(self.search(files, None, before)?.1)
     }
 
     /// The last entry at or below `offset`.
-    pub(crate) fn floor(&self, home: &PartitionFiles, offset: i64) -> Result<Option<E>> {
-        Ok(self.search(home, Some(offset), |entry| entry.offset() <= offset)?.1)
+    pub(crate) fn floor(&self, files: &PartitionFiles, offset: i64) -> Result<Option<E>> {
+        Ok(self.search(files, Some(offset), |entry| entry.offset() <= offset)?.1)
     }
 
     /// Drops the entries at and above `offset`, in the file too.
-    pub(crate) fn truncate_to_offset(&mut self, home: &PartitionFiles, offset: i64) -> Result<()> {
-        let (keep, last) = self.search(home, None, |entry| entry.offset() < offset)?;
+    pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: i64) -> Result<()> {
+        let (keep, last) = self.search(files, None, |entry| entry.offset() < offset)?;
         self.pending.truncate(keep.saturating_sub(self.written) as usize);
         if keep < self.written {
             self.written = keep;
         }
-        self.trim(home)?;
+        self.trim(files)?;
         self.last = last;
         Ok(())
     }
@@ -358,15 +358,15 @@ mod tests {
 
     /// An index of these offsets relative to [`BASE`], with the last `pending` entries in memory.
     fn index_of(disk: &SimDisk, offsets: &[i64], pending: usize) -> (PartitionFiles, Index<OffsetEntry>) {
-        let home = PartitionFiles { disk: Arc::new(disk.clone()), dir: "/".into() };
+        let files = PartitionFiles { disk: Arc::new(disk.clone()), dir: "/".into() };
         let mut index = Index::new(BASE);
         for (number, offset) in offsets.iter().enumerate() {
             index.push(OffsetEntry { offset: BASE + offset, position: number as u64 });
             if number + 1 + pending == offsets.len() {
-                index.write_out(&home).unwrap();
+                index.write_out(&files).unwrap();
             }
         }
-        (home, index)
+        (files, index)
     }
 
     #[test]
@@ -375,17 +375,17 @@ mod tests {
         let growing = (1..40_000).map(|number| number * number).collect();
         let jump = (1..50_000).chain([i64::from(i32::MAX)]).collect();
         let halving = GUESSES as u64 + 9;
-        for (offsets, most) in [(even, 1), (growing, halving), (jump, halving), (vec![5], 1), (vec![], 0)] {
+        for (offsets, max_reads) in [(even, 1), (growing, halving), (jump, halving), (vec![5], 1), (vec![], 0)] {
             for pending in [0, 3] {
                 let disk = SimDisk::new(0);
-                let (home, index) = index_of(&disk, &offsets, pending);
+                let (files, index) = index_of(&disk, &offsets, pending);
                 let some = offsets.iter().step_by(47).chain(offsets.iter().rev().take(5));
                 for offset in some.flat_map(|offset| BASE + offset - 1..BASE + offset + 2).chain([i64::MIN, i64::MAX]) {
                     let before = disk.reads();
-                    let found = index.floor(&home, offset).unwrap();
+                    let found = index.floor(&files, offset).unwrap();
                     let expected = offsets.partition_point(|other| BASE + other <= offset).checked_sub(1);
                     assert_eq!(found.map(|entry| entry.position as usize), expected);
-                    assert!(disk.reads() - before <= most, "{} reads for {offset}", disk.reads() - before);
+                    assert!(disk.reads() - before <= max_reads, "{} reads for {offset}", disk.reads() - before);
                 }
             }
         }
@@ -395,24 +395,24 @@ mod tests {
     fn a_search_ends_among_entries_without_order() {
         let offsets: Vec<i64> = (0..5000).map(|number| number * 7919 % 4999).collect();
         let disk = SimDisk::new(0);
-        let (home, index) = index_of(&disk, &offsets, 0);
+        let (files, index) = index_of(&disk, &offsets, 0);
         for offset in BASE - 1..BASE + 5001 {
             let before = disk.reads();
-            index.floor(&home, offset).unwrap();
+            index.floor(&files, offset).unwrap();
             assert!(disk.reads() - before <= GUESSES as u64 + 5);
         }
     }
 
     #[test]
-    fn a_read_makes_no_file_that_is_gone() {
+    fn a_read_does_not_recreate_a_deleted_file() {
         let disk = Arc::new(SimDisk::new(0));
-        let home = PartitionFiles { disk: Arc::<SimDisk>::clone(&disk), dir: "/".into() };
+        let files = PartitionFiles { disk: Arc::<SimDisk>::clone(&disk), dir: "/".into() };
         let mut index = Index::new(0);
         index.push(OffsetEntry { offset: 3, position: 0 });
-        index.write_out(&home).unwrap();
+        index.write_out(&files).unwrap();
         index.release();
-        disk.remove_file(&home.segment_file(0, INDEX)).unwrap();
-        index.last_where(&home, |_| true).unwrap_err();
+        disk.remove_file(&files.segment_file(0, INDEX)).unwrap();
+        index.last_where(&files, |_| true).unwrap_err();
         assert_eq!(disk.list(Path::new("/")).unwrap(), []);
     }
 }

@@ -7,18 +7,18 @@ use milena_io::{FileExt, OpenMode};
 
 use crate::error::{IoContext, Result};
 use crate::names::{LOG, PartitionFiles, segment_name};
-use crate::recover::sound_behind;
+use crate::scan::has_valid_batch_after;
 use crate::segment::Segment;
 
 /// Bytes copied at once.
 const CHUNK: u64 = 1 << 20;
 
 /// An unused file name for data truncated from `offset` on.
-fn free_name(home: &PartitionFiles, offset: i64) -> Result<PathBuf> {
+fn free_name(files: &PartitionFiles, offset: i64) -> Result<PathBuf> {
     let mut number = 1;
     loop {
-        let path = home.dir.join(segment_name(offset, &format!("{LOG}.{number}.cut")));
-        if home.disk.metadata(&path).context("looking for", &path)?.is_none() {
+        let path = files.dir.join(segment_name(offset, &format!("{LOG}.{number}.cut")));
+        if files.disk.metadata(&path).context("checking", &path)?.is_none() {
             return Ok(path);
         }
         number += 1;
@@ -26,39 +26,39 @@ fn free_name(home: &PartitionFiles, offset: i64) -> Result<PathBuf> {
 }
 
 /// Removes a segment and saves its `.log` as a `.cut` file; `None` if it is empty. The caller fsyncs the directory.
-pub(crate) fn keep_segment(home: &PartitionFiles, segment: &Segment) -> Result<Option<PathBuf>> {
+pub(crate) fn keep_segment(files: &PartitionFiles, segment: &Segment) -> Result<Option<PathBuf>> {
     let kept = if segment.size > 0 {
-        let to = free_name(home, segment.base_offset)?;
-        home.disk.rename(&segment.path(home), &to).context("renaming to", &to)?;
+        let to = free_name(files, segment.base_offset)?;
+        files.disk.rename(&segment.path(files), &to).context("renaming to", &to)?;
         Some(to)
     } else {
         None
     };
-    segment.remove(home)?;
+    segment.remove(files)?;
     Ok(kept)
 }
 
-/// Durably copies the bytes from the segment's end to `len`, if they contain a valid batch or `anyway` is set. `end` is
+/// Durably copies the bytes from the segment's end to `len`, if they contain a valid batch or `force` is set. `end` is
 /// the log end offset at the segment's end.
 pub(crate) fn keep_tail(
-    home: &PartitionFiles,
+    files: &PartitionFiles,
     segment: &Segment,
     len: u64,
     end: i64,
-    anyway: bool,
+    force: bool,
 ) -> Result<Option<PathBuf>> {
-    let (from, path) = (segment.size, segment.path(home));
-    let file = segment.file(home)?;
-    if from >= len || !(anyway || sound_behind(&**file, from, len, end).context("reading", &path)?) {
+    let (from, path) = (segment.size, segment.path(files));
+    let file = segment.file(files)?;
+    if from >= len || !(force || has_valid_batch_after(&**file, from, len, end).context("reading", &path)?) {
         return Ok(None);
     }
-    let to = free_name(home, end)?;
-    let copy = home.disk.open(&to, OpenMode::CreateNew).context("creating", &to)?;
+    let to = free_name(files, end)?;
+    let copy = files.disk.open(&to, OpenMode::CreateNew).context("creating", &to)?;
     let mut at = from;
     let mut chunk = vec![0; CHUNK.min(len - from) as usize];
     while at < len {
-        let wanted = CHUNK.min(len - at) as usize;
-        let read = file.read_at(&mut chunk[..wanted], at).context("reading", &path)?;
+        let limit = CHUNK.min(len - at) as usize;
+        let read = file.read_at(&mut chunk[..limit], at).context("reading", &path)?;
         if read == 0 {
             break;
         }
@@ -66,6 +66,6 @@ pub(crate) fn keep_tail(
         at += read as u64;
     }
     copy.sync_data().context("syncing", &to)?;
-    home.disk.sync_dir(&home.dir).context("syncing", &home.dir)?;
+    files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
     Ok(Some(to))
 }

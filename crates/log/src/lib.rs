@@ -38,8 +38,6 @@ mod recover;
 mod scan;
 /// One segment: a `.log` file with its indexes.
 mod segment;
-/// Producer snapshots, `<offset>.snapshot`.
-mod snapshot;
 /// Small-file replacement and text checkpoints.
 mod text;
 /// Read-only verification of a log directory.

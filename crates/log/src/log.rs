@@ -29,11 +29,11 @@ use crate::names::PartitionFiles;
 use crate::producers::{ProducerState, Producers};
 use crate::segment::Segment;
 pub use append::Appended;
-pub(crate) use clean::Version;
 pub use clean::{Cleanable, CleaningLimits};
+pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
 pub(crate) use close::remove_partition_dir;
 pub use flush::Flush;
-use flush::{Marks, Shared};
+use flush::{ChangeCounters, Shared};
 pub use open::{OpenParams, Recovery};
 pub use read::{Missing, Slice};
 use recent::Recent;
@@ -78,7 +78,7 @@ pub use view::{LogView, look};
 ///   future directory's suffix).
 #[derive(Debug)]
 pub struct Log {
-    home: PartitionFiles,
+    files: PartitionFiles,
     config: Arc<LogConfig>,
     /// Sorted by base offset; never empty.
     segments: Vec<Segment>,
@@ -99,12 +99,12 @@ pub struct Log {
     /// Incremented by operations that invalidate in-flight flushes, such as truncation.
     generation: u64,
     /// Change counters for directory entries and epochs: current, then durable.
-    marks: Marks,
-    synced: Marks,
+    changes: ChangeCounters,
+    synced: ChangeCounters,
     /// Epoch cache version that differs from the durable one only by a trailing epoch without records. Stale after any
     /// other change.
-    only_led: u64,
-    /// Value of [`Marks::names`] at the last segment removal.
+    only_empty_epoch: u64,
+    /// Value of [`ChangeCounters::names`] at the last segment removal.
     removed: u64,
     /// Number of flushes started.
     flushes: u64,
@@ -136,12 +136,12 @@ impl Log {
     pub fn recovery_point(&self) -> i64 {
         let unsynced = self.finished_segments().iter().find(|segment| !segment.indexes_synced);
         let active = self.active();
-        let most = match unsynced {
+        let limit = match unsynced {
             Some(segment) => segment.base_offset,
             None if active.indexes_synced => self.log_end_offset,
             None => active.base_offset.max(self.log_end_offset - 1),
         };
-        self.flushed_to.min(most)
+        self.flushed_to.min(limit)
     }
 
     /// Checks that no other process writes to the active segment, by comparing its file length with the expected size.
@@ -150,9 +150,9 @@ impl Log {
     /// [`LogError::Corrupt`] if the lengths differ, or [`LogError::Io`].
     pub fn check_sole_writer(&self) -> Result<()> {
         let active = self.active();
-        let path = active.path(&self.home);
-        let found = self.home.disk.metadata(&path).and_then(|found| found.ok_or(std::io::ErrorKind::NotFound.into()));
-        let len = found.context("measuring", &path)?.len;
+        let path = active.path(&self.files);
+        let found = self.files.disk.metadata(&path).and_then(|found| found.ok_or(std::io::ErrorKind::NotFound.into()));
+        let len = found.context("checking the size of", &path)?.len;
         if len != active.size {
             let reason = format!("another process writes to it: it has {len} bytes instead of {}", active.size);
             return Err(LogError::Corrupt { path, position: active.size, reason });
@@ -172,12 +172,12 @@ impl Log {
 
     /// The partition's directory.
     pub fn dir(&self) -> &Path {
-        &self.home.dir
+        &self.files.dir
     }
 
     /// The disk that the log is on.
     pub fn disk(&self) -> &Arc<dyn Disk> {
-        &self.home.disk
+        &self.files.disk
     }
 
     /// The current config.
@@ -241,11 +241,11 @@ impl Log {
     pub fn assign_epoch(&mut self, epoch: i32, start_offset: i64) -> Result<()> {
         self.writable()?;
         let before = self.epochs.version();
-        let was_kept = before == self.synced.epochs || self.has_only_led();
+        let was_kept = before == self.synced.epochs || self.lacks_only_empty_epoch();
         self.epochs.assign(epoch, start_offset);
         let is_without_records = start_offset == self.log_end_offset;
         if was_kept && is_without_records {
-            self.only_led = self.epochs.version();
+            self.only_empty_epoch = self.epochs.version();
         }
         // The next leader's epoch replaces one without records, so assigning it does not make the log dirty.
         self.closed_cleanly &= self.epochs.version() == before || is_without_records;
@@ -253,9 +253,10 @@ impl Log {
     }
 
     /// Whether the epoch checkpoint lacks only a trailing epoch without records.
-    fn has_only_led(&self) -> bool {
+    fn lacks_only_empty_epoch(&self) -> bool {
         let last = self.epochs.entries().last();
-        self.only_led == self.epochs.version() && last.is_some_and(|last| last.start_offset == self.log_end_offset)
+        self.only_empty_epoch == self.epochs.version()
+            && last.is_some_and(|last| last.start_offset == self.log_end_offset)
     }
 
     /// Epoch of the leader that wrote `offset`; `None` when unknown.
@@ -286,7 +287,7 @@ impl Log {
 
     fn check_open(&self) -> Result<()> {
         if self.closed || self.is_poisoned() {
-            return Err(LogError::Poisoned { dir: self.home.dir.clone() });
+            return Err(LogError::Poisoned { dir: self.files.dir.clone() });
         }
         Ok(())
     }

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_partition_is_what_follows_the_last_dash() {
+    fn the_partition_number_follows_the_last_dash() {
         assert_eq!(parsed("a-b-12"), Some(("a-b".to_owned(), 12, DirKind::Current)));
         assert_eq!(parsed("t.x-0"), Some(("t.x".to_owned(), 0, DirKind::Current)));
         for name in ["", "-", "t", "t-", "-1", "t-x", "t--1x", "t-1-delete", "t-1.-delete", "delete"] {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_topic_is_cut_so_that_the_name_fits() {
+    fn a_long_topic_is_truncated_so_that_the_name_fits() {
         let name = PartitionDirName::format(&"t".repeat(249), 7, DirKind::Delete, 1);
         assert_eq!((name.len(), parsed(&name).map(|parsed| parsed.1)), (255, Some(7)));
     }

@@ -53,7 +53,7 @@ pub fn write_topic_id_unsynced(disk: &dyn Disk, dir: &Path, topic_id: &str) -> R
 }
 
 /// Fsyncs the file if it exists.
-pub(crate) fn sync_if_there(disk: &dyn Disk, dir: &Path) -> Result<()> {
+pub(crate) fn sync_if_exists(disk: &dyn Disk, dir: &Path) -> Result<()> {
     let path = dir.join(FILE);
     match disk.open(&path, OpenMode::Write).and_then(|file| file.sync_all()) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -73,7 +73,7 @@ pub fn sync_topic_id(disk: &dyn Disk, dir: &Path) -> Result<()> {
 
 fn content(path: &Path, topic_id: &str) -> Result<String> {
     if !is_id(topic_id) {
-        return Err(bad(path, format!("`{topic_id}` is no topic id")));
+        return Err(bad(path, format!("`{topic_id}` is not a valid topic id")));
     }
     Ok(format!("{HEAD}{topic_id}"))
 }
@@ -98,7 +98,7 @@ mod tests {
     const ID: &str = "VUK78uoJyllVz-GqkcCBCA";
 
     #[test]
-    fn an_unsynced_file_says_the_same_and_one_that_a_crash_left_torn_says_nothing() {
+    fn an_unsynced_file_is_readable_and_a_torn_one_counts_as_missing() {
         let disk = SimDisk::new(1);
         let dir = Path::new("/t-0");
         disk.create_dir_all(dir).unwrap();

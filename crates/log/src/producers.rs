@@ -3,6 +3,7 @@
 
 mod producer;
 mod restore;
+pub(crate) mod snapshot;
 mod transactions;
 mod verification;
 
@@ -12,7 +13,7 @@ use std::hint::black_box;
 use milena_records::{Batch, EndTransaction};
 
 pub(crate) use producer::Producer;
-pub(crate) use restore::{Source, remove_snapshots, replay, restore, state_at, write_snapshot};
+pub(crate) use restore::{RestoreSource, remove_snapshots, replay, restore, state_at, write_snapshot};
 use transactions::Transactions;
 use verification::Verifications;
 pub use verification::{VerificationGuard, VerificationStart};
@@ -21,7 +22,7 @@ use crate::aborted::AbortedTxn;
 use crate::scan::Header;
 
 /// Maximum capacity of [`Producers::ahead`] kept between appends.
-const AHEAD_KEPT: usize = 32;
+const MAX_PENDING_CAPACITY: usize = 32;
 
 /// Why an append skipped a batch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,7 +162,7 @@ impl Producers {
 
     /// Resets the pending state before an append validates its batches.
     pub(crate) fn begin_append(&mut self) {
-        if self.ahead.capacity() > AHEAD_KEPT {
+        if self.ahead.capacity() > MAX_PENDING_CAPACITY {
             self.ahead = Vec::new();
         }
         self.ahead.clear();
@@ -169,7 +170,7 @@ impl Producers {
 
     /// Validates a batch against the written and [admitted](Self::admit) batches. With `verify`, a batch that starts a
     /// transaction needs the `guard` of the current verification.
-    pub(crate) fn judge(
+    pub(crate) fn validate(
         &self,
         batch: &ProducerBatch,
         verify: bool,
@@ -185,11 +186,11 @@ impl Producers {
         if verify && begins && !verification.is_some_and(|verification| Some(verification.guard) == guard) {
             return Err(ProducerAppendError::InvalidTransactionState);
         }
-        producer.judge(batch, verification)
+        producer.validate(batch, verification)
     }
 
     /// Whether a marker may be written, by the rules of the transaction version.
-    pub(crate) fn judge_marker(
+    pub(crate) fn validate_marker(
         &self,
         producer_id: i64,
         epoch: i16,
@@ -197,7 +198,7 @@ impl Producers {
         transaction_version: i16,
     ) -> Result<(), ProducerAppendError> {
         let known = self.all.get(&producer_id);
-        known.map_or(Ok(()), |producer| producer.judge_marker(epoch, end.coordinator_epoch, transaction_version))
+        known.map_or(Ok(()), |producer| producer.validate_marker(epoch, end.coordinator_epoch, transaction_version))
     }
 
     /// Whether a producer has an open transaction in this epoch, which implies that the coordinator knows of it.
@@ -210,7 +211,7 @@ impl Producers {
         &mut self,
         start: &VerificationStart,
     ) -> Result<Option<VerificationGuard>, ProducerAppendError> {
-        if self.all.get(&start.producer_id).is_some_and(|producer| producer.is_past(start.epoch)) {
+        if self.all.get(&start.producer_id).is_some_and(|producer| producer.has_newer_epoch(start.epoch)) {
             return Err(ProducerAppendError::InvalidProducerEpoch);
         }
         let is_open = self.has_open_transaction(start.producer_id, start.epoch);

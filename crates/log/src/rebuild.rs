@@ -10,10 +10,8 @@ use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::names::{LOG, PartitionFiles, SNAPSHOT, segment_name, segment_offset};
-use crate::producers::{ProducerBatch, Producers};
-use crate::recover::{Window, check_batch, end_transaction};
-use crate::scan::Header;
-use crate::snapshot;
+use crate::producers::{ProducerBatch, Producers, snapshot};
+use crate::scan::{Header, Window, check_batch, end_transaction};
 use crate::text::{read_file, replace_file};
 
 /// A rebuilt index file.
@@ -44,7 +42,7 @@ pub trait RebuildReport {
     /// An index file was rebuilt.
     fn rebuilt(&mut self, index: RebuiltIndex);
     /// A segment can't be read to its end.
-    fn unreadable(&mut self, place: Unreadable);
+    fn unreadable(&mut self, segment: Unreadable);
     /// Another `bytes` of `.log` files have been read.
     fn progress(&mut self, bytes: u64);
 }
@@ -55,48 +53,48 @@ pub trait RebuildReport {
 /// # Errors
 /// [`LogError::Io`](crate::LogError::Io); every file then has its old content or its new one.
 pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: &mut dyn RebuildReport) -> Result<()> {
-    let home = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
+    let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     // Tracks the open transactions at the start of each segment. Unknown after unreadable data.
-    let mut producers = Some(bases.first().map_or(Ok(Producers::default()), |first| producers_at(&home, *first))?);
+    let mut producers = Some(bases.first().map_or(Ok(Producers::default()), |first| producers_at(&files, *first))?);
     for base in bases {
-        let path = home.segment_file(base, LOG);
+        let path = files.segment_file(base, LOG);
         let file = disk.open(&path, OpenMode::Read).context("opening", &path)?;
         let contents = Contents::read(&*file, &path, base, interval, &mut producers, report)?;
-        let stays = |suffix| contents.is_partial && names.contains(&segment_name(base, suffix));
-        if !stays(OffsetEntry::SUFFIX) {
-            replace::<OffsetEntry>(&home, base, &contents.offsets, report)?;
+        let is_retained = |suffix| contents.is_partial && names.contains(&segment_name(base, suffix));
+        if !is_retained(OffsetEntry::SUFFIX) {
+            replace::<OffsetEntry>(&files, base, &contents.offsets, report)?;
         }
-        if !stays(TimeEntry::SUFFIX) {
-            replace::<TimeEntry>(&home, base, &contents.times, report)?;
+        if !is_retained(TimeEntry::SUFFIX) {
+            replace::<TimeEntry>(&files, base, &contents.times, report)?;
         }
         if producers.is_some() {
-            replace_aborted(&home, base, &contents.aborted, report)?;
+            replace_aborted(&files, base, &contents.aborted, report)?;
         }
     }
     Ok(())
 }
 
 /// The producer state at the start of the log. Empty without a valid snapshot.
-fn producers_at(home: &PartitionFiles, base: i64) -> Result<Producers> {
-    let bytes = read_file(&*home.disk, &home.segment_file(base, SNAPSHOT))?;
+fn producers_at(files: &PartitionFiles, base: i64) -> Result<Producers> {
+    let bytes = read_file(&*files.disk, &files.segment_file(base, SNAPSHOT))?;
     Ok(bytes.as_deref().and_then(snapshot::parse).map_or_else(Producers::default, Producers::from_states))
 }
 
 /// Replaces the transaction index unless it already has these transactions. After compaction, a valid index may have
 /// earlier first offsets than the log does.
 fn replace_aborted(
-    home: &PartitionFiles,
+    files: &PartitionFiles,
     base: i64,
     aborted: &[AbortedTxn],
     report: &mut dyn RebuildReport,
 ) -> Result<()> {
-    let found = read_file(&*home.disk, &home.segment_file(base, AbortedTxn::SUFFIX))?;
+    let found = read_file(&*files.disk, &files.segment_file(base, AbortedTxn::SUFFIX))?;
     let is_known = |bytes: &[u8], entry: &AbortedTxn| {
         let known = AbortedTxn::decode(base, bytes);
-        known.is_sound(base - 1, i64::MAX)
+        known.is_valid(base - 1, i64::MAX)
             && (known.producer_id, known.last_offset) == (entry.producer_id, entry.last_offset)
             && known.first_offset <= entry.first_offset
     };
@@ -107,20 +105,20 @@ fn replace_aborted(
     }
     let mut bytes = Vec::new();
     aborted.iter().for_each(|entry| entry.encode(base, &mut bytes));
-    replace::<AbortedTxn>(home, base, &bytes, report)
+    replace::<AbortedTxn>(files, base, &bytes, report)
 }
 
 /// Replaces an index file unless it already has these entries.
 fn replace<E: IndexEntry>(
-    home: &PartitionFiles,
+    files: &PartitionFiles,
     base: i64,
     bytes: &[u8],
     report: &mut dyn RebuildReport,
 ) -> Result<()> {
-    let path = home.segment_file(base, E::SUFFIX);
-    let changed = read_file(&*home.disk, &path)?.as_deref() != Some(bytes);
+    let path = files.segment_file(base, E::SUFFIX);
+    let changed = read_file(&*files.disk, &path)?.as_deref() != Some(bytes);
     if changed {
-        replace_file(&*home.disk, &path, bytes)?;
+        replace_file(&*files.disk, &path, bytes)?;
     }
     report.rebuilt(RebuiltIndex { path, entries: bytes.len() / E::SIZE, changed });
     Ok(())
@@ -145,7 +143,7 @@ impl Contents {
         producers: &mut Option<Producers>,
         report: &mut dyn RebuildReport,
     ) -> Result<Contents> {
-        let size = file.len().context("measuring", path)?;
+        let size = file.len().context("checking the size of", path)?;
         let mut window = Window::new(file, size);
         let mut contents = Contents::default();
         let mut newest = TimeEntry { timestamp: -1, offset: base };
@@ -194,5 +192,5 @@ fn fits(batch: Header, base: i64) -> std::result::Result<Header, String> {
     if batch.base_offset >= base && batch.last_offset - base <= i64::from(i32::MAX) {
         return Ok(batch);
     }
-    Err(format!("offsets {} to {} are none of this segment", batch.base_offset, batch.last_offset))
+    Err(format!("offsets {} to {} do not belong to this segment", batch.base_offset, batch.last_offset))
 }

@@ -1,5 +1,7 @@
 //! Scans the batch headers of a segment file with few reads, skipping the records.
 
+mod window;
+
 use std::io;
 
 use milena_io::{File, FileExt};
@@ -11,7 +13,8 @@ use milena_records::layout::{
 use milena_records::legacy::{self, LegacyHeader};
 use milena_records::{AnyBatch, Batch, EndTransaction};
 
-use crate::recover::{Window, check_batch};
+pub(crate) use window::{Window, check_batch, end_transaction, has_valid_batch_after, peek_base_offset};
+
 use crate::text::counted;
 
 /// Attribute bits that Kafka set in formats 0 and 1: gzip, snappy or LZ4, and the timestamp type.
@@ -19,9 +22,9 @@ const LEGACY_ATTRIBUTES: i16 = 0x0b;
 /// Bytes per read. A scan usually ends within one index interval.
 const CHUNK: usize = 4096;
 /// Size from which a batch counts as long: more than short batches leave between two index entries by default.
-const LONG: u64 = 2 * CHUNK as u64;
+const LONG_BATCH_BYTES: u64 = 2 * CHUNK as u64;
 /// Bytes per read among long batches: a header and a transaction marker that may precede it.
-const GLANCE: usize = 192;
+const SHORT_READ: usize = 192;
 /// Longest control batch that may be a transaction marker, bytes; Kafka's has 78.
 pub(crate) const MAX_MARKER: usize = 512;
 
@@ -204,7 +207,8 @@ impl<'f> HeaderScan<'f> {
         let within = if ahead + left.min(BATCH_OVERHEAD as u64) as usize <= self.chunk_len {
             ahead
         } else {
-            let want = left.min(if self.expected_size >= LONG { GLANCE } else { CHUNK } as u64) as usize;
+            let want =
+                left.min(if self.expected_size >= LONG_BATCH_BYTES { SHORT_READ } else { CHUNK } as u64) as usize;
             self.chunk_len = self.file.read_at(&mut self.chunk[..want], self.position).map_err(ScanError::Io)?;
             self.chunk_at = self.position;
             0
@@ -263,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn little_is_read_behind_a_long_batch_and_a_chunk_behind_a_short_one() {
+    fn little_is_read_after_a_long_batch_and_a_chunk_after_a_short_one() {
         let batches = [10_000, 10, 10_000, 500, 500, 10_000].map(|len| {
             let mut builder = BatchBuilder::new();
             builder.push(0, None, Some(&vec![0; len]), &[]);
@@ -272,14 +276,14 @@ mod tests {
         let disk = SimDisk::new(0);
         let file = disk.open(Path::new("/log"), OpenMode::Create).unwrap();
         file.write_at(&batches.concat(), 0).unwrap();
-        for (expected, first) in [(0, CHUNK), (LONG, GLANCE)] {
+        for (expected, first) in [(0, CHUNK), (LONG_BATCH_BYTES, SHORT_READ)] {
             let (mut scan, before) = (HeaderScan::new(&*file, 0, file.len().unwrap()), disk.reads());
             scan.expect_size(expected);
             let read = batches.each_ref().map(|batch| {
                 assert_eq!(scan.next().unwrap().unwrap().size, batch.len() as u64);
                 scan.chunk_len
             });
-            assert_eq!(read, [first, GLANCE, GLANCE, GLANCE, CHUNK, CHUNK]);
+            assert_eq!(read, [first, SHORT_READ, SHORT_READ, SHORT_READ, CHUNK, CHUNK]);
             assert_eq!((scan.next().unwrap(), disk.reads() - before), (None, 4));
         }
     }

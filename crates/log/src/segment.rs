@@ -83,22 +83,22 @@ impl Segment {
         segment.file = OnceLock::from(Arc::clone(file));
         let indexes = Indexes { offsets: Index::new(base_offset), times: Index::new(base_offset) };
         segment.set_indexes(indexes, newest);
-        aborted.iter().for_each(|aborted| segment.note_aborted(*aborted));
+        aborted.iter().for_each(|aborted| segment.record_aborted(*aborted));
         segment
     }
 
     /// Creates the files of an empty segment, truncating any orphaned files with the same names. The `.log` file is
     /// zero-filled to `length` until the segment is finished.
-    pub(crate) fn create(home: &PartitionFiles, base_offset: i64, length: u64) -> Result<Self> {
-        let path = home.segment_file(base_offset, LOG);
-        let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
-        if file.len().context("measuring", &path)? > 0 {
+    pub(crate) fn create(files: &PartitionFiles, base_offset: i64, length: u64) -> Result<Self> {
+        let path = files.segment_file(base_offset, LOG);
+        let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
+        if file.len().context("checking the size of", &path)? > 0 {
             file.truncate(0).context("truncating", &path)?;
         }
         if length > 0 {
-            file.truncate(length).context("lengthening", &path)?;
+            file.truncate(length).context("extending", &path)?;
         }
-        let indexes = Indexes { offsets: Index::reset(home, base_offset)?, times: Index::reset(home, base_offset)? };
+        let indexes = Indexes { offsets: Index::reset(files, base_offset)?, times: Index::reset(files, base_offset)? };
         let mut segment = Self::existing(base_offset, 0);
         segment.file = OnceLock::from(file);
         segment.set_indexes(indexes, TimeEntry { timestamp: -1, offset: base_offset });
@@ -106,17 +106,17 @@ impl Segment {
         Ok(segment)
     }
 
-    pub(crate) fn path(&self, home: &PartitionFiles) -> PathBuf {
-        home.segment_file(self.base_offset, LOG)
+    pub(crate) fn path(&self, files: &PartitionFiles) -> PathBuf {
+        files.segment_file(self.base_offset, LOG)
     }
 
     /// The `.log` file, opened at the first use.
-    pub(crate) fn file(&self, home: &PartitionFiles) -> Result<&Arc<dyn File>> {
+    pub(crate) fn file(&self, files: &PartitionFiles) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let path = self.path(home);
-        let file = home.disk.open(&path, OpenMode::Write).context("opening", &path)?;
+        let path = self.path(files);
+        let file = files.disk.open(&path, OpenMode::Write).context("opening", &path)?;
         Ok(self.file.get_or_init(|| file))
     }
 
@@ -137,32 +137,32 @@ impl Segment {
     }
 
     /// Both indexes, loaded at the first use.
-    pub(crate) fn indexes(&self, home: &PartitionFiles) -> Result<&Indexes> {
+    pub(crate) fn indexes(&self, files: &PartitionFiles) -> Result<&Indexes> {
         if let Some(indexes) = self.indexes.get() {
             return Ok(indexes);
         }
-        let offsets = Index::load(home, self.base_offset)?;
-        let times = Index::load(home, self.base_offset)?;
+        let offsets = Index::load(files, self.base_offset)?;
+        let times = Index::load(files, self.base_offset)?;
         Ok(self.indexes.get_or_init(|| Box::new(Indexes { offsets, times })))
     }
 
-    pub(crate) fn indexes_mut(&mut self, home: &PartitionFiles) -> Result<&mut Indexes> {
-        self.indexes(home)?;
+    pub(crate) fn indexes_mut(&mut self, files: &PartitionFiles) -> Result<&mut Indexes> {
+        self.indexes(files)?;
         Ok(self.indexes.get_mut().expect("the indexes were loaded in the line above"))
     }
 
     /// The index files with their paths.
-    pub(crate) fn index_files(&self, home: &PartitionFiles) -> Result<Vec<(PathBuf, Arc<dyn File>)>> {
-        let indexes = self.indexes(home)?;
-        let path = |suffix| home.segment_file(self.base_offset, suffix);
-        let mut files = vec![
-            (path(INDEX), Arc::clone(indexes.offsets.file(home)?)),
-            (path(TIME_INDEX), Arc::clone(indexes.times.file(home)?)),
+    pub(crate) fn index_files(&self, files: &PartitionFiles) -> Result<Vec<(PathBuf, Arc<dyn File>)>> {
+        let indexes = self.indexes(files)?;
+        let path = |suffix| files.segment_file(self.base_offset, suffix);
+        let mut opened = vec![
+            (path(INDEX), Arc::clone(indexes.offsets.file(files)?)),
+            (path(TIME_INDEX), Arc::clone(indexes.times.file(files)?)),
         ];
         if let Some(aborted) = &self.aborted {
-            files.push((path(TXN_INDEX), Arc::clone(aborted.file(home)?)));
+            opened.push((path(TXN_INDEX), Arc::clone(aborted.file(files)?)));
         }
-        Ok(files)
+        Ok(opened)
     }
 
     /// The aborted transactions whose markers are here.
@@ -176,16 +176,16 @@ impl Segment {
     }
 
     /// Records an aborted transaction that ends in this segment, in memory only.
-    pub(crate) fn note_aborted(&mut self, entry: AbortedTxn) {
+    pub(crate) fn record_aborted(&mut self, entry: AbortedTxn) {
         let base_offset = self.base_offset;
         self.aborted.get_or_insert_with(|| Box::new(Index::new(base_offset))).push(entry);
     }
 
     /// Removes the transaction index so that it can be rebuilt.
-    pub(crate) fn reset_aborted(&mut self, home: &PartitionFiles) -> Result<()> {
+    pub(crate) fn reset_aborted(&mut self, files: &PartitionFiles) -> Result<()> {
         self.aborted = None;
         self.indexes_synced = false;
-        remove_if_there(home, &home.segment_file(self.base_offset, TXN_INDEX))
+        remove_if_exists(files, &files.segment_file(self.base_offset, TXN_INDEX))
     }
 
     /// Replaces the loaded indexes with rebuilt ones.
@@ -197,24 +197,24 @@ impl Segment {
     }
 
     /// Largest timestamp, and the last offset of the first batch that has it; timestamp -1 when there is none.
-    pub(crate) fn newest(&self, home: &PartitionFiles) -> Result<TimeEntry> {
+    pub(crate) fn newest(&self, files: &PartitionFiles) -> Result<TimeEntry> {
         if let Some(newest) = self.newest.get() {
             return Ok(*newest);
         }
-        let last = self.indexes(home)?.times.last();
+        let last = self.indexes(files)?.times.last();
         let newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
         Ok(*self.newest.get_or_init(|| newest))
     }
 
     /// Caches the largest timestamp that a clone has loaded.
-    pub(crate) fn learn_newest(&self, newest: TimeEntry) {
+    pub(crate) fn cache_newest(&self, newest: TimeEntry) {
         // It may already be set.
         let _ = self.newest.set(newest);
     }
 
     /// Whether a batch matches `entry`.
-    pub(crate) fn holds(&self, home: &PartitionFiles, entry: TimeEntry) -> Result<bool> {
-        let batch = match self.locate(home, entry.offset) {
+    pub(crate) fn holds(&self, files: &PartitionFiles, entry: TimeEntry) -> Result<bool> {
+        let batch = match self.locate(files, entry.offset) {
             Err(LogError::Corrupt { .. }) => None,
             located => located?,
         };
@@ -229,7 +229,7 @@ impl Segment {
     }
 
     /// Caches the state that a clone has loaded. The clone must have the same files and size.
-    pub(crate) fn learn(&self, clone: &Segment) {
+    pub(crate) fn cache_from(&self, clone: &Segment) {
         // These may already be set.
         if let Some(file) = clone.file.get() {
             let _ = self.file.set(Arc::clone(file));
@@ -240,28 +240,28 @@ impl Segment {
             let _ = self.indexes.set(indexes.clone());
         }
         if let Some(newest) = clone.newest.get() {
-            self.learn_newest(*newest);
+            self.cache_newest(*newest);
         }
     }
 
     /// Largest timestamp of the first batch; `None` in an empty segment.
-    pub(crate) fn first_timestamp(&self, home: &PartitionFiles) -> Result<Option<i64>> {
+    pub(crate) fn first_timestamp(&self, files: &PartitionFiles) -> Result<Option<i64>> {
         if let Some(tail) = &self.tail {
             return Ok(tail.first_timestamp);
         }
-        Ok(self.next_header(home, &mut self.scan(home, 0)?)?.map(|header| header.max_timestamp))
+        Ok(self.next_header(files, &mut self.scan(files, 0)?)?.map(|header| header.max_timestamp))
     }
 
     /// Scans the headers from `position`, which must be a batch boundary.
-    pub(crate) fn scan(&self, home: &PartitionFiles, position: u64) -> Result<HeaderScan<'_>> {
-        Ok(HeaderScan::new(&**self.file(home)?, position, self.size))
+    pub(crate) fn scan(&self, files: &PartitionFiles, position: u64) -> Result<HeaderScan<'_>> {
+        Ok(HeaderScan::new(&**self.file(files)?, position, self.size))
     }
 
     /// The next header of a scan. Errors include this segment's path.
-    pub(crate) fn next_header(&self, home: &PartitionFiles, scan: &mut HeaderScan<'_>) -> Result<Option<Header>> {
+    pub(crate) fn next_header(&self, files: &PartitionFiles, scan: &mut HeaderScan<'_>) -> Result<Option<Header>> {
         scan.next().map_err(|error| match error {
-            ScanError::Io(source) => LogError::Io { operation: "reading", path: self.path(home), source },
-            ScanError::Corrupt { position, reason } => LogError::Corrupt { path: self.path(home), position, reason },
+            ScanError::Io(source) => LogError::Io { operation: "reading", path: self.path(files), source },
+            ScanError::Corrupt { position, reason } => LogError::Corrupt { path: self.path(files), position, reason },
         })
     }
 
@@ -269,45 +269,45 @@ impl Segment {
     ///
     /// If the index entry does not match the batch it points to, the index is ignored and the scan starts at the
     /// beginning of the segment.
-    pub(crate) fn locate(&self, home: &PartitionFiles, offset: i64) -> Result<Option<Header>> {
-        let offsets = &self.indexes(home)?.offsets;
-        if let Ok(Some(entry)) = offsets.floor(home, offset)
+    pub(crate) fn locate(&self, files: &PartitionFiles, offset: i64) -> Result<Option<Header>> {
+        let offsets = &self.indexes(files)?.offsets;
+        if let Ok(Some(entry)) = offsets.floor(files, offset)
             && entry.position < self.size
         {
-            let mut scan = self.scan(home, entry.position)?;
+            let mut scan = self.scan(files, entry.position)?;
             // Batches longer than the index interval have an entry each; a wrong guess costs one read.
             scan.expect_size(self.size / (offsets.len() + 1));
             if let Ok(Some(first)) = scan.next()
                 && scan.fits_index_entry(&first, entry.offset)
             {
-                return self.walk_to(home, &mut scan, first, offset);
+                return self.walk_to(files, &mut scan, first, offset);
             }
         }
-        let mut scan = self.scan(home, 0)?;
-        match self.next_header(home, &mut scan)? {
-            Some(first) => self.walk_to(home, &mut scan, first, offset),
+        let mut scan = self.scan(files, 0)?;
+        match self.next_header(files, &mut scan)? {
+            Some(first) => self.walk_to(files, &mut scan, first, offset),
             None => Ok(None),
         }
     }
 
     /// Last offset of an indexed batch that starts at or after `position`, if any.
-    pub(crate) fn offset_behind(&self, home: &PartitionFiles, position: u64) -> Option<i64> {
-        let indexes = self.indexes(home).ok()?;
-        let entry = indexes.offsets.first_where(home, |entry| entry.position >= position).ok()??;
-        let header = self.scan(home, entry.position).ok()?.next().ok()??;
+    pub(crate) fn indexed_offset_after(&self, files: &PartitionFiles, position: u64) -> Option<i64> {
+        let indexes = self.indexes(files).ok()?;
+        let entry = indexes.offsets.first_where(files, |entry| entry.position >= position).ok()??;
+        let header = self.scan(files, entry.position).ok()?.next().ok()??;
         (entry.position >= position && header.last_offset == entry.offset).then_some(entry.offset)
     }
 
     fn walk_to(
         &self,
-        home: &PartitionFiles,
+        files: &PartitionFiles,
         scan: &mut HeaderScan<'_>,
         first: Header,
         offset: i64,
     ) -> Result<Option<Header>> {
         let mut at = first;
         while at.last_offset < offset {
-            match self.next_header(home, scan)? {
+            match self.next_header(files, scan)? {
                 Some(next) => at = next,
                 None => return Ok(None),
             }
@@ -319,25 +319,25 @@ impl Segment {
     ///
     /// # Errors
     /// [`LogError::Corrupt`] when the bytes do not end with a whole batch.
-    pub(crate) fn end_offset(&self, home: &PartitionFiles) -> Result<i64> {
+    pub(crate) fn end_offset(&self, files: &PartitionFiles) -> Result<i64> {
         let mut end = self.base_offset;
-        let last_entry = self.indexes(home)?.offsets.last();
-        let at = last_entry.map(|entry| self.locate(home, entry.offset)).transpose()?.flatten();
-        let mut scan = self.scan(home, at.map_or(0, |header| header.position))?;
-        while let Some(header) = self.next_header(home, &mut scan)? {
+        let last_entry = self.indexes(files)?.offsets.last();
+        let at = last_entry.map(|entry| self.locate(files, entry.offset)).transpose()?.flatten();
+        let mut scan = self.scan(files, at.map_or(0, |header| header.position))?;
+        while let Some(header) = self.next_header(files, &mut scan)? {
             end = header.last_offset + 1;
         }
         Ok(end)
     }
 
     /// Loads what appending needs: file, indexes, newest timestamp, tail.
-    pub(crate) fn prepare_tail(&mut self, home: &PartitionFiles) -> Result<&mut Tail> {
+    pub(crate) fn prepare_tail(&mut self, files: &PartitionFiles) -> Result<&mut Tail> {
         if self.tail.is_none() {
-            self.newest(home)?;
-            self.file(home)?;
-            let last = self.indexes(home)?.offsets.last();
+            self.newest(files)?;
+            self.file(files)?;
+            let last = self.indexes(files)?.offsets.last();
             let tail = Tail {
-                first_timestamp: self.first_timestamp(home)?,
+                first_timestamp: self.first_timestamp(files)?,
                 bytes_since_index: self.size - last.map_or(0, |last| last.position.min(self.size)),
                 reserved: self.size,
                 length: 0,
@@ -349,13 +349,13 @@ impl Segment {
     }
 
     /// Bytes of the entries of both indexes, without loading them.
-    pub(crate) fn index_bytes(&self, home: &PartitionFiles) -> Result<(u64, u64)> {
+    pub(crate) fn index_bytes(&self, files: &PartitionFiles) -> Result<(u64, u64)> {
         if let Some((offsets, times)) = self.index_lengths() {
             return Ok((offsets * OffsetEntry::SIZE as u64, times * TimeEntry::SIZE as u64));
         }
         let len = |suffix| -> Result<u64> {
-            let path = home.segment_file(self.base_offset, suffix);
-            let found = home.disk.metadata(&path).context("measuring", &path)?;
+            let path = files.segment_file(self.base_offset, suffix);
+            let found = files.disk.metadata(&path).context("checking the size of", &path)?;
             Ok(found.map_or(0, |found| found.len))
         };
         Ok((len(INDEX)?, len(TIME_INDEX)?))
@@ -381,7 +381,7 @@ impl Segment {
     }
 
     /// Accounts for a newly appended batch, in memory only. The tail must be prepared.
-    pub(crate) fn note_batch(&mut self, last_offset: i64, max_timestamp: i64, size: u64, index_interval: u64) {
+    pub(crate) fn record_batch(&mut self, last_offset: i64, max_timestamp: i64, size: u64, index_interval: u64) {
         let (Some(tail), Some(indexes), Some(newest)) =
             (self.tail.as_mut(), self.indexes.get_mut(), self.newest.get_mut())
         else {
@@ -400,33 +400,33 @@ impl Segment {
     }
 
     /// Bounds the index entries buffered in memory.
-    pub(crate) fn write_out_if_many(&mut self, home: &PartitionFiles) -> Result<()> {
+    pub(crate) fn write_out_if_many(&mut self, files: &PartitionFiles) -> Result<()> {
         if let Some(aborted) = self.aborted.as_mut().filter(|aborted| aborted.pending() >= WRITE_OUT) {
-            aborted.write_out(home)?;
+            aborted.write_out(files)?;
         }
-        self.indexes.get_mut().map_or(Ok(()), |indexes| indexes.write_out_if_many(home))
+        self.indexes.get_mut().map_or(Ok(()), |indexes| indexes.write_out_if_many(files))
     }
 
     /// Completes the files for a roll or close: adds the final time index entry, writes all index entries and trims the
     /// files. Returns true if the zero padding of a preallocated `.log` file was removed.
     ///
     /// Space reserved past the end stays [spare](Self::has_spare), because freeing it can be slow.
-    pub(crate) fn finish(&mut self, home: &PartitionFiles) -> Result<bool> {
-        let newest = self.newest(home)?;
-        let indexes = self.indexes_mut(home)?;
+    pub(crate) fn finish(&mut self, files: &PartitionFiles) -> Result<bool> {
+        let newest = self.newest(files)?;
+        let indexes = self.indexes_mut(files)?;
         indexes.push_time(newest);
-        indexes.write_out(home)?;
-        indexes.offsets.trim(home)?;
-        indexes.times.trim(home)?;
+        indexes.write_out(files)?;
+        indexes.offsets.trim(files)?;
+        indexes.times.trim(files)?;
         if let Some(aborted) = &mut self.aborted {
-            aborted.write_out(home)?;
-            aborted.trim(home)?;
+            aborted.write_out(files)?;
+            aborted.trim(files)?;
         }
         self.release_indexes();
         let Some(Tail { reserved, length, .. }) = self.tail else { return Ok(false) };
         let shortened = length > self.size;
         if shortened {
-            self.file(home)?.truncate(self.size).context("trimming", &self.path(home))?;
+            self.file(files)?.truncate(self.size).context("trimming", &self.path(files))?;
         }
         // Clear the tail last, so that a retry repeats a failed trim.
         self.tail = None;
@@ -447,18 +447,18 @@ impl Segment {
     }
 
     /// Frees spare space.
-    pub(crate) fn give_back_spare(&mut self, home: &PartitionFiles) -> Result<()> {
-        if self.spare { self.cut_to_size(home) } else { Ok(()) }
+    pub(crate) fn free_spare(&mut self, files: &PartitionFiles) -> Result<()> {
+        if self.spare { self.truncate_to_size(files) } else { Ok(()) }
     }
 
     /// Frees space past the end that may have been reserved before a crash.
-    pub(crate) fn give_back_reserved(&mut self, home: &PartitionFiles) -> Result<()> {
-        if self.size < RESERVE_FROM { Ok(()) } else { self.cut_to_size(home) }
+    pub(crate) fn free_reserved(&mut self, files: &PartitionFiles) -> Result<()> {
+        if self.size < RESERVE_FROM { Ok(()) } else { self.truncate_to_size(files) }
     }
 
     /// Truncates the file to `size`, which also frees reserved space.
-    pub(crate) fn cut_to_size(&mut self, home: &PartitionFiles) -> Result<()> {
-        self.file(home)?.truncate(self.size).context("truncating", &self.path(home))?;
+    pub(crate) fn truncate_to_size(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.file(files)?.truncate(self.size).context("truncating", &self.path(files))?;
         self.spare = false;
         if let Some(tail) = &mut self.tail {
             tail.reserved = self.size;
@@ -468,44 +468,45 @@ impl Segment {
     }
 
     /// Removes the batch that holds `offset` and all later ones. Returns the base offset of the first one removed.
-    pub(crate) fn truncate_to_offset(&mut self, home: &PartitionFiles, offset: i64) -> Result<Option<i64>> {
-        let Some(first) = self.locate(home, offset)? else {
+    pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: i64) -> Result<Option<i64>> {
+        let Some(first) = self.locate(files, offset)? else {
             // A retry of an interrupted truncation comes here too.
-            self.finish_truncation(home)?;
+            self.finish_truncation(files)?;
             return Ok(None);
         };
-        let base_offset = self.scan(home, first.position)?.first_offset(&first).context("reading", &self.path(home))?;
+        let base_offset =
+            self.scan(files, first.position)?.first_offset(&first).context("reading", &self.path(files))?;
         let first = Header { base_offset, ..first };
         self.tail = None;
-        let indexes = self.indexes_mut(home)?;
-        indexes.offsets.truncate_to_offset(home, first.base_offset)?;
-        indexes.times.truncate_to_offset(home, first.base_offset)?;
-        self.truncate_aborted(home, first.base_offset)?;
+        let indexes = self.indexes_mut(files)?;
+        indexes.offsets.truncate_to_offset(files, first.base_offset)?;
+        indexes.times.truncate_to_offset(files, first.base_offset)?;
+        self.truncate_aborted(files, first.base_offset)?;
         self.size = first.position;
         self.indexes_synced = false;
-        self.finish_truncation(home)?;
+        self.finish_truncation(files)?;
         Ok(Some(first.base_offset))
     }
 
     /// Brings the file and the newest timestamp in line with `size`.
-    fn finish_truncation(&mut self, home: &PartitionFiles) -> Result<()> {
-        self.cut_to_size(home)?;
+    fn finish_truncation(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.truncate_to_size(files)?;
         // Fsync, so that a power loss cannot mix truncated data with later appends.
-        self.file(home)?.sync_data().context("syncing", &self.path(home))?;
-        let last = self.indexes(home)?.times.last();
-        self.newest = OnceLock::from(self.newest_after(home, last)?);
+        self.file(files)?.sync_data().context("syncing", &self.path(files))?;
+        let last = self.indexes(files)?.times.last();
+        self.newest = OnceLock::from(self.newest_after(files, last)?);
         Ok(())
     }
 
     /// The newest timestamp when the time index ends with `last`.
-    fn newest_after(&self, home: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
+    fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
         let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
         let from = match last {
-            Some(last) => self.locate(home, last.offset)?.map_or(0, |header| header.position),
+            Some(last) => self.locate(files, last.offset)?.map_or(0, |header| header.position),
             None => 0,
         };
-        let mut scan = self.scan(home, from)?;
-        while let Some(header) = self.next_header(home, &mut scan)? {
+        let mut scan = self.scan(files, from)?;
+        while let Some(header) = self.next_header(files, &mut scan)? {
             if header.max_timestamp > newest.timestamp {
                 newest = TimeEntry { timestamp: header.max_timestamp, offset: header.last_offset };
             }
@@ -515,27 +516,27 @@ impl Segment {
 
     /// Adds the suffix `.deleted` to the files, the `.log` first: after a crash, startup removes orphaned indexes. Adds
     /// the new paths to `deleted`, including those renamed before a failure.
-    pub(crate) fn rename_deleted(&self, home: &PartitionFiles, deleted: &mut Vec<PathBuf>) -> Result<()> {
+    pub(crate) fn rename_deleted(&self, files: &PartitionFiles, deleted: &mut Vec<PathBuf>) -> Result<()> {
         [LOG, INDEX, TIME_INDEX, TXN_INDEX]
             .iter()
-            .try_for_each(|suffix| home.rename_deleted(self.base_offset, suffix, deleted))
+            .try_for_each(|suffix| files.rename_deleted(self.base_offset, suffix, deleted))
     }
 
-    fn truncate_aborted(&mut self, home: &PartitionFiles, offset: i64) -> Result<()> {
+    fn truncate_aborted(&mut self, files: &PartitionFiles, offset: i64) -> Result<()> {
         let Some(aborted) = &mut self.aborted else { return Ok(()) };
-        aborted.truncate_to_offset(home, offset)?;
-        if aborted.len() == 0 { self.reset_aborted(home) } else { Ok(()) }
+        aborted.truncate_to_offset(files, offset)?;
+        if aborted.len() == 0 { self.reset_aborted(files) } else { Ok(()) }
     }
 
     /// Removes the files.
-    pub(crate) fn remove(&self, home: &PartitionFiles) -> Result<()> {
+    pub(crate) fn remove(&self, files: &PartitionFiles) -> Result<()> {
         let mut suffixes = [LOG, INDEX, TIME_INDEX, TXN_INDEX].into_iter();
-        suffixes.try_for_each(|suffix| remove_if_there(home, &home.segment_file(self.base_offset, suffix)))
+        suffixes.try_for_each(|suffix| remove_if_exists(files, &files.segment_file(self.base_offset, suffix)))
     }
 }
 
-fn remove_if_there(home: &PartitionFiles, path: &Path) -> Result<()> {
-    match home.disk.remove_file(path) {
+fn remove_if_exists(files: &PartitionFiles, path: &Path) -> Result<()> {
+    match files.disk.remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         result => result.context("removing", path),
     }
@@ -557,12 +558,12 @@ impl Indexes {
     }
 
     /// Bounds the index entries buffered in memory.
-    pub(crate) fn write_out_if_many(&mut self, home: &PartitionFiles) -> Result<()> {
-        if self.offsets.pending() >= WRITE_OUT { self.write_out(home) } else { Ok(()) }
+    pub(crate) fn write_out_if_many(&mut self, files: &PartitionFiles) -> Result<()> {
+        if self.offsets.pending() >= WRITE_OUT { self.write_out(files) } else { Ok(()) }
     }
 
-    pub(crate) fn write_out(&mut self, home: &PartitionFiles) -> Result<()> {
-        self.offsets.write_out(home)?;
-        self.times.write_out(home)
+    pub(crate) fn write_out(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.offsets.write_out(files)?;
+        self.times.write_out(files)
     }
 }

@@ -22,7 +22,7 @@ use crate::names::{
     CLEANED, DELETED, EPOCHS, LOG, PartitionDirName, PartitionFiles, SNAPSHOT, SWAP, offset_before, segment_offset,
 };
 use crate::partition_metadata::read_topic_id;
-use crate::snapshot;
+use crate::producers::snapshot;
 use crate::text::{read_file, read_text};
 
 /// The state of the broker that owns the directory.
@@ -88,7 +88,7 @@ pub fn log_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
     for entry in disk.list(dir).context("listing", dir)? {
         if segment_offset(&entry.name, LOG).is_some() {
             let path = dir.join(&entry.name);
-            bytes += disk.metadata(&path).context("looking for", &path)?.map_or(0, |found| found.len);
+            bytes += disk.metadata(&path).context("checking", &path)?.map_or(0, |found| found.len);
         }
     }
     Ok(bytes)
@@ -107,12 +107,12 @@ pub fn verify_partition(
     only: Option<i64>,
     report: &mut dyn Report,
 ) -> Result<(Verified, i64)> {
-    let home = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
+    let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
     let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     let in_transaction = HashSet::new();
-    let mut partition = Partition { home: &home, condition, report, names: &names, epochs: None, in_transaction };
+    let mut partition = Partition { files: &files, condition, report, names: &names, epochs: None, in_transaction };
     partition.epochs = partition.read_epochs();
     partition.small_files(&bases, only);
     let mut verified = Verified { partitions: 1, ..Verified::default() };
@@ -122,7 +122,7 @@ pub fn verify_partition(
             continue;
         }
         if only.is_none() && base < end {
-            let path = home.segment_file(base, LOG);
+            let path = files.segment_file(base, LOG);
             partition.problem(
                 &path,
                 Some(0),
@@ -142,7 +142,7 @@ pub fn verify_partition(
 
 /// The state of one partition's verification.
 struct Partition<'v> {
-    home: &'v PartitionFiles,
+    files: &'v PartitionFiles,
     condition: Condition,
     report: &'v mut dyn Report,
     names: &'v [String],
@@ -165,13 +165,13 @@ impl Partition<'_> {
     /// for all of them.
     fn gap(&mut self, from: i64, to: i64) {
         let cleaned_to = || {
-            let name = PartitionDirName::parse(self.home.dir.file_name()?.to_str()?)?;
-            let directory = LogDirectory::unlocked(Arc::clone(&self.home.disk), self.home.dir.parent()?);
+            let name = PartitionDirName::parse(self.files.dir.file_name()?.to_str()?)?;
+            let directory = LogDirectory::unlocked(Arc::clone(&self.files.disk), self.files.dir.parent()?);
             directory.read_checkpoint(Checkpoint::Cleaner).ok()?.get(&name.topic, name.partition)
         };
         if cleaned_to().is_none_or(|cleaned_to| from >= cleaned_to) {
             let what = format!("the offsets {from} to {} before it are lost, unless the log was compacted", to - 1);
-            self.found(&self.home.segment_file(to, LOG), None, false, what);
+            self.found(&self.files.segment_file(to, LOG), None, false, what);
         }
     }
 
@@ -189,9 +189,9 @@ impl Partition<'_> {
     }
 
     fn read_epochs(&mut self) -> Option<EpochCache> {
-        let path = self.home.dir.join(EPOCHS);
+        let path = self.files.dir.join(EPOCHS);
         let text =
-            read_text(&*self.home.disk, &path).and_then(|text| text.map(|t| EpochCache::parse(&path, &t)).transpose());
+            read_text(&*self.files.disk, &path).and_then(|text| text.map(|t| EpochCache::parse(&path, &t)).transpose());
         text.unwrap_or_else(|error| {
             self.failed(&path, &error);
             None
@@ -201,12 +201,12 @@ impl Partition<'_> {
     /// Checks the files that are not part of a segment.
     fn small_files(&mut self, bases: &[i64], only: Option<i64>) {
         if only.is_none()
-            && let Err(error) = read_topic_id(&*self.home.disk, &self.home.dir)
+            && let Err(error) = read_topic_id(&*self.files.disk, &self.files.dir)
         {
-            self.failed(&self.home.dir.join("partition.metadata"), &error);
+            self.failed(&self.files.dir.join("partition.metadata"), &error);
         }
         for name in self.names {
-            let path = self.home.dir.join(name);
+            let path = self.files.dir.join(name);
             if let Some(offset) = segment_offset(name, SNAPSHOT) {
                 if only.is_none_or(|only| only == offset) {
                     self.snapshot(&path);
@@ -223,10 +223,12 @@ impl Partition<'_> {
 
     fn leftover(&mut self, path: &Path, name: &str) {
         let what = match () {
-            () if offset_before(name, DELETED).is_some() => "waits for its deletion",
-            () if offset_before(name, CLEANED).is_some() => "was being made by a compaction; a start removes it",
-            () if offset_before(name, SWAP).is_some() => "was made by a compaction; a start puts it in place",
-            () if name.ends_with(".tmp") => "was being written; the next writer writes over it",
+            () if offset_before(name, DELETED).is_some() => "is pending deletion",
+            () if offset_before(name, CLEANED).is_some() => {
+                "is left from an unfinished compaction; the next startup removes it"
+            }
+            () if offset_before(name, SWAP).is_some() => "is the result of a compaction; the next startup swaps it in",
+            () if name.ends_with(".tmp") => "is a temporary file; the next write replaces it",
             () => return,
         };
         self.found(path, None, false, what.to_owned());
@@ -234,11 +236,16 @@ impl Partition<'_> {
 
     /// Checks a producer snapshot. The next startup skips one that a crash has torn.
     fn snapshot(&mut self, path: &Path) {
-        match read_file(&*self.home.disk, path) {
+        match read_file(&*self.files.disk, path) {
             Err(error) => self.failed(path, &error),
             Ok(Some(bytes)) if snapshot::parse(&bytes).is_none() => {
                 let is_problem = self.condition == Condition::Stopped;
-                self.found(path, None, is_problem, "is no sound producer snapshot; a start passes it over".to_owned());
+                self.found(
+                    path,
+                    None,
+                    is_problem,
+                    "is not a valid producer snapshot; the next startup skips it".to_owned(),
+                );
             }
             Ok(_) => {}
         }

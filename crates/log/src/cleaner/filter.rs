@@ -10,15 +10,8 @@ use milena_records::{
 
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
-use super::{BatchFault, Stats};
-
-/// A producer's last write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LastWritten {
-    /// Offset of its last record; `None` when its last batch is a marker.
-    pub(crate) data_offset: Option<i64>,
-    pub(crate) epoch: i16,
-}
+use super::{RewriteError, Stats};
+use crate::log::LastWritten;
 
 /// The rules of one cleaning.
 #[derive(Debug)]
@@ -49,28 +42,28 @@ pub(super) enum Kept {
 
 /// Contexts and buffers for reading and writing batches, reused from one to the next.
 #[derive(Debug)]
-pub(super) struct Workbench {
+pub(super) struct Scratch {
     pub(super) decompressor: Decompressor,
     compressor: Compressor,
     builder: BatchBuilder,
     /// Whether each record of the batch is retained.
-    stays: Vec<bool>,
+    is_retained: Vec<bool>,
 }
 
-impl Workbench {
+impl Scratch {
     /// Rejects batches that decompress to more than `limit` bytes.
     pub(super) fn new(limit: usize) -> Self {
         Self {
             decompressor: Decompressor::new(limit),
             compressor: Compressor::new(),
             builder: BatchBuilder::new(),
-            stays: Vec::new(),
+            is_retained: Vec::new(),
         }
     }
 }
 
 /// The kind of a control batch's record; `None` when it has no record.
-pub(super) fn control_kind(batch: &Batch<'_>) -> Result<Option<ControlType>, BatchFault> {
+pub(super) fn control_kind(batch: &Batch<'_>) -> Result<Option<ControlType>, RewriteError> {
     // Control batches are written by brokers, and never compressed.
     let first = batch.plain_records()?.next().transpose()?;
     Ok(first.map(|record| record.key.and_then(ControlType::from_key).unwrap_or(ControlType::LeaderChange)))
@@ -81,12 +74,12 @@ fn push_kept(
     builder: &mut BatchBuilder,
     batch: &Batch<'_>,
     mut records: Records<'_>,
-    stays: &[bool],
+    is_retained: &[bool],
     deltas: &RangeInclusive<i32>,
-) -> Result<(), BatchFault> {
+) -> Result<(), RewriteError> {
     builder.set_base_offset(batch.base_offset() + i64::from(*deltas.start()));
-    for stays in stays {
-        if !stays {
+    for is_retained in is_retained {
+        if !is_retained {
             records.pass_over();
         } else if let Some(record) = records.next().transpose()? {
             builder.push_record(record.offset_delta - deltas.start(), record.timestamp(batch), &record);
@@ -101,15 +94,15 @@ impl Rules<'_> {
     ///
     /// `legacy_codec` is set if the batch was converted from a message of format 0 or 1. Such a batch is always rewritten, in format 2 with that
     /// codec (KIP-724).
-    pub(super) fn judge(
+    pub(super) fn filter(
         &self,
         batch: &Batch<'_>,
         legacy_codec: Option<Compression>,
         transactions: &mut Transactions,
-        bench: &mut Workbench,
+        scratch: &mut Scratch,
         stats: &mut Stats,
         out: &mut Vec<u8>,
-    ) -> Result<Kept, BatchFault> {
+    ) -> Result<Kept, RewriteError> {
         let control = batch.is_control();
         // A marker whose transaction has no batches left, or records of an aborted transaction.
         let dead = match control {
@@ -117,60 +110,61 @@ impl Rules<'_> {
             false => transactions.batch(batch),
         };
         let discard = dead && (!control || batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms));
-        let header_stays = self.is_last_of_producer(batch) || batch.next_offset() == self.high_watermark;
-        if discard && !header_stays {
+        let keeps_header = self.is_last_of_producer(batch) || batch.next_offset() == self.high_watermark;
+        if discard && !keeps_header {
             return Ok(Kept::Nothing);
         }
         if self.map.supersedes_all(batch) {
             stats.messages_read += u64::try_from(batch.count()).unwrap_or(0);
-            return if header_stays { self.header_only(batch, bench, out) } else { Ok(Kept::Nothing) };
+            return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Kept::Nothing) };
         }
-        let records = batch.records(&mut bench.decompressor)?;
+        let records = batch.records(&mut scratch.decompressor)?;
         let (mut kept, mut tombstones) = (0, false);
         let (mut first_delta, mut last_delta) = (None, 0);
         let keeps_tombstones = match legacy_codec {
             Some(_) => self.keeps_legacy_tombstones,
             None => batch.delete_horizon().is_none_or(|horizon| self.now_ms < horizon),
         };
-        bench.stays.clear();
+        scratch.is_retained.clear();
         self.map.look_up(batch, records.clone(), |record, superseded| {
-            let stays = !discard && (control || self.stays(batch, record, superseded, keeps_tombstones, stats));
-            bench.stays.push(stays);
-            if stays {
+            let is_retained =
+                !discard && (control || self.is_retained(batch, record, superseded, keeps_tombstones, stats));
+            scratch.is_retained.push(is_retained);
+            if is_retained {
                 kept += 1;
                 tombstones |= record.value.is_none();
                 (first_delta, last_delta) = (first_delta.or(Some(record.offset_delta)), record.offset_delta);
             }
         })?;
-        stats.messages_read += bench.stays.len() as u64;
+        stats.messages_read += scratch.is_retained.len() as u64;
         stats.messages_written += kept as u64;
         let Some(first_delta) = first_delta else {
-            return if header_stays { self.header_only(batch, bench, out) } else { Ok(Kept::Nothing) };
+            return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Kept::Nothing) };
         };
         let horizon = match batch.delete_horizon() {
             None if tombstones || (dead && control) => Some(self.now_ms.saturating_add(self.delete_retention_ms)),
-            horizon if kept < bench.stays.len() || legacy_codec.is_some() => horizon,
+            horizon if kept < scratch.is_retained.len() || legacy_codec.is_some() => horizon,
             _ => return Ok(Kept::Verbatim),
         };
-        let mut builder = std::mem::take(&mut bench.builder).like(batch);
+        let mut builder = std::mem::take(&mut scratch.builder).like(batch);
         if let Some(horizon) = horizon {
             builder = builder.delete_horizon(horizon);
         }
         let mut deltas = 0..=batch.last_offset_delta();
         if let Some(codec) = legacy_codec {
             // There are no sequence numbers to preserve, so the batch spans only the records that stay.
-            deltas = first_delta..=if header_stays { *deltas.end() } else { last_delta };
+            deltas = first_delta..=if keeps_header { *deltas.end() } else { last_delta };
             builder = builder.compression(codec, codec.default_level());
         }
-        push_kept(&mut builder, batch, records, &bench.stays, &deltas)?;
-        assert_eq!(usize::try_from(builder.count()), Ok(kept), "both walks meet the same records");
+        push_kept(&mut builder, batch, records, &scratch.is_retained, &deltas)?;
+        assert_eq!(usize::try_from(builder.count()), Ok(kept), "both passes must see the same records");
         let start = out.len();
-        let size = builder.finish(&mut bench.compressor, out)?;
-        bench.builder = builder;
+        let size = builder.finish(&mut scratch.compressor, out)?;
+        scratch.builder = builder;
         Ok(Kept::Rewritten(start..start + size))
     }
 
-    fn stays(
+    fn is_retained(
         &self,
         batch: &Batch<'_>,
         record: &Record<'_>,
@@ -185,8 +179,8 @@ impl Rules<'_> {
             stats.invalid_messages += 1;
             return false;
         }
-        let wanted = record.value.is_some() || keeps_tombstones;
-        wanted && !superseded
+        let is_live = record.value.is_some() || keeps_tombstones;
+        is_live && !superseded
     }
 
     /// Whether the batch holds the last sequence, or else the last epoch, of a producer that is still known.
@@ -200,12 +194,12 @@ impl Rules<'_> {
         }
     }
 
-    fn header_only(&self, batch: &Batch<'_>, bench: &mut Workbench, out: &mut Vec<u8>) -> Result<Kept, BatchFault> {
-        let mut builder = std::mem::take(&mut bench.builder).like(batch).compression(Compression::None, 0);
+    fn header_only(&self, batch: &Batch<'_>, scratch: &mut Scratch, out: &mut Vec<u8>) -> Result<Kept, RewriteError> {
+        let mut builder = std::mem::take(&mut scratch.builder).like(batch).compression(Compression::None, 0);
         builder.set_last_offset_delta(batch.last_offset_delta());
         let start = out.len();
-        builder.finish(&mut bench.compressor, out)?;
-        bench.builder = builder;
+        builder.finish(&mut scratch.compressor, out)?;
+        scratch.builder = builder;
         BatchMut::parse(&mut out[start..])?.set_max_timestamp(batch.timestamp_type(), batch.max_timestamp());
         Ok(Kept::Rewritten(start..out.len()))
     }
@@ -216,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_whose_keys_all_come_again_is_counted_and_not_unpacked() {
+    fn a_fully_superseded_batch_is_counted_without_decompression() {
         let bytes = [0, 2].map(|base_offset| {
             let mut builder = BatchBuilder::new().compression(Compression::Zstd, 3).base_offset(base_offset);
             builder.push(0, Some(b"a"), Some(b"1"), &[]).push(0, Some(b"b"), Some(b"2"), &[]);
@@ -236,19 +230,19 @@ mod tests {
             keeps_legacy_tombstones: true,
             producers: &HashMap::new(),
         };
-        let (mut unpacks_nothing, mut stats) = (Workbench::new(0), Stats::default());
-        let mut judge = |batch| {
-            rules.judge(
+        let (mut no_decompression, mut stats) = (Scratch::new(0), Stats::default());
+        let mut filter = |batch| {
+            rules.filter(
                 batch,
                 None,
                 &mut Transactions::new(Vec::new()),
-                &mut unpacks_nothing,
+                &mut no_decompression,
                 &mut stats,
                 &mut Vec::new(),
             )
         };
-        assert_eq!(judge(&old).unwrap(), Kept::Nothing);
-        assert!(judge(&new).is_err());
+        assert_eq!(filter(&old).unwrap(), Kept::Nothing);
+        assert!(filter(&new).is_err());
         assert_eq!(stats.messages_read, 2);
     }
 }

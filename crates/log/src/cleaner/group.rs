@@ -1,16 +1,6 @@
 //! Groups as many adjacent segments as fit into one, so that compaction does not leave ever smaller segments.
 
-/// The sizes that determine a segment's group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SegmentSizes {
-    pub(crate) base_offset: i64,
-    /// Size of the `.log` file, bytes.
-    pub(crate) size: u64,
-    /// Size of the `.index` entries, bytes.
-    pub(crate) index: u64,
-    /// Size of the `.timeindex` entries, bytes.
-    pub(crate) time_index: u64,
-}
+use crate::log::SegmentSizes;
 
 /// Groups adjacent segments. A group's `.log` files total at most `segment_bytes`, each index kind totals at most
 /// `index_bytes`, and its offsets fit into one segment. An oversized segment forms its own group. All offsets are below
@@ -54,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_taken_together_as_long_as_logs_and_indexes_fit() {
+    fn adjacent_segments_are_grouped_while_logs_and_indexes_fit() {
         assert_eq!(bases(&[], 0), Vec::<Vec<i64>>::new());
         let logs = [(0, 40, 0), (10, 60, 0), (20, 1, 0), (30, 200, 0), (40, 99, 0), (50, 1, 0)];
         assert_eq!(bases(&logs, 60), [vec![0, 10], vec![20], vec![30], vec![40, 50]]);

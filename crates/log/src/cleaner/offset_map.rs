@@ -3,7 +3,7 @@
 use milena_records::{Batch, Record, Records};
 use siphasher::sip128::{Hash128, SipHasher13};
 
-use super::BatchFault;
+use super::RewriteError;
 use super::superseded::Superseded;
 
 /// Bytes of an entry: a 128-bit hash and an offset. Kafka's entries have the same size, so that the same memory holds as many keys.
@@ -11,9 +11,9 @@ const ENTRY: usize = 24;
 /// Kafka's table is a Java array.
 const MAX_MEMORY: u64 = i32::MAX as u64;
 /// Initial number of slots.
-const FIRST: usize = 1024;
+const INITIAL_SLOTS: usize = 1024;
 /// While growing, the old table is freed this many entries at a time.
-const GIVE_BACK: usize = 64 << 10;
+const SHRINK_STEP: usize = 64 << 10;
 /// Records whose slots are loaded together.
 const RUN: usize = 32;
 /// The bitmap of superseded offsets may use this fraction of the table's budget, in addition to it.
@@ -36,9 +36,9 @@ pub(super) struct OffsetMap {
     hasher: SipHasher13,
     /// Both halves of the hash, and the offset plus one; a slot of zeros is empty.
     slots: Vec<[u64; 3]>,
-    most_slots: usize,
+    max_slots: usize,
     keys: usize,
-    most_keys: usize,
+    max_keys: usize,
     /// Where the dirty section begins.
     first_offset: i64,
     latest_offset: i64,
@@ -50,17 +50,17 @@ impl OffsetMap {
     /// `load_factor`.
     pub(super) fn new(first_offset: i64, memory: u64, load_factor: f64) -> Self {
         let memory = memory.min(MAX_MEMORY);
-        let most_slots = (memory / ENTRY as u64) as usize;
+        let max_slots = (memory / ENTRY as u64) as usize;
         // Probing stops at an empty slot, so one must remain.
-        let most_keys = ((most_slots as f64 * load_factor) as usize).min(most_slots.saturating_sub(1));
+        let max_keys = ((max_slots as f64 * load_factor) as usize).min(max_slots.saturating_sub(1));
         let secret = std::hash::RandomState::new();
         let half = |number: u8| std::hash::BuildHasher::hash_one(&secret, number);
         Self {
             hasher: SipHasher13::new_with_keys(half(0), half(1)),
-            slots: vec![[0; 3]; most_slots.clamp(1, FIRST)],
-            most_slots,
+            slots: vec![[0; 3]; max_slots.clamp(1, INITIAL_SLOTS)],
+            max_slots,
             keys: 0,
-            most_keys,
+            max_keys,
             first_offset,
             latest_offset: -1,
             superseded: Superseded::new(first_offset, memory / SUPERSEDED_SHARE),
@@ -73,7 +73,7 @@ impl OffsetMap {
         batch: &Batch<'_>,
         mut records: Records<'_>,
         read: &mut u64,
-    ) -> Result<bool, BatchFault> {
+    ) -> Result<bool, RewriteError> {
         let mut run = Vec::with_capacity(RUN);
         while self.next_run(&mut records, &mut run)? {
             for (record, key) in &run {
@@ -103,7 +103,7 @@ impl OffsetMap {
         batch: &Batch<'_>,
         mut records: Records<'r>,
         mut each: impl FnMut(&Record<'r>, bool),
-    ) -> Result<(), BatchFault> {
+    ) -> Result<(), RewriteError> {
         // Record order was not checked beyond the map's range.
         if batch.last_offset() <= self.latest_offset && self.superseded.spans(batch) {
             for record in records {
@@ -129,7 +129,7 @@ impl OffsetMap {
 
     /// Fills `run` with the next records; false at the end. Prefetches their slots in one loop, so that the cache
     /// misses overlap.
-    fn next_run<'r>(&self, records: &mut Records<'r>, run: &mut Run<'r>) -> Result<bool, BatchFault> {
+    fn next_run<'r>(&self, records: &mut Records<'r>, run: &mut Run<'r>) -> Result<bool, RewriteError> {
         run.clear();
         for record in records.take(RUN) {
             let record = record?;
@@ -161,10 +161,10 @@ impl OffsetMap {
     /// Records `key` at `offset`. Returns false and changes nothing if the map is full.
     fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: i64) -> bool {
         // Like Kafka, reject even a known key: the first batch that does not fit must not depend on its keys.
-        if self.keys >= self.most_keys {
+        if self.keys >= self.max_keys {
             return false;
         }
-        if self.keys >= self.slots.len() / 4 * 3 && self.slots.len() < self.most_slots {
+        if self.keys >= self.slots.len() / 4 * 3 && self.slots.len() < self.max_slots {
             self.grow();
         }
         let at = self.slot_of(key);
@@ -178,7 +178,7 @@ impl OffsetMap {
 
     /// Doubles the table, up to its limit.
     fn grow(&mut self) {
-        let len = (self.slots.len() * 2).min(self.most_slots);
+        let len = (self.slots.len() * 2).min(self.max_slots);
         let mut old = std::mem::replace(&mut self.slots, vec![[0; 3]; len]);
         while let Some(slot) = old.pop() {
             if slot[2] != 0 {
@@ -186,7 +186,7 @@ impl OffsetMap {
                 self.slots[at] = slot;
             }
             // Both tables are processed from the end, so together they use little more memory than the new one.
-            if old.len().is_multiple_of(GIVE_BACK) {
+            if old.len().is_multiple_of(SHRINK_STEP) {
                 old.shrink_to_fit();
             }
         }
@@ -213,7 +213,7 @@ impl OffsetMap {
 
     /// Fraction of the map's capacity used.
     pub(super) fn utilization(&self) -> f64 {
-        if self.most_keys == 0 { 1.0 } else { self.keys as f64 / self.most_keys as f64 }
+        if self.max_keys == 0 { 1.0 } else { self.keys as f64 / self.max_keys as f64 }
     }
 }
 
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_tell_the_same_as_keys_whatever_the_records_claim_and_wherever_the_bits_and_the_map_end() {
+    fn the_bitmap_agrees_with_key_lookups_for_any_record_offsets_and_limits() {
         let mut whole_batches = 0;
         for seed in 0..10_000 {
             let mut rng = SimRng::new(seed);
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_as_many_keys_as_kafkas_and_says_so() {
+    fn a_map_holds_as_many_keys_as_kafkas_and_reports_when_it_is_full() {
         let mut map = OffsetMap::new(0, 2400, 0.9);
         let taken = (0..1000i64).take_while(|key| map.put(map.hash(&key.to_be_bytes()), *key)).count();
         assert_eq!((taken, map.utilization()), (90, 1.0));
@@ -310,7 +310,7 @@ mod tests {
         for offset in 0..100_000i64 {
             assert!(map.put(map.hash(&(offset % 700).to_be_bytes()), offset));
         }
-        assert_eq!(map.slots.len(), FIRST);
+        assert_eq!(map.slots.len(), INITIAL_SLOTS);
         for offset in 0..300_000i64 {
             assert!(map.put(map.hash(&offset.to_be_bytes()), offset));
         }

@@ -34,7 +34,7 @@ impl Superseded {
 
     /// Marks the record at `offset` as superseded.
     pub(super) fn insert(&mut self, offset: i64) {
-        let Some((word, bit)) = self.place(offset) else { return };
+        let Some((word, bit)) = self.bit_of(offset) else { return };
         if word >= self.words.len() {
             self.words.resize(word + 1, 0);
         }
@@ -43,7 +43,7 @@ impl Superseded {
 
     /// Whether a later record is known to have the key of the one at `offset`.
     pub(super) fn contains(&self, offset: i64) -> bool {
-        self.place(offset).is_some_and(|(word, bit)| self.words.get(word).is_some_and(|word| word & bit != 0))
+        self.bit_of(offset).is_some_and(|(word, bit)| self.words.get(word).is_some_and(|word| word & bit != 0))
     }
 
     /// Whether there is a bit for each offset of the batch.
@@ -51,7 +51,7 @@ impl Superseded {
         batch.base_offset() >= self.first && batch.last_offset() < self.end
     }
 
-    fn place(&self, offset: i64) -> Option<(usize, u64)> {
+    fn bit_of(&self, offset: i64) -> Option<(usize, u64)> {
         let index = (self.first..self.end).contains(&offset).then(|| offset.abs_diff(self.first))?;
         Some(((index / 64) as usize, 1 << (index % 64)))
     }

@@ -47,7 +47,7 @@ struct Plan<'c> {
     size: u64,
     first_timestamp: Option<i64>,
     /// Index entries that still fit; each batch may take one.
-    room: u64,
+    free_entries: u64,
     oldest_ms: i64,
     since_ms: i64,
     now_ms: i64,
@@ -55,7 +55,7 @@ struct Plan<'c> {
 
 impl Plan<'_> {
     /// Adds a batch; false when it needs a new segment.
-    fn admits(&mut self, batch: &AnyBatch<'_>) -> bool {
+    fn try_add(&mut self, batch: &AnyBatch<'_>) -> bool {
         let size = batch.size() as u64;
         let age = match self.first_timestamp {
             Some(first) if first >= 0 => batch.max_timestamp().saturating_sub(first),
@@ -63,11 +63,11 @@ impl Plan<'_> {
         };
         let full = self.size + size > self.config.segment_bytes.min(MAX_SEGMENT_BYTES) || age > self.oldest_ms;
         let far = batch.last_offset() - self.segment > i64::from(i32::MAX);
-        if (self.size > 0 && full) || far || self.room == 0 {
+        if (self.size > 0 && full) || far || self.free_entries == 0 {
             return false;
         }
         self.size += size;
-        self.room -= 1;
+        self.free_entries -= 1;
         self.first_timestamp.get_or_insert(batch.max_timestamp());
         true
     }
@@ -132,18 +132,18 @@ impl Log {
             batch.set_base_offset(next);
             batch.set_partition_leader_epoch(leader_epoch);
             let batch = batch.as_batch();
-            let after = self.admissible(&AnyBatch::Batch(batch), next)?;
-            match self.judge(&batch, origin, guards.get(at).copied().flatten(), at < last) {
+            let after = self.check_appendable(&AnyBatch::Batch(batch), next)?;
+            match self.validate(&batch, origin, guards.get(at).copied().flatten(), at < last) {
                 Ok(()) => next = after,
-                Err(why) => unwritten.push((at, why)),
+                Err(reason) => unwritten.push((at, reason)),
             }
         }
         if !unwritten.is_empty() && next == self.log_end_offset {
             return Ok(Appended { first_offset: next, last_offset: next - 1, unwritten });
         }
         let appended = match batches {
-            [one] => self.append_placed(&[IoSlice::new(one)], now_ms),
-            many => self.append_placed(&written(many, &unwritten), now_ms),
+            [one] => self.append_with_offsets(&[IoSlice::new(one)], now_ms),
+            many => self.append_with_offsets(&written(many, &unwritten), now_ms),
         };
         appended.map(|appended| Appended { unwritten, ..appended })
     }
@@ -158,7 +158,7 @@ impl Log {
 
     /// Validates a batch against its producer's state. If `more` batches follow, they are validated as if this one were
     /// written.
-    fn judge(
+    fn validate(
         &mut self,
         batch: &Batch<'_>,
         origin: Origin,
@@ -169,7 +169,7 @@ impl Log {
         if origin == Origin::Coordinator {
             batch.base_sequence = NO_SEQUENCE;
         }
-        self.producers.judge(&batch, self.config.transaction_verification, guard)?;
+        self.producers.validate(&batch, self.config.transaction_verification, guard)?;
         if more {
             self.producers.admit(&batch);
         }
@@ -186,17 +186,17 @@ impl Log {
         let mut slices = Vec::new();
         for batch in any_batches(bytes) {
             let batch = batch?;
-            next = self.admissible(&batch, next)?;
+            next = self.check_appendable(&batch, next)?;
             slices.push(IoSlice::new(batch.bytes()));
         }
-        self.append_placed(&slices, now_ms)
+        self.append_with_offsets(&slices, now_ms)
     }
 
-    /// Validates a batch's size and that its offsets are not below `least`. Returns the next offset.
-    pub(super) fn admissible(&self, batch: &AnyBatch<'_>, least: i64) -> Result<i64> {
+    /// Validates a batch's size and that its offsets are not below `min`. Returns the next offset.
+    pub(super) fn check_appendable(&self, batch: &AnyBatch<'_>, min: i64) -> Result<i64> {
         let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset());
-        if base_offset < least || last_offset < base_offset || last_offset == i64::MAX {
-            return Err(LogError::OutOfOrder { base_offset, last_offset, log_end_offset: least });
+        if base_offset < min || last_offset < base_offset || last_offset == i64::MAX {
+            return Err(LogError::OutOfOrder { base_offset, last_offset, log_end_offset: min });
         }
         let segment_bytes = self.config.segment_bytes.min(MAX_SEGMENT_BYTES);
         if batch.size() as u64 > segment_bytes {
@@ -205,11 +205,13 @@ impl Log {
         Ok(last_offset + 1)
     }
 
-    pub(super) fn append_placed(&mut self, batches: &[IoSlice<'_>], now_ms: i64) -> Result<Appended> {
+    pub(super) fn append_with_offsets(&mut self, batches: &[IoSlice<'_>], now_ms: i64) -> Result<Appended> {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
             return Err(BatchError::Truncated { needed: milena_records::BATCH_OVERHEAD, available: 0 }.into());
         };
         let (first_offset, last_offset) = (checked(first).base_offset(), checked(last).last_offset());
+        let log_end = self.log_end_offset;
+        assert!(first_offset >= log_end, "an append at offset {first_offset} is below the log end offset {log_end}");
         let before = (self.segments.len(), self.active().size);
         if let Err(error) = self.write_all(batches, now_ms) {
             self.undo_append(before, &error);
@@ -229,11 +231,11 @@ impl Log {
 
     /// Writes the batches in as few runs as rolling allows.
     fn write_all(&mut self, mut batches: &[IoSlice<'_>], now_ms: i64) -> Result<()> {
-        self.leave_damaged_tail(now_ms)?;
-        let home = &self.home;
+        self.roll_if_tail_is_corrupt(now_ms)?;
+        let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
-        active.write_out_if_many(home)?;
-        active.prepare_tail(home)?;
+        active.write_out_if_many(files)?;
+        active.prepare_tail(files)?;
         while !batches.is_empty() {
             let run = self.run_length(batches, now_ms);
             if run == 0 {
@@ -254,12 +256,12 @@ impl Log {
 
     /// Before the first append, rolls if the active segment does not end at the log end offset. Batches written after
     /// corrupt data would be unreachable.
-    fn leave_damaged_tail(&mut self, now_ms: i64) -> Result<()> {
+    fn roll_if_tail_is_corrupt(&mut self, now_ms: i64) -> Result<()> {
         let active = self.active();
         if active.tail().is_some() || active.size == 0 {
             return Ok(());
         }
-        match active.end_offset(&self.home) {
+        match active.end_offset(&self.files) {
             Ok(end) if end == self.log_end_offset => Ok(()),
             Err(error @ LogError::Io { .. }) => Err(error),
             Err(error) if active.base_offset == self.log_end_offset => Err(error),
@@ -275,53 +277,53 @@ impl Log {
             segment: active.base_offset,
             size: active.size,
             first_timestamp: active.tail().and_then(|tail| tail.first_timestamp),
-            room: self.index_room(active),
+            free_entries: self.free_index_entries(active),
             oldest_ms: self.config.segment_ms.saturating_sub(self.jitter(active.base_offset)),
             since_ms: self.active_since_ms,
             now_ms,
         };
-        batches.iter().take_while(|bytes| plan.admits(&checked(bytes))).count()
+        batches.iter().take_while(|bytes| plan.try_add(&checked(bytes))).count()
     }
 
     /// Index entries that still fit. One time index entry is reserved for the end of the segment.
-    fn index_room(&self, active: &Segment) -> u64 {
+    fn free_index_entries(&self, active: &Segment) -> u64 {
         let Some((offsets, times)) = active.index_lengths() else { return 0 };
-        let most = self.config.segment_index_bytes;
-        let offsets = (most / OffsetEntry::SIZE as u64).saturating_sub(offsets);
-        let times = (most / TimeEntry::SIZE as u64).saturating_sub(1).saturating_sub(times);
+        let limit = self.config.segment_index_bytes;
+        let offsets = (limit / OffsetEntry::SIZE as u64).saturating_sub(offsets);
+        let times = (limit / TimeEntry::SIZE as u64).saturating_sub(1).saturating_sub(times);
         // An empty segment always accepts a batch. Otherwise the log would roll forever.
         offsets.min(times).max(u64::from(active.size == 0))
     }
 
     /// The jitter subtracted from `segment.ms` for this segment, ms. Deterministic.
     fn jitter(&self, base_offset: i64) -> i64 {
-        let most = self.config.segment_jitter_ms.min(self.config.segment_ms);
-        if most <= 0 {
+        let limit = self.config.segment_jitter_ms.min(self.config.segment_ms);
+        if limit <= 0 {
             return 0;
         }
-        let seed = self.home.dir.as_os_str().as_encoded_bytes().iter();
+        let seed = self.files.dir.as_os_str().as_encoded_bytes().iter();
         let hash = seed.fold(base_offset as u64 ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
         });
-        (hash >> 1) as i64 % most
+        (hash >> 1) as i64 % limit
     }
 
     /// Stages *reserve* and *write* for batches that all fit into the active segment.
     fn write_run(&mut self, batches: &[IoSlice<'_>]) -> Result<()> {
-        let home = &self.home;
+        let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         let position = active.size;
         let bytes: u64 = batches.iter().map(|bytes| bytes.len() as u64).sum();
-        reserve(active, home, position + bytes, self.config.segment_bytes)?;
-        active.file(home)?.write_vectored_at(batches, position).context_at("writing", || active.path(home))?;
+        reserve(active, files, position + bytes, self.config.segment_bytes)?;
+        active.file(files)?.write_vectored_at(batches, position).context_at("writing", || active.path(files))?;
         for bytes in batches {
             let batch = checked(bytes);
             let size = batch.size() as u64;
-            active.note_batch(batch.last_offset(), batch.max_timestamp(), size, self.config.index_interval_bytes);
+            active.record_batch(batch.last_offset(), batch.max_timestamp(), size, self.config.index_interval_bytes);
             if let Some(aborted) =
                 batch.as_batch().and_then(ProducerBatch::of).and_then(|batch| self.producers.apply(&batch))
             {
-                active.note_aborted(aborted);
+                active.record_aborted(aborted);
             }
         }
         let first = checked(&batches[0]);
@@ -338,7 +340,7 @@ impl Log {
             let _ = self.roll_back(segments - 1, size);
         } else if self.active().tail().is_some() && !cause.is_out_of_files() {
             // The failed write may have left a prefix.
-            match self.segments.last_mut().expect("a log has a segment").cut_to_size(&self.home) {
+            match self.segments.last_mut().expect("a log has a segment").truncate_to_size(&self.files) {
                 Err(error) if error.is_out_of_files() => self.defer_rollback(segments - 1, size),
                 Err(_) => self.poison(),
                 Ok(()) => {}
@@ -348,7 +350,7 @@ impl Log {
 
     /// Truncates to the log end offset, which is at byte `size` of segment number `last`.
     fn roll_back(&mut self, last: usize, size: u64) -> Result<()> {
-        self.cut_log(self.log_end_offset).inspect_err(|error| match error.is_out_of_files() {
+        self.truncate_log(self.log_end_offset).inspect_err(|error| match error.is_out_of_files() {
             true => self.defer_rollback(last, size),
             false => self.poison(),
         })
@@ -383,21 +385,21 @@ impl Log {
 
     /// Stages *finish*, *snapshot* and *create*. Does not fsync, because the caller holds the log.
     pub(super) fn roll_to(&mut self, base_offset: i64, now_ms: i64) -> Result<()> {
-        let home = &self.home;
+        let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         if active.base_offset == base_offset {
             return Ok(());
         }
-        active.finish(home)?;
+        active.finish(files)?;
         if self.synced_snapshot != Some(base_offset) {
-            write_snapshot(home, base_offset, &self.producers)?;
+            write_snapshot(files, base_offset, &self.producers)?;
         }
-        self.marks.names += 1;
-        match Segment::create(home, base_offset, self.config.new_length()) {
+        self.changes.names += 1;
+        match Segment::create(files, base_offset, self.config.new_length()) {
             Ok(next) => self.segments.push(next),
             Err(error) => {
                 // Remove partly created files: startup must not find them while the previous segment keeps growing.
-                if Segment::existing(base_offset, 0).remove(home).is_err() {
+                if Segment::existing(base_offset, 0).remove(files).is_err() {
                     self.poison();
                 }
                 return Err(error);
@@ -423,11 +425,11 @@ fn checked<'a>(bytes: &'a [u8]) -> AnyBatch<'a> {
 }
 
 /// Preallocates space up to and beyond `end`. An allocation failure is ignored: the write reports any real error.
-fn reserve(active: &mut Segment, home: &PartitionFiles, end: u64, segment_bytes: u64) -> Result<()> {
+fn reserve(active: &mut Segment, files: &PartitionFiles, end: u64, segment_bytes: u64) -> Result<()> {
     let Some(tail) = active.tail().filter(|tail| end > tail.reserved && end >= RESERVE_FROM) else { return Ok(()) };
     let from = tail.reserved.max(active.size);
     let to = (end + end.clamp(*RESERVE.start(), *RESERVE.end())).min(segment_bytes.max(end));
-    let reserved = match active.file(home)?.allocate(from, to - from) {
+    let reserved = match active.file(files)?.allocate(from, to - from) {
         Ok(()) => to,
         Err(error) if error.kind() == std::io::ErrorKind::Unsupported => u64::MAX,
         Err(_) => end,

@@ -1,22 +1,47 @@
 //! The log's side of compaction: the cleanable range, segment access and the swap.
 
+mod source;
+mod target;
+
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_io::OpenMode;
 
+pub(crate) use source::Source;
+pub(crate) use target::Target;
+
 use super::flush::Shared;
 use super::{Log, LogView, Segment, segment_at};
 use crate::aborted::AbortedTxn;
-use crate::cleaner::{LastWritten, SegmentSizes, Source, Target};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::Index;
 use crate::names::{CLEANED, SNAPSHOT, SWAP, TXN_INDEX, segment_name};
 
 /// Identifies a log and its generation, to detect truncation.
 #[derive(Debug, Clone)]
-pub(crate) struct Version(Arc<Shared>, u64);
+pub(crate) struct LogVersion(Arc<Shared>, u64);
+
+/// The sizes that determine a segment's group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SegmentSizes {
+    pub(crate) base_offset: i64,
+    /// Size of the `.log` file, bytes.
+    pub(crate) size: u64,
+    /// Size of the `.index` entries, bytes.
+    pub(crate) index: u64,
+    /// Size of the `.timeindex` entries, bytes.
+    pub(crate) time_index: u64,
+}
+
+/// A producer's last write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LastWritten {
+    /// Offset of its last record; `None` when its last batch is a marker.
+    pub(crate) data_offset: Option<i64>,
+    pub(crate) epoch: i16,
+}
 
 /// The limits on a log's cleanable range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +134,7 @@ impl LogView {
         // Valid timestamps are positive, so skip the reads if the lag reaches back before 1970.
         if until > 0 {
             for segment in dirty {
-                earliest = earliest.min(segment.first_timestamp(&self.home)?.filter(|at| *at > 0).unwrap_or(i64::MAX));
+                earliest = earliest.min(segment.first_timestamp(&self.files)?.filter(|at| *at > 0).unwrap_or(i64::MAX));
             }
         }
         Ok(until.saturating_sub(earliest).max(0))
@@ -118,7 +143,7 @@ impl LogView {
     /// The segment sizes of a [view below an offset](Log::view_below).
     pub(crate) fn sizes(&self) -> Result<Vec<SegmentSizes>> {
         let sizes = self.segments.iter().map(|segment| {
-            let (index, time_index) = segment.index_bytes(&self.home)?;
+            let (index, time_index) = segment.index_bytes(&self.files)?;
             Ok(SegmentSizes { base_offset: segment.base_offset, size: segment.size, index, time_index })
         });
         sizes.collect()
@@ -128,29 +153,29 @@ impl LogView {
     /// [view below an offset](Log::view_below).
     pub(crate) fn position_of(&self, offset: i64) -> Result<u64> {
         let segment = &self.segments[segment_at(&self.segments, offset)];
-        Ok(segment.locate(&self.home, offset)?.map_or(segment.size, |found| found.position))
+        Ok(segment.locate(&self.files, offset)?.map_or(segment.size, |found| found.position))
     }
 }
 
 impl Log {
     /// For [`is_version`](Self::is_version).
-    pub(crate) fn version(&self) -> Version {
-        Version(Arc::clone(&self.shared), self.generation)
+    pub(crate) fn version(&self) -> LogVersion {
+        LogVersion(Arc::clone(&self.shared), self.generation)
     }
 
     /// Whether this is the same log, still open and not truncated since.
-    pub(crate) fn is_version(&self, version: &Version) -> bool {
+    pub(crate) fn is_version(&self, version: &LogVersion) -> bool {
         Arc::ptr_eq(&self.shared, &version.0) && self.generation == version.1 && !self.closed
     }
 
     /// Opens a segment for reading from its start. `None` if it was removed or the log was truncated.
-    pub(crate) fn source(&self, version: &Version, base_offset: i64) -> Result<Option<Source>> {
+    pub(crate) fn source(&self, version: &LogVersion, base_offset: i64) -> Result<Option<Source>> {
         let at = self.finished_segments().binary_search_by_key(&base_offset, |segment| segment.base_offset);
         let (Ok(at), true) = (at, self.is_version(version)) else { return Ok(None) };
         let segment = &self.segments[at];
-        let path = segment.path(&self.home);
+        let path = segment.path(&self.files);
         // Use a separate handle, so that an occasional cleaning does not leave the file open.
-        let file = self.home.disk.open(&path, OpenMode::Read).context("opening", &path)?;
+        let file = self.files.disk.open(&path, OpenMode::Read).context("opening", &path)?;
         let offsets = base_offset..self.segments[at + 1].base_offset;
         Ok(Some(Source { file, path, position: 0, end: segment.size, offsets }))
     }
@@ -165,28 +190,28 @@ impl Log {
     }
 
     /// Creates the files of a cleaned segment. `None` if the log was truncated or closed.
-    pub(crate) fn create_target(&self, version: &Version, base_offset: i64) -> Result<Option<Target>> {
+    pub(crate) fn create_target(&self, version: &LogVersion, base_offset: i64) -> Result<Option<Target>> {
         if !self.is_version(version) {
             return Ok(None);
         }
         self.check_open()?;
         let config = &self.config;
-        Target::create(&self.home, base_offset, config.index_interval_bytes, config.segment_index_bytes).map(Some)
+        Target::create(&self.files, base_offset, config.index_interval_bytes, config.segment_index_bytes).map(Some)
     }
 
     /// Adds to the new segment's transaction index.
-    pub(crate) fn add_aborted(&self, version: &Version, target: &mut Target, aborted: &[AbortedTxn]) -> Result<()> {
-        if self.is_version(version) { target.add_aborted(&self.home, aborted) } else { Ok(()) }
+    pub(crate) fn add_aborted(&self, version: &LogVersion, target: &mut Target, aborted: &[AbortedTxn]) -> Result<()> {
+        if self.is_version(version) { target.add_aborted(&self.files, aborted) } else { Ok(()) }
     }
 
     /// Removes the files of a cleaned segment that will not be swapped in. The next startup removes any leftovers.
-    pub(crate) fn discard_target(&self, version: &Version, target: &Target) {
+    pub(crate) fn discard_target(&self, version: &LogVersion, target: &Target) {
         if !self.is_version(version) || self.is_poisoned() {
             return;
         }
         for suffix in target.suffixes() {
             let name = segment_name(target.base_offset(), suffix) + CLEANED;
-            let _ = self.home.disk.remove_file(&self.home.dir.join(name));
+            let _ = self.files.disk.remove_file(&self.files.dir.join(name));
         }
     }
 
@@ -203,7 +228,7 @@ impl Log {
     /// from the old segments while their files keep their names, then from the new one under any file name.
     pub(crate) fn swap_in(
         &mut self,
-        version: &Version,
+        version: &LogVersion,
         target: &Target,
         replaced: &[SegmentSizes],
         deleted: &mut Vec<PathBuf>,
@@ -229,7 +254,7 @@ impl Log {
             self.segments[at] = target.held();
         }
         self.recent.clear();
-        self.marks.names += 1;
+        self.changes.names += 1;
         self.closed_cleanly = false;
         loaded.map(|()| true)
     }
@@ -237,15 +262,15 @@ impl Log {
     /// Loads the transaction index of the segment that was swapped in.
     fn load_swapped(&mut self, at: usize, target: &Target) -> Result<()> {
         if target.suffixes().any(|suffix| suffix == TXN_INDEX) {
-            let loaded = match Index::load_sound(&self.home, target.base_offset(), self.segment_end(at)) {
+            let loaded = match Index::load_valid(&self.files, target.base_offset(), self.segment_end(at)) {
                 Err(error) if error.is_out_of_files() => {
-                    target.aborted_entries().iter().for_each(|aborted| self.segments[at].note_aborted(*aborted));
+                    target.aborted_entries().iter().for_each(|aborted| self.segments[at].record_aborted(*aborted));
                     return Ok(());
                 }
                 loaded => loaded?,
             };
-            let path = self.home.segment_file(target.base_offset(), TXN_INDEX);
-            let reason = "what was written is not what is read".to_owned();
+            let path = self.files.segment_file(target.base_offset(), TXN_INDEX);
+            let reason = "the file differs from the entries that were written".to_owned();
             self.segments[at].set_aborted(loaded.ok_or(LogError::Corrupt { path, position: 0, reason })?);
         }
         Ok(())
@@ -254,18 +279,18 @@ impl Log {
     fn rename_target(&self, target: &Target, from: &str, to: &str) -> Result<()> {
         target.suffixes().try_for_each(|suffix| {
             let name = segment_name(target.base_offset(), suffix);
-            let (from, to) = (self.home.dir.join(name.clone() + from), self.home.dir.join(name + to));
-            self.home.disk.rename(&from, &to).context("renaming to", &to)
+            let (from, to) = (self.files.dir.join(name.clone() + from), self.files.dir.join(name + to));
+            self.files.disk.rename(&from, &to).context("renaming to", &to)
         })
     }
 
     /// Stage *replace*.
     fn replace(&self, target: &Target, replaced: &[Segment], deleted: &mut Vec<PathBuf>) -> Result<()> {
-        let home = &self.home;
+        let files = &self.files;
         for segment in replaced.iter().rev() {
-            segment.rename_deleted(home, deleted)?;
+            segment.rename_deleted(files, deleted)?;
             if segment.base_offset != target.base_offset() {
-                home.rename_deleted(segment.base_offset, SNAPSHOT, deleted)?;
+                files.rename_deleted(segment.base_offset, SNAPSHOT, deleted)?;
             }
         }
         self.rename_target(target, SWAP, "")

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use milena_io::{Disk, OpenMode};
 
 use super::Log;
-use super::flush::Marks;
+use super::flush::ChangeCounters;
 use crate::error::{IoContext, Result};
 use crate::names::{
     DirKind, EPOCHS, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before, segment_name, segment_offset,
 };
-use crate::snapshot;
+use crate::producers::snapshot;
 use crate::text::{Replacement, bad};
 
 /// The files that a close has written but not yet fsynced.
@@ -27,11 +27,11 @@ pub(crate) struct Closing {
 
 impl Closing {
     /// Renames the small files into place. Their contents must be durable. The caller then fsyncs the directory.
-    fn rename(&self, home: &PartitionFiles) -> Result<()> {
+    fn rename(&self, files: &PartitionFiles) -> Result<()> {
         for stray in &self.strays {
-            home.disk.remove_file(stray).context("removing", stray)?;
+            files.disk.remove_file(stray).context("removing", stray)?;
         }
-        self.small.iter().try_for_each(|small| small.rename(&*home.disk))
+        self.small.iter().try_for_each(|small| small.rename(&*files.disk))
     }
 }
 
@@ -52,28 +52,28 @@ impl Log {
 
     /// Stages *data* and *indexes*, then fsyncs the small files, renames them and fsyncs the directory.
     fn sync_closing(&self, closing: &Closing) -> Result<()> {
-        let home = &self.home;
+        let files = &self.files;
         let last = self.segments.len() - 1;
         let to_sync = |at: &usize| self.has_unsynced_data(*at) || (*at == last && closing.shortened);
         for segment in (0..=last).filter(to_sync).map(|at| &self.segments[at]) {
-            segment.file(home)?.sync_data().context_at("syncing", || segment.path(home))?;
+            segment.file(files)?.sync_data().context_at("syncing", || segment.path(files))?;
         }
         for segment in self.segments.iter().filter(|segment| !segment.indexes_synced) {
-            for (path, file) in segment.index_files(home)? {
+            for (path, file) in segment.index_files(files)? {
                 file.sync_data().context("syncing", &path)?;
             }
         }
         for small in &closing.small {
-            small.sync(&*home.disk)?;
+            small.sync(&*files.disk)?;
         }
         if let Some(path) = &closing.written {
-            let synced = home.disk.open(path, OpenMode::Write).and_then(|file| file.sync_data());
+            let synced = files.disk.open(path, OpenMode::Write).and_then(|file| file.sync_data());
             synced.context("syncing", path)?;
         }
-        closing.rename(home)?;
-        home.disk.sync_dir(&home.dir).context("syncing", &home.dir)?;
-        let new = self.marks.parent != self.synced.parent;
-        if new { home.disk.sync_dir(home.parent()).context("syncing", home.parent()) } else { Ok(()) }
+        closing.rename(files)?;
+        files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
+        let new = self.changes.parent != self.synced.parent;
+        if new { files.disk.sync_dir(files.parent()).context("syncing", files.parent()) } else { Ok(()) }
     }
 
     /// Stages *finish* and *spare*, then *snapshot* and *epochs* into temporary files. `None` if the log is clean, and
@@ -85,14 +85,14 @@ impl Log {
             return Ok(None);
         }
         self.supersede_flushes();
-        let home = &self.home;
+        let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
-        let shortened = !active.indexes_synced && active.finish(home)?;
-        self.segments.iter_mut().try_for_each(|segment| segment.give_back_spare(home))?;
+        let shortened = !active.indexes_synced && active.finish(files)?;
+        self.segments.iter_mut().try_for_each(|segment| segment.free_spare(files))?;
         let mut closing = Closing { small: Vec::new(), written: None, strays: Vec::new(), shortened };
-        if self.epochs.version() != self.synced.epochs && !self.has_only_led() {
+        if self.epochs.version() != self.synced.epochs && !self.lacks_only_empty_epoch() {
             let text = self.epochs.format();
-            closing.small.push(Replacement::write(&*home.disk, &home.dir.join(EPOCHS), text.as_bytes())?);
+            closing.small.push(Replacement::write(&*files.disk, &files.dir.join(EPOCHS), text.as_bytes())?);
         }
         self.plan_snapshots(&mut closing)?;
         Ok(Some(closing))
@@ -101,7 +101,7 @@ impl Log {
     /// Keeps the snapshots at segment base offsets and drops the others. A log that never held a record needs none at
     /// its end.
     fn plan_snapshots(&self, closing: &mut Closing) -> Result<()> {
-        let (disk, dir) = (&self.home.disk, &self.home.dir);
+        let (disk, dir) = (&self.files.disk, &self.files.dir);
         let name = segment_name(self.log_end_offset, SNAPSHOT);
         let mut needed = self.size() > 0 || !self.producers.is_empty();
         needed &= self.synced_snapshot != Some(self.log_end_offset);
@@ -131,7 +131,7 @@ impl Log {
         }
         self.flushed_to = self.log_end_offset;
         self.synced_snapshot = Some(self.log_end_offset);
-        self.synced = Marks { epochs: self.epochs.version(), ..self.marks };
+        self.synced = ChangeCounters { epochs: self.epochs.version(), ..self.changes };
         for segment in &mut self.segments {
             segment.indexes_synced = true;
         }
@@ -141,7 +141,7 @@ impl Log {
 
     /// For [`LogDirectory::close_logs`](crate::LogDirectory::close_logs), between its two syncs.
     pub(crate) fn rename_closing(&self, closing: &Closing) -> Result<()> {
-        closing.rename(&self.home)
+        closing.rename(&self.files)
     }
 
     /// Stage *rename* of a deletion: renames the directory to `topic-N.<32 hex of unique>-delete`, which frees the name
@@ -169,22 +169,23 @@ impl Log {
 
     /// The directory's name.
     pub(super) fn dir_name(&self) -> Result<PartitionDirName> {
-        let name = self.home.dir.file_name().and_then(|name| name.to_str()).and_then(PartitionDirName::parse);
-        name.ok_or_else(|| bad(&self.home.dir, "is no directory of a partition"))
+        let name = self.files.dir.file_name().and_then(|name| name.to_str()).and_then(PartitionDirName::parse);
+        name.ok_or_else(|| bad(&self.files.dir, "is not a partition directory"))
     }
 
     /// Renames the directory within its parent.
     pub(super) fn rename_to(&mut self, name: &str) -> Result<()> {
-        let to = self.home.parent().join(name);
+        let to = self.files.parent().join(name);
         self.supersede_flushes();
-        self.home.disk.rename(&self.home.dir, &to).context("renaming to", &to)?;
-        self.home.dir = to;
+        self.files.disk.rename(&self.files.dir, &to).context("renaming to", &to)?;
+        self.files.dir = to;
         Ok(())
     }
 
     /// Whether one sync of the log directory's file system covers what a close writes.
     pub(crate) fn syncs_with(&self, root: &Path) -> bool {
-        self.closed_cleanly || self.home.disk.syncs_together(root, &[&self.home.dir, &self.active().path(&self.home)])
+        self.closed_cleanly
+            || self.files.disk.syncs_together(root, &[&self.files.dir, &self.active().path(&self.files)])
     }
 
     /// Stage *remove* of a deletion: removes the directory recursively.
@@ -192,7 +193,7 @@ impl Log {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io). Leftovers are removed after the next startup.
     pub fn delete(self) -> Result<()> {
-        remove_partition_dir(&*self.home.disk, &self.home.dir).context("removing", &self.home.dir)
+        remove_partition_dir(&*self.files.disk, &self.files.dir).context("removing", &self.files.dir)
     }
 }
 

@@ -32,7 +32,7 @@ struct Gate {
 
 /// Change counters for metadata. A flush records their values to track which changes are durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Marks {
+pub(super) struct ChangeCounters {
     /// Entries created or removed in the directory.
     pub(super) names: u64,
     /// The directory itself was created.
@@ -57,9 +57,9 @@ pub struct Flush {
     epochs: Option<String>,
     number: u64,
     /// The marks that this flush makes durable.
-    marks: Marks,
+    changes: ChangeCounters,
     /// The marks that were durable before it.
-    synced: Marks,
+    synced: ChangeCounters,
 }
 
 impl Flush {
@@ -75,7 +75,7 @@ impl Flush {
     /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed or
     /// a file could not be opened for lack of descriptors: the next flush retries.
     pub fn sync(&self) -> Result<()> {
-        self.give_back_spare()?;
+        self.free_spare()?;
         let result = self.sync_all();
         if result.as_ref().is_err_and(|error| !error.is_out_of_files()) {
             self.shared.poisoned.store(true, Ordering::Release);
@@ -85,7 +85,7 @@ impl Flush {
 
     /// A truncation can make one of these segments active again, so it either waits on the gate or supersedes this
     /// flush.
-    fn give_back_spare(&self) -> Result<()> {
+    fn free_spare(&self) -> Result<()> {
         let gate = self.shared.gate.lock();
         if self.generation < gate.generation {
             return Ok(());
@@ -110,13 +110,13 @@ impl Flush {
             replace_file(&*self.disk, &self.dir.join(EPOCHS), epochs.as_bytes())?;
             gate.newest = self.number;
         }
-        if self.marks.parent != self.synced.parent {
-            partition_metadata::sync_if_there(&*self.disk, &self.dir)?;
+        if self.changes.parent != self.synced.parent {
+            partition_metadata::sync_if_exists(&*self.disk, &self.dir)?;
         }
-        if self.marks.names != self.synced.names {
+        if self.changes.names != self.synced.names {
             self.disk.sync_dir(&self.dir).context("syncing", &self.dir)?;
         }
-        if self.marks.parent != self.synced.parent {
+        if self.changes.parent != self.synced.parent {
             let parent = self.dir.parent().unwrap_or(std::path::Path::new("."));
             self.disk.sync_dir(parent).context("syncing", parent)?;
         }
@@ -148,15 +148,15 @@ impl Log {
         self.writable()?;
         let with_data: Vec<usize> = (0..count).filter(|at| self.has_unsynced_data(*at)).collect();
         let finished: Vec<usize> = (0..count).filter(|at| self.has_unsynced_indexes(*at)).collect();
-        let marks = Marks { epochs: self.epochs.version(), ..self.marks };
-        if with_data.is_empty() && marks == self.synced {
+        let changes = ChangeCounters { epochs: self.epochs.version(), ..self.changes };
+        if with_data.is_empty() && changes == self.synced {
             return Ok(None);
         }
         self.flushes += 1;
         self.rolled = false;
         let mut flush = Flush {
-            disk: Arc::clone(&self.home.disk),
-            dir: self.home.dir.clone(),
+            disk: Arc::clone(&self.files.disk),
+            dir: self.files.dir.clone(),
             shared: Arc::clone(&self.shared),
             generation: self.generation,
             end_offset: self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset),
@@ -164,20 +164,20 @@ impl Log {
             data: Vec::new(),
             indexes: Vec::new(),
             finished: finished.iter().map(|at| self.segments[*at].base_offset).collect(),
-            epochs: (marks.epochs != self.synced.epochs).then(|| self.epochs.format()),
+            epochs: (changes.epochs != self.synced.epochs).then(|| self.epochs.format()),
             number: self.flushes,
-            marks,
+            changes,
             synced: self.synced,
         };
-        let home = &self.home;
+        let files = &self.files;
         for segment in with_data.into_iter().map(|at| &self.segments[at]) {
-            flush.data.push((segment.path(home), Arc::clone(segment.file(home)?)));
+            flush.data.push((segment.path(files), Arc::clone(segment.file(files)?)));
         }
         for segment in finished.into_iter().map(|at| &self.segments[at]) {
             if segment.has_spare() {
-                flush.spare.push((segment.path(home), Arc::clone(segment.file(home)?), segment.size));
+                flush.spare.push((segment.path(files), Arc::clone(segment.file(files)?), segment.size));
             }
-            flush.indexes.extend(segment.index_files(home)?);
+            flush.indexes.extend(segment.index_files(files)?);
         }
         Ok(Some(flush))
     }
@@ -211,9 +211,9 @@ impl Log {
             return false;
         }
         self.flushed_to = self.flushed_to.max(flush.end_offset);
-        self.synced.names = self.synced.names.max(flush.marks.names);
-        self.synced.parent = self.synced.parent.max(flush.marks.parent);
-        self.synced.epochs = self.synced.epochs.max(flush.marks.epochs);
+        self.synced.names = self.synced.names.max(flush.changes.names);
+        self.synced.parent = self.synced.parent.max(flush.changes.parent);
+        self.synced.epochs = self.synced.epochs.max(flush.changes.epochs);
         let is_finished = |segment: &&mut Segment| flush.finished.binary_search(&segment.base_offset).is_ok();
         self.segments.iter_mut().filter(is_finished).for_each(Segment::flushed);
         true

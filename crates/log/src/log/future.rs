@@ -67,12 +67,13 @@ impl Log {
         for entry in source.leader_epochs() {
             self.epochs.assign(entry.epoch, entry.start_offset);
         }
-        write_snapshot(&self.home, self.log_end_offset, &source.producers)?;
+        write_snapshot(&self.files, self.log_end_offset, &source.producers)?;
         let name = source.dir_name()?;
         let name = PartitionDirName::format(&name.topic, name.partition, DirKind::Current, 0);
         source.rename_for_deletion(unique)?;
-        let parent = source.home.parent();
-        let entered = source.home.disk.sync_dir(parent).context("syncing", parent).and_then(|()| self.rename_to(&name));
+        let parent = source.files.parent();
+        let entered =
+            source.files.disk.sync_dir(parent).context("syncing", parent).and_then(|()| self.rename_to(&name));
         if let Err(error) = entered {
             source.rename_to(&name)?;
             source.closed = false;
@@ -80,8 +81,8 @@ impl Log {
         }
         std::mem::swap(&mut self.producers, &mut source.producers);
         self.closed_cleanly = false;
-        self.marks.names += 1;
-        self.marks.parent += 1;
+        self.changes.names += 1;
+        self.changes.parent += 1;
         Ok(())
     }
 }

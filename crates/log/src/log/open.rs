@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_io::{Disk, Entry};
 
 use super::Log;
-use super::flush::Marks;
+use super::flush::ChangeCounters;
 use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, Result};
@@ -16,8 +16,8 @@ use crate::names::{
     CLEANED, DELETED, EPOCHS, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before,
     segment_offset,
 };
-use crate::producers::{Producers, Source, replay, restore, state_at};
-use crate::recover::{Rebuilt, has_gaps, rebuild};
+use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
+use crate::recover::{RecoveredSegment, has_gaps, rebuild};
 use crate::segment::Segment;
 use crate::text::{read_text, replace_file};
 
@@ -72,13 +72,13 @@ impl Log {
         config: Arc<LogConfig>,
         params: OpenParams,
     ) -> Result<(Log, Recovery)> {
-        let home = PartitionFiles { disk, dir: dir.to_owned() };
-        let fresh = home.disk.metadata(dir).context("looking for", dir)?.is_none();
+        let files = PartitionFiles { disk, dir: dir.to_owned() };
+        let fresh = files.disk.metadata(dir).context("checking", dir)?.is_none();
         if fresh {
-            home.disk.create_dir(dir).context("creating", dir)?;
+            files.disk.create_dir(dir).context("creating", dir)?;
         }
         let mut loader = Loader {
-            home,
+            files,
             config,
             params,
             recovery: Recovery::default(),
@@ -87,16 +87,16 @@ impl Log {
             recovered_from: None,
             producers: None,
         };
-        let entries = loader.tidy()?;
+        let entries = loader.remove_temporary_files()?;
         let mut found = loader.load_segments(&entries)?;
-        let (segments, end) = loader.settle(&mut found)?;
-        loader.finish(segments, end, &found, &Origin { created: entries.is_empty(), fresh })
+        let (segments, end) = loader.find_log_end(&mut found)?;
+        loader.finish(segments, end, &found, &InitialState { created: entries.is_empty(), fresh })
     }
 }
 
 /// State shared by the steps of opening a log.
 struct Loader {
-    home: PartitionFiles,
+    files: PartitionFiles,
     config: Arc<LogConfig>,
     params: OpenParams,
     recovery: Recovery,
@@ -111,7 +111,7 @@ struct Loader {
 }
 
 /// The state of the directory before opening.
-struct Origin {
+struct InitialState {
     /// The directory was empty.
     created: bool,
     /// The directory did not exist.
@@ -120,7 +120,7 @@ struct Origin {
 
 /// The files found in the directory, with segments in offset order.
 #[derive(Default)]
-struct Found {
+struct DirContents {
     segments: Vec<Segment>,
     /// Base offsets of segments with missing index files.
     unindexed: Vec<i64>,
@@ -131,28 +131,28 @@ struct Found {
 
 impl Loader {
     fn remove(&self, name: &str) -> Result<()> {
-        let path = self.home.dir.join(name);
-        self.home.disk.remove_file(&path).context("removing", &path)
+        let path = self.files.dir.join(name);
+        self.files.disk.remove_file(&path).context("removing", &path)
     }
 
     fn list(&self) -> Result<Vec<Entry>> {
-        let dir = &self.home.dir;
-        let entries = self.home.disk.list(dir).context("listing", dir)?;
+        let dir = &self.files.dir;
+        let entries = self.files.disk.list(dir).context("listing", dir)?;
         Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
     }
 
     /// Removes leftovers of an interrupted deletion or compaction, and completes a pending swap. Returns the remaining
     /// entries.
-    fn tidy(&self) -> Result<Vec<Entry>> {
+    fn remove_temporary_files(&self) -> Result<Vec<Entry>> {
         let entries = self.list()?;
         let temporary = |entry: &Entry| [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix));
         if !entries.iter().any(temporary) {
             return Ok(entries);
         }
         let cleaned = |entry: &Entry| offset_before(&entry.name, CLEANED);
-        let least_cleaned = entries.iter().filter_map(cleaned).min().unwrap_or(i64::MAX);
+        let min_cleaned = entries.iter().filter_map(cleaned).min().unwrap_or(i64::MAX);
         for entry in &entries {
-            let swap = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= least_cleaned);
+            let swap = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= min_cleaned);
             let deleted = entry.name.ends_with(DELETED) && !entry.name.ends_with(".checkpoint.deleted");
             if deleted || entry.name.ends_with(CLEANED) || swap {
                 self.remove(&entry.name)?;
@@ -166,31 +166,31 @@ impl Loader {
     fn complete_swap(&self) -> Result<()> {
         let entries = self.list()?;
         let swapped: Vec<&Entry> = entries.iter().filter(|entry| offset_before(&entry.name, SWAP).is_some()).collect();
-        let (mut least, mut end) = (i64::MAX, i64::MIN);
+        let (mut min, mut end) = (i64::MAX, i64::MIN);
         for entry in &swapped {
             if let Some(base) = entry.name.strip_suffix(SWAP).and_then(|name| segment_offset(name, LOG)) {
-                least = least.min(base);
+                min = min.min(base);
                 end = end.max(self.swap_end(&entry.name, base)?);
             }
         }
         for entry in &entries {
-            if offset_before(&entry.name, "").is_some_and(|offset| least <= offset && offset < end) {
+            if offset_before(&entry.name, "").is_some_and(|offset| min <= offset && offset < end) {
                 self.remove(&entry.name)?;
             }
         }
         for entry in swapped {
-            let from = self.home.dir.join(&entry.name);
-            let to = self.home.dir.join(entry.name.trim_end_matches(SWAP));
-            self.home.disk.rename(&from, &to).context("renaming to", &to)?;
+            let from = self.files.dir.join(&entry.name);
+            let to = self.files.dir.join(entry.name.trim_end_matches(SWAP));
+            self.files.disk.rename(&from, &to).context("renaming to", &to)?;
         }
         Ok(())
     }
 
     /// Offset after the last batch of a `.log.swap` file.
     fn swap_end(&self, name: &str, base: i64) -> Result<i64> {
-        let path = self.home.dir.join(name);
-        let file = self.home.disk.open(&path, milena_io::OpenMode::Read).context("opening", &path)?;
-        let len = file.len().context("measuring", &path)?;
+        let path = self.files.dir.join(name);
+        let file = self.files.disk.open(&path, milena_io::OpenMode::Read).context("opening", &path)?;
+        let len = file.len().context("checking the size of", &path)?;
         let mut scan = crate::scan::HeaderScan::new(&*file, 0, len);
         let mut end = base;
         while let Ok(Some(header)) = scan.next() {
@@ -200,13 +200,18 @@ impl Loader {
     }
 
     /// Builds the segments from file names and sizes. Deletes orphaned index files.
-    fn load_segments(&self, entries: &[Entry]) -> Result<Found> {
-        let mut found = Found::default();
+    fn load_segments(&self, entries: &[Entry]) -> Result<DirContents> {
+        let mut found = DirContents::default();
         let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
         for Entry { name, .. } in entries {
             if let Some(base) = segment_offset(name, LOG) {
-                let path = self.home.dir.join(name);
-                let size = self.home.disk.metadata(&path).context("measuring", &path)?.map_or(0, |found| found.len);
+                let path = self.files.dir.join(name);
+                let size = self
+                    .files
+                    .disk
+                    .metadata(&path)
+                    .context("checking the size of", &path)?
+                    .map_or(0, |found| found.len);
                 found.segments.push(Segment::existing(base, size));
                 let stem = name.trim_end_matches(LOG);
                 if !has(&format!("{stem}{INDEX}")) || !has(&format!("{stem}{TIME_INDEX}")) {
@@ -229,7 +234,7 @@ impl Loader {
     }
 
     /// Loads the epochs, recovers if needed and finds the log end offset. Returns at least one segment.
-    fn settle(&mut self, found: &mut Found) -> Result<(Vec<Segment>, i64)> {
+    fn find_log_end(&mut self, found: &mut DirContents) -> Result<(Vec<Segment>, i64)> {
         let mut segments = std::mem::take(&mut found.segments);
         self.load_epochs(&segments)?;
         let mut end = None;
@@ -244,7 +249,7 @@ impl Loader {
             (None, None) => self.params.log_start_offset,
         };
         if segments.is_empty() || end < self.params.log_start_offset {
-            return Ok((vec![self.start_anew(segments)?], self.params.log_start_offset.max(0)));
+            return Ok((vec![self.reset_to_log_start(segments)?], self.params.log_start_offset.max(0)));
         }
         Ok((segments, end))
     }
@@ -252,8 +257,8 @@ impl Loader {
     /// Loads the epoch checkpoint. If it is missing or corrupt, rebuilds it from batch headers. Recovery adds the
     /// epochs of the segments it scans.
     fn load_epochs(&mut self, segments: &[Segment]) -> Result<()> {
-        let path = self.home.dir.join(EPOCHS);
-        let text = read_text(&*self.home.disk, &path).ok().flatten();
+        let path = self.files.dir.join(EPOCHS);
+        let text = read_text(&*self.files.disk, &path).ok().flatten();
         if let Some(epochs) = text.and_then(|text| EpochCache::parse(&path, &text).ok()) {
             self.epochs_in_file = Some(epochs.entries().to_vec());
             self.epochs = epochs;
@@ -261,7 +266,7 @@ impl Loader {
         }
         let unread = if self.params.clean { segments.len() } else { self.first_to_recover(segments) };
         for segment in &segments[..unread] {
-            let mut scan = segment.scan(&self.home, 0)?;
+            let mut scan = segment.scan(&self.files, 0)?;
             while let Ok(Some(header)) = scan.next() {
                 if self.epochs.latest().is_none_or(|latest| header.leader_epoch > latest) {
                     self.epochs.assign(header.leader_epoch, header.base_offset);
@@ -276,8 +281,8 @@ impl Loader {
         segments.partition_point(|segment| segment.base_offset <= self.params.recovery_point).saturating_sub(1)
     }
 
-    fn rebuild(&mut self, segment: &mut Segment, producers: Option<&mut Producers>) -> Result<Rebuilt> {
-        let rebuilt = rebuild(segment, &self.home, self.config.index_interval_bytes, &mut self.epochs, producers)?;
+    fn rebuild(&mut self, segment: &mut Segment, producers: Option<&mut Producers>) -> Result<RecoveredSegment> {
+        let rebuilt = rebuild(segment, &self.files, self.config.index_interval_bytes, &mut self.epochs, producers)?;
         self.recovery.segments_scanned += 1;
         self.recovery.bytes_scanned += rebuilt.read;
         Ok(rebuilt)
@@ -294,24 +299,24 @@ impl Loader {
             let size = segment.size;
             let rebuilt = self.rebuild(segment, None)?;
             if at + 1 == count {
-                self.note_damage(segment, rebuilt.valid, rebuilt.reason.as_ref());
-                self.note_cut(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
+                self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
+                self.record_truncation(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
                 self.keep_tail(segment, size, rebuilt.next_offset, false)?;
                 if rebuilt.valid < size || !rebuilt.ends_with_legacy {
-                    segment.cut_to_size(&self.home)?;
+                    segment.truncate_to_size(&self.files)?;
                 }
                 return Ok(Some(rebuilt.next_offset));
             }
-            self.note_damage(segment, rebuilt.valid, rebuilt.reason.as_ref());
+            self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
             segment.size = size;
-            segment.finish(&self.home)?;
+            segment.finish(&self.files)?;
         }
         Ok(None)
     }
 
     /// Recovers the segments from the recovery point on, and reindexes earlier ones that lack indexes. Returns the log
     /// end offset.
-    fn recover(&mut self, segments: &mut Vec<Segment>, found: &Found) -> Result<i64> {
+    fn recover(&mut self, segments: &mut Vec<Segment>, found: &DirContents) -> Result<i64> {
         let from = self.first_to_recover(segments);
         let first = segments[from].base_offset;
         self.index_missing_before(&mut segments[..from], &found.unindexed)?;
@@ -328,18 +333,18 @@ impl Loader {
             if rebuilt.reason.is_some() || gap.is_some() {
                 let later: u64 = segments[at + 1..].iter().map(|segment| segment.size).sum();
                 let reason = rebuilt.reason.or(gap);
-                self.note_damage(&segments[at], rebuilt.valid, reason.as_ref());
-                self.note_cut(reason, end, size - rebuilt.valid + later);
+                self.record_corruption(&segments[at], rebuilt.valid, reason.as_ref());
+                self.record_truncation(reason, end, size - rebuilt.valid + later);
                 self.keep_tail(&segments[at], size, end, later > 0)?;
                 self.drop_after(segments, at)?;
-                segments[at].cut_to_size(&self.home)?;
+                segments[at].truncate_to_size(&self.files)?;
                 break;
             }
             if !rebuilt.ends_with_legacy {
-                segments[at].give_back_reserved(&self.home)?;
+                segments[at].free_reserved(&self.files)?;
             }
             if at + 1 < segments.len() {
-                segments[at].finish(&self.home)?;
+                segments[at].finish(&self.files)?;
             }
         }
         self.recovered_from = Some(first);
@@ -347,13 +352,13 @@ impl Loader {
         Ok(end)
     }
 
-    fn source<'s>(&'s self, segments: &'s [Segment], end: i64) -> Source<'s> {
+    fn source<'s>(&'s self, segments: &'s [Segment], end: i64) -> RestoreSource<'s> {
         let expire = Some((self.params.now_ms, self.config.producer_id_expiration_ms));
-        Source { home: &self.home, segments, end, clean: self.params.clean, expire }
+        RestoreSource { files: &self.files, segments, end, clean: self.params.clean, expire }
     }
 
     /// Loads the transaction indexes of the segments that were not recovered, and rebuilds invalid ones.
-    fn load_aborted(&mut self, segments: &mut [Segment], end: i64, found: &Found) -> Result<()> {
+    fn load_aborted(&mut self, segments: &mut [Segment], end: i64, found: &DirContents) -> Result<()> {
         let recovered = self.recovered_from.unwrap_or(i64::MAX);
         for at in 0..segments.len() {
             let base = segments[at].base_offset;
@@ -361,17 +366,17 @@ impl Loader {
                 continue;
             }
             let end = segments.get(at + 1).map_or(end, |next| next.base_offset);
-            if let Some(sound) = Index::load_sound(&self.home, base, end)? {
-                segments[at].set_aborted(sound);
+            if let Some(valid) = Index::load_valid(&self.files, base, end)? {
+                segments[at].set_aborted(valid);
                 continue;
             }
             self.replace_aborted(segments, at, end, &found.snapshots)?;
-            let sound = Index::load_sound(&self.home, base, end)?;
-            sound.into_iter().for_each(|sound| segments[at].set_aborted(sound));
+            let valid = Index::load_valid(&self.files, base, end)?;
+            valid.into_iter().for_each(|valid| segments[at].set_aborted(valid));
             self.recovery.segments_scanned += 1;
             self.recovery.bytes_scanned += segments[at].size;
-            let path = self.home.segment_file(base, TXN_INDEX);
-            self.recovery.reason.get_or_insert_with(|| format!("{} has entries that can't be true", path.display()));
+            let path = self.files.segment_file(base, TXN_INDEX);
+            self.recovery.reason.get_or_insert_with(|| format!("{} has invalid entries", path.display()));
         }
         Ok(())
     }
@@ -385,17 +390,17 @@ impl Loader {
             aborted.encode(base, &mut bytes);
             Ok(())
         })?;
-        replace_file(&*self.home.disk, &self.home.segment_file(base, TXN_INDEX), &bytes)?;
-        self.home.disk.sync_dir(&self.home.dir).context("syncing", &self.home.dir)
+        replace_file(&*self.files.disk, &self.files.segment_file(base, TXN_INDEX), &bytes)?;
+        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
     fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[i64]) -> Result<()> {
         for segment in segments.iter_mut().filter(|segment| unindexed.contains(&segment.base_offset)) {
             let size = segment.size;
             let rebuilt = self.rebuild(segment, None)?;
-            self.note_damage(segment, rebuilt.valid, rebuilt.reason.as_ref());
+            self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
             segment.size = size;
-            segment.finish(&self.home)?;
+            segment.finish(&self.files)?;
         }
         Ok(())
     }
@@ -410,27 +415,27 @@ impl Loader {
         if base < end {
             return Ok(Some(format!("the next segment begins at {base}, below {end}")));
         }
-        if base == end || compacted || base <= self.params.cleaned_to || has_gaps(later, &self.home)? {
+        if base == end || compacted || base <= self.params.cleaned_to || has_gaps(later, &self.files)? {
             return Ok(None);
         }
         Ok(Some(format!("the next segment begins at {base}, {end} is missing")))
     }
 
     /// Records where a segment is corrupt, and why.
-    fn note_damage(&mut self, segment: &Segment, position: u64, reason: Option<&String>) {
+    fn record_corruption(&mut self, segment: &Segment, position: u64, reason: Option<&String>) {
         if let Some(reason) = reason {
             self.recovery.reason = Some(reason.clone());
-            self.recovery.place = Some((segment.path(&self.home), position));
+            self.recovery.place = Some((segment.path(&self.files), position));
         }
     }
 
-    fn keep_tail(&mut self, segment: &Segment, size: u64, end: i64, anyway: bool) -> Result<()> {
-        let kept = keep_tail(&self.home, segment, size, end, anyway)?;
+    fn keep_tail(&mut self, segment: &Segment, size: u64, end: i64, force: bool) -> Result<()> {
+        let kept = keep_tail(&self.files, segment, size, end, force)?;
         self.recovery.kept.extend(kept);
         Ok(())
     }
 
-    fn note_cut(&mut self, reason: Option<String>, end: i64, bytes: u64) {
+    fn record_truncation(&mut self, reason: Option<String>, end: i64, bytes: u64) {
         if reason.is_some() {
             self.recovery.reason = reason;
             self.recovery.cut_at = Some(end);
@@ -444,10 +449,10 @@ impl Loader {
             return Ok(());
         }
         for segment in segments.drain(at + 1..).rev() {
-            let kept = keep_segment(&self.home, &segment)?;
+            let kept = keep_segment(&self.files, &segment)?;
             self.recovery.kept.extend(kept);
         }
-        self.home.disk.sync_dir(&self.home.dir).context("syncing", &self.home.dir)
+        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
     /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it. Otherwise
@@ -460,34 +465,34 @@ impl Loader {
         if last.size == 0 {
             return Ok(last.base_offset);
         }
-        last.end_offset(&self.home)
+        last.end_offset(&self.files)
     }
 
     /// Replaces all segments with an empty one at the log start offset.
-    fn start_anew(&mut self, mut segments: Vec<Segment>) -> Result<Segment> {
+    fn reset_to_log_start(&mut self, mut segments: Vec<Segment>) -> Result<Segment> {
         if let Some(first) = segments.first() {
             let bytes = segments.iter().map(|segment| segment.size).sum();
             let reason = format!("the log ends below its start offset {}", self.params.log_start_offset);
-            self.note_cut(Some(reason), self.params.log_start_offset, bytes);
-            let path = first.path(&self.home);
+            self.record_truncation(Some(reason), self.params.log_start_offset, bytes);
+            let path = first.path(&self.files);
             while let Some(segment) = segments.pop() {
-                let kept = keep_segment(&self.home, &segment)?;
+                let kept = keep_segment(&self.files, &segment)?;
                 self.recovery.kept.extend(kept);
             }
-            self.home.disk.sync_dir(&self.home.dir).context("syncing", &path)?;
+            self.files.disk.sync_dir(&self.files.dir).context("syncing", &path)?;
         }
         self.epochs.clear();
         self.recovered_from = None;
         self.producers = None;
-        Segment::create(&self.home, self.params.log_start_offset.max(0), self.config.new_length())
+        Segment::create(&self.files, self.params.log_start_offset.max(0), self.config.new_length())
     }
 
     fn finish(
         mut self,
         mut segments: Vec<Segment>,
         end: i64,
-        found: &Found,
-        origin: &Origin,
+        found: &DirContents,
+        initial: &InitialState,
     ) -> Result<(Log, Recovery)> {
         let first = segments[0].base_offset;
         let log_start_offset = self.params.log_start_offset.max(first);
@@ -502,24 +507,27 @@ impl Loader {
         let mut restored = restore(&self.source(&segments, end), &found.snapshots)?;
         // Without a valid snapshot, recovery misses producers whose batches were deleted. A later snapshot may have
         // them.
-        let met = self.producers.take().filter(|met| met.states().eq(restored.producers.states()));
-        restored.producers = met.unwrap_or(restored.producers);
-        if !origin.created {
+        let recovered_producers = self
+            .producers
+            .take()
+            .filter(|recovered_producers| recovered_producers.states().eq(restored.producers.states()));
+        restored.producers = recovered_producers.unwrap_or(restored.producers);
+        if !initial.created {
             // Close files that only startup needed: there may be thousands of logs.
             segments.iter_mut().for_each(Segment::release);
         }
-        let Loader { home, config, params, recovery, mut epochs, epochs_in_file, .. } = self;
+        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, .. } = self;
         let at_end = restored.snapshot == Some(end);
         let complete = at_end || (segments.iter().all(|segment| segment.size == 0) && restored.producers.is_empty());
         let lost = epochs_in_file.is_none() && !epochs.entries().is_empty();
         let unread = recovery == Recovery::default() && epochs.version() == unchanged && !lost;
-        let untouched = params.clean && !origin.created && complete && unread;
+        let untouched = params.clean && !initial.created && complete && unread;
         let with_records = |entry: &&EpochEntry| entry.start_offset < end;
         if epochs_in_file.is_some_and(|in_file| in_file.iter().filter(with_records).eq(epochs.entries())) {
-            epochs.is_as_in_file();
+            epochs.mark_unchanged();
         }
         let log = Log {
-            home,
+            files,
             config,
             rollback: Vec::new(),
             log_start_offset,
@@ -530,11 +538,11 @@ impl Loader {
             producers: restored.producers,
             synced_snapshot: (params.clean && at_end).then_some(end),
             written_snapshot: at_end.then_some(end),
-            only_led: 0,
+            only_empty_epoch: 0,
             shared: Arc::default(),
             generation: 0,
-            marks: Marks { names: u64::from(!untouched), parent: u64::from(origin.fresh), epochs: 0 },
-            synced: Marks::default(),
+            changes: ChangeCounters { names: u64::from(!untouched), parent: u64::from(initial.fresh), epochs: 0 },
+            synced: ChangeCounters::default(),
             removed: 0,
             flushes: 0,
             rolled: false,

@@ -68,8 +68,8 @@ impl Log {
         if offset < self.log_start_offset || offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
-        let (home, segments, recent) = (&self.home, &self.segments[..], Some(&self.recent));
-        let read = Read { home, segments, log_end: self.log_end_offset, recent, compact: self.config.compact };
+        let (files, segments, recent) = (&self.files, &self.segments[..], Some(&self.recent));
+        let read = Read { files, segments, log_end: self.log_end_offset, recent, compact: self.config.compact };
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 
@@ -102,15 +102,15 @@ impl LogView {
             let (start, end) = (self.log_start_offset, self.end_offset);
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }
-        let (home, segments, log_end) = (&self.home, &self.segments[..], self.end_offset);
-        let read = Read { home, segments, log_end, recent: None, compact: self.config.compact };
+        let (files, segments, log_end) = (&self.files, &self.segments[..], self.end_offset);
+        let read = Read { files, segments, log_end, recent: None, compact: self.config.compact };
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 }
 
 /// The segments that a read can use.
 struct Read<'l> {
-    home: &'l PartitionFiles,
+    files: &'l PartitionFiles,
     segments: &'l [Segment],
     /// Exclusive end offset of `segments`.
     log_end: i64,
@@ -121,7 +121,7 @@ struct Read<'l> {
 }
 
 /// The location of a batch.
-struct Place {
+struct BatchLocation {
     /// Index of its segment.
     at: usize,
     start: Start,
@@ -135,36 +135,36 @@ impl Read<'_> {
         if offset >= end_offset {
             return Ok(None);
         }
-        let Some(Place { at, start, missing }) = self.find(offset)? else { return self.nothing_from(offset) };
+        let Some(BatchLocation { at, start, missing }) = self.find(offset)? else { return self.nothing_from(offset) };
         let end = self.end_position(at, end_offset)?;
         let available = end.saturating_sub(start.position);
-        let wanted = if start.size <= max_bytes as u64 {
+        let limit = if start.size <= max_bytes as u64 {
             max_bytes as u64
         } else if at_least_one_batch {
             start.size
         } else {
             0
         };
-        let len = available.min(wanted).min(i32::MAX as u64) as usize;
+        let len = available.min(limit).min(i32::MAX as u64) as usize;
         if len == 0 {
             return Ok(None);
         }
-        let file = Arc::clone(self.segments[at].file(self.home)?);
+        let file = Arc::clone(self.segments[at].file(self.files)?);
         let cold = self.recent.is_none();
         Ok(Some(Slice { file, position: start.position, len, segment: start.segment, cold, missing }))
     }
 
     /// The first batch whose last offset is at or after `offset`, which is below the log end.
-    fn find(&self, offset: i64) -> Result<Option<Place>> {
+    fn find(&self, offset: i64) -> Result<Option<BatchLocation>> {
         if let Some(start) = self.recent.and_then(|recent| recent.get(End::First, offset)) {
-            return Ok(Some(Place { at: segment_at(self.segments, start.segment), start, missing: None }));
+            return Ok(Some(BatchLocation { at: segment_at(self.segments, start.segment), start, missing: None }));
         }
         let first = segment_at(self.segments, offset);
         for at in first..self.segments.len() {
             if let Some((start, base_offset)) = self.locate(End::First, at, offset)? {
                 let gap = base_offset > offset && !self.compact;
                 let missing = gap.then(|| Box::new(self.missing(first, offset, base_offset)));
-                return Ok(Some(Place { at, start, missing }));
+                return Ok(Some(BatchLocation { at, start, missing }));
             }
         }
         Ok(None)
@@ -172,7 +172,7 @@ impl Read<'_> {
 
     fn missing(&self, at: usize, from: i64, to: i64) -> Missing {
         let segment = &self.segments[at];
-        Missing { path: segment.path(self.home), size: segment.size, from, to }
+        Missing { path: segment.path(self.files), size: segment.size, from, to }
     }
 
     /// Handles an offset below the log end that has no batch at or after it.
@@ -189,12 +189,12 @@ impl Read<'_> {
     /// wrapper message, returns the segment's base offset as a lower bound.
     fn locate(&self, end: End, at: usize, offset: i64) -> Result<Option<(Start, i64)>> {
         let segment = &self.segments[at];
-        let Some(header) = segment.locate(self.home, offset)? else { return Ok(None) };
+        let Some(header) = segment.locate(self.files, offset)? else { return Ok(None) };
         // The CRC does not cover the base offset, and a consumer would continue from a corrupt one.
         let limit = self.end_of(at);
         if matches!(end, End::First) && header.last_offset >= limit {
             let reason = format!("last offset {} where the segment ends at {limit}", header.last_offset);
-            return Err(LogError::Corrupt { path: segment.path(self.home), position: header.position, reason });
+            return Err(LogError::Corrupt { path: segment.path(self.files), position: header.position, reason });
         }
         let start = Start { offset, segment: segment.base_offset, position: header.position, size: header.size };
         if let Some(recent) = self.recent {

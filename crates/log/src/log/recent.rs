@@ -101,18 +101,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_recent_begins_one_to_two_times_the_bytes_before_the_end() {
+    fn the_recent_range_begins_one_to_two_times_the_byte_limit_before_the_end() {
         let mut recent = Recent::default();
         assert_eq!(recent.from(), i64::MAX);
         let begins = (100..).map(|offset| append(&mut recent, offset, RECENT_BYTES / 2)).take(7);
         assert_eq!(begins.collect::<Vec<_>>(), [100, 100, 100, 100, 102, 102, 104]);
         recent.clear();
         assert_eq!(recent.from(), 104);
-        assert_eq!(append(&mut recent, 50, 1), 50, "the log was cut");
+        assert_eq!(append(&mut recent, 50, 1), 50, "the log was truncated");
     }
 
     #[test]
-    fn what_is_recent_begins_at_the_later_of_the_bytes_and_the_time() {
+    fn the_recent_range_begins_at_the_later_of_the_byte_and_time_limits() {
         let mut recent = Recent::default();
         append(&mut recent, 100, RECENT_BYTES);
         append(&mut recent, 101, 1);
@@ -123,6 +123,6 @@ mod tests {
         assert_eq!(recent.from(), 102);
         let begins = [103, 104, 105].map(|offset| append(&mut recent, offset, RECENT_BYTES));
         assert_eq!(begins, [102, 102, 104]);
-        assert_eq!(append(&mut recent, 50, 1), 50, "the log was cut");
+        assert_eq!(append(&mut recent, 50, 1), 50, "the log was truncated");
     }
 }

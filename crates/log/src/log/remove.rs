@@ -48,8 +48,8 @@ impl Log {
     /// If no segment would remain. Roll the active segment before removing it.
     pub fn begin_removal(&mut self, count: usize) -> Result<Removal> {
         let below = self.segments[count].base_offset;
-        let snapshot = self.home.segment_file(below, SNAPSHOT);
-        let (disk, shared) = (Arc::clone(&self.home.disk), Arc::clone(&self.shared));
+        let snapshot = self.files.segment_file(below, SNAPSHOT);
+        let (disk, shared) = (Arc::clone(&self.files.disk), Arc::clone(&self.shared));
         Ok(Removal {
             disk,
             flush: self.begin_flush_of_finished()?,
@@ -88,17 +88,22 @@ impl Log {
         self.set_log_start_offset(below)?;
         self.recent.clear();
         self.closed_cleanly = false;
-        self.marks.names += 1;
-        self.removed = self.marks.names;
+        self.changes.names += 1;
+        self.removed = self.changes.names;
         let mut gone = 0;
-        let home = &self.home;
+        let files = &self.files;
         let renamed = self.segments[..count].iter().try_for_each(|segment| {
             let before = deleted.len();
-            let renamed = segment.rename_deleted(home, deleted);
+            let renamed = segment.rename_deleted(files, deleted);
             gone += usize::from(renamed.is_ok() || deleted.len() > before);
-            renamed.and_then(|()| home.rename_deleted(segment.base_offset, SNAPSHOT, deleted))
+            renamed.and_then(|()| files.rename_deleted(segment.base_offset, SNAPSHOT, deleted))
         });
         self.segments.drain(..gone);
+        let (first, start) = (self.segments[0].base_offset, self.log_start_offset);
+        assert!(
+            first <= start,
+            "the segment that holds the log start offset {start} was removed; the first begins at {first}"
+        );
         renamed
     }
 }

@@ -47,10 +47,10 @@ impl LogView {
     /// [`LogError::Io`](crate::LogError::Io) if an index or file can't be read.
     pub fn due_segments(&self, high_watermark: i64, now_ms: i64) -> Result<Due> {
         let mut due = Due::default();
-        let may_go = self.segments_below(high_watermark);
+        let deletable = self.segments_below(high_watermark);
         let next_base = |at: usize| self.segments.get(at + 1).map(|next| next.base_offset);
         let starts_above = |at: usize| next_base(at).is_some_and(|next| next <= self.log_start_offset);
-        due.below_start = (0..may_go).take_while(|at| starts_above(*at)).count();
+        due.below_start = (0..deletable).take_while(|at| starts_above(*at)).count();
         if !self.config.delete {
             return Ok(due);
         }
@@ -58,7 +58,7 @@ impl LogView {
         if let Ok(limit) = u64::try_from(self.config.retention_bytes) {
             let size: u64 = self.segments[at..].iter().map(|segment| segment.size).sum();
             let mut excess = size.checked_sub(limit);
-            while at < may_go
+            while at < deletable
                 && let Some(left) = excess.and_then(|excess| excess.checked_sub(self.segments[at].size))
             {
                 excess = Some(left);
@@ -66,7 +66,7 @@ impl LogView {
             }
             due.by_size = at - due.below_start;
         }
-        while at < may_go && self.is_too_old(at, now_ms)? {
+        while at < deletable && self.is_too_old(at, now_ms)? {
             at += 1;
             due.by_age += 1;
         }
@@ -81,22 +81,22 @@ impl LogView {
     }
 
     fn is_too_old(&self, at: usize, now_ms: i64) -> Result<bool> {
-        let (home, retention_ms) = (&self.home, self.config.retention_ms);
+        let (files, retention_ms) = (&self.files, self.config.retention_ms);
         let older = |timestamp: i64| now_ms.saturating_sub(timestamp) > retention_ms;
         if retention_ms < 0 {
             return Ok(false);
         }
         // Use a clone, so that an infrequent check leaves no files open or indexes loaded.
         let segment = self.segments[at].clone();
-        let newest = segment.newest(home)?;
-        self.segments[at].learn_newest(newest);
+        let newest = segment.newest(files)?;
+        self.segments[at].cache_newest(newest);
         if newest.timestamp >= 0 && !older(newest.timestamp) {
             return Ok(false);
         }
         // Never delete on the evidence of the index alone.
-        let confirmed = newest.timestamp >= 0 && segment.holds(home, newest)?;
-        let path = segment.path(home);
-        let changed_ms = || home.disk.modified_ms(&path).context("looking at", &path);
+        let confirmed = newest.timestamp >= 0 && segment.holds(files, newest)?;
+        let path = segment.path(files);
+        let changed_ms = || files.disk.modified_ms(&path).context("reading the modification time of", &path);
         Ok(confirmed || older(changed_ms()?))
     }
 }

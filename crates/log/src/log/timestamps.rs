@@ -60,7 +60,7 @@ impl LogView {
                 return Ok(Some(found));
             }
             // As in Kafka: the requested record may be one without a timestamp, and a later offset would skip it.
-            if segment.newest(&self.home)?.timestamp < 0 {
+            if segment.newest(&self.files)?.timestamp < 0 {
                 break;
             }
         }
@@ -69,12 +69,12 @@ impl LogView {
 
     /// The largest timestamp of a segment, ms since 1970. Without one, as in format 0, it is the modification time of the file.
     pub(super) fn largest_timestamp(&self, segment: &Segment) -> Result<i64> {
-        let newest = segment.newest(&self.home)?.timestamp;
+        let newest = segment.newest(&self.files)?.timestamp;
         if newest >= 0 {
             return Ok(newest);
         }
-        let path = segment.path(&self.home);
-        self.home.disk.modified_ms(&path).context("reading the modification time of", &path)
+        let path = segment.path(&self.files);
+        self.files.disk.modified_ms(&path).context("reading the modification time of", &path)
     }
 
     fn first_in(
@@ -83,17 +83,17 @@ impl LogView {
         timestamp: i64,
         decompressor: &mut Decompressor,
     ) -> Result<Option<TimestampOffset>> {
-        let home = &self.home;
-        let entry = segment.indexes(home)?.times.last_where(home, |entry| entry.timestamp <= timestamp)?;
+        let files = &self.files;
+        let entry = segment.indexes(files)?.times.last_where(files, |entry| entry.timestamp <= timestamp)?;
         let from = entry.map_or(segment.base_offset, |entry| entry.offset).max(self.log_start_offset);
-        let Some(first) = segment.locate(home, from)? else { return Ok(None) };
-        let mut scan = segment.scan(home, first.position)?;
-        while let Some(header) = segment.next_header(home, &mut scan)? {
+        let Some(first) = segment.locate(files, from)? else { return Ok(None) };
+        let mut scan = segment.scan(files, first.position)?;
+        while let Some(header) = segment.next_header(files, &mut scan)? {
             if header.max_timestamp < timestamp {
                 continue;
             }
-            let wanted = |time: i64, offset: i64| time >= timestamp && offset >= self.log_start_offset;
-            if let Some(found) = self.record_in(segment, &header, decompressor, wanted)? {
+            let matches = |time: i64, offset: i64| time >= timestamp && offset >= self.log_start_offset;
+            if let Some(found) = self.record_in(segment, &header, decompressor, matches)? {
                 return Ok(Some(found));
             }
         }
@@ -109,31 +109,31 @@ impl LogView {
     pub fn max_timestamp_offset(&self, decompressor: &mut Decompressor) -> Result<Option<TimestampOffset>> {
         let mut largest: Option<(&Segment, crate::index::TimeEntry)> = None;
         for segment in self.segments.iter().filter(|segment| segment.size > 0) {
-            let newest = segment.newest(&self.home)?;
+            let newest = segment.newest(&self.files)?;
             if largest.is_none_or(|(_, largest)| newest.timestamp > largest.timestamp) {
                 largest = Some((segment, newest));
             }
         }
         let Some((segment, newest)) = largest else { return Ok(None) };
-        let Some(header) = segment.locate(&self.home, newest.offset)? else { return Ok(None) };
-        let wanted = |time: i64, _| header.magic > 0 && time == header.max_timestamp;
-        self.record_in(segment, &header, decompressor, wanted)
+        let Some(header) = segment.locate(&self.files, newest.offset)? else { return Ok(None) };
+        let matches = |time: i64, _| header.magic > 0 && time == header.max_timestamp;
+        self.record_in(segment, &header, decompressor, matches)
     }
 
-    /// The first record of a batch whose timestamp and offset satisfy `wanted`.
+    /// The first record of a batch whose timestamp and offset satisfy `matches`.
     fn record_in(
         &self,
         segment: &Segment,
         header: &Header,
         decompressor: &mut Decompressor,
-        wanted: impl Fn(i64, i64) -> bool,
+        matches: impl Fn(i64, i64) -> bool,
     ) -> Result<Option<TimestampOffset>> {
-        let path = segment.path(&self.home);
+        let path = segment.path(&self.files);
         let bad = |reason| LogError::BadRecord { path: path.clone(), position: header.position, reason };
         let mut bytes = vec![0; header.size as usize];
-        segment.file(&self.home)?.read_exact_at(&mut bytes, header.position).context("reading", &path)?;
+        segment.file(&self.files)?.read_exact_at(&mut bytes, header.position).context("reading", &path)?;
         let pick = |timestamp, offset| {
-            wanted(timestamp, offset).then_some(TimestampOffset {
+            matches(timestamp, offset).then_some(TimestampOffset {
                 timestamp,
                 offset,
                 leader_epoch: header.leader_epoch,

@@ -41,8 +41,8 @@ impl Log {
     ) -> Result<std::result::Result<i64, ProducerAppendError>> {
         self.writable()?;
         let Marker { producer_id, producer_epoch, end, transaction_version, log_append_time } = *marker;
-        if let Err(why) = self.producers.judge_marker(producer_id, producer_epoch, end, transaction_version) {
-            return Ok(Err(why));
+        if let Err(reason) = self.producers.validate_marker(producer_id, producer_epoch, end, transaction_version) {
+            return Ok(Err(reason));
         }
         let mut builder = end.marker(producer_id, producer_epoch, now_ms);
         if log_append_time {
@@ -52,8 +52,8 @@ impl Log {
         let mut batch = BatchMut::parse(&mut bytes)?;
         batch.set_base_offset(self.log_end_offset);
         batch.set_partition_leader_epoch(leader_epoch);
-        self.admissible(&AnyBatch::Batch(batch.as_batch()), self.log_end_offset)?;
-        self.append_placed(&[IoSlice::new(&bytes)], now_ms).map(|appended| Ok(appended.first_offset))
+        self.check_appendable(&AnyBatch::Batch(batch.as_batch()), self.log_end_offset)?;
+        self.append_with_offsets(&[IoSlice::new(&bytes)], now_ms).map(|appended| Ok(appended.first_offset))
     }
 
     /// Starts verification. Before a transaction's first batch is written, the coordinator must confirm that the
@@ -95,14 +95,20 @@ impl Log {
     pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
         let at = self.segment_at(slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted);
-        collect_aborted_txns(&self.home, &self.segments[at], self.segment_end(at), aborted, (offset, slice, end_offset))
+        collect_aborted_txns(
+            &self.files,
+            &self.segments[at],
+            self.segment_end(at),
+            aborted,
+            (offset, slice, end_offset),
+        )
     }
 }
 
 /// The aborted transactions that overlap a slice of `segment`, which ends at `segment_end`. `aborted` yields the
 /// transaction indexes of that segment and later ones.
 pub(super) fn collect_aborted_txns<'l>(
-    home: &PartitionFiles,
+    files: &PartitionFiles,
     segment: &Segment,
     segment_end: i64,
     aborted: impl Iterator<Item = &'l Index<AbortedTxn>>,
@@ -113,10 +119,10 @@ pub(super) fn collect_aborted_txns<'l>(
     if aborted.peek().is_none() {
         return Ok(found);
     }
-    let behind = segment.offset_behind(home, slice.position + slice.len as u64);
-    let upper = behind.unwrap_or(segment_end).min(end_offset);
+    let after = segment.indexed_offset_after(files, slice.position + slice.len as u64);
+    let upper = after.unwrap_or(segment_end).min(end_offset);
     for aborted in aborted {
-        if !aborted.collect(home, offset, upper, &mut found)? {
+        if !aborted.collect(files, offset, upper, &mut found)? {
             break;
         }
     }

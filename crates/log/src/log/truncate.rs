@@ -3,7 +3,7 @@
 use super::Log;
 use crate::error::{IoContext, Result};
 use crate::names::{SNAPSHOT, segment_offset};
-use crate::producers::{Producers, Source, remove_snapshots, restore};
+use crate::producers::{Producers, RestoreSource, remove_snapshots, restore};
 use crate::segment::Segment;
 
 impl Log {
@@ -20,11 +20,17 @@ impl Log {
             return Ok(false);
         }
         let first = self.segments[0].base_offset;
-        let cut = if offset < first { self.restart_at(offset.max(0)) } else { self.cut_log(offset) };
+        let cut = if offset < first { self.restart_at(offset.max(0)) } else { self.truncate_log(offset) };
         if cut.is_err() {
             self.poison();
         }
-        cut.map(|()| true)
+        cut?;
+        let (start, durable, end) = (self.log_start_offset, self.flushed_to, self.log_end_offset);
+        assert!(
+            start.max(durable) <= end && end <= offset.max(0),
+            "truncated to {offset}: log start {start}, flushed {durable}, log end {end}"
+        );
+        Ok(true)
     }
 
     /// Removes all records and restarts the log at `offset`.
@@ -41,13 +47,13 @@ impl Log {
     }
 
     /// Stages *drop*, *names*, *cut*, *producers*. Also undoes a failed append, whose batches are above the log end offset.
-    pub(super) fn cut_log(&mut self, offset: i64) -> Result<()> {
+    pub(super) fn truncate_log(&mut self, offset: i64) -> Result<()> {
         self.supersede_flushes();
         self.recent.clear();
         self.drop_segments(|segment| segment.base_offset > offset)?;
-        let home = &self.home;
+        let files = &self.files;
         let active = self.segments.last_mut().expect("the first segment begins at or below the offset");
-        let removed = active.truncate_to_offset(home, offset)?;
+        let removed = active.truncate_to_offset(files, offset)?;
         self.log_end_offset = removed.map_or(offset, |base_offset| base_offset.min(offset)).min(self.log_end_offset);
         self.log_start_offset = self.log_start_offset.min(self.log_end_offset);
         self.flushed_to = self.flushed_to.min(self.log_end_offset);
@@ -58,11 +64,12 @@ impl Log {
 
     /// Stage *producers*.
     fn restore_producers(&mut self) -> Result<()> {
-        let home = &self.home;
-        let entries = home.disk.list(&home.dir).context("listing", &home.dir)?;
+        let files = &self.files;
+        let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
         let snapshots: Vec<i64> = entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect();
         let (segments, end) = (&self.segments[..], self.log_end_offset);
-        self.producers = restore(&Source { home, segments, end, clean: false, expire: None }, &snapshots)?.producers;
+        self.producers =
+            restore(&RestoreSource { files, segments, end, clean: false, expire: None }, &snapshots)?.producers;
         self.synced_snapshot = None;
         self.written_snapshot = None;
         Ok(())
@@ -74,7 +81,7 @@ impl Log {
         self.producers = Producers::default();
         self.synced_snapshot = None;
         self.written_snapshot = None;
-        remove_snapshots(&self.home)?;
+        remove_snapshots(&self.files)?;
         let dropped = self.drop_segments(|_| true);
         if self.segments.is_empty() {
             // A placeholder until the files are created. It stays if that fails.
@@ -85,8 +92,8 @@ impl Log {
             self.epochs.clear();
         }
         dropped?;
-        self.marks.names += 1;
-        self.segments[0] = Segment::create(&self.home, offset, self.config.new_length())?;
+        self.changes.names += 1;
+        self.segments[0] = Segment::create(&self.files, offset, self.config.new_length())?;
         self.closed_cleanly = false;
         Ok(())
     }
@@ -100,11 +107,11 @@ impl Log {
         if keep == self.segments.len() {
             return Ok(());
         }
-        let dir = &self.home.dir;
+        let dir = &self.files.dir;
         while self.segments.len() > keep {
-            self.active().remove(&self.home)?;
+            self.active().remove(&self.files)?;
             self.segments.pop();
         }
-        self.home.disk.sync_dir(dir).context("syncing", dir)
+        self.files.disk.sync_dir(dir).context("syncing", dir)
     }
 }

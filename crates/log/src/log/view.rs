@@ -12,7 +12,7 @@ use crate::index::Index;
 use crate::names::PartitionFiles;
 
 /// Attempts at an optimistic read before falling back to holding the lock.
-const MAX_LOOKS: usize = 4;
+const MAX_OPTIMISTIC_READS: usize = 4;
 /// Segments in a read view. A read needs more only if compaction has emptied this many in a row.
 const MAX_SEGMENTS: usize = 8;
 
@@ -20,16 +20,16 @@ const MAX_SEGMENTS: usize = 8;
 /// whether its results are still valid.
 #[derive(Debug)]
 pub struct LogView {
-    pub(super) home: PartitionFiles,
+    pub(super) files: PartitionFiles,
     pub(super) segments: Vec<Segment>,
     pub(super) log_start_offset: i64,
     /// Exclusive end offset of these segments.
     pub(super) end_offset: i64,
     pub(super) config: Arc<LogConfig>,
     /// Transaction indexes of later segments. Filled only for views that need them.
-    aborted_behind: Vec<Index<AbortedTxn>>,
+    later_aborted: Vec<Index<AbortedTxn>>,
     generation: u64,
-    /// Value of [`Marks::names`](super::Marks::names), which increases whenever segment files are created, replaced or
+    /// Value of [`ChangeCounters::names`](super::ChangeCounters::names), which increases whenever segment files are created, replaced or
     /// removed.
     names: u64,
 }
@@ -37,10 +37,10 @@ pub struct LogView {
 impl Log {
     /// A view for finding `timestamp` or later; `None` for any timestamp. Does no I/O.
     pub fn view_since(&self, timestamp: Option<i64>) -> LogView {
-        let least = timestamp.unwrap_or(i64::MIN);
+        let min = timestamp.unwrap_or(i64::MIN);
         let may_have = |segment: &&Segment| {
             segment.size > 0
-                && segment.known_newest().is_none_or(|newest| newest.timestamp >= least || newest.timestamp < 0)
+                && segment.known_newest().is_none_or(|newest| newest.timestamp >= min || newest.timestamp < 0)
         };
         self.view(self.segments.iter().filter(may_have).cloned().collect(), self.log_end_offset)
     }
@@ -68,7 +68,7 @@ impl Log {
     pub(crate) fn view_of_aborted_from(&self, offset: i64) -> LogView {
         let mut view = self.view(Vec::new(), self.log_end_offset);
         let segments = &self.segments[self.segment_at(offset)..];
-        view.aborted_behind = segments.iter().filter_map(Segment::aborted).cloned().collect();
+        view.later_aborted = segments.iter().filter_map(Segment::aborted).cloned().collect();
         view
     }
 
@@ -76,36 +76,36 @@ impl Log {
     /// transactions](LogView::aborted_transactions).
     pub fn view_of_committed_from(&self, offset: i64) -> LogView {
         let mut view = self.view_from(offset);
-        let behind = &self.segments[self.segment_at(offset) + view.segments.len()..];
-        view.aborted_behind = behind.iter().filter_map(Segment::aborted).cloned().collect();
+        let later = &self.segments[self.segment_at(offset) + view.segments.len()..];
+        view.later_aborted = later.iter().filter_map(Segment::aborted).cloned().collect();
         view
     }
 
     fn view(&self, segments: Vec<Segment>, end_offset: i64) -> LogView {
         LogView {
-            home: self.home.clone(),
+            files: self.files.clone(),
             segments,
             log_start_offset: self.log_start_offset,
             end_offset,
             config: Arc::clone(&self.config),
-            aborted_behind: Vec::new(),
+            later_aborted: Vec::new(),
             generation: self.generation,
-            names: self.marks.names,
+            names: self.changes.names,
         }
     }
 
     /// Whether the view is still valid. If so, caches the files and indexes that it loaded. If segments were added or
     /// removed meanwhile, the view's result or error may be stale.
     pub fn is_intact(&self, view: &LogView) -> bool {
-        let same = view.generation == self.generation && view.names == self.marks.names;
-        if !same || view.home.dir != self.home.dir {
+        let same = view.generation == self.generation && view.names == self.changes.names;
+        if !same || view.files.dir != self.files.dir {
             return false;
         }
         for old in &view.segments {
             let at = self.segments.binary_search_by_key(&old.base_offset, |segment| segment.base_offset);
             let now = &self.segments[at.expect("segments do not go without a change of names")];
             if now.size == old.size {
-                now.learn(old);
+                now.cache_from(old);
             }
         }
         true
@@ -119,7 +119,7 @@ pub fn look<T>(
     view: impl Fn(&Log) -> LogView,
     mut look: impl FnMut(&LogView) -> T,
 ) -> (T, MutexGuard<'_, Log>) {
-    for _ in 0..MAX_LOOKS {
+    for _ in 0..MAX_OPTIMISTIC_READS {
         let view = view(&log.lock());
         let found = look(&view);
         let log = log.lock();
@@ -139,9 +139,9 @@ impl LogView {
     /// As [`Log::aborted_transactions`].
     pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
         let at = segment_at(&self.segments, slice.segment);
-        let aborted = self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.aborted_behind);
+        let aborted = self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.later_aborted);
         transactions::collect_aborted_txns(
-            &self.home,
+            &self.files,
             &self.segments[at],
             self.segment_end(at),
             aborted,
@@ -153,8 +153,8 @@ impl LogView {
     /// [`Log::view_of_aborted_from`].
     pub(crate) fn aborted_between(&self, start: i64, end: i64) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
-        for aborted in &self.aborted_behind {
-            if !aborted.collect(&self.home, start, end, &mut found)? {
+        for aborted in &self.later_aborted {
+            if !aborted.collect(&self.files, start, end, &mut found)? {
                 break;
             }
         }

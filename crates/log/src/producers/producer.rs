@@ -6,7 +6,7 @@ use super::verification::Verification;
 use super::{Content, ProducerAppendError, ProducerBatch, ProducerState};
 
 /// Batches retained per producer: the maximum it may have in flight.
-const REMEMBERED: usize = 5;
+const MAX_RETAINED_BATCHES: usize = 5;
 /// No sequence, no offset, no epoch.
 const NONE: i8 = -1;
 
@@ -40,7 +40,7 @@ pub(crate) struct Producer {
     current_txn_first_offset: i64,
     last_timestamp: i64,
     /// The first `count` of them, oldest first.
-    batches: [Written; REMEMBERED],
+    batches: [Written; MAX_RETAINED_BATCHES],
 }
 
 impl Producer {
@@ -52,7 +52,7 @@ impl Producer {
             coordinator_epoch: NONE.into(),
             current_txn_first_offset: NONE.into(),
             last_timestamp: NONE.into(),
-            batches: [Written::default(); REMEMBERED],
+            batches: [Written::default(); MAX_RETAINED_BATCHES],
         }
     }
 
@@ -61,7 +61,7 @@ impl Producer {
     }
 
     /// Whether it has written in a later epoch than this one.
-    pub(super) fn is_past(&self, epoch: i16) -> bool {
+    pub(super) fn has_newer_epoch(&self, epoch: i16) -> bool {
         epoch < self.epoch
     }
 
@@ -91,7 +91,7 @@ impl Producer {
     }
 
     /// Validates `batch`, which is not a duplicate. `verification` is the one that starts its transaction.
-    pub(super) fn judge(
+    pub(super) fn validate(
         &self,
         batch: &ProducerBatch,
         verification: Option<&Verification>,
@@ -125,7 +125,7 @@ impl Producer {
 
     /// Validates a marker. With transaction version 2 it must bump the epoch. The same epoch is accepted only with no
     /// open transaction, as in a retry.
-    pub(super) fn judge_marker(
+    pub(super) fn validate_marker(
         &self,
         epoch: i16,
         coordinator_epoch: i32,
@@ -141,7 +141,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Applies `batch` without [validation](Self::judge), because the log is authoritative.
+    /// Applies `batch` without [validation](Self::validate), because the log is authoritative.
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) {
         if batch.epoch != self.epoch {
             self.epoch = batch.epoch;
@@ -153,7 +153,7 @@ impl Producer {
             self.current_txn_first_offset = NONE.into();
             return;
         }
-        if usize::from(self.count) == REMEMBERED {
+        if usize::from(self.count) == MAX_RETAINED_BATCHES {
             self.batches.copy_within(1.., 0);
             self.count -= 1;
         }

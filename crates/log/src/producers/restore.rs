@@ -4,19 +4,18 @@ use std::path::Path;
 
 use milena_io::{Disk, FileExt, OpenMode};
 
-use super::{ProducerBatch, Producers};
+use super::{ProducerBatch, Producers, snapshot};
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{PartitionFiles, SNAPSHOT, segment_offset};
 use crate::scan::ScanError;
 use crate::segment::Segment;
-use crate::snapshot;
 use crate::text::read_file;
 
 /// The log to rebuild producer state from.
 #[derive(Clone, Copy)]
-pub(crate) struct Source<'l> {
-    pub(crate) home: &'l PartitionFiles,
+pub(crate) struct RestoreSource<'l> {
+    pub(crate) files: &'l PartitionFiles,
     pub(crate) segments: &'l [Segment],
     /// Log end offset.
     pub(crate) end: i64,
@@ -39,15 +38,15 @@ pub(crate) struct Restored {
 ///
 /// An unreadable snapshot is skipped, because the log has the same information. Batches below the log start offset
 /// count while they exist. `snapshots` are the offsets of the snapshot files.
-pub(crate) fn restore(source: &Source<'_>, snapshots: &[i64]) -> Result<Restored> {
+pub(crate) fn restore(source: &RestoreSource<'_>, snapshots: &[i64]) -> Result<Restored> {
     if source.clean && snapshots.is_empty() {
         return Ok(Restored::default());
     }
     let (restored, useless) = read_state(source, snapshots)?;
-    let (disk, dir) = (&*source.home.disk, &source.home.dir);
+    let (disk, dir) = (&*source.files.disk, &source.files.dir);
     if !useless.is_empty() {
         for offset in useless {
-            remove(disk, &source.home.segment_file(offset, SNAPSHOT))?;
+            remove(disk, &source.files.segment_file(offset, SNAPSHOT))?;
         }
         disk.sync_dir(dir).context("syncing", dir)?;
     }
@@ -55,19 +54,19 @@ pub(crate) fn restore(source: &Source<'_>, snapshots: &[i64]) -> Result<Restored
 }
 
 /// The state at the base offset of the segment at index `at`. Read-only.
-pub(crate) fn state_at(source: &Source<'_>, at: usize, snapshots: &[i64]) -> Result<Producers> {
+pub(crate) fn state_at(source: &RestoreSource<'_>, at: usize, snapshots: &[i64]) -> Result<Producers> {
     let end = source.segments[at].base_offset;
-    let below = Source { segments: &source.segments[..=at], end, ..*source };
+    let below = RestoreSource { segments: &source.segments[..=at], end, ..*source };
     read_state(&below, snapshots).map(|(restored, _)| restored.producers)
 }
 
 /// The state at the log end, and the corrupt or unneeded snapshots.
-fn read_state(source: &Source<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i64>)> {
+fn read_state(source: &RestoreSource<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i64>)> {
     let (useful, mut useless) = sorted(source, snapshots);
     let mut restored = Restored::default();
-    let disk = &*source.home.disk;
+    let disk = &*source.files.disk;
     for &offset in useful.iter().rev() {
-        let bytes = match read_file(disk, &source.home.segment_file(offset, SNAPSHOT)) {
+        let bytes = match read_file(disk, &source.files.segment_file(offset, SNAPSHOT)) {
             Ok(bytes) => bytes,
             Err(error) if error.is_out_of_files() => return Err(error),
             Err(_) => continue,
@@ -89,7 +88,7 @@ fn read_state(source: &Source<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i
 
 /// Splits the snapshots into usable ones, ascending, and unneeded ones. Usable are those at segment base offsets, and
 /// the newest one in the last segment.
-fn sorted(source: &Source<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>) {
+fn sorted(source: &RestoreSource<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>) {
     let newest = snapshots.iter().copied().filter(|offset| *offset <= source.end).max();
     let last_base = source.segments.last().map_or(i64::MAX, |last| last.base_offset);
     let (mut useful, useless): (Vec<i64>, Vec<i64>) = snapshots.iter().partition(|offset| {
@@ -103,7 +102,7 @@ fn sorted(source: &Source<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>) {
 /// Replays the batches starting at `from` and calls `aborted` for each aborted transaction. Skips the rest of a segment
 /// after corruption, as every reader of the log does.
 pub(crate) fn replay(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     from: i64,
     producers: &mut Producers,
     mut aborted: impl FnMut(AbortedTxn) -> Result<()>,
@@ -114,24 +113,24 @@ pub(crate) fn replay(
             continue;
         }
         let start = match segment.base_offset < from {
-            true => match segment.locate(source.home, from) {
+            true => match segment.locate(source.files, from) {
                 Err(error @ LogError::Io { .. }) => return Err(error),
                 located => located.ok().flatten(),
             },
             false => None,
         };
-        let mut scan = segment.scan(source.home, start.map_or(0, |header| header.position))?;
+        let mut scan = segment.scan(source.files, start.map_or(0, |header| header.position))?;
         loop {
             match scan.next() {
                 Ok(Some(header)) if header.base_offset >= from => {
-                    let end = scan.end_transaction(&header).context_at("reading", || segment.path(source.home))?;
+                    let end = scan.end_transaction(&header).context_at("reading", || segment.path(source.files))?;
                     if let Some(batch) = ProducerBatch::of_header(&header, end) {
                         producers.apply(&batch).map_or(Ok(()), &mut aborted)?;
                     }
                 }
                 Ok(Some(_)) => {}
                 Ok(None) | Err(ScanError::Corrupt { .. }) => break,
-                Err(ScanError::Io(error)) => return Err(error).context("reading", &segment.path(source.home)),
+                Err(ScanError::Io(error)) => return Err(error).context("reading", &segment.path(source.files)),
             }
         }
     }
@@ -139,20 +138,20 @@ pub(crate) fn replay(
 }
 
 /// Writes a snapshot at `offset` without an fsync. The checksum detects a torn file.
-pub(crate) fn write_snapshot(home: &PartitionFiles, offset: i64, producers: &Producers) -> Result<()> {
-    let path = home.segment_file(offset, SNAPSHOT);
-    let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
-    if file.len().context("measuring", &path)? > 0 {
+pub(crate) fn write_snapshot(files: &PartitionFiles, offset: i64, producers: &Producers) -> Result<()> {
+    let path = files.segment_file(offset, SNAPSHOT);
+    let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
+    if file.len().context("checking the size of", &path)? > 0 {
         file.truncate(0).context("truncating", &path)?;
     }
     file.write_at(&snapshot::format(producers.states()), 0).context("writing", &path)
 }
 
 /// Removes all snapshots of a log; the directory is synced by the caller.
-pub(crate) fn remove_snapshots(home: &PartitionFiles) -> Result<()> {
-    for entry in home.disk.list(&home.dir).context("listing", &home.dir)? {
+pub(crate) fn remove_snapshots(files: &PartitionFiles) -> Result<()> {
+    for entry in files.disk.list(&files.dir).context("listing", &files.dir)? {
         if segment_offset(&entry.name, SNAPSHOT).is_some() {
-            remove(&*home.disk, &home.dir.join(&entry.name))?;
+            remove(&*files.disk, &files.dir.join(&entry.name))?;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use milena_records::crc32c;
 
-use crate::producers::ProducerState;
+use super::ProducerState;
 use crate::scan::field;
 
 const VERSION: i16 = 1;
@@ -42,8 +42,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<impl Iterator<Item = ProducerState>>
     let count = i32::from_be_bytes(*bytes.get(CRC_FROM..)?.first_chunk()?);
     let entries = bytes.get(HEADER..)?;
     let complete = usize::try_from(count).ok()?.checked_mul(ENTRY)? == entries.len();
-    let sound = version == VERSION && complete && crc == crc32c(&bytes[CRC_FROM..]);
-    sound.then(|| entries.chunks_exact(ENTRY).map(parse_entry))
+    let valid = version == VERSION && complete && crc == crc32c(&bytes[CRC_FROM..]);
+    valid.then(|| entries.chunks_exact(ENTRY).map(parse_entry))
 }
 
 fn parse_entry(bytes: &[u8]) -> ProducerState {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_cut_and_unknown_files_are_not_believed() {
+    fn corrupt_truncated_and_unknown_files_are_rejected() {
         let bytes = format([state(7)].into_iter());
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();

@@ -14,8 +14,8 @@ fn sent(epoch: i16, base_sequence: i32, count: i64, base_offset: i64) -> Produce
 }
 
 /// Validates a batch with transaction verification disabled.
-fn judged(producers: &Producers, batch: &ProducerBatch) -> Result<(), ProducerAppendError> {
-    producers.judge(batch, false, None)
+fn validated(producers: &Producers, batch: &ProducerBatch) -> Result<(), ProducerAppendError> {
+    producers.validate(batch, false, None)
 }
 
 /// Validates and applies batches in order, at consecutive offsets.
@@ -24,7 +24,7 @@ fn outcomes(given: &[(i16, i32, i64)]) -> Vec<Result<i64, ProducerAppendError>> 
     let mut outcomes = Vec::new();
     for &(epoch, sequence, count) in given {
         let batch = sent(epoch, sequence, count, next);
-        outcomes.push(judged(&producers, &batch).map(|()| {
+        outcomes.push(validated(&producers, &batch).map(|()| {
             producers.apply(&batch);
             next += count;
             batch.base_offset
@@ -83,12 +83,12 @@ fn batches_of_the_same_append_count_before_they_are_written() {
     producers.apply(&sent(0, 0, 1, 0));
     producers.admit(&sent(0, 1, 1, 1));
     assert_eq!(
-        judged(&producers, &sent(0, 1, 1, 2)),
+        validated(&producers, &sent(0, 1, 1, 2)),
         Err(ProducerAppendError::Duplicate { first_offset: 1, timestamp: 1001 })
     );
-    assert_eq!(judged(&producers, &sent(0, 2, 1, 2)), Ok(()));
+    assert_eq!(validated(&producers, &sent(0, 2, 1, 2)), Ok(()));
     producers.begin_append();
-    assert_eq!(judged(&producers, &sent(0, 2, 1, 1)), Err(ProducerAppendError::OutOfOrderSequence));
+    assert_eq!(validated(&producers, &sent(0, 2, 1, 1)), Err(ProducerAppendError::OutOfOrderSequence));
 }
 
 #[test]
@@ -100,21 +100,21 @@ fn a_producer_expires_by_its_last_batch_unless_its_transaction_is_open() {
     assert_eq!(producers.states().count(), 2);
     producers.expire(1100, 100);
     assert_eq!(producers.states().map(|state| state.producer_id).collect::<Vec<_>>(), [8]);
-    assert_eq!(judged(&producers, &sent(0, 44, 1, 2)), Ok(()), "forgotten");
+    assert_eq!(validated(&producers, &sent(0, 44, 1, 2)), Ok(()), "forgotten");
 }
 
 #[test]
-fn a_snapshot_knows_the_last_batch_of_each_producer() {
+fn a_snapshot_holds_the_last_batch_of_each_producer() {
     let mut producers = Producers::default();
     (0..3).for_each(|at| _ = producers.apply(&sent(2, at * 2, 2, i64::from(at) * 2)));
     let restored = Producers::from_states(producers.states());
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
     assert_eq!(
-        judged(&restored, &sent(2, 4, 2, 6)),
+        validated(&restored, &sent(2, 4, 2, 6)),
         Err(ProducerAppendError::Duplicate { first_offset: 4, timestamp: 1004 })
     );
-    assert_eq!(judged(&restored, &sent(2, 2, 2, 6)), Err(ProducerAppendError::OutOfOrderSequence));
-    assert_eq!(judged(&restored, &sent(2, 6, 1, 6)), Ok(()));
+    assert_eq!(validated(&restored, &sent(2, 2, 2, 6)), Err(ProducerAppendError::OutOfOrderSequence));
+    assert_eq!(validated(&restored, &sent(2, 6, 1, 6)), Ok(()));
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn ended(coordinator_epoch: i32) -> EndTransaction {
 }
 
 #[test]
-fn what_is_unstable_begins_with_the_first_transaction_that_is_open_or_not_replicated() {
+fn the_first_unstable_offset_is_that_of_the_first_open_or_unreplicated_transaction() {
     let mut producers = Producers::default();
     for (id, at) in [(7, 3), (8, 5), (9, 6), (8, 7)] {
         assert_eq!(producers.apply(&in_transaction(id, 0, (at == 7).into(), at)), None);
@@ -166,61 +166,61 @@ fn what_is_unstable_begins_with_the_first_transaction_that_is_open_or_not_replic
 fn with_version_2_a_marker_has_a_higher_epoch_and_the_same_one_only_again() {
     let mut producers = Producers::default();
     producers.apply(&in_transaction(7, 3, 0, 0));
-    let judge = |producers: &Producers, epoch, version| producers.judge_marker(7, epoch, ended(1), version);
+    let validate = |producers: &Producers, epoch, version| producers.validate_marker(7, epoch, ended(1), version);
     assert_eq!(
-        judge(&producers, 3, 2),
+        validate(&producers, 3, 2),
         Err(ProducerAppendError::InvalidProducerEpoch),
         "a marker of the transaction before"
     );
-    assert_eq!(judge(&producers, 2, 0), Err(ProducerAppendError::InvalidProducerEpoch));
+    assert_eq!(validate(&producers, 2, 0), Err(ProducerAppendError::InvalidProducerEpoch));
     for (epoch, version) in [(3, 0), (3, 1), (4, 0), (4, 2), (9, 2)] {
-        assert_eq!(judge(&producers, epoch, version), Ok(()), "epoch {epoch}, version {version}");
+        assert_eq!(validate(&producers, epoch, version), Ok(()), "epoch {epoch}, version {version}");
     }
     producers.apply(&marker(7, 4, true, 1, 1));
-    assert_eq!(judge(&producers, 4, 2), Ok(()), "again");
-    assert_eq!(judge(&producers, 3, 2), Err(ProducerAppendError::InvalidProducerEpoch));
-    assert_eq!(producers.judge_marker(99, 0, ended(0), 2), Ok(()), "an unknown producer");
+    assert_eq!(validate(&producers, 4, 2), Ok(()), "again");
+    assert_eq!(validate(&producers, 3, 2), Err(ProducerAppendError::InvalidProducerEpoch));
+    assert_eq!(producers.validate_marker(99, 0, ended(0), 2), Ok(()), "an unknown producer");
 }
 
 #[test]
 fn a_coordinator_is_fenced_by_its_successor() {
     let mut producers = Producers::default();
     producers.apply(&marker(7, 0, true, 5, 0));
-    let judge = |coordinator_epoch| producers.judge_marker(7, 1, ended(coordinator_epoch), 2);
-    assert_eq!((judge(4), judge(5), judge(6)), (Err(ProducerAppendError::CoordinatorFenced), Ok(()), Ok(())));
+    let validate = |coordinator_epoch| producers.validate_marker(7, 1, ended(coordinator_epoch), 2);
+    assert_eq!((validate(4), validate(5), validate(6)), (Err(ProducerAppendError::CoordinatorFenced), Ok(()), Ok(())));
 }
 
 #[test]
-fn sequences_begin_at_zero_behind_a_marker_of_a_higher_epoch_and_go_on_behind_one_of_the_same() {
+fn sequences_restart_after_a_marker_of_a_higher_epoch_and_continue_after_one_of_the_same() {
     let mut producers = Producers::default();
     producers.apply(&in_transaction(7, 0, 0, 0));
     producers.apply(&marker(7, 0, true, 1, 1));
-    assert_eq!(judged(&producers, &in_transaction(7, 0, 0, 2)), duplicate(0).map(|_| ()));
-    assert_eq!(judged(&producers, &in_transaction(7, 0, 1, 2)), Ok(()));
+    assert_eq!(validated(&producers, &in_transaction(7, 0, 0, 2)), duplicate(0).map(|_| ()));
+    assert_eq!(validated(&producers, &in_transaction(7, 0, 1, 2)), Ok(()));
     producers.apply(&in_transaction(7, 0, 1, 2));
     producers.apply(&marker(7, 1, true, 1, 3));
-    assert_eq!(judged(&producers, &in_transaction(7, 1, 2, 4)), Err(ProducerAppendError::OutOfOrderSequence));
-    assert_eq!(judged(&producers, &in_transaction(7, 1, 0, 4)), Ok(()));
-    assert_eq!(judged(&producers, &in_transaction(7, 0, 2, 4)), Err(ProducerAppendError::InvalidProducerEpoch));
+    assert_eq!(validated(&producers, &in_transaction(7, 1, 2, 4)), Err(ProducerAppendError::OutOfOrderSequence));
+    assert_eq!(validated(&producers, &in_transaction(7, 1, 0, 4)), Ok(()));
+    assert_eq!(validated(&producers, &in_transaction(7, 0, 2, 4)), Err(ProducerAppendError::InvalidProducerEpoch));
 }
 
 #[test]
-fn a_plain_batch_is_refused_while_its_producers_transaction_is_open() {
+fn a_plain_batch_is_rejected_while_its_producers_transaction_is_open() {
     let mut producers = Producers::default();
     producers.apply(&in_transaction(7, 0, 0, 0));
-    assert_eq!(judged(&producers, &sent(0, 1, 1, 1)), Err(ProducerAppendError::InvalidTransactionState));
-    assert_eq!(judged(&producers, &sent(0, 3, 1, 1)), Err(ProducerAppendError::OutOfOrderSequence));
-    assert_eq!(judged(&producers, &in_transaction(7, 0, 1, 1)), Ok(()));
+    assert_eq!(validated(&producers, &sent(0, 1, 1, 1)), Err(ProducerAppendError::InvalidTransactionState));
+    assert_eq!(validated(&producers, &sent(0, 3, 1, 1)), Err(ProducerAppendError::OutOfOrderSequence));
+    assert_eq!(validated(&producers, &in_transaction(7, 0, 1, 1)), Ok(()));
 }
 
 #[test]
-fn a_coordinators_batch_without_sequences_is_judged_by_its_epoch() {
+fn a_coordinators_batch_without_sequences_is_validated_by_its_epoch() {
     let mut producers = Producers::default();
     for at in 0..2 {
-        assert_eq!(judged(&producers, &in_transaction(7, 1, -1, at)), Ok(()));
+        assert_eq!(validated(&producers, &in_transaction(7, 1, -1, at)), Ok(()));
         producers.apply(&in_transaction(7, 1, -1, at));
     }
-    assert_eq!(judged(&producers, &in_transaction(7, 0, -1, 2)), Err(ProducerAppendError::InvalidProducerEpoch));
+    assert_eq!(validated(&producers, &in_transaction(7, 0, -1, 2)), Err(ProducerAppendError::InvalidProducerEpoch));
     assert_eq!(producers.states().next().map(|state| (state.last_sequence, state.last_offset)), Some((-1, 1)));
 }
 
@@ -233,20 +233,20 @@ fn a_transaction_begins_only_with_the_guard_of_a_verification_that_was_not_overt
     let mut producers = Producers::default();
     let first = in_transaction(7, 0, 0, 0);
     const UNVERIFIED: Result<(), ProducerAppendError> = Err(ProducerAppendError::InvalidTransactionState);
-    assert_eq!(producers.judge(&first, true, None), UNVERIFIED);
+    assert_eq!(producers.validate(&first, true, None), UNVERIFIED);
     let stale = producers.verify(&start(0, 0)).unwrap();
     assert_eq!(producers.verify(&start(0, 0)), Ok(stale), "the same verification");
     producers.apply(&marker(7, 0, false, 0, 0));
-    assert_eq!(producers.judge(&first, true, stale), UNVERIFIED, "the transaction has ended meanwhile");
+    assert_eq!(producers.validate(&first, true, stale), UNVERIFIED, "the transaction has ended meanwhile");
     let fresh = producers.verify(&start(0, 0)).unwrap();
-    assert_eq!(producers.judge(&first, true, stale), UNVERIFIED);
-    assert_eq!(producers.judge(&first, true, None), UNVERIFIED);
-    assert_eq!(producers.judge(&first, true, fresh), Ok(()));
+    assert_eq!(producers.validate(&first, true, stale), UNVERIFIED);
+    assert_eq!(producers.validate(&first, true, None), UNVERIFIED);
+    assert_eq!(producers.validate(&first, true, fresh), Ok(()));
     producers.apply(&in_transaction(7, 0, 0, 1));
     assert_eq!((producers.verify(&start(0, 1)), producers.has_open_transaction(7, 0)), (Ok(None), true));
-    assert_eq!(producers.judge(&in_transaction(7, 0, 1, 2), true, None), Ok(()), "it is open");
-    assert_eq!(producers.judge(&in_transaction(7, 1, 0, 2), true, None), UNVERIFIED, "not in this epoch");
-    assert_eq!(producers.judge(&sent(0, 5, 1, 2), true, None), Err(ProducerAppendError::OutOfOrderSequence));
+    assert_eq!(producers.validate(&in_transaction(7, 0, 1, 2), true, None), Ok(()), "it is open");
+    assert_eq!(producers.validate(&in_transaction(7, 1, 0, 2), true, None), UNVERIFIED, "not in this epoch");
+    assert_eq!(producers.validate(&sent(0, 5, 1, 2), true, None), Err(ProducerAppendError::OutOfOrderSequence));
 }
 
 #[test]
@@ -258,18 +258,28 @@ fn nothing_is_verified_for_an_epoch_that_is_over() {
 }
 
 #[test]
-fn no_batch_gets_in_front_of_an_earlier_one_that_is_being_verified() {
+fn no_batch_overtakes_an_earlier_one_that_is_being_verified() {
     let mut producers = Producers::default();
     let guard = producers.verify(&start(0, 3)).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 0, 4, 0), true, guard), Err(ProducerAppendError::OutOfOrderSequence));
+    assert_eq!(
+        producers.validate(&in_transaction(7, 0, 4, 0), true, guard),
+        Err(ProducerAppendError::OutOfOrderSequence)
+    );
     producers.verify(&start(0, 2)).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 0, 3, 0), true, guard), Err(ProducerAppendError::OutOfOrderSequence));
-    assert_eq!(producers.judge(&in_transaction(7, 0, 2, 0), true, guard), Ok(()));
+    assert_eq!(
+        producers.validate(&in_transaction(7, 0, 3, 0), true, guard),
+        Err(ProducerAppendError::OutOfOrderSequence)
+    );
+    assert_eq!(producers.validate(&in_transaction(7, 0, 2, 0), true, guard), Ok(()));
     producers.verify(&start(1, 9)).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 1, 9, 0), true, guard), Ok(()), "a new epoch counts anew");
+    assert_eq!(
+        producers.validate(&in_transaction(7, 1, 9, 0), true, guard),
+        Ok(()),
+        "a new epoch restarts the sequence"
+    );
     producers.expire(100, 100);
     assert_eq!(
-        producers.judge(&in_transaction(7, 1, 9, 0), true, guard),
+        producers.validate(&in_transaction(7, 1, 9, 0), true, guard),
         Err(ProducerAppendError::InvalidTransactionState)
     );
 }
@@ -278,8 +288,11 @@ fn no_batch_gets_in_front_of_an_earlier_one_that_is_being_verified() {
 fn an_unknown_producer_whose_epoch_rises_with_each_transaction_begins_at_zero() {
     let mut producers = Producers::default();
     let guard = producers.verify(&VerificationStart { epoch_bumps: true, ..start(0, 5) }).unwrap();
-    assert_eq!(producers.judge(&in_transaction(7, 0, 5, 0), true, guard), Err(ProducerAppendError::OutOfOrderSequence));
-    assert_eq!(producers.judge(&in_transaction(7, 0, 0, 0), true, guard), Ok(()));
+    assert_eq!(
+        producers.validate(&in_transaction(7, 0, 5, 0), true, guard),
+        Err(ProducerAppendError::OutOfOrderSequence)
+    );
+    assert_eq!(producers.validate(&in_transaction(7, 0, 0, 0), true, guard), Ok(()));
 }
 
 #[test]
@@ -291,5 +304,5 @@ fn open_transactions_survive_in_a_snapshot() {
     let restored = Producers::from_states(producers.states());
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
     assert_eq!((restored.first_unstable_offset(), restored.has_open_transaction(8, 0)), (Some(1), true));
-    assert_eq!(restored.judge_marker(7, 2, ended(3), 2), Err(ProducerAppendError::CoordinatorFenced));
+    assert_eq!(restored.validate_marker(7, 2, ended(3), 2), Err(ProducerAppendError::CoordinatorFenced));
 }

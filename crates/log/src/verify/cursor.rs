@@ -52,7 +52,7 @@ impl<E: IndexEntry> Cursor<E> {
         let rest = bytes.len() % E::SIZE;
         let mut fault = (rest > 0).then(|| {
             let left = counted(rest as u64, "byte is", "bytes are");
-            ((bytes.len() - rest) as u64, format!("{left} left behind the entries of {} bytes", E::SIZE))
+            ((bytes.len() - rest) as u64, format!("{left} left after the entries of {} bytes", E::SIZE))
         });
         // Preallocated zeros follow the entries.
         let used = without_zeros(&bytes).len().div_ceil(E::SIZE);

@@ -10,7 +10,7 @@ use super::{Condition, Finding, Report, Verified, verify_partition};
 use crate::directory::{Checkpoint, LogDirectory};
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{DirKind, PartitionDirName};
-use crate::recover::{Window, check_batch};
+use crate::scan::{Window, check_batch};
 
 /// Checks every partition of a log directory, its checkpoints, and the snapshots of the metadata quorum.
 ///
@@ -32,14 +32,14 @@ pub fn verify_directory(
         let path = dir.join(&entry.name);
         let Some(name) = PartitionDirName::parse(&entry.name) else {
             if entry.name != "remote-log-index-cache" {
-                let what = "is neither topic-partition nor one with a suffix; a broker refuses to start here";
+                let what = "is not named topic-partition; a broker fails to start with this directory";
                 report.found(Finding { path, position: None, is_problem: true, what: what.to_owned() });
             }
             continue;
         };
         ends.entry((name.topic.clone(), name.partition)).or_insert(None);
         if name.kind == DirKind::Delete {
-            let what = "waits for its deletion and was not looked at".to_owned();
+            let what = "is pending deletion and was not checked".to_owned();
             report.found(Finding { path, position: None, is_problem: false, what });
             continue;
         }
@@ -92,7 +92,7 @@ fn checkpoint_fits(
         let end = ends.get(&(topic.to_owned(), partition));
         if end.is_none() && offset > 0 && checkpoint == Checkpoint::RecoveryPoint && condition != Condition::Running {
             // After a crash the line may be that of a deleted topic.
-            let what = format!("has offset {offset} for {topic}-{partition}, whose directory is gone");
+            let what = format!("has offset {offset} for {topic}-{partition}, whose directory is missing");
             report.found(Finding {
                 path: path.clone(),
                 position: None,
@@ -134,7 +134,7 @@ fn snapshots(disk: &Arc<dyn Disk>, dir: &Path, report: &mut dyn Report) -> Resul
 /// [`LogError::Io`].
 pub fn verify_snapshot(disk: &Arc<dyn Disk>, path: &Path) -> Result<Option<(u64, String)>> {
     let file = disk.open(path, OpenMode::Read).context("opening", path)?;
-    let size = file.len().context("measuring", path)?;
+    let size = file.len().context("checking the size of", path)?;
     let mut window = Window::new(&*file, size);
     let (mut position, mut last_is_control) = (0, false);
     while position < size {

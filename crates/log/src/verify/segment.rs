@@ -12,8 +12,7 @@ use crate::directory::METADATA_PARTITION;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::names::{LOG, TXN_INDEX};
-use crate::recover::{Window, check_batch, end_transaction, peek_base_offset};
-use crate::scan::Header;
+use crate::scan::{Header, Window, check_batch, end_transaction, peek_base_offset};
 use crate::text::counted;
 
 /// Bytes between progress reports.
@@ -27,7 +26,7 @@ pub(super) struct Checked {
 }
 
 /// The state of a segment scan.
-struct Walk {
+struct SegmentScan {
     base: i64,
     offsets: Option<Cursor<OffsetEntry>>,
     times: Option<Cursor<TimeEntry>>,
@@ -39,10 +38,10 @@ struct Walk {
     /// A batch of format 2 was seen.
     has_record_batches: bool,
     /// The last epoch reported as a mismatch.
-    told_epoch: Option<i32>,
+    reported_epoch: Option<i32>,
 }
 
-impl Walk {
+impl SegmentScan {
     /// Skips the index entries of unreadable data without reporting them.
     fn skip_entries(&mut self, position: u64, last_offset: i64) {
         for cursor in self.offsets.iter_mut() {
@@ -57,12 +56,12 @@ impl Walk {
     }
 }
 
-/// Why the offsets of an otherwise valid batch are wrong, if they are. The CRC does not cover the base offset. `behind`
+/// Why the offsets of an otherwise valid batch are wrong, if they are. The CRC does not cover the base offset. `following`
 /// is the next batch's base offset and `next` the next segment's.
-fn misplaced(walk: &Walk, batch: &Header, behind: Option<i64>, next: Option<i64>) -> Option<String> {
-    let (base, last, least) = (batch.base_offset, batch.last_offset, walk.next_offset);
-    if base < least {
-        return Some(format!("base offset {base} where {least} is the least"));
+fn misplaced(walk: &SegmentScan, batch: &Header, following: Option<i64>, next: Option<i64>) -> Option<String> {
+    let (base, last, min) = (batch.base_offset, batch.last_offset, walk.next_offset);
+    if base < min {
+        return Some(format!("base offset {base} is below the minimum of {min}"));
     }
     if last.saturating_sub(walk.base) > i64::from(i32::MAX) {
         return Some(format!("last offset {last} is too far from the segment's base"));
@@ -71,16 +70,16 @@ fn misplaced(walk: &Walk, batch: &Header, behind: Option<i64>, next: Option<i64>
         return Some(format!("last offset {last} where the next segment begins at {next}"));
     }
     // If this batch follows without a gap, the next batch is the wrong one.
-    let behind = behind.filter(|behind| base > least && (least + 1..=last).contains(behind))?;
-    Some(format!("last offset {last} where the next batch begins at {behind}"))
+    let following = following.filter(|following| base > min && (min + 1..=last).contains(following))?;
+    Some(format!("last offset {last} where the next batch begins at {following}"))
 }
 
 impl Partition<'_> {
     /// Checks the segment that starts at `base`. `next` is the next segment's base offset.
     pub(super) fn segment(&mut self, base: i64, next: Option<i64>, is_last: bool) -> Checked {
-        let path = self.home.segment_file(base, LOG);
+        let path = self.files.segment_file(base, LOG);
         // Read the indexes first, because entries are written after the batches they point to.
-        let mut walk = Walk {
+        let mut walk = SegmentScan {
             base,
             offsets: self.index(base, is_last, |a: &OffsetEntry, b| a.offset < b.offset && a.position < b.position),
             times: self.index(base, is_last, |a: &TimeEntry, b| a.timestamp < b.timestamp && a.offset <= b.offset),
@@ -90,12 +89,12 @@ impl Partition<'_> {
             position: 0,
             batches: 0,
             has_record_batches: false,
-            told_epoch: None,
+            reported_epoch: None,
         };
         let walked = self.walk(&path, &mut walk, next, is_last);
         match walked {
             Err(error) => self.failed(&path, &error),
-            Ok(true) => self.behind_the_walk(&walk, is_last),
+            Ok(true) => self.check_trailing_entries(&walk, is_last),
             Ok(false) => {}
         }
         let verified = Verified { partitions: 0, segments: 1, batches: walk.batches, bytes: walk.position };
@@ -103,7 +102,7 @@ impl Partition<'_> {
     }
 
     /// Whether the next startup recovers this segment anyway, so that index faults are not problems.
-    fn is_mended(&self, is_last: bool) -> bool {
+    fn will_be_recovered(&self, is_last: bool) -> bool {
         is_last && self.condition == Condition::Crashed
     }
 
@@ -113,22 +112,22 @@ impl Partition<'_> {
         is_last: bool,
         follows: impl Fn(&E, &E) -> bool,
     ) -> Option<Cursor<E>> {
-        let path = self.home.segment_file(base, E::SUFFIX);
-        let mended = self.is_mended(is_last);
-        match Cursor::read(&*self.home.disk, &path, base, follows) {
+        let path = self.files.segment_file(base, E::SUFFIX);
+        let will_be_recovered = self.will_be_recovered(is_last);
+        match Cursor::read(&*self.files.disk, &path, base, follows) {
             Err(error) => self.failed(&path, &error),
             // An empty segment may have no indexes yet, and the transaction index is optional.
             Ok(None) if is_last || E::SUFFIX == TXN_INDEX => {}
             Ok(None) => self.problem(&path, None, "is missing".to_owned()),
             Ok(Some((cursor, fault))) => {
                 if let Some((position, what)) = fault {
-                    self.found(&path, Some(position), !mended, what);
+                    self.found(&path, Some(position), !will_be_recovered, what);
                 }
                 // A clean shutdown trims the padding, except in the metadata log.
-                let is_metadata = self.home.dir.file_name().is_some_and(|name| name == METADATA_PARTITION);
+                let is_metadata = self.files.dir.file_name().is_some_and(|name| name == METADATA_PARTITION);
                 if self.condition == Condition::Stopped && cursor.reserved > 0 && !is_metadata {
                     let position = Some(cursor.end());
-                    self.problem(&path, position, format!("{} bytes of zeros behind the entries", cursor.reserved));
+                    self.problem(&path, position, format!("{} bytes of zeros after the entries", cursor.reserved));
                 }
                 return Some(cursor);
             }
@@ -137,16 +136,16 @@ impl Partition<'_> {
     }
 
     /// Scans the batches. Returns false if it had to stop early.
-    fn walk(&mut self, path: &Path, walk: &mut Walk, next: Option<i64>, is_last: bool) -> Result<bool> {
-        let file = self.home.disk.open(path, OpenMode::Read).context("opening", path)?;
-        let size = file.len().context("measuring", path)?;
+    fn walk(&mut self, path: &Path, walk: &mut SegmentScan, next: Option<i64>, is_last: bool) -> Result<bool> {
+        let file = self.files.disk.open(path, OpenMode::Read).context("opening", path)?;
+        let size = file.len().context("checking the size of", path)?;
         let mut window = Window::new(&*file, size);
-        let mut told = 0;
+        let mut reported = 0;
         while walk.position < size {
             match check_batch(&mut window, walk.position, size).context("reading", path)? {
                 Ok(batch) => {
-                    let behind = peek_base_offset(&mut window, batch.end(), size).context("reading", path)?;
-                    match misplaced(walk, &batch, behind, next) {
+                    let following = peek_base_offset(&mut window, batch.end(), size).context("reading", path)?;
+                    match misplaced(walk, &batch, following, next) {
                         Some(what) => self.misplaced_batch(path, walk, &batch, is_last, &what),
                         None => {
                             self.transaction(walk, &batch, &mut window, is_last).context("reading", path)?;
@@ -158,17 +157,17 @@ impl Partition<'_> {
                 Err(reason) => match self.bad_batch(path, &*file, walk, size, is_last, reason)? {
                     Some(next) => walk.position = next,
                     None => {
-                        self.report.progress(size - told);
+                        self.report.progress(size - reported);
                         return Ok(false);
                     }
                 },
             }
-            if walk.position - told >= STEP {
-                self.report.progress(walk.position - told);
-                told = walk.position;
+            if walk.position - reported >= STEP {
+                self.report.progress(walk.position - reported);
+                reported = walk.position;
             }
         }
-        self.report.progress(size - told);
+        self.report.progress(size - reported);
         Ok(true)
     }
 
@@ -178,7 +177,7 @@ impl Partition<'_> {
         &mut self,
         path: &Path,
         file: &dyn File,
-        walk: &mut Walk,
+        walk: &mut SegmentScan,
         size: u64,
         is_last: bool,
         reason: String,
@@ -186,24 +185,26 @@ impl Partition<'_> {
         // It may have been a marker.
         self.in_transaction.clear();
         let torn = is_last && is_torn(file, walk.position, size).context("reading", path)?;
-        let behind = counted(size - walk.position, "byte", "bytes");
+        let following = counted(size - walk.position, "byte", "bytes");
         let mut bytes = [0; BATCH_OVERHEAD];
         let read = file.read_at(&mut bytes, walk.position).context("reading", path)?;
         let header = Header::parse(&bytes[..read], walk.position, size).ok();
         let next = header.filter(|_| !torn);
         let what = match (self.condition, next) {
             (_, Some(bad)) => {
-                let start = self.what_a_start_does(is_last);
+                let start = self.startup_action(is_last);
                 format!("{reason}: the offsets {} to {}, {} bytes; {start}", bad.base_offset, bad.last_offset, bad.size)
             }
             (Condition::Running, None) if torn => format!("the end is being written ({reason})"),
             (Condition::Crashed, None) if torn => {
                 let end = walk.next_offset;
-                format!("the end is torn ({reason}); the next start cuts {behind} and goes on at offset {end}")
+                format!(
+                    "the end is torn ({reason}); the next startup truncates {following} and continues at offset {end}"
+                )
             }
             _ => {
-                let (offset, start) = (walk.next_offset, self.what_a_start_does(is_last));
-                format!("{reason}; {behind} from here on, offset {offset} and later, can't be read; {start}")
+                let (offset, start) = (walk.next_offset, self.startup_action(is_last));
+                format!("{reason}; {following} from here on, offset {offset} and later, can't be read; {start}")
             }
         };
         self.found(path, Some(walk.position), !torn || self.condition == Condition::Stopped, what);
@@ -215,8 +216,8 @@ impl Partition<'_> {
 
     /// Reports a batch with valid records but wrong offsets. The scan continues as if the batch had the expected base
     /// offset, so that later batches are checked against correct offsets.
-    fn misplaced_batch(&mut self, path: &Path, walk: &mut Walk, batch: &Header, is_last: bool, what: &str) {
-        let what = format!("{what}: its records have wrong offsets; {}", self.what_a_start_does(is_last));
+    fn misplaced_batch(&mut self, path: &Path, walk: &mut SegmentScan, batch: &Header, is_last: bool, what: &str) {
+        let what = format!("{what}: its records have wrong offsets; {}", self.startup_action(is_last));
         self.problem(path, Some(batch.position), what);
         let last_offset = walk.next_offset.saturating_add(batch.last_offset.saturating_sub(batch.base_offset));
         walk.skip_entries(batch.position, last_offset);
@@ -227,23 +228,23 @@ impl Partition<'_> {
     }
 
     /// Describes how startup handles corruption other than a torn end.
-    fn what_a_start_does(&self, is_last: bool) -> &'static str {
-        if self.is_mended(is_last) {
-            "the next start cuts the log there and keeps what it cuts in files that end with .cut"
+    fn startup_action(&self, is_last: bool) -> &'static str {
+        if self.will_be_recovered(is_last) {
+            "the next startup truncates the log there and saves the removed data in files that end with .cut"
         } else {
-            "a start leaves it as it is"
+            "a startup does not repair it"
         }
     }
 
-    fn batch(&mut self, path: &Path, walk: &mut Walk, batch: &Header, is_last: bool) {
+    fn batch(&mut self, path: &Path, walk: &mut SegmentScan, batch: &Header, is_last: bool) {
         self.epoch(path, walk, batch);
-        let mended = self.is_mended(is_last);
+        let will_be_recovered = self.will_be_recovered(is_last);
         if let Some(mut cursor) = walk.offsets.take() {
-            self.offset_entries(&mut cursor, batch, walk.next_offset, mended);
+            self.offset_entries(&mut cursor, batch, walk.next_offset, will_be_recovered);
             walk.offsets = Some(cursor);
         }
         if let Some(mut cursor) = walk.times.take() {
-            self.time_entries(&mut cursor, batch, walk.next_offset, mended);
+            self.time_entries(&mut cursor, batch, walk.next_offset, will_be_recovered);
             walk.times = Some(cursor);
         }
         if batch.max_timestamp > walk.newest.timestamp {
@@ -255,33 +256,33 @@ impl Partition<'_> {
         walk.batches += 1;
     }
 
-    /// Checks the offset index up to and including this batch, whose offsets are at least `least`. In formats 0 and 1
+    /// Checks the offset index up to and including this batch, whose offsets are at least `min`. In formats 0 and 1
     /// an entry names the first or last offset of a whole append, depending on the Kafka version.
-    fn offset_entries(&mut self, cursor: &mut Cursor<OffsetEntry>, batch: &Header, least: i64, mended: bool) {
+    fn offset_entries(&mut self, cursor: &mut Cursor<OffsetEntry>, batch: &Header, min: i64, will_be_recovered: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.position <= batch.position) {
             let what = match entry.position == batch.position {
-                true if entry.offset == batch.last_offset || (batch.is_legacy() && entry.offset >= least) => None,
+                true if entry.offset == batch.last_offset || (batch.is_legacy() && entry.offset >= min) => None,
                 true => Some(format!("offset {} where the batch ends at {}", entry.offset, batch.last_offset)),
                 false => Some(format!("no batch begins at byte {}, to which it points", entry.position)),
             };
             if let Some(what) = what {
-                self.found(&cursor.path.clone(), Some(cursor.position()), !mended, what);
+                self.found(&cursor.path.clone(), Some(cursor.position()), !will_be_recovered, what);
             }
             cursor.advance();
         }
     }
 
-    /// Checks the time index up to and including this batch, whose offsets are at least `least`. An entry may name any
+    /// Checks the time index up to and including this batch, whose offsets are at least `min`. An entry may name any
     /// message inside a wrapper.
-    fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, least: i64, mended: bool) {
+    fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, min: i64, will_be_recovered: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.offset <= batch.last_offset) {
-            let what = match entry.offset == batch.last_offset || (batch.is_wrapper() && entry.offset >= least) {
+            let what = match entry.offset == batch.last_offset || (batch.is_wrapper() && entry.offset >= min) {
                 true if entry.timestamp == batch.max_timestamp => None,
                 true => Some(format!("timestamp {} where the batch has {}", entry.timestamp, batch.max_timestamp)),
-                false => Some(format!("offset {} is the last one of no batch", entry.offset)),
+                false => Some(format!("offset {} is not the last offset of any batch", entry.offset)),
             };
             if let Some(what) = what {
-                self.found(&cursor.path.clone(), Some(cursor.position()), !mended, what);
+                self.found(&cursor.path.clone(), Some(cursor.position()), !will_be_recovered, what);
             }
             cursor.advance();
         }
@@ -290,7 +291,7 @@ impl Partition<'_> {
     /// An abort marker with records must have an index entry, or consumers treat the records as committed.
     fn transaction(
         &mut self,
-        walk: &Walk,
+        walk: &SegmentScan,
         batch: &Header,
         window: &mut Window<'_>,
         is_last: bool,
@@ -307,7 +308,7 @@ impl Partition<'_> {
             let (producer, offset) = (batch.producer_id, batch.last_offset);
             let what =
                 format!("lacks the abort of producer {producer} at offset {offset}: its records count as committed");
-            self.problem(&self.home.segment_file(walk.base, TXN_INDEX), None, what);
+            self.problem(&self.files.segment_file(walk.base, TXN_INDEX), None, what);
         }
         Ok(())
     }
@@ -315,7 +316,7 @@ impl Partition<'_> {
     /// Checks that each transaction index entry up to and including this batch ends at an abort marker.
     fn aborted_entries(
         &mut self,
-        walk: &mut Walk,
+        walk: &mut SegmentScan,
         batch: &Header,
         window: &mut Window<'_>,
         is_last: bool,
@@ -325,13 +326,13 @@ impl Partition<'_> {
             let is_abort = end_transaction(window, batch)?.is_some_and(|end| !end.committed);
             let is_its_marker =
                 is_abort && batch.producer_id == entry.producer_id && batch.last_offset == entry.last_offset;
-            let what = match is_its_marker && entry.is_sound(walk.base - 1, i64::MAX) {
+            let what = match is_its_marker && entry.is_valid(walk.base - 1, i64::MAX) {
                 true => None,
-                false if is_its_marker => Some(format!("{entry} contradicts itself")),
-                false => Some(format!("{entry} ends with no marker of an abort")),
+                false if is_its_marker => Some(format!("{entry} has inconsistent offsets")),
+                false => Some(format!("{entry} does not end with an abort marker")),
             };
             if let Some(what) = what {
-                self.found(&cursor.path.clone(), Some(cursor.position()), !self.is_mended(is_last), what);
+                self.found(&cursor.path.clone(), Some(cursor.position()), !self.will_be_recovered(is_last), what);
             }
             cursor.advance();
         }
@@ -339,12 +340,12 @@ impl Partition<'_> {
     }
 
     /// The batch's epoch must match the checkpoint. A newer epoch may not have been checkpointed yet.
-    fn epoch(&mut self, path: &Path, walk: &mut Walk, batch: &Header) {
+    fn epoch(&mut self, path: &Path, walk: &mut SegmentScan, batch: &Header) {
         let Some(epochs) = &self.epochs else { return };
         let Some(first) = epochs.entries().first() else { return };
         if batch.leader_epoch < 0
             || batch.base_offset < first.start_offset
-            || walk.told_epoch == Some(batch.leader_epoch)
+            || walk.reported_epoch == Some(batch.leader_epoch)
         {
             return;
         }
@@ -353,34 +354,34 @@ impl Partition<'_> {
         if known == Some(batch.leader_epoch) || (newer && self.condition != Condition::Stopped) {
             return;
         }
-        walk.told_epoch = Some(batch.leader_epoch);
+        walk.reported_epoch = Some(batch.leader_epoch);
         let known = known.map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
         let what = format!(
-            "leader epoch {} at offset {}; leader-epoch-checkpoint says {known}",
+            "leader epoch {} at offset {}; leader-epoch-checkpoint has {known}",
             batch.leader_epoch, batch.base_offset
         );
         self.problem(path, Some(batch.position), what);
     }
 
     /// Reports index entries past the last batch, and checks the final entry of a finished time index.
-    fn behind_the_walk(&mut self, walk: &Walk, is_last: bool) {
-        let mended = self.is_mended(is_last);
+    fn check_trailing_entries(&mut self, walk: &SegmentScan, is_last: bool) {
+        let will_be_recovered = self.will_be_recovered(is_last);
         if let Some(cursor) = &walk.offsets
             && let Some(entry) = cursor.peek()
         {
-            let what = format!("points to byte {}, behind the end of the log", entry.position);
-            self.found(&cursor.path, Some(cursor.position()), !mended, what);
+            let what = format!("points to byte {}, past the end of the log", entry.position);
+            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, what);
         }
         if let Some(cursor) = &walk.aborted
             && let Some(entry) = cursor.peek()
         {
-            let what = format!("{entry} is behind the end of the log");
-            self.found(&cursor.path, Some(cursor.position()), !mended, what);
+            let what = format!("{entry} is past the end of the log");
+            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, what);
         }
         let Some(cursor) = &walk.times else { return };
         if let Some(entry) = cursor.peek() {
-            let what = format!("offset {} is behind the end of the log", entry.offset);
-            self.found(&cursor.path, Some(cursor.position()), !mended, what);
+            let what = format!("offset {} is past the end of the log", entry.offset);
+            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, what);
         }
         let last = cursor.last().map_or(-1, |entry| entry.timestamp);
         // Kafka 0.10.0 wrote timestamps but no time index; later versions create an empty one.

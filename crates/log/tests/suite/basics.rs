@@ -1,14 +1,11 @@
 //! Log behaviour in the absence of failures.
 
-mod common;
-mod legacy;
-
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, SimDisk};
 use milena_log::{EpochEnd, Log, LogConfig, LogError};
 
 #[test]
-fn offsets_are_consecutive_and_stand_in_the_buffers_with_the_epoch() {
+fn consecutive_offsets_and_the_epoch_are_written_into_the_buffers() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &LogConfig::default(), true, 0);
     let (mut a, mut b) = (batch(3, 10, 5), batch(2, 20, 6));
@@ -180,7 +177,7 @@ fn a_preallocated_segment_has_its_length_until_it_is_finished() {
 }
 
 #[test]
-fn a_batch_that_no_segment_holds_is_refused_and_leaves_nothing() {
+fn a_batch_that_no_segment_holds_is_rejected_and_leaves_nothing() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     let mut large = batch(1, 5000, 0);
@@ -258,7 +255,7 @@ fn a_clean_stop_leaves_kafkas_files_and_a_clean_start_reads_the_snapshot_only() 
 }
 
 #[test]
-fn without_a_confirmed_recovery_point_the_last_headers_tell_the_log_end() {
+fn without_a_confirmed_recovery_point_the_last_headers_give_the_log_end() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     for at in 0..20 {
@@ -315,7 +312,7 @@ fn a_deleted_log_leaves_its_name_at_once_and_its_directory_later() {
 }
 
 #[test]
-fn a_log_that_was_only_led_since_its_clean_start_needs_no_close() {
+fn a_log_with_only_a_new_leader_epoch_since_its_clean_start_needs_no_close() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     log.assign_epoch(1, 0).unwrap();
@@ -337,7 +334,7 @@ fn a_log_that_was_only_led_since_its_clean_start_needs_no_close() {
 }
 
 #[test]
-fn a_log_that_was_only_led_before_and_after_a_kill_keeps_its_files_as_they_are() {
+fn a_log_with_only_new_leader_epochs_before_and_after_a_kill_keeps_its_files() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     for at in 0..40 {
@@ -390,7 +387,7 @@ fn with_reserved_space(disk: &SimDisk) -> Log {
 }
 
 #[test]
-fn a_roll_only_writes_and_makes_small_files_and_its_flush_frees_the_reserved_space() {
+fn a_roll_only_writes_and_creates_small_files_and_its_flush_frees_the_reserved_space() {
     let disk = disk(1);
     let mut log = with_reserved_space(&disk);
     let before = disk.trace().len();
@@ -418,11 +415,11 @@ fn a_roll_only_writes_and_makes_small_files_and_its_flush_frees_the_reserved_spa
     append(&mut log, batch(1, 10, 10));
     log.roll(0).unwrap();
     log.flush().unwrap();
-    assert!(!steps_since(&disk, before).iter().any(|step| step.starts_with("Truncate")), "given back once");
+    assert!(!steps_since(&disk, before).iter().any(|step| step.starts_with("Truncate")), "freed once");
 }
 
 #[test]
-fn reserved_space_is_given_back_at_a_close_and_after_a_kill_too() {
+fn reserved_space_is_freed_at_a_close_and_after_a_kill() {
     let cut = format!("Truncate {:020}.log", 0);
     for close in [true, false] {
         let disk = disk(1);
@@ -441,7 +438,7 @@ fn reserved_space_is_given_back_at_a_close_and_after_a_kill_too() {
 }
 
 #[test]
-fn a_flush_that_a_truncation_overtakes_cuts_nothing_that_was_appended_since() {
+fn a_flush_that_a_truncation_overtakes_truncates_nothing_that_was_appended_since() {
     let disk = disk(1);
     let mut log = with_reserved_space(&disk);
     log.roll(0).unwrap();

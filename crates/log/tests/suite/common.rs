@@ -1,5 +1,4 @@
 //! Test batches, and logs on a simulated disk.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,15 +1,13 @@
 //! Compaction of random logs in every codec, against a model without segments, maps or groups. Also injects a kill, a
 //! power loss, an I/O error or a full disk at every step.
 
-mod common;
-
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::{dir, disk, index_entries, names, open, read_from};
+use crate::common::{dir, disk, index_entries, names, open, read_from};
 use milena_io::{Disk, FaultKind, FileExt, Rng, SimDisk, SimRng};
 use milena_log::{
     CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleaningLimits, Host, Log, LogConfig, Marker, OpenParams,
@@ -122,11 +120,11 @@ fn fill(log: &mut Log, rng: &mut SimRng, batches: u64, sequences: &mut HashMap<i
         let producer_id = rng.below(16) as i64;
         if producer_id < IDEMPOTENT + TRANSACTIONAL {
             let sequence = sequences.entry(producer_id).or_default();
-            bytes = common::sent_by(producer_id, 0, *sequence, bytes);
+            bytes = crate::common::sent_by(producer_id, 0, *sequence, bytes);
             *sequence += Batch::parse(&bytes).unwrap().count();
         }
         if (IDEMPOTENT..IDEMPOTENT + TRANSACTIONAL).contains(&producer_id) {
-            bytes = common::transactional(bytes);
+            bytes = crate::common::transactional(bytes);
             open.insert(producer_id);
         }
         log.append(&mut [&mut bytes], &[], 3, 0).unwrap();
@@ -167,14 +165,14 @@ struct Free<'d> {
     disk: &'d SimDisk,
     high_watermark: i64,
     /// How many calls of `should_continue` return true.
-    patience: u64,
+    calls_left: u64,
 }
 
 impl Host for Free<'_> {
     fn should_continue(&mut self, _: u64) -> bool {
-        let patient = self.patience > 0;
-        self.patience = self.patience.saturating_sub(1);
-        patient
+        let continues = self.calls_left > 0;
+        self.calls_left = self.calls_left.saturating_sub(1);
+        continues
     }
 
     fn high_watermark(&self) -> i64 {
@@ -199,7 +197,7 @@ fn clean(disk: &SimDisk, log: &Mutex<Log>, cleaned_to: i64, now_ms: i64) -> Resu
 
 fn clean_with(
     config: CleanerConfig,
-    patience: u64,
+    calls_left: u64,
     disk: &SimDisk,
     log: &Mutex<Log>,
     cleaned_to: i64,
@@ -216,7 +214,7 @@ fn clean_with(
         delete_retention_ms: RETENTION_MS,
         max_record_bytes: i32::MAX,
     };
-    Cleaner::new(config).clean(log, task, &mut Free { disk, high_watermark, patience })
+    Cleaner::new(config).clean(log, task, &mut Free { disk, high_watermark, calls_left })
 }
 
 fn content(log: &Mutex<Log>) -> Vec<u8> {
@@ -325,7 +323,7 @@ fn producers_are_known_after_a_start_that_reads_the_compacted_log() {
 }
 
 #[test]
-fn a_map_that_is_too_small_for_all_cleans_what_it_reaches_and_goes_on_there() {
+fn a_cleaning_with_a_small_map_cleans_a_prefix_and_the_next_one_continues() {
     let config = CleanerConfig { map_bytes: 24 * 8, ..CONFIG };
     for seed in 0..60 * rounds() {
         let (disk, mut rng) = (disk(seed), SimRng::new(seed));
@@ -351,30 +349,30 @@ fn a_map_that_is_too_small_for_all_cleans_what_it_reaches_and_goes_on_there() {
 }
 
 #[test]
-fn a_cleaning_that_is_given_up_at_any_moment_leaves_a_log_that_can_be_cleaned() {
+fn a_cleaning_aborted_at_any_moment_leaves_a_log_that_can_be_cleaned() {
     for seed in 0..20 * rounds() {
-        let mut patience = 0;
+        let mut calls_left = 0;
         loop {
             let (disk, mut rng) = (disk(seed), SimRng::new(seed));
             let log = Mutex::new(random_log(&disk, &mut rng));
-            let whole = clean_with(CONFIG, patience, &disk, &log, 0, 0);
+            let whole = clean_with(CONFIG, calls_left, &disk, &log, 0, 0);
             assert!(names(&disk).iter().all(|name| !name.contains(".cleaned") && !name.contains(".swap")));
-            let given_up = matches!(whole, Err(CleanError::GivenUp));
+            let cancelled = matches!(whole, Err(CleanError::GivenUp));
             clean(&disk, &log, 0, 0).unwrap();
-            let fresh = common::disk(seed);
+            let fresh = crate::common::disk(seed);
             let other = Mutex::new(random_log(&fresh, &mut SimRng::new(seed)));
             clean(&fresh, &other, 0, 0).unwrap();
-            assert_eq!(seen(&log.lock()), seen(&other.lock()), "seed {seed}, patience {patience}");
-            if !given_up {
+            assert_eq!(seen(&log.lock()), seen(&other.lock()), "seed {seed}, patience {calls_left}");
+            if !cancelled {
                 break;
             }
-            patience += 1;
+            calls_left += 1;
         }
     }
 }
 
 #[test]
-fn a_log_that_is_cut_or_loses_segments_meanwhile_is_left_as_it_is() {
+fn a_log_that_is_truncated_or_loses_segments_during_a_cleaning_is_left_unchanged() {
     struct Cut<'l>(&'l Mutex<Log>, bool);
     impl Host for Cut<'_> {
         fn should_continue(&mut self, _: u64) -> bool {
@@ -436,23 +434,23 @@ fn a_batch_whose_offsets_reach_into_the_next_segment_is_not_taken_for_the_record
 
 /// The fault injected at one step of a cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum Disruption {
     PowerLoss,
     Kill,
     Failure(FaultKind),
 }
 
-const TROUBLES: [Trouble; 5] = [
-    Trouble::PowerLoss,
-    Trouble::Kill,
-    Trouble::Failure(FaultKind::Io),
-    Trouble::Failure(FaultKind::NoSpace),
-    Trouble::Failure(FaultKind::OutOfFiles),
+const DISRUPTIONS: [Disruption; 5] = [
+    Disruption::PowerLoss,
+    Disruption::Kill,
+    Disruption::Failure(FaultKind::Io),
+    Disruption::Failure(FaultKind::NoSpace),
+    Disruption::Failure(FaultKind::OutOfFiles),
 ];
 
 /// Crashes or fails at step `at` of a cleaning, then restarts. Without a fault, returns the number of steps of the
 /// cleaning.
-fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
+fn crash(seed: u64, at: Option<u64>, disruption: Disruption) -> u64 {
     let (disk, mut rng) = (disk(seed.wrapping_add(at.unwrap_or(0) << 8)), SimRng::new(seed));
     let log = Mutex::new(random_log(&disk, &mut rng));
     let before = seen(&log.lock());
@@ -463,15 +461,15 @@ fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
     };
     let last = Model::default().clean(&before, active, 0);
     let first = disk.steps();
-    match trouble {
-        Trouble::Failure(kind) => disk.fail_at(at.map(|step| (first + step, kind))),
+    match disruption {
+        Disruption::Failure(kind) => disk.fail_at(at.map(|step| (first + step, kind))),
         _ => disk.crash_at(at.map(|step| first + step)),
     }
     let cleaned = clean(&disk, &log, 0, 0);
     let steps = disk.steps() - first;
     disk.fail_at(None);
-    match trouble {
-        Trouble::Failure(kind) => {
+    match disruption {
+        Disruption::Failure(kind) => {
             // A rename needs no descriptor.
             let is_rename = at.is_some_and(|at| disk.trace()[(first + at - 1) as usize].contains("Rename"));
             assert!(kind != FaultKind::OutOfFiles || is_rename || !log.lock().is_poisoned());
@@ -486,7 +484,7 @@ fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
     }
     drop(log);
     disk.crash_at(None);
-    if trouble == Trouble::PowerLoss {
+    if disruption == Disruption::PowerLoss {
         disk.restart()
     } else {
         disk.kill_process()
@@ -500,7 +498,7 @@ fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
     verify(&disk, &log);
     let log = Mutex::new(log);
     let after = seen(&log.lock());
-    assert!(after.iter().all(|record| before.contains(record)), "seed {seed}: nothing is there that was not there");
+    assert!(after.iter().all(|record| before.contains(record)), "seed {seed}: no record was invented");
     assert!(last.iter().all(|record| after.contains(record)), "seed {seed}: the last of each key is there");
     clean(&disk, &log, 0, 0).unwrap();
     assert_eq!(seen(&log.lock()), last, "seed {seed}: what the crash interrupted is done again");
@@ -515,21 +513,21 @@ fn crash(seed: u64, at: Option<u64>, trouble: Trouble) -> u64 {
 }
 
 #[test]
-fn whatever_step_a_crash_or_a_failure_comes_at_the_last_of_each_key_is_there_and_nothing_temporary_is_left() {
+fn a_crash_or_failure_at_any_step_keeps_the_last_value_of_each_key_and_no_temporary_file() {
     if let Ok(one) = std::env::var("MILENA_SEED") {
         let (seed, step) = one.split_once(':').expect("MILENA_SEED is seed:step");
         let (seed, step) = (seed.parse().unwrap(), step.parse().ok());
-        for trouble in TROUBLES {
-            crash(seed, step, trouble);
+        for disruption in DISRUPTIONS {
+            crash(seed, step, disruption);
         }
         return;
     }
     #[expect(clippy::disallowed_methods, reason = "a bound on how long the test searches")]
     let (begun, mut seed, mut crashes) = (Instant::now(), 0, 0);
     while crashes < 300 || (begun.elapsed() < budget() && seed < 100 * rounds()) {
-        for at in 1..=crash(seed, None, Trouble::PowerLoss) {
-            for trouble in TROUBLES {
-                let caught = std::panic::catch_unwind(|| crash(seed, Some(at), trouble));
+        for at in 1..=crash(seed, None, Disruption::PowerLoss) {
+            for disruption in DISRUPTIONS {
+                let caught = std::panic::catch_unwind(|| crash(seed, Some(at), disruption));
                 caught.inspect_err(|_| eprintln!("MILENA_SEED={seed}:{at} repeats this failure")).unwrap();
                 crashes += 1;
             }
@@ -540,7 +538,7 @@ fn whatever_step_a_crash_or_a_failure_comes_at_the_last_of_each_key_is_there_and
 }
 
 #[test]
-fn what_can_be_cleaned_ends_at_the_stable_offset_the_lag_and_the_last_segment() {
+fn the_cleanable_range_ends_at_the_last_stable_offset_the_lag_and_the_active_segment() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &config(), false, 0);
     for timestamp in [100, 200, 300, 400] {
@@ -569,7 +567,7 @@ fn what_can_be_cleaned_ends_at_the_stable_offset_the_lag_and_the_last_segment() 
 }
 
 #[test]
-fn what_compaction_has_left_is_no_hole_to_a_start_that_reads_it_under_another_policy() {
+fn recovery_accepts_compaction_gaps_under_another_cleanup_policy() {
     let disk = disk(1);
     let config = LogConfig { segment_bytes: 160, ..config() };
     let (mut log, _) = open(&disk, &config, false, 0);

@@ -1,8 +1,6 @@
 //! Recovery of files damaged by a crash, a bad disk or another program.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, Rng, SimDisk, SimRng, StepKind};
 use milena_log::{Log, LogConfig, LogError, Recovery};
 
@@ -53,7 +51,7 @@ fn missing_indexes_are_rebuilt_after_a_clean_stop_too() {
 }
 
 #[test]
-fn zeroed_cut_and_garbage_indexes_are_rebuilt_after_a_crash_and_not_believed_after_a_clean_stop() {
+fn corrupt_indexes_are_rebuilt_after_a_crash_and_not_trusted_after_a_clean_stop() {
     let mut rng = SimRng::new(5);
     for damage in 0..4 {
         for clean in [true, false] {
@@ -78,7 +76,7 @@ fn zeroed_cut_and_garbage_indexes_are_rebuilt_after_a_crash_and_not_believed_aft
 }
 
 #[test]
-fn kafkas_zero_padding_behind_the_entries_is_no_entry_and_goes_at_the_close() {
+fn kafkas_zero_padding_is_not_an_entry_and_is_trimmed_at_the_close() {
     let disk = disk(1);
     closed(&disk);
     let before: Vec<_> = index_names().iter().map(|name| file(&disk, name)).collect();
@@ -97,7 +95,7 @@ fn kafkas_zero_padding_behind_the_entries_is_no_entry_and_goes_at_the_close() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_the_next_append_takes_its_offset() {
+fn a_torn_tail_is_truncated_and_the_next_append_takes_its_offset() {
     let whole = file_after_close();
     let tails: [(&str, Vec<u8>); 6] = [
         ("zeros: reserved space", vec![0; 4000]),
@@ -120,7 +118,11 @@ fn a_torn_tail_is_cut_and_the_next_append_takes_its_offset() {
         let bytes = closed(&disk);
         write_file(&disk, "00000000000000000050.log", &[whole.clone(), tail.clone()].concat());
         let (mut log, recovery) = open(&disk, &small(), false, 60);
-        assert_eq!(recovery.reason.clone().filter(|told| told.contains(reason)), recovery.reason, "{reason}");
+        assert_eq!(
+            recovery.reason.clone().filter(|aborted_in| aborted_in.contains(reason)),
+            recovery.reason,
+            "{reason}"
+        );
         assert_eq!((recovery.segments_scanned, recovery.bytes_cut), (1, tail.len() as u64), "{reason}");
         assert_eq!((recovery.cut_at, log.log_end_offset(), log.recovery_point()), (Some(80), 80, 60), "{reason}");
         assert_eq!(append(&mut log, batch(1, 5, 5)), 80);
@@ -135,7 +137,7 @@ fn file_after_close() -> Vec<u8> {
 }
 
 #[test]
-fn a_bad_batch_in_an_earlier_segment_drops_everything_behind_it() {
+fn a_bad_batch_in_an_earlier_segment_drops_everything_after_it() {
     let disk = disk(1);
     let bytes = closed(&disk);
     disk.flip_bit(&dir().join("00000000000000000000.log"), 161 * 10 + 100, 3);
@@ -157,7 +159,7 @@ fn a_bad_batch_in_an_earlier_segment_drops_everything_behind_it() {
 }
 
 #[test]
-fn what_is_cut_is_kept_under_a_name_of_its_own_where_a_sound_batch_is_behind_the_damage() {
+fn truncated_data_is_saved_if_a_valid_batch_follows_the_corruption() {
     let disk = disk(1);
     let bytes = closed(&disk);
     let name = "00000000000000000050.log";
@@ -181,7 +183,7 @@ fn what_is_cut_is_kept_under_a_name_of_its_own_where_a_sound_batch_is_behind_the
 }
 
 #[test]
-fn what_looks_like_headers_of_batches_all_over_is_kept_without_summing_it_again_and_again() {
+fn data_full_of_false_headers_is_saved_with_bounded_checksum_work() {
     let disk = disk(1);
     let sound = file_after_close();
     // Each header claims all the remaining bytes, and none is valid.
@@ -202,15 +204,15 @@ fn what_looks_like_headers_of_batches_all_over_is_kept_without_summing_it_again_
 }
 
 #[test]
-fn a_read_tells_of_records_that_are_missing_unless_compaction_took_them() {
+fn a_read_reports_missing_records_unless_compaction_removed_them() {
     for compact in [false, true] {
         let disk = disk(1);
         let bytes = closed(&disk);
         write_file(&disk, "00000000000000000000.log", &bytes[..24 * 161]);
         let (log, _) = open(&disk, &LogConfig { compact, ..small() }, true, 80);
         let slice = log.read(48, 1000, i64::MAX, true).unwrap().unwrap();
-        let told = slice.missing.map(|missing| (missing.from, missing.to, missing.size));
-        assert_eq!((slice.segment, told), (50, (!compact).then_some((48, 50, 24 * 161))));
+        let aborted_in = slice.missing.map(|missing| (missing.from, missing.to, missing.size));
+        assert_eq!((slice.segment, aborted_in), (50, (!compact).then_some((48, 50, 24 * 161))));
         write_file(&disk, "00000000000000000050.log", &[]);
         let (log, _) = open(&disk, &LogConfig { compact, ..small() }, true, 80);
         let Err(LogError::Corrupt { position: 0, reason, .. }) = log.read(60, 1000, i64::MAX, true) else { panic!() };
@@ -235,7 +237,7 @@ fn offsets_missing_between_segments_end_the_log_unless_compaction_made_them() {
 }
 
 #[test]
-fn offsets_that_compaction_has_left_out_further_on_say_that_none_is_lost_before() {
+fn compaction_gaps_in_later_segments_show_that_an_earlier_gap_is_no_loss() {
     let ends_with = |files: &[(&str, Vec<u8>)]| {
         let disk = disk(1);
         open(&disk, &small(), false, 0).0.close().unwrap();
@@ -278,7 +280,7 @@ fn flipped_bits_anywhere_never_panic_and_only_shorten_what_is_read() {
 }
 
 #[test]
-fn an_epoch_file_that_is_damaged_or_lost_is_made_anew_from_the_batches() {
+fn an_epoch_file_that_is_damaged_or_lost_is_rebuilt_from_the_batches() {
     for (clean, lost) in [(true, true), (true, false), (false, true), (false, false)] {
         let disk = disk(1);
         let (mut log, _) = open(&disk, &small(), true, 0);
@@ -324,7 +326,7 @@ fn leftovers_of_deletion_and_compaction_are_removed_or_completed() {
 }
 
 #[test]
-fn a_log_that_ends_below_its_start_offset_begins_anew_there() {
+fn a_log_that_ends_below_its_start_offset_restarts_there() {
     let disk = disk(1);
     closed(&disk);
     let params =
@@ -340,7 +342,7 @@ fn fault(kind: FaultKind, on: StepKind, path_contains: &str, times: u64) -> Faul
 }
 
 #[test]
-fn a_full_disk_refuses_appends_serves_reads_and_recovers_without_a_hole() {
+fn a_full_disk_rejects_appends_serves_reads_and_recovers_without_a_hole() {
     let disk = disk(3);
     let (mut log, _) = open(&disk, &small(), true, 0);
     append(&mut log, batch(2, 100, 1));
@@ -363,7 +365,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_recovers_without_a_hole() {
 }
 
 #[test]
-fn a_write_that_can_not_be_cut_again_ends_the_logs_life() {
+fn a_failed_write_that_cannot_be_truncated_poisons_the_log() {
     let disk = disk(3);
     let (mut log, _) = open(&disk, &small(), true, 0);
     append(&mut log, batch(2, 100, 1));
@@ -376,7 +378,7 @@ fn a_write_that_can_not_be_cut_again_ends_the_logs_life() {
 }
 
 #[test]
-fn a_failed_sync_is_final() {
+fn a_failed_fsync_is_not_retried() {
     let disk = disk(3);
     let (mut log, _) = open(&disk, &small(), true, 0);
     append(&mut log, batch(2, 100, 1));
@@ -389,7 +391,7 @@ fn a_failed_sync_is_final() {
 }
 
 #[test]
-fn a_flush_under_way_counts_for_what_it_began_with_and_not_after_a_truncation() {
+fn a_flush_covers_only_earlier_appends_and_nothing_after_a_truncation() {
     let disk = disk(3);
     let (mut log, _) = open(&disk, &small(), true, 0);
     append(&mut log, batch(2, 100, 1));
@@ -417,7 +419,7 @@ fn the_recovery_point_passes_no_segment_whose_indexes_are_not_synced() {
     log.roll(0).unwrap();
     flush.sync().unwrap();
     log.flushed(flush);
-    assert_eq!(log.recovery_point(), 0, "an unclean start has to make the first segment's indexes");
+    assert_eq!(log.recovery_point(), 0, "an unclean start must rebuild the first segment's indexes");
     append(&mut log, batch(2, 100, 1));
     let flush = log.begin_flush_of_finished().unwrap().unwrap();
     flush.sync().unwrap();
@@ -430,7 +432,7 @@ fn the_recovery_point_passes_no_segment_whose_indexes_are_not_synced() {
 }
 
 #[test]
-fn a_roll_syncs_nothing_and_a_power_loss_behind_it_costs_nothing() {
+fn a_roll_syncs_nothing_and_a_power_loss_after_it_costs_nothing() {
     for seed in 0..60 * milena_testkit::rounds() {
         let disk = disk(seed);
         let config = LogConfig { preallocate: seed % 2 == 0, ..small() };
@@ -455,7 +457,7 @@ fn a_roll_syncs_nothing_and_a_power_loss_behind_it_costs_nothing() {
 }
 
 #[test]
-fn a_read_of_a_damaged_header_is_told_as_corruption() {
+fn a_read_of_a_damaged_header_reports_corruption() {
     let disk = disk(3);
     let (log, _) = {
         closed(&disk);

@@ -1,11 +1,9 @@
 //! The metadata files of a log directory.
 
-mod common;
-
 use std::path::Path;
 use std::sync::Arc;
 
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, RealDisk, StepKind};
 use milena_log::{
     Checkpoint, CleanMarker, DirKind, Log, LogDirectory, LogError, MetaProperties, Offsets, read_topic_id,
@@ -54,7 +52,7 @@ fn the_clean_marker_is_taken_once() {
 }
 
 #[test]
-fn a_locked_directory_is_refused_until_it_is_unlocked() {
+fn a_locked_directory_is_rejected_until_it_is_unlocked() {
     for disk in [Arc::new(disk(1)) as Arc<dyn Disk>, Arc::new(RealDisk::new())] {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("data");
@@ -67,7 +65,7 @@ fn a_locked_directory_is_refused_until_it_is_unlocked() {
 }
 
 #[test]
-fn partitions_are_listed_and_other_directories_refused() {
+fn partitions_are_listed_and_other_directories_rejected() {
     let directory = directory();
     for name in ["t-1", "__cluster_metadata-0", "remote-log-index-cache", "u-0.00ff-delete"] {
         directory.disk().create_dir(&directory.path().join(name)).unwrap();
@@ -129,7 +127,7 @@ fn a_linked_partition_loses_its_segments_and_its_link_as_in_kafka() {
 
 /// One append that spans three segments runs out of descriptors from each of its steps on, its rollback included.
 #[test]
-fn an_append_without_descriptors_shows_nothing_and_succeeds_later() {
+fn an_append_without_descriptors_leaves_nothing_visible_and_succeeds_later() {
     let kinds = [StepKind::Truncate, StepKind::Sync, StepKind::SyncDir];
     let sent = |sequence| sent_by(7, 0, sequence, batch(1, 1500, 10));
     let append_five = |log: &mut Log| {

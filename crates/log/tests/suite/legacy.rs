@@ -246,7 +246,7 @@ fn recovery_keeps_the_modification_time() {
 }
 
 #[test]
-fn a_tombstone_goes_once_its_segment_is_delete_retention_ms_older_than_the_last_clean_one() {
+fn a_tombstone_is_removed_once_its_segment_is_delete_retention_ms_older_than_the_last_clean_one() {
     let bytes = compacted(&disk_with(&[0, FORMAT_1, 48, END]), 48);
     let mut tombstones = Vec::new();
     for batch in batches(&bytes).map(Result::unwrap) {

@@ -5,15 +5,13 @@
 //! The same runs also inject an I/O error or a full disk at every step. The log must continue or be poisoned, and the
 //! same checks must hold after a restart.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::{dir, disk, index_entries, read_from, time_entries};
+use crate::common::{dir, disk, index_entries, read_from, time_entries};
 use milena_io::{Disk, FaultKind, Rng, SimDisk, SimRng};
 use milena_log::{
     Checkpoint, DirKind, Log, LogConfig, LogDirectory, LogError, Offsets, OpenParams, ProducerAppendError, Recovery,
@@ -121,18 +119,19 @@ fn choose_producer(log: &[Vec<u8>], bytes: Vec<u8>, random: u64) -> (Vec<u8>, Re
                 ProducerAppendError::Duplicate { first_offset: last.base_offset(), timestamp: last.max_timestamp() };
             (last.bytes().to_vec(), Err(again))
         }
-        (5, _, Some((epoch, _))) => (common::sent_by(producer_id, epoch + 1, 0, bytes), Ok(())),
+        (5, _, Some((epoch, _))) => (crate::common::sent_by(producer_id, epoch + 1, 0, bytes), Ok(())),
         (6, _, Some((epoch, sequence))) => {
-            let gap = common::sent_by(producer_id, epoch, add_sequence(sequence, 3), bytes);
+            let gap = crate::common::sent_by(producer_id, epoch, add_sequence(sequence, 3), bytes);
             (gap, Err(ProducerAppendError::OutOfOrderSequence))
         }
-        (7, _, Some((epoch @ 1.., sequence))) => {
-            (common::sent_by(producer_id, epoch - 1, sequence, bytes), Err(ProducerAppendError::InvalidProducerEpoch))
-        }
-        (_, _, Some((epoch, sequence))) => (common::sent_by(producer_id, epoch, sequence, bytes), Ok(())),
+        (7, _, Some((epoch @ 1.., sequence))) => (
+            crate::common::sent_by(producer_id, epoch - 1, sequence, bytes),
+            Err(ProducerAppendError::InvalidProducerEpoch),
+        ),
+        (_, _, Some((epoch, sequence))) => (crate::common::sent_by(producer_id, epoch, sequence, bytes), Ok(())),
         (_, _, None) => {
             let first = i32::MAX - (random >> 16 & 7) as i32;
-            (common::sent_by(producer_id, 0, first, bytes), Ok(()))
+            (crate::common::sent_by(producer_id, 0, first, bytes), Ok(()))
         }
     }
 }
@@ -154,7 +153,7 @@ struct World {
     /// The log start offset that the current operation sets.
     attempted_start: i64,
     /// The log that was deleted last, while its rename may still be lost.
-    ghost: Option<History>,
+    unacknowledged: Option<History>,
     /// Files of removed segments.
     deleted: Vec<PathBuf>,
 }
@@ -201,7 +200,7 @@ impl World {
             durable_at_least: 0,
             written_at_least: 0,
             attempted_start: 0,
-            ghost: None,
+            unacknowledged: None,
             deleted: Vec::new(),
         }
     }
@@ -246,7 +245,7 @@ impl World {
     fn flushed_below(&mut self, end: i64) {
         self.history.durable = end;
         self.durable_at_least = self.history.durable;
-        self.ghost = None;
+        self.unacknowledged = None;
     }
 
     fn run(&mut self, operation: &Operation) -> Result<(), LogError> {
@@ -312,7 +311,7 @@ impl World {
                 self.remove(self.history.start, count)?;
             }
             Operation::Delete(unique) => {
-                self.ghost = Some(self.history.clone());
+                self.unacknowledged = Some(self.history.clone());
                 self.log.rename_for_deletion(*unique)?;
                 self.history = History::default();
                 self.durable_at_least = 0;
@@ -336,10 +335,10 @@ impl World {
         let (mut all, mut buffers, mut unwritten) = (self.history.batches.clone(), Vec::new(), Vec::new());
         for (at, (bytes, random)) in given.iter().enumerate() {
             let (bytes, outcome) = choose_producer(&all, bytes.clone(), *random);
-            if let Err(why) = outcome {
-                unwritten.push((at, why));
+            if let Err(error) = outcome {
+                unwritten.push((at, error));
             } else {
-                all.push(common::placed(next, epoch, bytes.clone()));
+                all.push(crate::common::placed(next, epoch, bytes.clone()));
                 next = Batch::parse(&all[all.len() - 1]).unwrap().next_offset();
             }
             buffers.push(bytes);
@@ -358,7 +357,7 @@ impl World {
 
     /// After a step of `operation` fails, all acknowledged data must be readable and the log must accept appends unless
     /// poisoned.
-    fn go_on(&mut self, operation: &Operation, error: &LogError, power_loss: bool) {
+    fn continue_after(&mut self, operation: &Operation, error: &LogError, power_loss: bool) {
         let start = self.log.log_start_offset();
         if matches!(operation, Operation::Truncate(_) | Operation::Restart | Operation::Delete(_)) {
             return;
@@ -368,8 +367,8 @@ impl World {
         assert!(!lost, "{operation:?}: {error}");
         assert_eq!(read_from(&self.log, start, 333), self.history.bytes_from(start), "{operation:?}: {error}");
         if self.log.is_poisoned() {
-            let refused = self.log.append(&mut [&mut random_batch(&mut SimRng::new(3), &mut 4000)], &[], 98, 0);
-            assert!(matches!(refused, Err(LogError::Poisoned { .. })), "{operation:?}: {error}");
+            let rejected = self.log.append(&mut [&mut random_batch(&mut SimRng::new(3), &mut 4000)], &[], 98, 0);
+            assert!(matches!(rejected, Err(LogError::Poisoned { .. })), "{operation:?}: {error}");
             return;
         }
         if power_loss {
@@ -379,7 +378,7 @@ impl World {
         self.attempted.clear();
         let more = vec![(random_batch(&mut SimRng::new(3), &mut 4000), 0)];
         let again = self.append(&more, 98);
-        again.unwrap_or_else(|again| panic!("{operation:?} failed with {error}, the append behind it with {again}"));
+        again.unwrap_or_else(|again| panic!("{operation:?} failed with {error}, the next append with {again}"));
         self.written_at_least = self.history.end();
     }
 
@@ -396,25 +395,29 @@ impl World {
             ..self.history.clone()
         };
         let own = survived(&log, &recovery, &written).filter(|_| log.log_end_offset() >= self.durable_at_least);
-        let ghostly = self.ghost.as_ref().and_then(|ghost| survived(&log, &recovery, ghost));
+        let with_unacknowledged =
+            self.unacknowledged.as_ref().and_then(|unacknowledged| survived(&log, &recovery, unacknowledged));
         assert!(
-            own.is_some() || ghostly.is_some(),
+            own.is_some() || with_unacknowledged.is_some(),
             "{} to {} is no history: durable below {}",
             log.log_start_offset(),
             log.log_end_offset(),
             self.durable_at_least
         );
-        if ghostly.is_none() {
+        if with_unacknowledged.is_none() {
             let starts = self.history.durable_start..=self.attempted_start.max(self.history.start);
             assert!(starts.contains(&log.log_start_offset()), "{} is not in {starts:?}", log.log_start_offset());
             if clean || !power_loss {
                 assert!(log.log_end_offset() >= self.written_at_least, "records end at {}", log.log_end_offset());
             }
         }
-        let deleted =
-            [Some(&self.history), self.ghost.as_ref()].into_iter().flatten().map(|history| history.start).max();
+        let deleted = [Some(&self.history), self.unacknowledged.as_ref()]
+            .into_iter()
+            .flatten()
+            .map(|history| history.start)
+            .max();
         let deleted = self.attempted_start.max(deleted.unwrap_or(0));
-        let mut batches = own.or(ghostly).expect("one of both was checked");
+        let mut batches = own.or(with_unacknowledged).expect("one of both was checked");
         verify(&log, &batches.concat(), deleted);
         (self.directory, self.log) = (directory, log);
         let next = self.log.log_end_offset();
@@ -501,7 +504,7 @@ fn verify(log: &Log, bytes: &[u8], deleted: i64) {
     assert!(known.clone().all(|entry| entry.start_offset >= start), "{:?}", log.leader_epochs());
     let known = known.filter(|entry| entry.start_offset >= deleted);
     assert!(known.count() <= epochs.len(), "{:?} of {epochs:?}", log.leader_epochs());
-    assert_eq!(log.producers().collect::<Vec<_>>(), common::producers_of(bytes));
+    assert_eq!(log.producers().collect::<Vec<_>>(), crate::common::producers_of(bytes));
 }
 
 /// Checks that the index files of a closed log match its batches.
@@ -541,7 +544,7 @@ fn fail(seed: u64, at: u64, kind: FaultKind) -> bool {
         if let Err(error) = done {
             assert!(world.disk.steps() >= failing, "{operation:?}: {error}");
             world.disk.fail_at(None);
-            world.go_on(operation, &error, power_loss);
+            world.continue_after(operation, &error, power_loss);
             break;
         }
     }
@@ -552,7 +555,7 @@ fn fail(seed: u64, at: u64, kind: FaultKind) -> bool {
 }
 
 #[test]
-fn whatever_step_fails_what_was_acknowledged_is_read_and_the_next_start_finds_it() {
+fn acknowledged_records_survive_a_failure_at_any_step_and_a_restart() {
     if let Ok(one) = std::env::var("MILENA_SEED") {
         let fields: Vec<u64> = one.split(':').map(|field| field.parse().expect("seed:step:0 or 1")).collect();
         fail(fields[0], fields[1], if fields[2] == 0 { FaultKind::Io } else { FaultKind::NoSpace });
@@ -601,7 +604,7 @@ fn run(seed: u64, crash_at: Option<u64>) -> u64 {
 }
 
 #[test]
-fn whatever_step_a_crash_comes_at_nothing_flushed_is_lost_and_the_rest_is_a_prefix() {
+fn a_crash_at_any_step_keeps_flushed_records_and_a_prefix_of_the_rest() {
     if let Ok(one) = std::env::var("MILENA_SEED") {
         let (seed, step) = one.split_once(':').expect("MILENA_SEED is seed:step");
         run(seed.parse().unwrap(), step.parse().ok());

@@ -1,8 +1,6 @@
 //! Idempotent producers and their snapshots across appends, rolls, truncations and restarts.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Log, LogConfig, OpenParams, ProducerAppendError};
 use milena_records::crc32c;
@@ -43,7 +41,7 @@ fn snapshots(disk: &SimDisk) -> Vec<String> {
 }
 
 #[test]
-fn batches_of_one_append_are_judged_in_order_and_those_left_out_take_no_offsets() {
+fn batches_of_one_append_are_validated_in_order_and_those_left_out_take_no_offsets() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     let given = [nth(7, 0), nth(7, 0), nth(7, 2), batch(2, 100, 5), nth(7, 1), nth(8, 9), nth(7, 1)];
@@ -60,7 +58,7 @@ fn batches_of_one_append_are_judged_in_order_and_those_left_out_take_no_offsets(
 }
 
 #[test]
-fn an_append_of_refused_batches_only_writes_nothing() {
+fn an_append_of_rejected_batches_only_writes_nothing() {
     let disk = disk(1);
     let mut log = forty(&disk);
     let before = disk.steps();
@@ -72,7 +70,7 @@ fn an_append_of_refused_batches_only_writes_nothing() {
 }
 
 #[test]
-fn a_start_after_a_kill_knows_the_last_five_batches_that_it_has_read_also_before_a_roll() {
+fn recovery_restores_the_last_five_batches_also_across_a_roll() {
     let disk = disk(1);
     let mut log = forty(&disk);
     log.roll(0).unwrap();
@@ -90,7 +88,7 @@ fn a_start_after_a_kill_knows_the_last_five_batches_that_it_has_read_also_before
 }
 
 #[test]
-fn a_snapshot_stands_at_each_roll_and_at_the_end_of_a_clean_stop() {
+fn a_snapshot_is_written_at_each_roll_and_at_a_clean_stop() {
     let disk = disk(1);
     let mut log = forty(&disk);
     assert_eq!(snapshots(&disk), [snapshot(50)]);
@@ -135,7 +133,7 @@ fn a_clean_stop_makes_the_snapshot_of_a_roll_at_its_end_durable_even_after_a_cra
 }
 
 #[test]
-fn a_damaged_snapshot_is_removed_and_an_older_one_or_the_log_stands_in() {
+fn a_corrupt_snapshot_is_removed_and_an_older_one_or_the_log_is_used() {
     for clean in [true, false] {
         for damaged in [&[80][..], &[80, 50]] {
             let disk = disk(1);
@@ -195,7 +193,7 @@ fn snapshots_that_belong_to_no_segment_are_removed() {
 }
 
 #[test]
-fn truncation_takes_the_producers_back_too() {
+fn truncation_rolls_back_the_producer_state() {
     let disk = disk(1);
     let mut log = forty(&disk);
     for (offset, expected) in [(70, Some(69)), (50, Some(49)), (21, Some(19))] {
@@ -210,7 +208,7 @@ fn truncation_takes_the_producers_back_too() {
 }
 
 #[test]
-fn a_failed_append_takes_the_producers_back_even_behind_a_roll() {
+fn a_failed_append_rolls_back_the_producer_state_even_after_a_roll() {
     for roll in [false, true] {
         let disk = disk(1);
         let (mut log, _) = open(&disk, &small(), true, 0);
@@ -255,7 +253,7 @@ fn deleting_records_forgets_no_producer() {
 }
 
 #[test]
-fn what_a_follower_copies_is_not_judged_but_remembered() {
+fn follower_appends_update_the_producer_state_without_validation() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     let copied = [placed(0, 0, nth(7, 5)), placed(2, 0, nth(7, 1))].concat();
@@ -265,7 +263,7 @@ fn what_a_follower_copies_is_not_judged_but_remembered() {
 }
 
 #[test]
-fn silent_producers_are_forgotten_by_time_and_not_taken_from_a_snapshot() {
+fn idle_producers_expire_and_are_not_loaded_from_a_snapshot() {
     let disk = disk(1);
     let config = LogConfig { producer_id_expiration_ms: 100, ..small() };
     let (mut log, _) = open(&disk, &config, true, 0);

@@ -1,10 +1,8 @@
 //! Retention: which segments are deleted, and the state afterwards.
 
-mod common;
-
 use std::path::PathBuf;
 
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, FileExt, SimDisk};
 use milena_log::{Due, Log, LogConfig, LogError};
 
@@ -36,7 +34,7 @@ fn remove(log: &mut Log, count: usize) -> Vec<PathBuf> {
 }
 
 #[test]
-fn segments_go_by_age_when_their_largest_timestamp_is_older_than_the_limit() {
+fn segments_are_deleted_by_age_when_their_largest_timestamp_is_older_than_the_limit() {
     let mut log = ten_batches(&disk(1), LogConfig { retention_ms: 100, ..unlimited() });
     assert_eq!(due(&mut log, 10, 111), [0, 0, 0], "exactly the limit is not older");
     assert_eq!(due(&mut log, 10, 112), [0, 0, 1]);
@@ -47,7 +45,7 @@ fn segments_go_by_age_when_their_largest_timestamp_is_older_than_the_limit() {
 }
 
 #[test]
-fn segments_go_by_size_while_the_rest_has_the_limit() {
+fn segments_are_deleted_by_size_while_the_rest_reaches_the_limit() {
     let size = |limit| {
         let mut log = ten_batches(&disk(1), LogConfig { retention_bytes: limit, ..unlimited() });
         due(&mut log, 10, 0)
@@ -57,7 +55,7 @@ fn segments_go_by_size_while_the_rest_has_the_limit() {
 }
 
 #[test]
-fn each_reason_looks_at_what_the_one_before_leaves() {
+fn each_retention_rule_applies_to_the_segments_that_the_previous_one_leaves() {
     let limits = LogConfig { retention_bytes: 644, retention_ms: 100, ..LogConfig::default() };
     let mut log = ten_batches(&disk(1), limits.clone());
     log.set_log_start_offset(3).unwrap();
@@ -107,7 +105,7 @@ fn nothing_is_deleted_because_an_index_is_damaged() {
 }
 
 #[test]
-fn removed_segments_are_renamed_with_their_snapshots_and_stay_readable_for_who_reads_them() {
+fn removed_segments_are_renamed_with_their_snapshots_and_stay_readable_through_open_files() {
     let disk = disk(1);
     let mut log = ten_batches(&disk, unlimited());
     let held = log.read(0, 1 << 20, 10, true).unwrap().unwrap();
@@ -136,7 +134,7 @@ fn removed_segments_are_renamed_with_their_snapshots_and_stay_readable_for_who_r
 }
 
 #[test]
-fn nothing_goes_when_no_segment_begins_where_the_doomed_ones_end_any_more() {
+fn a_removal_does_nothing_if_its_end_is_no_longer_a_segment_boundary() {
     let disk = disk(1);
     let mut log = ten_batches(&disk, unlimited());
     let removal = log.begin_removal(3).unwrap();
@@ -156,7 +154,7 @@ fn nothing_goes_when_no_segment_begins_where_the_doomed_ones_end_any_more() {
 }
 
 #[test]
-fn a_disk_that_fails_while_segments_go_leaves_the_others() {
+fn a_disk_failure_during_a_removal_keeps_the_remaining_segments() {
     let disk = disk(1);
     let mut log = ten_batches(&disk, unlimited());
     let removal = log.begin_removal(3).unwrap();
@@ -168,5 +166,5 @@ fn a_disk_that_fails_while_segments_go_leaves_the_others() {
     assert_eq!((log.segment_base_offsets().next(), log.log_start_offset()), (Some(4), 6));
     assert_eq!(deleted.len(), 4);
     assert_eq!(read_from(&log, 6, 1 << 20).len(), 4 * 161);
-    assert_eq!(due(&mut log, 10, 0), [1, 0, 0], "the next look finds the rest");
+    assert_eq!(due(&mut log, 10, 0), [1, 0, 0], "the next check finds the rest");
 }

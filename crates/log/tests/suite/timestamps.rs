@@ -1,10 +1,8 @@
 //! Finding records by timestamp, through compressed batches too.
 
-mod common;
-
 use std::sync::Arc;
 
-use common::*;
+use crate::common::*;
 use milena_io::{Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Log, LogConfig, LogError, LogView, TimestampOffset};
 use milena_records::{BatchBuilder, Compression, Compressor, Decompressor};
@@ -115,7 +113,7 @@ fn a_search_sees_the_log_as_it_was_when_it_began() {
 }
 
 #[test]
-fn what_a_search_has_learned_of_finished_segments_is_not_read_again() {
+fn a_search_caches_the_indexes_of_finished_segments() {
     let disk = disk(1);
     let log = four_segments(&disk);
     let search = log.view_since(Some(35));
@@ -129,7 +127,7 @@ fn what_a_search_has_learned_of_finished_segments_is_not_read_again() {
 }
 
 #[test]
-fn a_search_that_deletion_overtakes_is_known_to_be_of_no_use_and_leaves_no_file() {
+fn a_deletion_invalidates_a_concurrent_search_which_leaves_no_file() {
     let disk = disk(1);
     let mut log = four_segments(&disk);
     let search = log.view_since(Some(35));
@@ -146,7 +144,7 @@ fn a_search_that_deletion_overtakes_is_known_to_be_of_no_use_and_leaves_no_file(
 }
 
 #[test]
-fn a_search_that_truncation_overtakes_is_known_to_be_of_no_use() {
+fn a_truncation_invalidates_a_concurrent_search() {
     let disk = disk(1);
     let mut log = four_segments(&disk);
     let search = log.view_since(Some(35));
@@ -157,7 +155,7 @@ fn a_search_that_truncation_overtakes_is_known_to_be_of_no_use() {
 }
 
 #[test]
-fn a_view_reads_what_the_log_reads_and_the_log_keeps_what_it_learned() {
+fn a_view_reads_the_same_as_the_log_and_fills_its_caches() {
     let disk = disk(1);
     let mut log = four_segments(&disk);
     for offset in 0..4 {

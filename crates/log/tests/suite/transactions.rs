@@ -1,9 +1,7 @@
 //! Transactions across appends, rolls, truncations and restarts: the last stable offset, the transaction index and the
 //! aborted transactions returned to `read_committed` consumers.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, FileExt, SimDisk};
 use milena_log::{AbortedTxn, Log, LogConfig, Marker, OpenParams, ProducerAppendError, VerificationStart};
 use milena_records::{Batch, EndTransaction, batches};
@@ -72,7 +70,7 @@ fn three_entries() -> [AbortedTxn; 3] {
 }
 
 /// The aborted transactions returned for a read of at most `len` bytes from `offset` up to the log end.
-fn told(log: &Log, offset: i64, len: usize) -> Vec<AbortedTxn> {
+fn aborted_in(log: &Log, offset: i64, len: usize) -> Vec<AbortedTxn> {
     let end = log.log_end_offset();
     let slice = log.read(offset, len, end, true).unwrap().unwrap();
     log.aborted_transactions(offset, &slice, end).unwrap()
@@ -115,14 +113,14 @@ fn a_marker_is_one_batch_of_one_record_and_ends_the_transaction() {
     let state = log.producers().next().unwrap();
     assert_eq!((state.epoch, state.last_sequence, state.timestamp), (4, -1, 2000));
     assert_eq!((state.coordinator_epoch, state.current_txn_first_offset), (3, -1));
-    assert_eq!(opened(&disk, false, 0).producers().next(), Some(state), "the batches say the same after a crash");
+    assert_eq!(opened(&disk, false, 0).producers().next(), Some(state), "recovery gives the same result");
     let stamped = Marker { log_append_time: true, ..marker(7, 5, true) };
     log.append_marker(&stamped, 0, 3000).unwrap().unwrap();
     assert_eq!(Batch::parse(&read_from(&log, 3, 1000)).unwrap().attributes(), 0x38);
 }
 
 #[test]
-fn a_refused_marker_writes_nothing() {
+fn a_rejected_marker_writes_nothing() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     let before = disk.steps();
@@ -149,19 +147,23 @@ fn a_transaction_needs_its_guard_when_verification_is_on() {
 }
 
 #[test]
-fn readers_are_told_of_the_aborted_transactions_that_overlap_what_they_read() {
+fn a_read_returns_the_aborted_transactions_that_overlap_it() {
     let disk = disk(1);
     let log = three_aborted(&disk);
     let [two, again, three] = three_entries();
-    assert_eq!(told(&log, 0, 10_000), [two, again, three]);
-    assert_eq!(told(&log, 4, 10_000), [again, three]);
-    assert_eq!(told(&log, 7, 10_000), [three]);
+    assert_eq!(aborted_in(&log, 0, 10_000), [two, again, three]);
+    assert_eq!(aborted_in(&log, 4, 10_000), [again, three]);
+    assert_eq!(aborted_in(&log, 7, 10_000), [three]);
     let slice = log.read(0, 10_000, 3, true).unwrap().unwrap();
-    assert_eq!(log.aborted_transactions(0, &slice, 3).unwrap(), [two], "what begins behind the end does not matter");
+    assert_eq!(
+        log.aborted_transactions(0, &slice, 3).unwrap(),
+        [two],
+        "transactions that begin after the end are omitted"
+    );
 }
 
 #[test]
-fn a_transaction_over_several_segments_is_told_of_in_each() {
+fn a_transaction_over_several_segments_is_returned_for_each() {
     let disk = disk(1);
     let mut log = opened(&disk, true, 0);
     append(&mut log, in_transaction(7, 0, 0));
@@ -172,15 +174,15 @@ fn a_transaction_over_several_segments_is_told_of_in_each() {
     append(&mut log, in_transaction(8, 0, 0));
     let entry = AbortedTxn { producer_id: 7, first_offset: 0, last_offset: marker, last_stable_offset: marker + 1 };
     for base in log.segment_base_offsets() {
-        assert_eq!(told(&log, base, 100), [entry]);
+        assert_eq!(aborted_in(&log, base, 100), [entry]);
     }
-    assert_eq!(told(&log, marker + 1, 100), []);
+    assert_eq!(aborted_in(&log, marker + 1, 100), []);
     log.close().unwrap();
     assert_eq!(names(&disk).iter().filter(|name| name.ends_with(".txnindex")).count(), 1);
 }
 
 #[test]
-fn a_short_read_in_a_large_segment_is_told_of_little() {
+fn a_short_read_in_a_large_segment_returns_few_aborted_transactions() {
     let disk = disk(1);
     let large = LogConfig { segment_bytes: 1 << 20, ..config() };
     let (mut log, _) = open(&disk, &large, true, 0);
@@ -188,18 +190,18 @@ fn a_short_read_in_a_large_segment_is_told_of_little() {
         append(&mut log, in_transaction(7, number, 0));
         end(&mut log, 7, number + 1, false);
     }
-    assert_eq!(told(&log, 0, 1 << 20).len(), 1000);
-    let few = told(&log, 1000, 300);
+    assert_eq!(aborted_in(&log, 0, 1 << 20).len(), 1000);
+    let few = aborted_in(&log, 1000, 300);
     assert_eq!(few[0].first_offset, 1000);
     assert!(few.len() < 6, "{}", few.len());
     write_file(&disk, &format!("{:020}.index", 0), &[0; 800]);
     log.close().unwrap();
     let (log, _) = open(&disk, &large, true, 2000);
-    assert!(told(&log, 1000, 300).len() >= 3, "an index that can't be believed hides nothing");
+    assert!(aborted_in(&log, 1000, 300).len() >= 3, "an invalid index hides nothing");
 }
 
 #[test]
-fn the_index_file_is_made_only_when_a_transaction_was_aborted_and_is_kafkas() {
+fn the_index_file_is_created_only_when_a_transaction_was_aborted_and_is_kafkas() {
     let disk = disk(1);
     let mut log = opened(&disk, true, 0);
     append(&mut log, in_transaction(7, 0, 0));
@@ -213,8 +215,8 @@ fn the_index_file_is_made_only_when_a_transaction_was_aborted_and_is_kafkas() {
     log.close().unwrap();
     let expected = [&[0, 0][..], &7i64.to_be_bytes(), &3i64.to_be_bytes(), &4i64.to_be_bytes(), &5i64.to_be_bytes()];
     assert_eq!(file(&disk, &txn_index(3)), expected.concat());
-    assert_eq!(told(&opened(&disk, true, 5), 0, 10_000), []);
-    assert_eq!(told(&opened(&disk, true, 5), 3, 10_000).len(), 1);
+    assert_eq!(aborted_in(&opened(&disk, true, 5), 0, 10_000), []);
+    assert_eq!(aborted_in(&opened(&disk, true, 5), 3, 10_000).len(), 1);
 }
 
 #[test]
@@ -222,16 +224,16 @@ fn open_transactions_and_the_index_survive_a_clean_stop() {
     let disk = disk(1);
     three_aborted(&disk).close().unwrap();
     let mut log = opened(&disk, true, 8);
-    assert_eq!((stable(&mut log), told(&log, 0, 10_000)), (0, three_entries().to_vec()));
+    assert_eq!((stable(&mut log), aborted_in(&log, 0, 10_000)), (0, three_entries().to_vec()));
     assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(ProducerAppendError::InvalidProducerEpoch));
     end(&mut log, 1, 1, false);
-    assert_eq!(told(&log, 0, 10_000).len(), 4);
+    assert_eq!(aborted_in(&log, 0, 10_000).len(), 4);
     log.close().unwrap();
     assert_eq!(file(&disk, &txn_index(0)).len(), 4 * 34);
 }
 
 #[test]
-fn after_a_crash_the_index_is_what_the_batches_say_whatever_became_of_it() {
+fn after_a_crash_the_index_is_rebuilt_from_the_batches() {
     let damages: [fn(&SimDisk); 5] = [
         |_| {},
         |disk| disk.remove_file(&dir().join(txn_index(0))).unwrap(),
@@ -244,14 +246,14 @@ fn after_a_crash_the_index_is_what_the_batches_say_whatever_became_of_it() {
         three_aborted(&disk).close().unwrap();
         damage(&disk);
         let mut log = opened(&disk, false, 5);
-        assert_eq!((stable(&mut log), told(&log, 0, 10_000)), (0, three_entries().to_vec()));
+        assert_eq!((stable(&mut log), aborted_in(&log, 0, 10_000)), (0, three_entries().to_vec()));
         log.close().unwrap();
         assert_eq!(file(&disk, &txn_index(0)).len(), 102);
     }
 }
 
 #[test]
-fn an_index_that_can_not_be_true_is_replaced_after_a_clean_stop_too() {
+fn an_invalid_index_is_replaced_after_a_clean_stop_too() {
     for content in [&[0; 102][..], b"garbage", &[7; 340], &[0; 40]] {
         let disk = disk(1);
         let mut log = three_aborted(&disk);
@@ -260,9 +262,9 @@ fn an_index_that_can_not_be_true_is_replaced_after_a_clean_stop_too() {
         log.close().unwrap();
         write_file(&disk, &txn_index(0), content);
         let (log, recovery) = open(&disk, &config(), true, 9);
-        assert_eq!((told(&log, 0, 10_000), recovery.segments_scanned), (three_entries().to_vec(), 1));
+        assert_eq!((aborted_in(&log, 0, 10_000), recovery.segments_scanned), (three_entries().to_vec(), 1));
         disk.restart();
-        assert_eq!(told(&opened(&disk, true, 9), 0, 10_000), three_entries(), "and that is durable");
+        assert_eq!(aborted_in(&opened(&disk, true, 9), 0, 10_000), three_entries(), "and that is durable");
     }
 }
 
@@ -278,8 +280,8 @@ fn segments_before_the_recovery_point_keep_their_index_and_get_the_state_from_th
     let (log, recovery) = open(&disk, &config(), false, 9);
     assert_eq!(recovery.segments_scanned, 2, "the last one, and the one with the damaged index");
     let one = AbortedTxn { producer_id: 1, first_offset: 0, last_offset: 9, last_stable_offset: 10 };
-    assert_eq!(told(&log, 0, 10_000), [&three_entries()[..], &[one]].concat());
-    assert_eq!(told(&log, 8, 10_000), [one]);
+    assert_eq!(aborted_in(&log, 0, 10_000), [&three_entries()[..], &[one]].concat());
+    assert_eq!(aborted_in(&log, 8, 10_000), [one]);
 }
 
 #[test]
@@ -299,23 +301,23 @@ fn a_torn_batch_is_no_part_of_the_state_that_a_recovery_begins_with() {
 }
 
 #[test]
-fn a_truncation_takes_back_markers_and_opens_their_transactions_again() {
+fn a_truncation_removes_markers_and_reopens_their_transactions() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     log.roll(0).unwrap();
     assert_eq!(end(&mut log, 1, 1, false), 8);
     log.truncate_to(7).unwrap();
-    assert_eq!(told(&log, 0, 10_000), three_entries()[..2]);
+    assert_eq!(aborted_in(&log, 0, 10_000), three_entries()[..2]);
     assert_eq!((log.has_open_transaction(3, 0), log.has_open_transaction(1, 0)), (true, true));
     log.truncate_to(3).unwrap();
-    assert_eq!((told(&log, 0, 10_000), stable(&mut log)), (vec![], 0));
+    assert_eq!((aborted_in(&log, 0, 10_000), stable(&mut log)), (vec![], 0));
     assert!(!has_txn_index(&disk), "without an entry there is no file");
     log.truncate_to(0).unwrap();
     assert_eq!((stable(&mut log), log.producers().count()), (0, 0));
 }
 
 #[test]
-fn a_segments_index_goes_with_it() {
+fn a_segments_index_is_deleted_with_it() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     log.roll(0).unwrap();
@@ -325,7 +327,7 @@ fn a_segments_index_goes_with_it() {
 }
 
 #[test]
-fn a_roll_behind_a_flush_leaves_an_index_that_a_power_loss_does_not_take() {
+fn the_index_survives_a_power_loss_after_a_flush_and_a_roll() {
     for seed in 0..30 * milena_testkit::rounds() {
         let disk = disk(seed);
         let mut log = three_aborted(&disk);
@@ -336,12 +338,12 @@ fn a_roll_behind_a_flush_leaves_an_index_that_a_power_loss_does_not_take() {
         drop(log);
         disk.restart();
         let log = opened(&disk, false, point);
-        assert_eq!(told(&log, 0, 10_000), three_entries(), "seed {seed}");
+        assert_eq!(aborted_in(&log, 0, 10_000), three_entries(), "seed {seed}");
     }
 }
 
 #[test]
-fn a_producer_with_an_open_transaction_is_not_forgotten() {
+fn a_producer_with_an_open_transaction_does_not_expire() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     log.expire_producers(i64::MAX);
@@ -353,7 +355,7 @@ fn a_producer_with_an_open_transaction_is_not_forgotten() {
 }
 
 #[test]
-fn a_marker_counts_as_a_sign_of_life_of_its_producer() {
+fn a_marker_postpones_the_expiry_of_its_producer() {
     let disk = disk(1);
     let mut log = opened(&disk, true, 0);
     // Written at 1000, ended at 2000.
@@ -375,7 +377,7 @@ fn a_follower_takes_markers_from_its_leader_as_they_are() {
     for batch in batches(&bytes) {
         follower.append_as_follower(batch.unwrap().bytes(), 0).unwrap();
     }
-    assert_eq!(told(&follower, 0, 10_000), three_entries());
+    assert_eq!(aborted_in(&follower, 0, 10_000), three_entries());
     assert_eq!(follower.producers().collect::<Vec<_>>(), log.producers().collect::<Vec<_>>());
     let many = copy.open(&dir().join(format!("{:020}.log", 0)), milena_io::OpenMode::Read).unwrap();
     assert_eq!(many.read_all(1 << 20).unwrap(), bytes);

@@ -1,10 +1,8 @@
 //! Partition verification and index rebuilds.
 
-mod common;
-
 use std::sync::Arc;
 
-use common::*;
+use crate::common::*;
 use milena_io::{Disk, SimDisk};
 use milena_log::{
     Condition, Finding, LogConfig, Marker, RebuildReport, RebuiltIndex, Report, Unreadable, rebuild_indexes,
@@ -13,14 +11,14 @@ use milena_log::{
 use milena_records::EndTransaction;
 
 #[derive(Default)]
-struct Heard {
+struct Reports {
     problems: Vec<String>,
     notes: Vec<String>,
     bytes: u64,
     changed: Vec<String>,
 }
 
-impl Report for Heard {
+impl Report for Reports {
     fn found(&mut self, Finding { path, position, is_problem, what }: Finding) {
         let at = position.map_or(String::new(), |position| format!("@{position}"));
         let text = format!("{}{at}: {what}", path.file_name().unwrap().display());
@@ -32,7 +30,7 @@ impl Report for Heard {
     }
 }
 
-impl RebuildReport for Heard {
+impl RebuildReport for Reports {
     fn rebuilt(&mut self, index: RebuiltIndex) {
         if index.changed {
             self.changed.push(index.path.file_name().unwrap().display().to_string());
@@ -62,18 +60,18 @@ fn closed() -> SimDisk {
 const FIRST: &str = "00000000000000000000";
 const SECOND: &str = "00000000000000000050";
 
-fn checked(disk: &SimDisk, condition: Condition) -> Heard {
-    let mut heard = Heard::default();
+fn checked(disk: &SimDisk, condition: Condition) -> Reports {
+    let mut reports = Reports::default();
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    verify_partition(&disk, &dir(), condition, None, &mut heard).unwrap();
-    heard
+    verify_partition(&disk, &dir(), condition, None, &mut reports).unwrap();
+    reports
 }
 
-fn rebuilt(disk: &SimDisk) -> Heard {
-    let mut heard = Heard::default();
+fn rebuilt(disk: &SimDisk) -> Reports {
+    let mut reports = Reports::default();
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    rebuild_indexes(&disk, &dir(), 256, &mut heard).unwrap();
-    heard
+    rebuild_indexes(&disk, &dir(), 256, &mut reports).unwrap();
+    reports
 }
 
 fn with_byte(disk: &SimDisk, name: &str, at: usize) {
@@ -84,12 +82,12 @@ fn with_byte(disk: &SimDisk, name: &str, at: usize) {
 
 #[test]
 fn a_log_that_was_closed_has_no_problem_and_is_read_whole() {
-    let heard = checked(&closed(), Condition::Stopped);
-    assert_eq!((heard.problems, heard.notes, heard.bytes), (vec![], vec![], 40 * 161));
+    let reports = checked(&closed(), Condition::Stopped);
+    assert_eq!((reports.problems, reports.notes, reports.bytes), (vec![], vec![], 40 * 161));
 }
 
 #[test]
-fn a_flipped_bit_is_found_at_its_batch_and_the_batches_behind_are_checked_too() {
+fn a_flipped_bit_is_found_at_its_batch_and_the_batches_after_are_checked_too() {
     let disk = closed();
     with_byte(&disk, &format!("{FIRST}.log"), 161 * 3 + 100);
     with_byte(&disk, &format!("{FIRST}.log"), 161 * 7 + 100);
@@ -100,18 +98,18 @@ fn a_flipped_bit_is_found_at_its_batch_and_the_batches_behind_are_checked_too() 
 }
 
 #[test]
-fn a_base_offset_that_is_overwritten_is_one_finding_whatever_stands_there() {
+fn an_overwritten_base_offset_is_one_finding_for_any_value() {
     for at in (0..8).flat_map(|first| (first + 1..8).map(move |second| [first, second])) {
         for condition in [Condition::Stopped, Condition::Crashed] {
             for (segment, batch) in [(FIRST, 3), (FIRST, 24), (SECOND, 5)] {
                 let disk = closed();
                 at.iter().for_each(|at| with_byte(&disk, &format!("{segment}.log"), 161 * batch + at));
-                let heard = checked(&disk, condition);
+                let reports = checked(&disk, condition);
                 let place = format!("{segment}.log@{}: ", 161 * batch);
-                let found = (heard.problems, heard.notes);
+                let found = (reports.problems, reports.notes);
                 assert!(found.0.len() == 1 && found.0[0].starts_with(&place), "{at:?} {batch}: {found:?}");
-                let mended = segment == SECOND && condition == Condition::Crashed;
-                let start = if mended { "files that end with .cut" } else { "a start leaves it as it is" };
+                let recovered = segment == SECOND && condition == Condition::Crashed;
+                let start = if recovered { "files that end with .cut" } else { "a startup does not repair it" };
                 assert!(found.0[0].ends_with(start), "{found:?}");
             }
         }
@@ -119,15 +117,15 @@ fn a_base_offset_that_is_overwritten_is_one_finding_whatever_stands_there() {
 }
 
 #[test]
-fn a_torn_end_is_a_problem_only_where_the_broker_stopped_in_order() {
+fn a_torn_end_is_a_problem_only_after_a_clean_shutdown() {
     for (condition, problems) in [(Condition::Stopped, 1), (Condition::Crashed, 0), (Condition::Running, 0)] {
         let disk = closed();
         let name = format!("{SECOND}.log");
         let mut bytes = file(&disk, &name);
         bytes.extend_from_slice(&placed(80, 0, batch(2, 100, 2000))[..90]);
         write_file(&disk, &name, &bytes);
-        let heard = checked(&disk, condition);
-        assert_eq!((heard.problems.len(), heard.notes.len()), (problems, 1 - problems), "{condition:?}");
+        let reports = checked(&disk, condition);
+        assert_eq!((reports.problems.len(), reports.notes.len()), (problems, 1 - problems), "{condition:?}");
         // A torn batch in an inactive segment is always a problem.
         let bytes = file(&disk, &format!("{FIRST}.log"));
         write_file(&disk, &format!("{FIRST}.log"), &bytes[..bytes.len() - 1]);
@@ -136,7 +134,7 @@ fn a_torn_end_is_a_problem_only_where_the_broker_stopped_in_order() {
 }
 
 #[test]
-fn every_entry_of_an_index_that_is_not_true_is_found_at_its_byte() {
+fn every_wrong_index_entry_is_found_at_its_byte() {
     for (kind, entry, at) in [("index", 8, 7), ("index", 8, 3), ("timeindex", 12, 7), ("timeindex", 12, 11)] {
         let disk = closed();
         let name = format!("{FIRST}.{kind}");
@@ -152,7 +150,7 @@ fn findings_are_plain_words() {
     let twice = [0u8, 0, 0, 3, 0, 0, 0, 161].repeat(2);
     for (name, bytes, expected) in [
         (index.as_str(), &twice[..], "offset 3 at byte 161 can't follow offset 3 at byte 161"),
-        (index.as_str(), &twice[..9], "1 byte is left behind the entries"),
+        (index.as_str(), &twice[..9], "1 byte is left after the entries"),
         (log.as_str(), &twice[..1], "1 byte is left, less than a batch header; 1 byte from here on"),
         (aborts.as_str(), &[1u8; 34][..], "the transaction of producer -1 (offsets "),
     ] {
@@ -164,7 +162,7 @@ fn findings_are_plain_words() {
 }
 
 #[test]
-fn missing_files_cut_files_and_those_of_another_partition_are_found() {
+fn missing_files_truncated_files_and_those_of_another_partition_are_found() {
     let damages: [fn(&SimDisk); 7] = [
         |disk| disk.remove_file(&dir().join(format!("{FIRST}.index"))).unwrap(),
         |disk| disk.remove_file(&dir().join(format!("{FIRST}.timeindex"))).unwrap(),
@@ -192,17 +190,17 @@ fn nothing_is_changed_by_a_check() {
 }
 
 #[test]
-fn indexes_that_are_made_anew_are_those_that_the_broker_wrote() {
+fn rebuilt_indexes_equal_those_that_the_broker_wrote() {
     let disk = closed();
     let contents =
         |disk: &SimDisk| -> Vec<_> { names(disk).into_iter().map(|name| (file(disk, &name), name)).collect() };
     let before = contents(&disk);
-    assert!(rebuilt(&disk).changed.is_empty(), "sound files are left alone");
+    assert!(rebuilt(&disk).changed.is_empty(), "valid files are unchanged");
     disk.remove_file(&dir().join(format!("{FIRST}.index"))).unwrap();
     write_file(&disk, &format!("{SECOND}.index"), &[9; 77]);
     write_file(&disk, &format!("{SECOND}.timeindex"), &[]);
-    let heard = rebuilt(&disk);
-    assert_eq!(heard.changed, [format!("{FIRST}.index"), format!("{SECOND}.index"), format!("{SECOND}.timeindex")]);
+    let reports = rebuilt(&disk);
+    assert_eq!(reports.changed, [format!("{FIRST}.index"), format!("{SECOND}.index"), format!("{SECOND}.timeindex")]);
     assert_eq!(contents(&disk), before);
 }
 
@@ -217,7 +215,7 @@ fn a_crash_while_an_index_is_replaced_leaves_the_old_one_or_the_new() {
         disk.sync_file_system(&dir()).unwrap();
         disk.crash_at(Some(disk.steps() + 1 + step));
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let ended = rebuild_indexes(&shared, &dir(), 256, &mut Heard::default());
+        let ended = rebuild_indexes(&shared, &dir(), 256, &mut Reports::default());
         let crashed = disk.has_crashed();
         disk.restart();
         let found = file(&disk, &name);
@@ -254,7 +252,7 @@ fn with_transactions() -> SimDisk {
 const TXN_INDEX: &str = "00000000000000000025.txnindex";
 
 #[test]
-fn aborted_transactions_that_are_none_are_found_and_made_anew() {
+fn wrong_transaction_index_entries_are_found_and_rebuilt() {
     let sound = with_transactions();
     let bytes = file(&sound, TXN_INDEX);
     assert_eq!(bytes.len(), 34);
@@ -293,7 +291,7 @@ fn an_abort_that_its_index_lacks_is_found_and_entered_again() {
 }
 
 #[test]
-fn behind_what_cannot_be_read_the_aborted_transactions_stay_as_they_are() {
+fn transaction_indexes_after_unreadable_data_are_left_unchanged() {
     let disk = with_transactions();
     with_byte(&disk, &format!("{FIRST}.log"), 161 * 3 + 100);
     assert_eq!(rebuilt(&disk).problems.len(), 1);
@@ -301,17 +299,17 @@ fn behind_what_cannot_be_read_the_aborted_transactions_stay_as_they_are() {
 }
 
 #[test]
-fn a_damaged_segment_keeps_the_indexes_that_lead_behind_the_damage() {
+fn a_damaged_segment_keeps_the_indexes_that_lead_after_the_damage() {
     let disk = closed();
     with_byte(&disk, &format!("{FIRST}.log"), 161 * 3 + 100);
-    let heard = rebuilt(&disk);
-    assert_eq!((heard.problems.len(), heard.changed), (1, vec![]));
+    let reports = rebuilt(&disk);
+    assert_eq!((reports.problems.len(), reports.changed), (1, vec![]));
     disk.remove_file(&dir().join(format!("{FIRST}.index"))).unwrap();
     assert_eq!(rebuilt(&disk).changed, [format!("{FIRST}.index")]);
 }
 
 #[test]
-fn offsets_that_are_missing_between_segments_are_told() {
+fn offsets_that_are_missing_between_segments_are_reported() {
     let disk = closed();
     let name = format!("{FIRST}.log");
     write_file(&disk, &name, &file(&disk, &name)[..161 * 24]);
@@ -323,18 +321,19 @@ fn offsets_that_are_missing_between_segments_are_told() {
 }
 
 #[test]
-fn a_partition_whose_directory_is_gone_is_told_by_its_recovery_point() {
+fn a_missing_partition_directory_is_detected_by_its_recovery_point() {
     let disk = closed();
     let (root, shared): (_, Arc<dyn Disk>) = (dir().parent().unwrap().to_owned(), Arc::new(disk.clone()));
     write_file(&disk, root.join("recovery-point-offset-checkpoint").to_str().unwrap(), b"0\n2\ngone 0 7\nempty 0 0\n");
-    let mut heard = Heard::default();
-    milena_log::verify_directory(&shared, &root, Condition::Stopped, &mut heard).unwrap();
-    let gone: Vec<_> = heard.problems.iter().filter(|problem| problem.ends_with("whose directory is gone")).collect();
-    assert!(matches!(gone[..], [one] if one.contains("offset 7 for gone-0")), "{:?}", heard.problems);
+    let mut reports = Reports::default();
+    milena_log::verify_directory(&shared, &root, Condition::Stopped, &mut reports).unwrap();
+    let gone: Vec<_> =
+        reports.problems.iter().filter(|problem| problem.ends_with("whose directory is missing")).collect();
+    assert!(matches!(gone[..], [one] if one.contains("offset 7 for gone-0")), "{:?}", reports.problems);
 }
 
 #[test]
-fn a_read_that_begins_at_a_batch_with_offsets_beyond_its_segment_is_refused() {
+fn a_read_that_begins_at_a_batch_with_offsets_beyond_its_segment_is_rejected() {
     let disk = closed();
     with_byte(&disk, &format!("{FIRST}.log"), 4);
     let (log, _) = open(&disk, &small(), true, 0);

@@ -26,13 +26,13 @@ pub(crate) struct Source {
 
 impl Source {
     /// An error about the batch at `position`.
-    pub(super) fn corrupt(&self, position: u64, reason: impl ToString) -> LogError {
+    pub(crate) fn corrupt(&self, position: u64, reason: impl ToString) -> LogError {
         LogError::Corrupt { path: self.path.clone(), position, reason: reason.to_string() }
     }
 
     /// Fills `buf` with whole batches and advances past them. Returns their size; 0 at the end. The buffer grows only
     /// for a batch that does not fit.
-    pub(super) fn read(&mut self, buf: &mut Vec<u8>) -> Result<usize> {
+    pub(crate) fn read(&mut self, buf: &mut Vec<u8>) -> Result<usize> {
         if self.position >= self.end {
             return Ok(0);
         }
@@ -63,7 +63,7 @@ impl Source {
 
     /// Checks the offsets and checksum of the entry at `position`, and returns it as a record batch. A message of
     /// format 0 or 1 is converted into `converted`.
-    pub(super) fn check<'b>(
+    pub(crate) fn check<'b>(
         &mut self,
         entry: &AnyBatch<'b>,
         position: u64,
@@ -82,7 +82,7 @@ impl Source {
         let Range { start, end } = self.offsets;
         if base < start || last < base || last >= end {
             let reason =
-                format!("offsets {base} to {last} where {start} is the least and the next segment begins at {end}");
+                format!("offsets {base} to {last} where the minimum is {start} and the next segment begins at {end}");
             return Err(self.corrupt(position, reason));
         }
         self.offsets.start = last + 1;

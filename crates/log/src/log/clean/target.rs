@@ -28,9 +28,9 @@ struct Output {
 
 impl Output {
     /// Truncates any file left by an earlier cleaning.
-    fn create(home: &PartitionFiles, base_offset: i64, suffix: &str) -> Result<Self> {
-        let path = home.dir.join(segment_name(base_offset, suffix) + CLEANED);
-        let file = home.disk.open(&path, OpenMode::Create).context("creating", &path)?;
+    fn create(files: &PartitionFiles, base_offset: i64, suffix: &str) -> Result<Self> {
+        let path = files.dir.join(segment_name(base_offset, suffix) + CLEANED);
+        let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         file.truncate(0).context("truncating", &path)?;
         Ok(Self { path, file, written: 0 })
     }
@@ -51,8 +51,8 @@ struct IndexOutput<E> {
 }
 
 impl<E: IndexEntry> IndexOutput<E> {
-    fn create(home: &PartitionFiles, base_offset: i64) -> Result<Self> {
-        let output = Output::create(home, base_offset, E::SUFFIX)?;
+    fn create(files: &PartitionFiles, base_offset: i64) -> Result<Self> {
+        let output = Output::create(files, base_offset, E::SUFFIX)?;
         Ok(Self { output, pending: Vec::new(), last: None })
     }
 
@@ -94,18 +94,18 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Creates the files. Call with the log locked, so that `home` is the log's current directory.
+    /// Creates the files. Call with the log locked, so that `files` is the log's current directory.
     pub(crate) fn create(
-        home: &PartitionFiles,
+        files: &PartitionFiles,
         base_offset: i64,
         index_interval_bytes: u64,
         index_bytes: u64,
     ) -> Result<Self> {
         Ok(Self {
             base_offset,
-            log: Output::create(home, base_offset, LOG)?,
-            offsets: IndexOutput::create(home, base_offset)?,
-            times: IndexOutput::create(home, base_offset)?,
+            log: Output::create(files, base_offset, LOG)?,
+            offsets: IndexOutput::create(files, base_offset)?,
+            times: IndexOutput::create(files, base_offset)?,
             aborted: None,
             aborted_entries: Vec::new(),
             newest: TimeEntry { timestamp: -1, offset: base_offset },
@@ -117,7 +117,7 @@ impl Target {
     }
 
     /// Accounts for the next batch to be written.
-    pub(super) fn note(&mut self, batch: &Batch<'_>) -> Result<()> {
+    pub(crate) fn note(&mut self, batch: &Batch<'_>) -> Result<()> {
         let last_offset = batch.last_offset();
         let size = batch.size() as u64;
         if self.noted + size > MAX_BYTES || last_offset - self.base_offset > i64::from(i32::MAX) {
@@ -127,7 +127,7 @@ impl Target {
         if batch.max_timestamp() > self.newest.timestamp {
             self.newest = TimeEntry { timestamp: batch.max_timestamp(), offset: last_offset };
         }
-        if self.since_entry > self.index_interval_bytes && self.has_room() {
+        if self.since_entry > self.index_interval_bytes && self.has_index_capacity() {
             let entry = OffsetEntry { offset: last_offset, position: self.noted };
             self.offsets.push(self.base_offset, entry)?;
             self.push_time()?;
@@ -139,7 +139,7 @@ impl Target {
     }
 
     /// Whether both indexes can take another entry, plus the final time index entry.
-    fn has_room(&self) -> bool {
+    fn has_index_capacity(&self) -> bool {
         let times = self.times.bytes() + 2 * TimeEntry::SIZE as u64;
         self.offsets.bytes() + OffsetEntry::SIZE as u64 <= self.index_bytes && times <= self.index_bytes
     }
@@ -152,18 +152,18 @@ impl Target {
     }
 
     /// Writes noted batches in one write.
-    pub(super) fn write(&mut self, pieces: &[IoSlice<'_>]) -> Result<()> {
+    pub(crate) fn write(&mut self, pieces: &[IoSlice<'_>]) -> Result<()> {
         self.log.write(pieces)
     }
 
     /// Adds to the transaction index.
-    pub(crate) fn add_aborted(&mut self, home: &PartitionFiles, aborted: &[AbortedTxn]) -> Result<()> {
+    pub(crate) fn add_aborted(&mut self, files: &PartitionFiles, aborted: &[AbortedTxn]) -> Result<()> {
         if aborted.is_empty() {
             return Ok(());
         }
         let output = match &mut self.aborted {
             Some(output) => output,
-            none => none.insert(Output::create(home, self.base_offset, TXN_INDEX)?),
+            none => none.insert(Output::create(files, self.base_offset, TXN_INDEX)?),
         };
         let mut bytes = Vec::with_capacity(aborted.len() * AbortedTxn::SIZE);
         aborted.iter().for_each(|aborted| aborted.encode(self.base_offset, &mut bytes));
@@ -185,7 +185,7 @@ impl Target {
     ///
     /// The segment takes over the modification time of the last one that it replaces, as in Kafka: that is the age of records without a
     /// timestamp.
-    pub(super) fn finish(&mut self, modified_ms: i64) -> Result<()> {
+    pub(crate) fn finish(&mut self, modified_ms: i64) -> Result<()> {
         // Some file systems cannot set times. Such records are then only retained for longer.
         let _ = self.log.file.set_modified_ms(modified_ms);
         self.push_time()?;

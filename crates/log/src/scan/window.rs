@@ -1,0 +1,174 @@
+//! Reads whole batches through one bounded buffer, whatever the length fields claim: verifies checksums, and searches
+//! for a valid batch after corruption.
+
+use std::io;
+
+use crc_fast::{CrcAlgorithm, Digest};
+use milena_io::File;
+use milena_records::layout::{ATTRIBUTES_AT, BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC, MAGIC_AT};
+use milena_records::{Batch, EndTransaction, legacy};
+
+use super::Header;
+
+/// Bytes read at once.
+const BUFFER: usize = 256 << 10;
+/// When searching for a valid batch after corruption, checksum at most this multiple of the remaining bytes.
+const MAX_CHECKSUM_FACTOR: u64 = 16;
+
+/// A buffered window of a file.
+pub(crate) struct Window<'f> {
+    file: &'f dyn File,
+    buf: Vec<u8>,
+    start: u64,
+    len: usize,
+}
+
+impl<'f> Window<'f> {
+    /// An empty window for a file of `size` bytes.
+    pub(crate) fn new(file: &'f dyn File, size: u64) -> Self {
+        Self { file, buf: vec![0; BUFFER.min(size as usize)], start: 0, len: 0 }
+    }
+
+    /// Bytes from `position` on; at least `min` of them unless the file ends before.
+    fn at(&mut self, position: u64, min: usize) -> io::Result<&[u8]> {
+        let held = self.start..=self.start + self.len as u64;
+        let have = if held.contains(&position) { (*held.end() - position) as usize } else { 0 };
+        if have < min.max(1) {
+            self.len = self.file.read_at(&mut self.buf, position)?;
+            self.start = position;
+        }
+        Ok(&self.buf[(position - self.start) as usize..self.len])
+    }
+}
+
+/// Decodes the batch if it is a transaction marker.
+pub(crate) fn end_transaction(window: &mut Window<'_>, header: &Header) -> io::Result<Option<EndTransaction>> {
+    if !header.may_be_marker() {
+        return Ok(None);
+    }
+    let size = header.size as usize;
+    let bytes = window.at(header.position, size)?;
+    Ok(bytes.get(..size).and_then(|bytes| Batch::parse(bytes).ok()).and_then(|batch| EndTransaction::of(&batch)))
+}
+
+/// Whether a valid batch with offsets from `min` on lies between the corruption at `from` and `end`. Assumes so if
+/// there are too many false candidates, to bound the startup time.
+pub(crate) fn has_valid_batch_after(file: &dyn File, from: u64, end: u64, min: i64) -> io::Result<bool> {
+    let buf = vec![0; BUFFER.min((end - from) as usize)];
+    let mut window = Window { file, buf, start: 0, len: 0 };
+    let mut left_to_sum = (end - from).saturating_mul(MAX_CHECKSUM_FACTOR);
+    let Some(mut at) = skip_hole(file, from)? else { return Ok(false) };
+    while at + legacy::HEADER_SIZE as u64 <= end {
+        let bytes = window.at(at, BATCH_OVERHEAD)?;
+        let Some(ahead) = find_header(bytes, min) else {
+            let searched = at + bytes.len().saturating_sub(MAGIC_AT).max(1) as u64;
+            let Some(next) = skip_hole(file, searched)? else { return Ok(false) };
+            at = next;
+            continue;
+        };
+        at += ahead as u64;
+        let header = Header::parse(window.at(at, BATCH_OVERHEAD)?, at, end).ok().filter(|_| at > from);
+        if let Some(header) = header.filter(|header| header.base_offset >= min) {
+            let Some(left) = left_to_sum.checked_sub(header.size) else { return Ok(true) };
+            left_to_sum = left;
+            if check_batch(&mut window, at, end)?.is_ok() {
+                return Ok(true);
+            }
+        }
+        at += 1;
+    }
+    Ok(false)
+}
+
+/// The first position in `bytes` at which a header may begin. A magic of 0 or 1 is too common to go by, so the offset must be near `min`
+/// and the length must not be zero.
+fn find_header(bytes: &[u8], min: i64) -> Option<usize> {
+    let near = min..=min.saturating_add(i64::from(i32::MAX));
+    let mut rest = bytes;
+    while let [o0, o1, o2, o3, o4, o5, o6, o7, l0, l1, l2, l3, _, _, _, _, magic, ..] = *rest {
+        let is_legacy =
+            magic < 2 && l0 | l1 | l2 | l3 != 0 && near.contains(&i64::from_be_bytes([o0, o1, o2, o3, o4, o5, o6, o7]));
+        if is_legacy || magic == MAGIC as u8 {
+            return Some(bytes.len() - rest.len());
+        }
+        rest = &rest[1..];
+    }
+    None
+}
+
+/// The first position at or after `at` where a batch with a nonzero length can start. A preallocated file is mostly a
+/// hole.
+fn skip_hole(file: &dyn File, at: u64) -> io::Result<Option<u64>> {
+    Ok(file.skip_hole(at)?.map(|data| at.max(data.saturating_sub(LOG_OVERHEAD as u64))))
+}
+
+/// The base offset at `position`, if a plausible batch header starts there.
+pub(crate) fn peek_base_offset(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Option<i64>> {
+    if position >= end {
+        return Ok(None);
+    }
+    let bytes = window.at(position, BATCH_OVERHEAD)?;
+    Ok(Header::parse(bytes, position, end).ok().map(|header| header.base_offset))
+}
+
+/// Reads the batch at `position` and checks length, magic and checksum. The inner error says what is wrong with it.
+pub(crate) fn check_batch(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Result<Header, String>> {
+    let bytes = window.at(position, BATCH_OVERHEAD)?;
+    let header = match Header::parse(bytes, position, end) {
+        Ok(header) => header,
+        Err(_) if bytes.starts_with(&[0; BATCH_OVERHEAD]) => {
+            return Ok(Err("zeros: reserved space, never written".to_owned()));
+        }
+        Err(reason) => return Ok(Err(reason)),
+    };
+    let (algorithm, from) = match header.is_legacy() {
+        true => (CrcAlgorithm::Crc32IsoHdlc, legacy::CRC_FROM),
+        false => (CrcAlgorithm::Crc32Iscsi, ATTRIBUTES_AT),
+    };
+    let mut digest = Digest::new(algorithm);
+    let mut at = position + from as u64;
+    while at < header.end() {
+        let left = (header.end() - at) as usize;
+        let bytes = window.at(at, 1)?;
+        if bytes.is_empty() {
+            return Ok(Err("the file ends inside of a batch".to_owned()));
+        }
+        let bytes = &bytes[..bytes.len().min(left)];
+        digest.update(bytes);
+        at += bytes.len() as u64;
+    }
+    let computed = digest.finalize() as u32;
+    if computed != header.crc {
+        let format = if header.is_legacy() { format!(" of magic {}", header.magic) } else { String::new() };
+        return Ok(Err(format!("CRC is {:#010x} in the header{format}, {computed:#010x} over the bytes", header.crc)));
+    }
+    Ok(Ok(header))
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_io::{Disk, FileExt, OpenMode, RealDisk};
+    use milena_records::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn a_hole_of_any_length_is_skipped_and_the_batch_after_it_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk::new().open(&dir.path().join("f"), OpenMode::Create).unwrap();
+        let end = 1 << 43;
+        file.write_at(b"damage", 0).unwrap();
+        file.truncate(end).unwrap();
+        assert!(!has_valid_batch_after(&*file, 0, end, 0).unwrap());
+        let mut builder = BatchBuilder::new().base_offset(7);
+        builder.push(0, None, Some(b"value"), &[]);
+        let batch = builder.build().unwrap();
+        // The leading zeros of its offset fall before a page boundary.
+        for at in [(1 << 40) - 6, end - batch.len() as u64] {
+            file.truncate(0).unwrap();
+            file.truncate(end).unwrap();
+            file.write_at(&batch, at).unwrap();
+            assert!(has_valid_batch_after(&*file, 0, end, 7).unwrap(), "{at}");
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The integration tests, in one binary because each binary costs link time.
+
+mod basics;
+mod common;
+mod compaction;
+mod damage;
+mod directory;
+mod legacy;
+mod model;
+mod producers;
+mod retention;
+mod timestamps;
+mod transactions;
+mod verify;
