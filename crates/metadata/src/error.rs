@@ -79,7 +79,7 @@ pub enum ReplayError {
         directories: usize,
     },
     /// A field has an invalid value.
-    #[error("the record's {field} is {value}, which has no meaning")]
+    #[error("the record's {field} has the invalid value {value}")]
     Value {
         /// The field's name.
         field: &'static str,

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_levels_are_refused_with_kafkas_messages() {
+    fn impossible_levels_are_rejected_with_kafkas_messages() {
         let message = |release, overrides: &[(&str, i16)]| bootstrap(release, overrides).unwrap_err().to_string();
         assert_eq!(
             message("", &[("foo", 1)]),

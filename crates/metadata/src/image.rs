@@ -2,15 +2,10 @@
 
 use std::sync::Arc;
 
-use milena_protocol::MetadataRecord;
-
 use crate::cluster::Cluster;
 use crate::configs::Configs;
-use crate::delta::Delta;
-use crate::error::ReplayError;
 use crate::features::Features;
 use crate::quotas::ClientQuotas;
-use crate::replay::ImageBuilder;
 use crate::security::{Acls, DelegationTokens, ScramCredentials};
 use crate::topics::Topics;
 
@@ -96,21 +91,5 @@ impl Image {
     /// Delegation tokens.
     pub fn delegation_tokens(&self) -> &DelegationTokens {
         &self.delegation_tokens
-    }
-
-    /// Applies these records as one commit and returns the new image and the delta. The provenance is unchanged.
-    /// Records that begin, end or abort a transaction have no effect here (see [`crate::Loader`]).
-    ///
-    /// # Errors
-    /// [`ReplayError`] for the first record that contradicts the image.
-    pub fn apply<'a, 'r: 'a>(
-        &self,
-        records: impl IntoIterator<Item = &'a MetadataRecord<'r>>,
-    ) -> Result<(Image, Delta), ReplayError> {
-        let mut builder = ImageBuilder::new(self);
-        for record in records {
-            builder.replay(record)?;
-        }
-        builder.finish(self.provenance)
     }
 }

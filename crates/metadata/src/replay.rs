@@ -1,6 +1,6 @@
 //! Replay: applies records in order to a working copy, which becomes the next image.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_protocol::messages::{
@@ -19,6 +19,24 @@ use crate::partition::Partition;
 use crate::security::{Acl, DelegationToken, ScramCredential};
 use crate::topics::Topic;
 
+impl Image {
+    /// Applies these records as one commit and returns the new image and the delta. The provenance is unchanged.
+    /// Records that begin, end or abort a transaction have no effect here (see [`crate::Loader`]).
+    ///
+    /// # Errors
+    /// [`ReplayError`] for the first record that contradicts the image.
+    pub fn apply<'a, 'r: 'a>(
+        &self,
+        records: impl IntoIterator<Item = &'a MetadataRecord<'r>>,
+    ) -> Result<(Image, Delta), ReplayError> {
+        let mut builder = ImageBuilder::new(self);
+        for record in records {
+            builder.replay(record)?;
+        }
+        builder.finish(self.provenance)
+    }
+}
+
 /// A topic modified since the last image. Partitions after a gap are held in `pending`.
 #[derive(Debug)]
 struct WorkingTopic {
@@ -31,14 +49,14 @@ struct WorkingTopic {
 pub struct ImageBuilder {
     image: Image,
     base: Image,
-    topics: HashMap<Uuid, WorkingTopic>,
+    topics: BTreeMap<Uuid, WorkingTopic>,
     delta: Delta,
 }
 
 impl ImageBuilder {
     /// A builder that starts from `base`.
     pub fn new(base: &Image) -> Self {
-        Self { image: base.clone(), base: base.clone(), topics: HashMap::new(), delta: Delta::default() }
+        Self { image: base.clone(), base: base.clone(), topics: BTreeMap::new(), delta: Delta::default() }
     }
 
     /// Applies one record. Records that begin, end or abort a transaction have no effect, nor do records that are
@@ -203,7 +221,7 @@ impl ImageBuilder {
 
     /// The working copy of a topic, created on first use.
     fn topic(&mut self, id: Uuid) -> Result<&mut WorkingTopic, ReplayError> {
-        use std::collections::hash_map::Entry;
+        use std::collections::btree_map::Entry;
         match self.topics.entry(id) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {

@@ -185,7 +185,7 @@ fn through_bytes(image: &Image) -> Image {
 }
 
 #[test]
-fn an_images_own_records_make_it_again() {
+fn an_images_own_records_rebuild_it() {
     let image = full();
     assert_eq!(through_bytes(&image), image);
     let names: Vec<&str> = image.records().map(|r| r.record.name()).collect();
@@ -284,7 +284,7 @@ fn a_partition_without_directories_gets_the_migrating_one() {
 }
 
 #[test]
-fn a_deleted_topic_takes_its_configuration_along_and_can_be_made_again() {
+fn a_deleted_topic_loses_its_configuration_and_can_be_recreated() {
     let image = full();
     let gone = RemoveTopicRecord { topic_id: id(1) };
     let (without, delta) = apply(&image, &[gone.clone().into()]);
@@ -336,7 +336,7 @@ fn brokers_are_fenced_unfenced_changed_and_unregistered() {
 }
 
 #[test]
-fn what_was_set_can_be_removed() {
+fn entries_can_be_removed() {
     let (image, delta) = apply(
         &full(),
         &[
@@ -363,7 +363,7 @@ fn what_was_set_can_be_removed() {
 }
 
 #[test]
-fn records_that_contradict_the_image_are_refused() {
+fn records_that_contradict_the_image_are_rejected() {
     let image = full();
     assert_eq!(
         refused(&image, registration_change(4).into()),

@@ -62,7 +62,7 @@ fn nothing_is_published_between_begin_and_end() {
 }
 
 #[test]
-fn an_abort_forgets_the_transaction_only() {
+fn an_abort_discards_only_the_transaction() {
     let mut log = Log::new();
     assert_eq!(log.batch(&[topic("a"), begin(), topic("b")]), Ok(vec![(1, 0)]));
     assert_eq!(log.batch(&[topic("c"), abort(), topic("d")]), Ok(vec![(2, 5)]));

@@ -1,0 +1,4 @@
+//! The integration tests, in one binary because each binary costs link time.
+
+mod image;
+mod loader;
