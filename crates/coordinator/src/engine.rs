@@ -1,10 +1,13 @@
 //! The trait that a coordinator's state machine implements, and the context in which it handles an event.
 
+mod outbox;
+
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
 use milena_records::Compression;
 
+pub(crate) use outbox::{Outbox, Then, Write};
+
 use crate::records::Records;
-use crate::runtime::{Outbox, Then};
 use crate::timers::Timers;
 
 /// Identifies a request until its reply is sent.

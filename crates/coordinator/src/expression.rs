@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expression_matches_whole_names() {
+    fn a_regex_matches_whole_names() {
         let matches = |expression, name| whole_match(expression).unwrap()(name);
         assert!(matches("tx-.*", "tx-1") && matches("a|tx-1", "tx-1"));
         assert!(!matches("tx", "tx-1") && !matches("x-1", "tx-1"));
@@ -35,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_long_to_search_is_no_expression() {
+    fn a_regex_over_the_size_limit_is_rejected() {
         for large in ["(?:.?){1000}{80}", "(?:a?){10000}", r"\w{20000}"] {
             assert!(whole_match(large).is_err(), "{large}");
         }

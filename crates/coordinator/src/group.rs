@@ -127,7 +127,7 @@ pub enum After {
     /// Offsets or groups were deleted.
     Deleted(Ticket, Reply),
     /// A ConsumerGroupHeartbeat was processed.
-    Beat(consumer::Beat),
+    PendingHeartbeat(consumer::PendingHeartbeat),
     /// A classic-protocol member joined a consumer group.
     Joined(consumer::Joined),
     /// A consumer group was downgraded to a classic group. The boxed continuation runs afterwards.
@@ -293,7 +293,7 @@ impl Engine for Groups {
                 cx.reply(ticket, Reply::Commit(response.or_failed(outcome)));
             }
             (After::Deleted(ticket, reply), outcome) => cx.reply(ticket, reply.or_failed(outcome)),
-            (After::Beat(beat), outcome) => self.complete_heartbeat(beat, outcome, cx),
+            (After::PendingHeartbeat(beat), outcome) => self.complete_heartbeat(beat, outcome, cx),
             (After::Joined(joined), outcome) => self.classic_joined(joined, outcome, cx),
             (After::Downgraded(downgraded, after), outcome) => {
                 if outcome.is_ok() {

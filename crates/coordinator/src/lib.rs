@@ -6,6 +6,7 @@
 //! | `engine` | the state machine trait and its event context |
 //! | `runtime` | runs an engine: ordered writes, replies after commit, timers |
 //! | `load` | builds the state from the partition's log |
+//! | `replay` | replays one batch into an engine |
 //! | `records` | encodes the records of a write into batches |
 //! | `timers` | deadlines by key |
 //! | `expression` | client-supplied regular expressions |
@@ -19,6 +20,7 @@ pub mod group;
 mod load;
 mod partition;
 mod records;
+mod replay;
 mod runtime;
 #[cfg(test)]
 mod test_log;
@@ -27,8 +29,9 @@ pub mod transaction;
 
 pub use engine::{Cx, Engine, Input, Now, Replayed, Ticket};
 pub use expression::whole_match;
-pub use load::{LoadError, Loader};
+pub use load::Loader;
 pub use partition::partition_for;
 pub use records::Records;
+pub use replay::LoadError;
 pub use runtime::{Runtime, coordinator_error};
 pub use timers::Timers;

@@ -15,30 +15,30 @@ fn java_hash(text: &str) -> i32 {
 
 /// The bucket index of `text` in a Java `HashMap` with `len` entries. Kafka iterates over such a map in ascending
 /// bucket order.
-pub(crate) fn java_place(text: &str, len: usize) -> u32 {
+pub(crate) fn java_bucket(text: &str, len: usize) -> u32 {
     /// Java's initial capacity. The table grows when it is three quarters full.
-    const LEAST_PLACES: u32 = 16;
+    const INITIAL_CAPACITY: u32 = 16;
     let needed = u32::try_from((len * 4).div_ceil(3)).unwrap_or(u32::MAX >> 1);
     let hash = java_hash(text).cast_unsigned();
-    (hash ^ (hash >> 16)) & (needed.next_power_of_two().max(LEAST_PLACES) - 1)
+    (hash ^ (hash >> 16)) & (needed.next_power_of_two().max(INITIAL_CAPACITY) - 1)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{java_place, partition_for};
+    use super::{java_bucket, partition_for};
 
     #[test]
-    fn texts_stand_where_java_puts_them() {
+    fn strings_get_the_buckets_of_a_java_hash_map() {
         // The order of Java's HashMap for these names.
         let order = ["zz", "p1", "sticky", "range", "roundrobin", "connect", "cooperative-sticky"];
         let mut names = order;
         names.sort_unstable();
-        names.sort_by_key(|name| java_place(name, 7));
+        names.sort_by_key(|name| java_bucket(name, 7));
         assert_eq!(names, order);
     }
 
     #[test]
-    fn keys_go_where_kafka_has_them() {
+    fn keys_map_to_the_same_partitions_as_in_kafka() {
         // "polygenelubricants" has the hash i32::MIN.
         let found = ["", "g", "my-group", "grüße", "😀", "polygenelubricants"].map(|key| partition_for(key, 50));
         assert_eq!(found, [0, 3, 12, 23, 49, 0]);

@@ -18,7 +18,7 @@ pub enum RecordsError {
     #[error(transparent)]
     Build(#[from] BuildError),
     /// Records that must be written atomically exceed the batch size limit.
-    #[error("the records are longer than a batch may be")]
+    #[error("the records exceed the maximum batch size")]
     TooLong,
 }
 
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_together_is_not_split_and_the_rest_is() {
+    fn only_non_atomic_writes_are_split_into_batches() {
         let fill = |mut records: Records| {
             (0..100).for_each(|_| records.remove(&key("g")));
             records.finish().map(|batches| batches.len())

@@ -8,58 +8,9 @@ use std::collections::VecDeque;
 use milena_protocol::ErrorCode;
 use milena_records::{Batch, Decompressor};
 
-use crate::engine::{Cx, Engine, Input, Ticket};
-use crate::load::replay_batch;
-use crate::records::Records;
+use crate::engine::{Cx, Engine, Input, Outbox, Then, Ticket, Write};
+use crate::replay::replay_batch;
 use crate::timers::Timers;
-
-/// The action to take after a write.
-pub(crate) enum Then<E: Engine> {
-    Nothing,
-    Settle(E::After),
-    Reply(Ticket, E::Reply),
-}
-
-/// One batch to append. An empty batch is a barrier that waits for the writes before it.
-struct Write<E: Engine> {
-    batch: Vec<u8>,
-    replay: bool,
-    then: Then<E>,
-}
-
-/// The engine's pending outputs.
-pub(crate) struct Outbox<E: Engine> {
-    pub(crate) replies: Vec<(Ticket, E::Reply)>,
-    pub(crate) effects: Vec<E::Effect>,
-    pub(crate) awaiting: Vec<Ticket>,
-    writes: VecDeque<Write<E>>,
-    /// Continuations of writes that could not be encoded into batches.
-    failed: Vec<E::After>,
-}
-
-impl<E: Engine> Outbox<E> {
-    pub(crate) fn write(&mut self, records: Records, replay: bool, then: Then<E>) {
-        match records.finish() {
-            Ok(batches) => {
-                let mut writes: Vec<_> =
-                    batches.into_iter().map(|batch| Write { batch, replay, then: Then::Nothing }).collect();
-                match writes.last_mut() {
-                    Some(last) => last.then = then,
-                    None => writes.push(Write { batch: Vec::new(), replay, then }),
-                }
-                self.writes.extend(writes);
-            }
-            Err(_) => match then {
-                Then::Settle(after) => self.failed.push(after),
-                Then::Nothing | Then::Reply(..) => {}
-            },
-        }
-    }
-
-    pub(crate) fn wait(&mut self, then: Then<E>) {
-        self.writes.push_back(Write { batch: Vec::new(), replay: false, then });
-    }
-}
 
 /// A running engine.
 pub struct Runtime<E: Engine> {
@@ -152,6 +103,8 @@ impl<E: Engine> Runtime<E> {
 
     fn apply(&mut self, write: &Write<E>) {
         let batch = Batch::parse(&write.batch).expect("a batch that was built and appended");
+        let (base_offset, end_offset) = (batch.base_offset(), self.end_offset);
+        assert!(base_offset >= end_offset, "a write at offset {base_offset} is below the replayed offset {end_offset}");
         self.end_offset = batch.next_offset();
         if write.replay {
             let replayed = replay_batch(&mut self.engine, &batch, &mut self.decompressor);
@@ -177,9 +130,9 @@ impl<E: Engine> Runtime<E> {
         std::mem::take(&mut self.outbox.replies)
     }
 
-    /// Drops the replies that wait for a commit, except those still `wanted`.
-    pub fn retain_replies(&mut self, wanted: impl Fn(Ticket) -> bool) {
-        self.uncommitted.retain(|(_, then)| !matches!(then, Then::Reply(ticket, _) if !wanted(*ticket)));
+    /// Drops the replies that wait for a commit, except those still `awaited`.
+    pub fn retain_replies(&mut self, awaited: impl Fn(Ticket) -> bool) {
+        self.uncommitted.retain(|(_, then)| !matches!(then, Then::Reply(ticket, _) if !awaited(*ticket)));
     }
 
     /// Earlier requests that have begun to wait for a commit up to the [`end_offset`](Self::end_offset).

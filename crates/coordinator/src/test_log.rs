@@ -46,7 +46,7 @@ impl TestLog {
 }
 
 /// An engine running on a [`TestLog`].
-pub(crate) struct Bench<E: Engine> {
+pub(crate) struct Harness<E: Engine> {
     pub(crate) log: TestLog,
     pub(crate) runtime: Runtime<E>,
     pub(crate) settings: E::Settings,
@@ -68,7 +68,7 @@ macro_rules! input {
     };
 }
 
-impl<E: Engine + Default> Bench<E> {
+impl<E: Engine + Default> Harness<E> {
     /// Loads the log.
     pub(crate) fn load(mut log: TestLog, settings: E::Settings) -> Self {
         let mut loader = Loader::new(E::default(), 1 << 20);
@@ -78,10 +78,11 @@ impl<E: Engine + Default> Bench<E> {
         let mut rng = log.rng.fork();
         let mut random = |bytes: &mut [u8]| rng.fill(bytes);
         let runtime = loader.finish(&mut input!(settings, log, random));
-        let mut bench = Self { log, runtime, settings, replies: BTreeMap::new(), effects: Vec::new(), next_ticket: 0 };
-        bench.log.commits = true;
-        bench.drive();
-        bench
+        let mut harness =
+            Self { log, runtime, settings, replies: BTreeMap::new(), effects: Vec::new(), next_ticket: 0 };
+        harness.log.commits = true;
+        harness.drive();
+        harness
     }
 
     /// Simulates a restart by reloading the log.
@@ -101,9 +102,9 @@ impl<E: Engine + Default> Bench<E> {
     }
 
     /// Sends a request and expects an immediate reply.
-    pub(crate) fn ask(&mut self, request: E::Request<'_>) -> E::Reply {
+    pub(crate) fn call(&mut self, request: E::Request<'_>) -> E::Reply {
         let ticket = self.send(request);
-        self.reply(ticket).expect("an answer at once")
+        self.reply(ticket).expect("an immediate reply")
     }
 
     pub(crate) fn reply(&mut self, ticket: Ticket) -> Option<E::Reply> {

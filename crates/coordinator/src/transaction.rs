@@ -65,7 +65,7 @@ pub enum After {
     /// Partitions were added to the transaction.
     Added(Ticket, Arc<str>),
     /// The commit or abort is decided, so markers may be written. Holds the request to reply to, if any.
-    Decided(Option<end::Asker>, Arc<str>),
+    Decided(Option<end::Requester>, Arc<str>),
     /// All markers are written.
     Completed(Arc<str>),
     /// Expired transactional ids were removed.
@@ -108,7 +108,7 @@ impl Transactions {
 
     /// Writes the next state of a transactional id. The id accepts no other change until the write commits.
     fn write(&mut self, id: &Arc<str>, next: Transaction, after: After, cx: &mut TransactionCx<'_, '_>) {
-        let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::unborn(next.producer.id));
+        let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::placeholder(next.producer.id));
         known.pending = Some(next.last_epoch);
         let version = if cx.settings().version > 0 { FIRST_FLEXIBLE_VERSION } else { 0 };
         let mut records = cx.records().without_sequences();
@@ -203,7 +203,7 @@ impl Engine for Transactions {
                 self.written(&id);
                 cx.reply(ticket, Reply::Done(outcome));
             }
-            After::Decided(asker, id) => self.decided(asker, &id, outcome, cx),
+            After::Decided(requester, id) => self.decided(requester, &id, outcome, cx),
             After::Completed(id) => self.completed(&id, outcome, cx),
             After::Expired => {}
         }

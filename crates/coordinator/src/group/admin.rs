@@ -22,26 +22,23 @@ const CLASSIC: &str = "classic";
 
 impl Groups {
     pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut GroupCx<'_, '_>) {
-        let admits =
-            |wanted: &BTreeSet<String>, found: &str| wanted.is_empty() || wanted.contains(&found.to_ascii_lowercase());
-        let groups = self
-            .groups
-            .iter()
-            .filter(|(_, group)| admits(filter.states, group.state().name()) && admits(filter.types, CLASSIC));
+        let check_classic_join =
+            |filter: &BTreeSet<String>, found: &str| filter.is_empty() || filter.contains(&found.to_ascii_lowercase());
+        let groups = self.groups.iter().filter(|(_, group)| {
+            check_classic_join(filter.states, group.state().name()) && check_classic_join(filter.types, CLASSIC)
+        });
         let listed = groups.map(|(id, group)| ListedGroup {
             group_id: id.to_string().into(),
             protocol_type: group.protocol_type().unwrap_or_default().to_owned().into(),
             group_state: group.state().name().into(),
             group_type: CLASSIC.into(),
         });
-        let consumers = self
-            .consumers
-            .iter()
-            .filter(|(_, group)| admits(filter.states, group.state()) && admits(filter.types, CONSUMER));
-        let others = self
-            .others
-            .iter()
-            .filter(|(_, group)| admits(filter.states, group.state()) && admits(filter.types, group.type_name()));
+        let consumers = self.consumers.iter().filter(|(_, group)| {
+            check_classic_join(filter.states, group.state()) && check_classic_join(filter.types, CONSUMER)
+        });
+        let others = self.others.iter().filter(|(_, group)| {
+            check_classic_join(filter.states, group.state()) && check_classic_join(filter.types, group.type_name())
+        });
         let listed = listed.chain(consumers.map(|(id, group)| group.listed(id)));
         let listed = listed.chain(others.map(|(id, group)| group.listed(id))).collect();
         cx.reply_when_committed(ticket, Reply::List(listed));
@@ -86,13 +83,13 @@ impl Groups {
 
     pub(super) fn delete_offsets(&self, ticket: Ticket, request: &OffsetDeleteRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         let id = &*request.group_id;
-        let refused = match self.groups.get(id) {
+        let rejected = match self.groups.get(id) {
             Some(group) => (!group.may_delete_offsets()).then_some(ErrorCode::NON_EMPTY_GROUP),
             None => {
                 (self.is_group_empty(id).is_none() || self.is_share_group(id)).then_some(ErrorCode::GROUP_ID_NOT_FOUND)
             }
         };
-        if let Some(error) = refused {
+        if let Some(error) = rejected {
             let response = OffsetDeleteResponse { error_code: error.0, ..Default::default() };
             return cx.reply(ticket, Reply::DeleteOffsets(response));
         }
@@ -102,8 +99,8 @@ impl Groups {
             let subscribed = self.is_subscribed(id, &topic.name);
             let error = if subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for asked in &topic.partitions {
-                let (topic, partition) = (&*topic.name, asked.partition_index);
+            for requested in &topic.partitions {
+                let (topic, partition) = (&*topic.name, requested.partition_index);
                 let known =
                     self.offsets.get(id, topic, partition).is_some() || self.offsets.is_pending(id, topic, partition);
                 if !subscribed && known {

@@ -19,9 +19,9 @@ use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
 use milena_protocol::{ErrorCode, Message, Reader};
 
 use super::{GroupCx, Timer};
-use crate::partition::java_place;
+use crate::partition::java_bucket;
 pub(super) use member::{Member, Protocols};
-pub(super) use rebalance::{refused_join, refused_sync};
+pub(super) use rebalance::{join_error, sync_error};
 
 /// Protocol type of consumers.
 pub(super) const CONSUMER: &str = "consumer";
@@ -203,30 +203,30 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member holds the instance id.
-    pub(super) fn check_member(&self, who: Identity<'_>) -> Result<(), ErrorCode> {
-        if let Some(instance) = who.instance {
+    pub(super) fn check_member(&self, sender: Identity<'_>) -> Result<(), ErrorCode> {
+        if let Some(instance) = sender.instance {
             match self.static_member(instance) {
                 None => return Err(ErrorCode::UNKNOWN_MEMBER_ID),
-                Some(member) if **member != *who.member => return Err(ErrorCode::FENCED_INSTANCE_ID),
+                Some(member) if **member != *sender.member => return Err(ErrorCode::FENCED_INSTANCE_ID),
                 Some(_) => {}
             }
         }
-        self.member(who.member).map(|_| ()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)
+        self.member(sender.member).map(|_| ()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)
     }
 
     /// Checks that offsets may be committed.
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION or REBALANCE_IN_PROGRESS.
-    pub(super) fn may_commit(&self, who: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
+    pub(super) fn may_commit(&self, sender: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
         if generation < 0 && self.is_empty() {
             // An admin client, or a consumer with manual assignment.
             return Ok(());
         }
-        if generation < 0 && who.member.is_empty() && who.instance.is_none() {
+        if generation < 0 && sender.member.is_empty() && sender.instance.is_none() {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);
         }
-        self.check_member(who)?;
+        self.check_member(sender)?;
         if generation != self.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
@@ -237,11 +237,11 @@ impl ClassicGroup {
     }
 
     /// Whether a member may commit offsets in a transaction.
-    pub(super) fn may_commit_in_transaction(&self, who: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
+    pub(super) fn may_commit_in_transaction(&self, sender: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
         if generation < 0 && self.is_empty() {
             return Ok(());
         }
-        self.check_member(who)?;
+        self.check_member(sender)?;
         if generation == self.generation { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
     }
 
@@ -387,7 +387,7 @@ impl ClassicGroup {
             }
         }
         let len = votes.len();
-        let order = |(name, votes): &(&str, usize)| (*votes, std::cmp::Reverse(java_place(name, len)));
+        let order = |(name, votes): &(&str, usize)| (*votes, std::cmp::Reverse(java_bucket(name, len)));
         votes.into_iter().max_by_key(order).map(|(name, _)| name.to_owned())
     }
 

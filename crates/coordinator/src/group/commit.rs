@@ -61,19 +61,19 @@ impl Groups {
         origin: Origin,
         cx: &mut GroupCx<'_, '_>,
     ) {
-        let behind = match self.may_commit(request, origin) {
-            Ok(behind) => behind,
+        let stale_member = match self.may_commit(request, origin) {
+            Ok(stale_member) => stale_member,
             Err(error) => {
                 let topics = request.topics.iter().map(|topic| {
-                    let all = topic.partitions.iter().map(|partition| answer(partition, error)).collect();
-                    answer_topic(&topic.name, topic.topic_id, all)
+                    let all = topic.partitions.iter().map(|partition| partition_response(partition, error)).collect();
+                    topic_response(&topic.name, topic.topic_id, all)
                 });
                 return cx.reply(ticket, Reply::Commit(topics.collect()));
             }
         };
         let epoch = request.generation_id_or_member_epoch;
         let is_stale = |topic: Uuid, partition: i32| {
-            behind.as_ref().is_some_and(|member| !member.may_commit_in(epoch, topic, partition))
+            stale_member.as_ref().is_some_and(|member| !member.may_commit_in(epoch, topic, partition))
         };
         if let Origin::Client { .. } = origin
             && let Some(group) = self.group(&request.group_id)
@@ -96,14 +96,14 @@ impl Groups {
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or("");
                 if is_longer(metadata, longest) {
-                    partitions.push(answer(partition, ErrorCode::OFFSET_METADATA_TOO_LARGE));
+                    partitions.push(partition_response(partition, ErrorCode::OFFSET_METADATA_TOO_LARGE));
                     continue;
                 }
                 if is_stale(topic.topic_id, partition.partition_index) {
-                    partitions.push(answer(partition, ErrorCode::STALE_MEMBER_EPOCH));
+                    partitions.push(partition_response(partition, ErrorCode::STALE_MEMBER_EPOCH));
                     continue;
                 }
-                partitions.push(answer(partition, ErrorCode::NONE));
+                partitions.push(partition_response(partition, ErrorCode::NONE));
                 let index = partition.partition_index;
                 let key = OffsetCommitKey {
                     group: request.group_id.as_ref().into(),
@@ -121,7 +121,7 @@ impl Groups {
                 let version = expires.map_or(OFFSET_COMMIT_VERSION, |_| EXPIRING_OFFSET_COMMIT_VERSION);
                 records.put(&key, &value, version);
             }
-            response.push(answer_topic(&topic.name, topic.topic_id, partitions));
+            response.push(topic_response(&topic.name, topic.topic_id, partitions));
         }
         cx.write(records, After::Commit(ticket, Response(response)));
     }
@@ -130,9 +130,9 @@ impl Groups {
     /// Such a member may commit only for partitions that it has owned since that epoch.
     fn may_commit(&self, request: &OffsetCommitRequest<'_>, origin: Origin) -> Result<Option<Member>, ErrorCode> {
         let epoch = request.generation_id_or_member_epoch;
-        let who = identity(&request.member_id, request.group_instance_id.as_deref());
+        let sender = identity(&request.member_id, request.group_instance_id.as_deref());
         // Older clients send no member identity in a transactional commit.
-        let is_unnamed = epoch < 0 && who.member.is_empty() && who.instance.is_none();
+        let is_unnamed = epoch < 0 && sender.member.is_empty() && sender.instance.is_none();
         let version = match origin {
             Origin::Client { version } => version,
             Origin::Transaction { .. } => i16::MAX,
@@ -149,8 +149,8 @@ impl Groups {
         }
         match (self.groups.get(&*request.group_id), origin) {
             (Some(_), Origin::Transaction { .. }) if is_unnamed => Ok(None),
-            (Some(group), Origin::Transaction { .. }) => group.may_commit_in_transaction(who, epoch).map(|()| None),
-            (Some(group), Origin::Client { .. }) => group.may_commit(who, epoch).map(|()| None),
+            (Some(group), Origin::Transaction { .. }) => group.may_commit_in_transaction(sender, epoch).map(|()| None),
+            (Some(group), Origin::Client { .. }) => group.may_commit(sender, epoch).map(|()| None),
             // The first commit creates the group.
             (None, _) if epoch < 0 => Ok(None),
             (None, Origin::Client { .. }) if version >= FIRST_GROUP_ID_NOT_FOUND_VERSION => {
@@ -164,11 +164,11 @@ impl Groups {
     }
 }
 
-fn answer(partition: &OffsetCommitRequestPartition<'_>, error: ErrorCode) -> OffsetCommitResponsePartition {
+fn partition_response(partition: &OffsetCommitRequestPartition<'_>, error: ErrorCode) -> OffsetCommitResponsePartition {
     OffsetCommitResponsePartition { partition_index: partition.partition_index, error_code: error.0 }
 }
 
-fn answer_topic(
+fn topic_response(
     name: &Str<'_>,
     topic_id: Uuid,
     partitions: Vec<OffsetCommitResponsePartition>,
@@ -176,7 +176,7 @@ fn answer_topic(
     OffsetCommitResponseTopic { name: name.to_string().into(), topic_id, partitions }
 }
 
-/// Whether `text` is longer than `most` UTF-16 units.
-fn is_longer(text: &str, most: usize) -> bool {
-    text.len() > most && text.encode_utf16().count() > most
+/// Whether `text` is longer than `max_len` UTF-16 units.
+fn is_longer(text: &str, max_len: usize) -> bool {
+    text.len() > max_len && text.encode_utf16().count() > max_len
 }

@@ -35,12 +35,12 @@ use super::{GroupCx, Timer};
 use assign::{Assignee, Assignees, Assignments};
 pub use classic::Joined;
 pub(super) use describe::CONSUMER;
-pub use heartbeat::Beat;
+pub use heartbeat::PendingHeartbeat;
 pub(super) use member::Member;
 use member::MemberState;
 pub use metadata::{Metadata, TopicInfo};
 pub use migrate::Downgraded;
-pub(super) use record::Writing;
+pub(super) use record::GroupWriter;
 
 /// Initial group epoch and assignment epoch, before any subscription.
 const FIRST_EPOCH: i32 = 1;
@@ -175,9 +175,9 @@ impl ConsumerGroup {
     /// Whether the target assignment is older than `epoch` and the assignment interval has passed.
     fn is_assignment_due(&self, id: &str, epoch: i32, metadata: &dyn Metadata, now_ms: i64) -> bool {
         let interval_ms = metadata.group_config(id, "consumer.assignment.interval.ms");
-        let is_time =
+        let interval_elapsed =
             || self.target_timestamp == 0 || interval_ms == 0 || now_ms >= self.target_timestamp + interval_ms;
-        epoch > self.target_epoch && is_time()
+        epoch > self.target_epoch && interval_elapsed()
     }
 
     /// Computes the target assignment, with `changed` as a member in place of `gone`.

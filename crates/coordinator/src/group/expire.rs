@@ -6,7 +6,7 @@ use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 
 use super::api::{DeletedTopics, Reply};
 use super::classic::ClassicGroup;
-use super::consumer::{ConsumerGroup, Writing};
+use super::consumer::{ConsumerGroup, GroupWriter};
 use super::other::OtherGroup;
 use super::{After, GroupCx, Groups, Timer, events};
 use crate::engine::Ticket;
@@ -79,7 +79,7 @@ impl Groups {
     /// Adds the tombstones of a group without members.
     pub(super) fn remove_group(&self, id: &str, records: &mut Records) {
         match (self.consumers.get(id), self.others.get(id)) {
-            (Some(group), _) => Writing { group: id, records }.remove_group(group, std::iter::empty()),
+            (Some(group), _) => GroupWriter { group: id, records }.remove_group(group, std::iter::empty()),
             (None, Some(group)) => group.remove_streams_group(id, records),
             (None, None) => records.remove(&group_key(id)),
         }

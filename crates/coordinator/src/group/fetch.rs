@@ -81,8 +81,8 @@ impl Groups {
                 cx.reply_when_committed(ticket, Reply::Fetch(FetchedGroup { error: ErrorCode::NONE, topics }));
             }
             None => {
-                let refused = FetchedGroup { error: ErrorCode::INVALID_REQUEST, topics: Vec::new() };
-                cx.reply(ticket, Reply::Fetch(refused));
+                let rejected = FetchedGroup { error: ErrorCode::INVALID_REQUEST, topics: Vec::new() };
+                cx.reply(ticket, Reply::Fetch(rejected));
             }
         }
     }

@@ -7,7 +7,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::JoinGroupRequest;
 
 use super::api::{GroupSettings, Join, Reply};
-use super::classic::{ClassicGroup, Member, Protocols, State, refused_join, refused_sync};
+use super::classic::{ClassicGroup, Member, Protocols, State, join_error, sync_error};
 use super::events::ClientReason;
 use super::other::OtherGroup;
 use super::{After, GroupCx, Groups, Timer, identity, stamp};
@@ -58,10 +58,10 @@ impl Groups {
             return self.classic_joins(ticket, join, cx);
         }
         if self.others.get(&*join.request.group_id).is_some_and(|group| !group.yields_to_classic()) {
-            return cx.reply(ticket, Reply::Join(refused_join("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+            return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
         }
         if !member.is_empty() {
-            return cx.reply(ticket, Reply::Join(refused_join(member, ErrorCode::UNKNOWN_MEMBER_ID)));
+            return cx.reply(ticket, Reply::Join(join_error(member, ErrorCode::UNKNOWN_MEMBER_ID)));
         }
         let id: Arc<str> = Arc::from(&*join.request.group_id);
         let mut group = ClassicGroup::new(Arc::clone(&id), stamp(cx.now()));
@@ -89,7 +89,7 @@ impl Groups {
         self.others.extend(replaced.map(|group| (Arc::clone(id), group)));
         let Some(mut group) = self.groups.remove(id) else { return };
         for member in group.member_ids() {
-            group.answer_join(&member, refused_join("", error), cx);
+            group.respond_to_join(&member, join_error("", error), cx);
             group.end_session(&member, cx);
         }
         cx.cancel_timer(&Timer::Join(Arc::clone(group.id())));
@@ -112,7 +112,7 @@ impl Groups {
                 (response.member_id, response.members) = ("".into(), Vec::new());
             }
         }
-        group.answer_join(&replaced.new, response, cx);
+        group.respond_to_join(&replaced.new, response, cx);
         if outcome.is_err() {
             group.set_protocols(&replaced.new, replaced.protocols);
             if let Some(member) = group.member_mut(&replaced.new) {
@@ -128,11 +128,11 @@ impl ClassicGroup {
     fn handle_join(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         let request = &join.request;
         let member = &*request.member_id;
-        let refused = if !self.accepts(member, cx.settings().max_size) {
+        let rejected = if !self.accepts(member, cx.settings().max_size) {
             self.remove(member);
-            Some(refused_join("", ErrorCode::GROUP_MAX_SIZE_REACHED))
+            Some(join_error("", ErrorCode::GROUP_MAX_SIZE_REACHED))
         } else if !self.supports(&request.protocol_type, &request.protocols) {
-            Some(refused_join(member, ErrorCode::INCONSISTENT_GROUP_PROTOCOL))
+            Some(join_error(member, ErrorCode::INCONSISTENT_GROUP_PROTOCOL))
         } else if member.is_empty() {
             return self.join_new(ticket, join, cx);
         } else if self.is_pending(member) {
@@ -140,28 +140,28 @@ impl ClassicGroup {
                 return self.add_joining(ticket, Arc::from(member), join, cx);
             }
             // Pending ids are handed out only to dynamic members.
-            Some(refused_join("", ErrorCode::UNKNOWN_SERVER_ERROR))
+            Some(join_error("", ErrorCode::UNKNOWN_SERVER_ERROR))
         } else {
-            let who = identity(member, request.group_instance_id.as_deref());
-            match self.check_member(who) {
+            let sender = identity(member, request.group_instance_id.as_deref());
+            match self.check_member(sender) {
                 Ok(()) => return self.join_again(ticket, request, cx),
-                Err(error) => Some(refused_join(member, error)),
+                Err(error) => Some(join_error(member, error)),
             }
         };
-        if let Some(refused) = refused {
-            cx.reply(ticket, Reply::Join(refused));
+        if let Some(rejected) = rejected {
+            cx.reply(ticket, Reply::Join(rejected));
         }
     }
 
     /// Whether the group's size limit admits this member.
-    fn accepts(&self, member: &str, most: usize) -> bool {
+    fn accepts(&self, member: &str, max_size: usize) -> bool {
         match self.state() {
             State::Empty => true,
             // Count only the members that have rejoined. The others may be rejected.
             State::PreparingRebalance => {
-                self.member(member).is_some_and(|member| member.join.is_some()) || self.awaiting_joins() < most
+                self.member(member).is_some_and(|member| member.join.is_some()) || self.awaiting_joins() < max_size
             }
-            State::CompletingRebalance | State::Stable => self.member(member).is_some() || self.len() < most,
+            State::CompletingRebalance | State::Stable => self.member(member).is_some() || self.len() < max_size,
         }
     }
 
@@ -172,13 +172,13 @@ impl ClassicGroup {
         let id: Arc<str> = format!("{name}-{}", hyphenated(&cx.random_id().to_bytes())).into();
         match request.group_instance_id.as_deref() {
             Some(instance) => match self.static_member(instance).cloned() {
-                Some(old) => self.join_in_place_of(ticket, instance, &old, id, join, cx),
+                Some(old) => self.replace_static_member(ticket, instance, &old, id, join, cx),
                 None => self.add_joining(ticket, id, join, cx),
             },
             None if join.requires_member_id => {
                 self.add_pending(Arc::clone(&id));
                 self.start_session(&id, request.session_timeout_ms, cx);
-                cx.reply(ticket, Reply::Join(refused_join(&id, ErrorCode::MEMBER_ID_REQUIRED)));
+                cx.reply(ticket, Reply::Join(join_error(&id, ErrorCode::MEMBER_ID_REQUIRED)));
             }
             None => self.add_joining(ticket, id, join, cx),
         }
@@ -210,7 +210,7 @@ impl ClassicGroup {
         let protocols = Protocols::of(&request.protocols);
         let unchanged = self.member(member).is_some_and(|member| member.protocols == protocols);
         let rejoins = match self.state() {
-            State::Empty => return cx.reply(ticket, Reply::Join(refused_join(member, ErrorCode::UNKNOWN_MEMBER_ID))),
+            State::Empty => return cx.reply(ticket, Reply::Join(join_error(member, ErrorCode::UNKNOWN_MEMBER_ID))),
             State::PreparingRebalance => true,
             // The member may just have missed the response.
             State::CompletingRebalance => !unchanged,
@@ -239,7 +239,7 @@ impl ClassicGroup {
 
     /// Gives a new member id to a static member that rejoined without one. A stable group whose protocol stays the same
     /// does not rebalance.
-    fn join_in_place_of(
+    fn replace_static_member(
         &mut self,
         ticket: Ticket,
         instance: &str,
@@ -294,8 +294,8 @@ impl ClassicGroup {
 
     /// Changes a static member's id. Requests pending under the old id get FENCED_INSTANCE_ID.
     fn replace_static(&mut self, instance: &str, old: &str, new: Arc<str>, cx: &mut GroupCx<'_, '_>) {
-        self.answer_join(old, refused_join(old, ErrorCode::FENCED_INSTANCE_ID), cx);
-        self.answer_sync(old, refused_sync(ErrorCode::FENCED_INSTANCE_ID), cx);
+        self.respond_to_join(old, join_error(old, ErrorCode::FENCED_INSTANCE_ID), cx);
+        self.respond_to_sync(old, sync_error(ErrorCode::FENCED_INSTANCE_ID), cx);
         self.rename(instance, old, new);
     }
 }

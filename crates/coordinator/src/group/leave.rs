@@ -8,7 +8,7 @@ use milena_protocol::messages::leave_group_response::MemberResponse;
 use milena_protocol::messages::{HeartbeatRequest, HeartbeatResponse, LeaveGroupRequest, LeaveGroupResponse};
 
 use super::api::Reply;
-use super::classic::{ClassicGroup, State, refused_join, refused_sync};
+use super::classic::{ClassicGroup, State, join_error, sync_error};
 use super::events::{self, ClientReason};
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
@@ -34,8 +34,8 @@ impl Response {
 impl Groups {
     pub(super) fn heartbeat(&mut self, ticket: Ticket, request: &HeartbeatRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         let outcome = match self.groups.get(&*request.group_id) {
-            Some(group) => group.heard_of(request, cx),
-            None => self.classic_beats(request, cx),
+            Some(group) => group.handle_heartbeat(request, cx),
+            None => self.handle_classic_heartbeat(request, cx),
         };
         let error_code = outcome.err().unwrap_or(ErrorCode::NONE).0;
         cx.reply(ticket, Reply::Heartbeat(HeartbeatResponse { error_code, ..Default::default() }));
@@ -46,13 +46,14 @@ impl Groups {
             return self.classic_leaves(ticket, request, cx);
         }
         let Some(group) = self.group(&request.group_id) else {
-            let unknown = request.members.iter().map(|member| answer(member, ErrorCode::UNKNOWN_MEMBER_ID)).collect();
+            let unknown =
+                request.members.iter().map(|member| member_response(member, ErrorCode::UNKNOWN_MEMBER_ID)).collect();
             return cx.reply(ticket, Reply::Leave(Response(unknown).or_failed(Ok(()))));
         };
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
-            let outcome = group.let_go(member, cx);
-            left.push(answer(member, outcome.err().unwrap_or(ErrorCode::NONE)));
+            let outcome = group.remove_leaving_member(member, cx);
+            left.push(member_response(member, outcome.err().unwrap_or(ErrorCode::NONE)));
         }
         let first = request.members.iter().zip(&left).find(|(_, outcome)| outcome.error_code == 0);
         let emptied = first.filter(|_| group.state() != State::Empty).and_then(|(member, _)| {
@@ -68,7 +69,7 @@ impl Groups {
 }
 
 impl ClassicGroup {
-    fn heard_of(&self, request: &HeartbeatRequest<'_>, cx: &mut GroupCx<'_, '_>) -> Result<(), ErrorCode> {
+    fn handle_heartbeat(&self, request: &HeartbeatRequest<'_>, cx: &mut GroupCx<'_, '_>) -> Result<(), ErrorCode> {
         self.check_member(identity(&request.member_id, request.group_instance_id.as_deref()))?;
         if request.generation_id != self.generation() {
             return Err(ErrorCode::ILLEGAL_GENERATION);
@@ -87,7 +88,11 @@ impl ClassicGroup {
     }
 
     /// Removes a member that leaves or that an admin client removes.
-    fn let_go(&mut self, member: &MemberIdentity<'_>, cx: &mut GroupCx<'_, '_>) -> Result<(), ErrorCode> {
+    fn remove_leaving_member(
+        &mut self,
+        member: &MemberIdentity<'_>,
+        cx: &mut GroupCx<'_, '_>,
+    ) -> Result<(), ErrorCode> {
         let instance = member.group_instance_id.as_deref();
         let id: Arc<str> = if member.member_id.is_empty() {
             let known = instance.and_then(|instance| self.static_member(instance)).cloned();
@@ -99,15 +104,15 @@ impl ClassicGroup {
             Arc::from(&*member.member_id)
         };
         self.end_session(&id, cx);
-        self.answer_join(&id, refused_join("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
-        self.answer_sync(&id, refused_sync(ErrorCode::UNKNOWN_MEMBER_ID), cx);
+        self.respond_to_join(&id, join_error("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
+        self.respond_to_sync(&id, sync_error(ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.remove(&id);
         events::member_left(self.id(), &id);
         Ok(())
     }
 }
 
-pub(super) fn answer(member: &MemberIdentity<'_>, error: ErrorCode) -> MemberResponse<'static> {
+pub(super) fn member_response(member: &MemberIdentity<'_>, error: ErrorCode) -> MemberResponse<'static> {
     MemberResponse {
         member_id: member.member_id.to_string().into(),
         group_instance_id: member.group_instance_id.as_deref().map(|instance| instance.to_owned().into()),

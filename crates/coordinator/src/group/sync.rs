@@ -7,7 +7,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::SyncGroupRequest;
 
 use super::api::Reply;
-use super::classic::{ClassicGroup, State, refused_sync};
+use super::classic::{ClassicGroup, State, sync_error};
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
 
@@ -25,7 +25,7 @@ impl Groups {
             return self.classic_syncs(ticket, request, cx);
         }
         if self.others.contains_key(&*request.group_id) {
-            return cx.reply(ticket, Reply::Sync(refused_sync(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+            return cx.reply(ticket, Reply::Sync(sync_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
         }
         let checked = match self.group(&request.group_id) {
             Some(group) if !group.is_empty() => group.check_sync(request).map(|()| group),
@@ -33,7 +33,7 @@ impl Groups {
         };
         let group = match checked {
             Ok(group) => group,
-            Err(error) => return cx.reply(ticket, Reply::Sync(refused_sync(error))),
+            Err(error) => return cx.reply(ticket, Reply::Sync(sync_error(error))),
         };
         let member = &*request.member_id;
         match group.state() {
@@ -50,7 +50,7 @@ impl Groups {
                 cx.reply(ticket, Reply::Sync(response));
             }
             State::PreparingRebalance | State::Empty => {
-                cx.reply(ticket, Reply::Sync(refused_sync(ErrorCode::REBALANCE_IN_PROGRESS)));
+                cx.reply(ticket, Reply::Sync(sync_error(ErrorCode::REBALANCE_IN_PROGRESS)));
             }
         }
     }
@@ -68,7 +68,7 @@ impl Groups {
                 group.complete_assignment(|member| assignment.remove(member).unwrap_or_default(), cx);
             }
             Err(error) => {
-                group.refuse_assignment(error, cx);
+                group.reject_assignment(error, cx);
                 let emptied = group.rebalance(format_args!("storing the assignment failed with {}", error.name()), cx);
                 debug_assert!(emptied.is_none(), "a group with members is not empty");
             }
@@ -82,8 +82,9 @@ impl ClassicGroup {
         if request.generation_id != self.generation() {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
-        let differs =
-            |asked: Option<&str>, known: Option<&str>| asked.zip(known).is_some_and(|(asked, known)| asked != known);
+        let differs = |requested: Option<&str>, known: Option<&str>| {
+            requested.zip(known).is_some_and(|(requested, known)| requested != known)
+        };
         if differs(request.protocol_type.as_deref(), self.protocol_type())
             || differs(request.protocol_name.as_deref(), self.protocol_name())
         {

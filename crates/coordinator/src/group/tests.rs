@@ -25,9 +25,9 @@ use super::consumer::{Metadata, TopicInfo};
 use super::fetch::FetchedOffset;
 use super::{GroupSettings, Groups, Join, Migration, Reply, Request};
 use crate::engine::Ticket;
-use crate::test_log::{Bench, TestLog};
+use crate::test_log::{Harness, TestLog};
 
-pub(crate) type Group = Bench<Groups>;
+pub(crate) type Group = Harness<Groups>;
 
 /// Topics by name, each with the byte that fills its id and its partition count.
 #[derive(Debug, Clone, Default)]
@@ -95,8 +95,8 @@ pub(crate) fn settings() -> GroupSettings {
     }
 }
 
-fn bench() -> Group {
-    Bench::load(TestLog::new(), settings())
+fn harness() -> Group {
+    Harness::load(TestLog::new(), settings())
 }
 
 /// A JoinGroup request with the defaults that most tests use.
@@ -113,8 +113,8 @@ fn join_request<'r>(member: &'r str, protocols: &[&'r str]) -> JoinGroupRequest<
     }
 }
 
-fn send_join(bench: &mut Group, request: JoinGroupRequest<'_>) -> Ticket {
-    bench.send(Request::Join(Join {
+fn send_join(harness: &mut Group, request: JoinGroupRequest<'_>) -> Ticket {
+    harness.send(Request::Join(Join {
         request,
         client_id: "c",
         client_host: "/127.0.0.1",
@@ -123,22 +123,22 @@ fn send_join(bench: &mut Group, request: JoinGroupRequest<'_>) -> Ticket {
     }))
 }
 
-fn join(bench: &mut Group, member: &str) -> Ticket {
-    send_join(bench, join_request(member, &["range"]))
+fn join(harness: &mut Group, member: &str) -> Ticket {
+    send_join(harness, join_request(member, &["range"]))
 }
 
-fn joined(bench: &mut Group, ticket: Ticket) -> Option<JoinGroupResponse<'static>> {
-    match bench.reply(ticket)? {
+fn joined(harness: &mut Group, ticket: Ticket) -> Option<JoinGroupResponse<'static>> {
+    match harness.reply(ticket)? {
         Reply::Join(response) => Some(response),
         other => panic!("{other:?}"),
     }
 }
 
-fn send_sync(bench: &mut Group, member: &str, generation: i32, assignment: &[(&str, &[u8])]) -> Ticket {
+fn send_sync(harness: &mut Group, member: &str, generation: i32, assignment: &[(&str, &[u8])]) -> Ticket {
     let assignments = assignment
         .iter()
         .map(|(member, bytes)| SyncGroupRequestAssignment { member_id: (*member).into(), assignment: (*bytes).into() });
-    bench.send(Request::Sync(SyncGroupRequest {
+    harness.send(Request::Sync(SyncGroupRequest {
         group_id: "g".into(),
         generation_id: generation,
         member_id: member.into(),
@@ -147,43 +147,43 @@ fn send_sync(bench: &mut Group, member: &str, generation: i32, assignment: &[(&s
     }))
 }
 
-fn synced(bench: &mut Group, ticket: Ticket) -> Option<SyncGroupResponse<'static>> {
-    match bench.reply(ticket)? {
+fn synced(harness: &mut Group, ticket: Ticket) -> Option<SyncGroupResponse<'static>> {
+    match harness.reply(ticket)? {
         Reply::Sync(response) => Some(response),
         other => panic!("{other:?}"),
     }
 }
 
-fn heartbeat(bench: &mut Group, member: &str, generation: i32) -> ErrorCode {
+fn heartbeat(harness: &mut Group, member: &str, generation: i32) -> ErrorCode {
     let request = HeartbeatRequest {
         group_id: "g".into(),
         generation_id: generation,
         member_id: member.into(),
         ..Default::default()
     };
-    match bench.ask(Request::Heartbeat(request)) {
+    match harness.call(Request::Heartbeat(request)) {
         Reply::Heartbeat(response) => ErrorCode(response.error_code),
         other => panic!("{other:?}"),
     }
 }
 
-fn describe(bench: &mut Group) -> (String, Vec<String>) {
-    let Reply::Describe(group) = bench.ask(Request::Describe("g")) else { panic!("another answer") };
+fn describe(harness: &mut Group) -> (String, Vec<String>) {
+    let Reply::Describe(group) = harness.call(Request::Describe("g")) else { panic!("another answer") };
     let members = group.members.iter().map(|member| member.member_id.to_string()).collect();
     (group.group_state.into(), members)
 }
 
-fn state(bench: &mut Group) -> String {
-    describe(bench).0
+fn state(harness: &mut Group) -> String {
+    describe(harness).0
 }
 
 /// Creates a stable group with one member and returns the member id.
-fn stable(bench: &mut Group) -> String {
-    let ticket = join(bench, "");
-    bench.advance(3_000);
-    let member = joined(bench, ticket).unwrap().member_id.to_string();
-    let ticket = send_sync(bench, &member, 1, &[(&member, b"a")]);
-    assert_eq!(synced(bench, ticket).unwrap().assignment[..], *b"a");
+fn stable(harness: &mut Group) -> String {
+    let ticket = join(harness, "");
+    harness.advance(3_000);
+    let member = joined(harness, ticket).unwrap().member_id.to_string();
+    let ticket = send_sync(harness, &member, 1, &[(&member, b"a")]);
+    assert_eq!(synced(harness, ticket).unwrap().assignment[..], *b"a");
     member
 }
 
@@ -212,8 +212,8 @@ fn commit_request<'r>(
     }
 }
 
-fn commit(bench: &mut Group, request: OffsetCommitRequest<'_>, version: i16) -> Vec<ErrorCode> {
-    match bench.ask(Request::Commit { request, version }) {
+fn commit(harness: &mut Group, request: OffsetCommitRequest<'_>, version: i16) -> Vec<ErrorCode> {
+    match harness.call(Request::Commit { request, version }) {
         Reply::Commit(topics) => {
             topics.iter().flat_map(|topic| &topic.partitions).map(|partition| ErrorCode(partition.error_code)).collect()
         }
@@ -221,21 +221,21 @@ fn commit(bench: &mut Group, request: OffsetCommitRequest<'_>, version: i16) -> 
     }
 }
 
-fn fetch_all(bench: &mut Group, require_stable: bool) -> Vec<(String, Vec<FetchedOffset>)> {
+fn fetch_all(harness: &mut Group, require_stable: bool) -> Vec<(String, Vec<FetchedOffset>)> {
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
-    match bench.ask(Request::Fetch { group, require_stable, most_bytes: usize::MAX }) {
+    match harness.call(Request::Fetch { group, require_stable, most_bytes: usize::MAX }) {
         Reply::Fetch(fetched) => fetched.topics,
         other => panic!("{other:?}"),
     }
 }
 
 /// The committed offset of a partition of `t`, or -1.
-pub(crate) fn fetch(bench: &mut Group, partition: i32) -> i64 {
+pub(crate) fn fetch(harness: &mut Group, partition: i32) -> i64 {
     let partitions = vec![partition];
     let topics =
         vec![OffsetFetchRequestTopics { name: "t".into(), partition_indexes: partitions.into(), ..Default::default() }];
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(topics), ..Default::default() };
-    match bench.ask(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX }) {
+    match harness.call(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX }) {
         Reply::Fetch(fetched) => fetched.topics[0].1[0].offset,
         other => panic!("{other:?}"),
     }

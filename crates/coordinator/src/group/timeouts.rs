@@ -2,7 +2,7 @@
 
 use milena_protocol::ErrorCode;
 
-use super::classic::{ClassicGroup, State, refused_join, refused_sync};
+use super::classic::{ClassicGroup, State, join_error, sync_error};
 use super::events::{self, Timeout};
 use super::{After, GroupCx, Groups};
 use crate::records::Records;
@@ -37,12 +37,12 @@ impl ClassicGroup {
             self.remove(id);
             return self.after_removal(cx);
         }
-        if self.member(id)?.is_excused() {
+        if self.member(id)?.is_awaiting_response() {
             return None;
         }
         events::member_expired(self.id(), id, Timeout::Session);
-        self.answer_join(id, refused_join("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
-        self.answer_sync(id, refused_sync(ErrorCode::UNKNOWN_MEMBER_ID), cx);
+        self.respond_to_join(id, join_error("", ErrorCode::UNKNOWN_MEMBER_ID), cx);
+        self.respond_to_sync(id, sync_error(ErrorCode::UNKNOWN_MEMBER_ID), cx);
         self.remove(id);
         match self.state() {
             State::Stable | State::CompletingRebalance => self.rebalance(format_args!("member {id} expired"), cx),

@@ -3,7 +3,7 @@ use milena_protocol::{DecodeError, ErrorCode};
 
 use super::coordinator_error;
 use crate::engine::{Cx, Engine, Replayed, Ticket};
-use crate::test_log::{Bench, TestLog};
+use crate::test_log::{Harness, TestLog};
 
 /// Counts its records and replies with the count.
 #[derive(Default)]
@@ -60,74 +60,74 @@ impl Engine for Counter {
     }
 }
 
-fn bench() -> Bench<Counter> {
-    Bench::load(TestLog::new(), ())
+fn harness() -> Harness<Counter> {
+    Harness::load(TestLog::new(), ())
 }
 
 #[test]
-fn a_write_is_one_batch_that_is_replayed_and_then_answered() {
-    let mut bench = bench();
-    assert_eq!(bench.ask(Request::Write(3)), Ok(3));
-    assert_eq!((bench.log.batches.len(), bench.log.end_offset()), (1, 3));
-    assert_eq!(bench.ask(Request::Write(0)), Ok(3));
-    assert_eq!(bench.log.batches.len(), 1);
+fn a_write_is_one_batch_that_is_replayed_before_the_reply() {
+    let mut harness = harness();
+    assert_eq!(harness.call(Request::Write(3)), Ok(3));
+    assert_eq!((harness.log.batches.len(), harness.log.end_offset()), (1, 3));
+    assert_eq!(harness.call(Request::Write(0)), Ok(3));
+    assert_eq!(harness.log.batches.len(), 1);
 }
 
 #[test]
-fn answers_wait_for_what_they_rest_on_to_be_committed() {
-    let mut bench = bench();
-    bench.log.commits = false;
-    let (write, read) = (bench.send(Request::Write(1)), bench.send(Request::Read));
-    assert_eq!((bench.reply(write), bench.reply(read)), (None, None));
-    bench.log.commits = true;
-    bench.drive();
-    assert_eq!((bench.reply(write), bench.reply(read)), (Some(Ok(1)), Some(Ok(1))));
+fn replies_wait_until_earlier_writes_are_committed() {
+    let mut harness = harness();
+    harness.log.commits = false;
+    let (write, read) = (harness.send(Request::Write(1)), harness.send(Request::Read));
+    assert_eq!((harness.reply(write), harness.reply(read)), (None, None));
+    harness.log.commits = true;
+    harness.drive();
+    assert_eq!((harness.reply(write), harness.reply(read)), (Some(Ok(1)), Some(Ok(1))));
 }
 
 #[test]
-fn an_answer_that_nobody_wants_is_not_kept_until_the_commit() {
-    let mut bench = bench();
-    bench.log.commits = false;
-    let tickets = [Request::Write(1), Request::Read, Request::Read].map(|request| bench.send(request));
-    bench.runtime.retain_replies(|ticket| ticket == tickets[2]);
-    bench.log.commits = true;
-    bench.drive();
+fn an_abandoned_reply_is_not_kept_until_the_commit() {
+    let mut harness = harness();
+    harness.log.commits = false;
+    let tickets = [Request::Write(1), Request::Read, Request::Read].map(|request| harness.send(request));
+    harness.runtime.retain_replies(|ticket| ticket == tickets[2]);
+    harness.log.commits = true;
+    harness.drive();
     assert_eq!(
-        tickets.map(|ticket| bench.reply(ticket)),
+        tickets.map(|ticket| harness.reply(ticket)),
         [Some(Ok(1)), None, Some(Ok(1))],
-        "a write is settled all the same"
+        "a write still completes"
     );
 }
 
 #[test]
-fn a_write_that_fails_changes_nothing_and_is_told_in_the_coordinators_words() {
-    let mut bench = bench();
-    bench.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_eq!(bench.ask(Request::Write(2)), Err(ErrorCode::NOT_COORDINATOR));
-    assert_eq!((bench.ask(Request::Read), bench.log.end_offset()), (Ok(0), 0));
-    bench.log.failure = None;
-    assert_eq!(bench.ask(Request::Write(20_000)), Err(ErrorCode::UNKNOWN_SERVER_ERROR));
-    assert_eq!(bench.ask(Request::Write(1)), Ok(1));
+fn a_failed_write_changes_nothing_and_returns_a_coordinator_error() {
+    let mut harness = harness();
+    harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    assert_eq!(harness.call(Request::Write(2)), Err(ErrorCode::NOT_COORDINATOR));
+    assert_eq!((harness.call(Request::Read), harness.log.end_offset()), (Ok(0), 0));
+    harness.log.failure = None;
+    assert_eq!(harness.call(Request::Write(20_000)), Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+    assert_eq!(harness.call(Request::Write(1)), Ok(1));
 }
 
 #[test]
 fn a_restart_replays_what_was_written() {
-    let mut bench = bench();
-    bench.log.commits = false;
-    bench.send(Request::Write(2));
-    bench.send(Request::Write(1));
-    let mut bench = bench.restart();
-    assert_eq!((bench.runtime.engine().replayed, bench.ask(Request::Read)), (3, Ok(3)));
+    let mut harness = harness();
+    harness.log.commits = false;
+    harness.send(Request::Write(2));
+    harness.send(Request::Write(1));
+    let mut harness = harness.restart();
+    assert_eq!((harness.runtime.engine().replayed, harness.call(Request::Read)), (3, Ok(3)));
 }
 
 #[test]
 fn timers_fire_at_their_time() {
-    let mut bench = bench();
-    bench.send(Request::Remind);
-    bench.advance(49);
-    assert_eq!(bench.reply(Ticket(0)), None);
-    bench.advance(1);
-    assert_eq!(bench.reply(Ticket(0)), Some(Ok(0)));
+    let mut harness = harness();
+    harness.send(Request::Remind);
+    harness.advance(49);
+    assert_eq!(harness.reply(Ticket(0)), None);
+    harness.advance(1);
+    assert_eq!(harness.reply(Ticket(0)), Some(Ok(0)));
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn markers_end_transactions() {
         marker.push_control(0, kind, &milena_records::end_transaction_marker(0));
         log.batches.push(marker.base_offset(log.end_offset()).build().unwrap());
     }
-    let bench: Bench<Counter> = Bench::load(log, ());
-    assert_eq!(bench.runtime.engine().ended, [(9, true), (9, false)]);
+    let harness: Harness<Counter> = Harness::load(log, ());
+    assert_eq!(harness.runtime.engine().ended, [(9, true), (9, false)]);
 }
 
 #[test]
-fn errors_of_the_log_have_the_coordinators_names() {
+fn log_errors_map_to_coordinator_errors() {
     assert_eq!(coordinator_error(ErrorCode::NOT_LEADER_OR_FOLLOWER), ErrorCode::NOT_COORDINATOR);
     assert_eq!(coordinator_error(ErrorCode::NOT_ENOUGH_REPLICAS), ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert_eq!(coordinator_error(ErrorCode::INVALID_PRODUCER_EPOCH), ErrorCode::INVALID_PRODUCER_EPOCH);

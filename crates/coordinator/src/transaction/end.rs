@@ -17,7 +17,7 @@ const FIRST_EPOCH_BUMP: i16 = 2;
 
 /// The request to reply to once the commit or abort is decided.
 #[derive(Debug, Clone, Copy)]
-pub enum Asker {
+pub enum Requester {
     /// The producer's EndTxn.
     Producer(Ticket),
     /// A new producer's InitProducerId, which must be retried.
@@ -25,11 +25,11 @@ pub enum Asker {
 }
 
 /// The result of validating an EndTxn.
-enum Verdict {
+enum EndAction {
     /// Write the decision. A transaction without partitions begins and ends at the same time.
     Decide { begins: bool },
     /// The request is a retry of a decision that was already made.
-    Known,
+    Retry,
 }
 
 impl Transactions {
@@ -38,10 +38,10 @@ impl Transactions {
             return cx.reply(ticket, Reply::Producer(Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)));
         };
         let bumps = end.client_version >= FIRST_EPOCH_BUMP;
-        let verdict = if bumps { judge(end, known) } else { judge_without_bump(end, known) };
-        let begins = match verdict {
-            Ok(Verdict::Decide { begins }) => begins,
-            Ok(Verdict::Known) => return cx.reply(ticket, Reply::Producer(Ok(known.producer))),
+        let action = if bumps { validate_end(end, known) } else { validate_end_without_bump(end, known) };
+        let begins = match action {
+            Ok(EndAction::Decide { begins }) => begins,
+            Ok(EndAction::Retry) => return cx.reply(ticket, Reply::Producer(Ok(known.producer))),
             Err(error) => return cx.reply(ticket, Reply::Producer(Err(error))),
         };
         if bumps && known.is_exhausted() && end.fresh_id.is_none() {
@@ -53,7 +53,7 @@ impl Transactions {
             next.started_ms = next.updated_ms;
         }
         let id = Arc::clone(id);
-        self.write(&id, next, After::Decided(Some(Asker::Producer(ticket)), Arc::clone(&id)), cx);
+        self.write(&id, next, After::Decided(Some(Requester::Producer(ticket)), Arc::clone(&id)), cx);
     }
 
     /// Aborts an open transaction and fences its producer. The abort uses the cluster's transaction version, regardless
@@ -61,20 +61,22 @@ impl Transactions {
     pub(super) fn abort(
         &mut self,
         id: &Arc<str>,
-        asker: Option<Asker>,
+        requester: Option<Requester>,
         fresh_id: Option<i64>,
         cx: &mut TransactionCx<'_, '_>,
     ) {
         let Some(known) = self.all.get(id) else { return };
         let bumps = cx.settings().version >= FIRST_EPOCH_BUMP;
         if bumps && known.is_exhausted() && fresh_id.is_none() {
-            return match asker {
-                Some(Asker::Producer(ticket) | Asker::Successor(ticket)) => cx.reply(ticket, Reply::ProducerIdWanted),
+            return match requester {
+                Some(Requester::Producer(ticket) | Requester::Successor(ticket)) => {
+                    cx.reply(ticket, Reply::ProducerIdWanted)
+                }
                 None => cx.effect(Effect::ProducerIdWanted(Arc::clone(id))),
             };
         }
         let mut next = decided(known, State::PrepareAbort, bumps, fresh_id, cx.now().wall_ms);
-        if asker.is_none() {
+        if requester.is_none() {
             let (transactional_id, producer_id, timeout_ms) = (&**id, known.producer.id, known.timeout_ms);
             tracing::info!(transactional_id, producer_id, timeout_ms, "transaction aborted by timeout");
         }
@@ -82,7 +84,7 @@ impl Transactions {
             next.producer.epoch += 1;
             next.last_epoch = NO_EPOCH;
         }
-        self.write(id, next, After::Decided(asker, Arc::clone(id)), cx);
+        self.write(id, next, After::Decided(requester, Arc::clone(id)), cx);
     }
 
     pub(super) fn schedule_timeouts(cx: &mut TransactionCx<'_, '_>) {
@@ -110,7 +112,7 @@ impl Transactions {
     /// Handles the commit or failure of the PrepareCommit or PrepareAbort record.
     pub(super) fn decided(
         &mut self,
-        asker: Option<Asker>,
+        requester: Option<Requester>,
         id: &Arc<str>,
         outcome: Result<(), ErrorCode>,
         cx: &mut TransactionCx<'_, '_>,
@@ -120,9 +122,9 @@ impl Transactions {
             self.write_markers(id, cx);
         }
         let producer = self.all.get(id).map(Transaction::final_producer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-        match asker {
-            Some(Asker::Producer(ticket)) => cx.reply(ticket, Reply::Producer(outcome.and(producer))),
-            Some(Asker::Successor(ticket)) => {
+        match requester {
+            Some(Requester::Producer(ticket)) => cx.reply(ticket, Reply::Producer(outcome.and(producer))),
+            Some(Requester::Successor(ticket)) => {
                 let error = outcome.err().unwrap_or(ErrorCode::CONCURRENT_TRANSACTIONS);
                 cx.reply(ticket, Reply::Producer(Err(error)));
             }
@@ -154,7 +156,7 @@ impl Transaction {
 }
 
 /// Validates an EndTxn under transaction version 2, in which a retry carries the previous epoch.
-fn judge(end: &End<'_>, known: &Transaction) -> Result<Verdict, ErrorCode> {
+fn validate_end(end: &End<'_>, known: &Transaction) -> Result<EndAction, ErrorCode> {
     if known.is_busy() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
@@ -170,15 +172,15 @@ fn judge(end: &End<'_>, known: &Transaction) -> Result<Verdict, ErrorCode> {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
     match known.state {
-        State::Ongoing => Ok(Verdict::Decide { begins: false }),
-        _ if repeats && known.state.is_commit() == end.committed => Ok(Verdict::Known),
-        _ if !repeats && !end.committed => Ok(Verdict::Decide { begins: true }),
+        State::Ongoing => Ok(EndAction::Decide { begins: false }),
+        _ if repeats && known.state.is_commit() == end.committed => Ok(EndAction::Retry),
+        _ if !repeats && !end.committed => Ok(EndAction::Decide { begins: true }),
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }
 }
 
 /// Validates an EndTxn under transaction versions before 2.
-fn judge_without_bump(end: &End<'_>, known: &Transaction) -> Result<Verdict, ErrorCode> {
+fn validate_end_without_bump(end: &End<'_>, known: &Transaction) -> Result<EndAction, ErrorCode> {
     if known.is_busy() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
@@ -189,9 +191,9 @@ fn judge_without_bump(end: &End<'_>, known: &Transaction) -> Result<Verdict, Err
         return Err(ErrorCode::PRODUCER_FENCED);
     }
     match known.state {
-        State::Ongoing => Ok(Verdict::Decide { begins: false }),
-        State::CompleteCommit if end.committed => Ok(Verdict::Known),
-        State::CompleteAbort if !end.committed => Ok(Verdict::Known),
+        State::Ongoing => Ok(EndAction::Decide { begins: false }),
+        State::CompleteCommit if end.committed => Ok(EndAction::Retry),
+        State::CompleteAbort if !end.committed => Ok(EndAction::Retry),
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }
 }

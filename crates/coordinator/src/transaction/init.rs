@@ -5,43 +5,43 @@ use std::sync::Arc;
 use milena_protocol::ErrorCode;
 
 use super::api::{Init, Producer, Reply};
-use super::end::Asker;
+use super::end::Requester;
 use super::state::{LAST_EPOCH, NO_EPOCH, NOT_STARTED, Partitions, State, Transaction};
 use super::{After, TransactionCx, Transactions};
 use crate::engine::Ticket;
 
 impl Transactions {
-    pub(super) fn init(&mut self, ticket: Ticket, asked: &Init<'_>, cx: &mut TransactionCx<'_, '_>) {
-        let Some((id, known)) = self.all.get_key_value(asked.id) else {
-            let Some(fresh_id) = asked.fresh_id else { return cx.reply(ticket, Reply::ProducerIdWanted) };
-            let unborn = Transaction::unborn(fresh_id);
+    pub(super) fn init(&mut self, ticket: Ticket, request: &Init<'_>, cx: &mut TransactionCx<'_, '_>) {
+        let Some((id, known)) = self.all.get_key_value(request.id) else {
+            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdWanted) };
+            let placeholder = Transaction::placeholder(fresh_id);
             let producer = Producer { id: fresh_id, epoch: 0 };
-            let next = empty(&unborn, producer, NO_EPOCH, asked, cx);
-            let id: Arc<str> = asked.id.into();
+            let next = empty(&placeholder, producer, NO_EPOCH, request, cx);
+            let id: Arc<str> = request.id.into();
             return self.write(&id, next, After::Initialized(ticket, Arc::clone(&id)), cx);
         };
         let id = Arc::clone(id);
         if known.is_busy() {
             return cx.reply(ticket, Reply::Producer(Err(ErrorCode::CONCURRENT_TRANSACTIONS)));
         }
-        if asked.expected.is_some_and(|expected| !may_be(expected, known)) {
+        if request.expected.is_some_and(|expected| !may_be(expected, known)) {
             return cx.reply(ticket, Reply::Producer(Err(ErrorCode::PRODUCER_FENCED)));
         }
         if known.state == State::Ongoing {
-            return self.abort(&id, Some(Asker::Successor(ticket)), asked.fresh_id, cx);
+            return self.abort(&id, Some(Requester::Successor(ticket)), request.fresh_id, cx);
         }
-        let is_its_last = asked.expected.is_none_or(|expected| expected.epoch == known.producer.epoch);
-        let (producer, last_epoch) = if known.is_exhausted() && is_its_last {
-            let Some(fresh_id) = asked.fresh_id else { return cx.reply(ticket, Reply::ProducerIdWanted) };
-            let last_epoch = if asked.expected.is_some() { known.producer.epoch } else { NO_EPOCH };
+        let is_current_epoch = request.expected.is_none_or(|expected| expected.epoch == known.producer.epoch);
+        let (producer, last_epoch) = if known.is_exhausted() && is_current_epoch {
+            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdWanted) };
+            let last_epoch = if request.expected.is_some() { known.producer.epoch } else { NO_EPOCH };
             (Producer { id: fresh_id, epoch: 0 }, last_epoch)
         } else {
-            match next_epoch(asked.expected, known) {
+            match next_epoch(request.expected, known) {
                 Ok((epoch, last_epoch)) => (Producer { epoch, ..known.producer }, last_epoch),
                 Err(error) => return cx.reply(ticket, Reply::Producer(Err(error))),
             }
         };
-        let next = empty(known, producer, last_epoch, asked, cx);
+        let next = empty(known, producer, last_epoch, request, cx);
         self.write(&id, next, After::Initialized(ticket, Arc::clone(&id)), cx);
     }
 }
@@ -51,13 +51,13 @@ fn empty(
     known: &Transaction,
     producer: Producer,
     last_epoch: i16,
-    asked: &Init<'_>,
+    request: &Init<'_>,
     cx: &TransactionCx<'_, '_>,
 ) -> Transaction {
     Transaction {
         producer,
         last_epoch,
-        timeout_ms: asked.timeout_ms,
+        timeout_ms: request.timeout_ms,
         partitions: Partitions::new(),
         started_ms: NOT_STARTED,
         ..known.next(State::Empty, cx.now().wall_ms)

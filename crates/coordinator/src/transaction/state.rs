@@ -48,7 +48,7 @@ impl State {
         Self::CompleteAbort,
     ];
     /// State names that Kafka defines but that no transaction is ever reported in.
-    const UNSEEN: [&'static str; 2] = ["Dead", "PrepareEpochFence"];
+    const NEVER_WRITTEN: [&'static str; 2] = ["Dead", "PrepareEpochFence"];
 
     /// Decodes the state from a record. Returns `None` for an unknown value.
     fn from_id(id: i8) -> Option<Self> {
@@ -69,7 +69,7 @@ impl State {
 
     /// Whether a state of this name exists.
     pub fn is_name(name: &str) -> bool {
-        Self::ALL.iter().any(|state| state.name() == name) || Self::UNSEEN.contains(&name)
+        Self::ALL.iter().any(|state| state.name() == name) || Self::NEVER_WRITTEN.contains(&name)
     }
 
     /// Whether the commit or abort is decided and markers are being written.
@@ -118,7 +118,7 @@ pub(super) struct Transaction {
 
 impl Transaction {
     /// The placeholder state of a transactional id that has no record yet.
-    pub(super) fn unborn(producer_id: i64) -> Self {
+    pub(super) fn placeholder(producer_id: i64) -> Self {
         Self {
             producer: Producer { id: producer_id, epoch: NO_EPOCH },
             previous_id: NO_PRODUCER_ID,

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use milena_protocol::ErrorCode;
 
 use super::{Effect, End, Ended, Init, ListFilter, Producer, Reply, Request, TransactionSettings, Transactions};
-use crate::test_log::{Bench, TestLog};
+use crate::test_log::{Harness, TestLog};
 
-type Partition = Bench<Transactions>;
+type Partition = Harness<Transactions>;
 
 const TIMEOUT_MS: i32 = 1_000;
 /// Interval between scans for timed-out transactions.
@@ -27,8 +27,8 @@ fn settings(version: i16) -> TransactionSettings {
     }
 }
 
-fn bench(version: i16) -> Partition {
-    Bench::load(TestLog::new(), settings(version))
+fn harness(version: i16) -> Partition {
+    Harness::load(TestLog::new(), settings(version))
 }
 
 fn producer_of(reply: Reply) -> Result<Producer, ErrorCode> {
@@ -42,28 +42,28 @@ fn at(id: i64, epoch: i16) -> Producer {
     Producer { id, epoch }
 }
 
-fn init(bench: &mut Partition, expected: Option<Producer>, fresh_id: Option<i64>) -> Reply {
-    bench.ask(Request::Init(Init { id: "x", timeout_ms: TIMEOUT_MS, expected, fresh_id }))
+fn init(harness: &mut Partition, expected: Option<Producer>, fresh_id: Option<i64>) -> Reply {
+    harness.call(Request::Init(Init { id: "x", timeout_ms: TIMEOUT_MS, expected, fresh_id }))
 }
 
 /// Initializes a new transactional id, which gets producer id 7 and epoch 0.
-fn new_producer(bench: &mut Partition) -> Producer {
-    let producer = producer_of(init(bench, None, Some(7)));
+fn new_producer(harness: &mut Partition) -> Producer {
+    let producer = producer_of(init(harness, None, Some(7)));
     assert_eq!(producer, Ok(at(7, 0)));
     producer.unwrap()
 }
 
-fn add(bench: &mut Partition, producer: Producer, partition: i32) -> Result<(), ErrorCode> {
+fn add(harness: &mut Partition, producer: Producer, partition: i32) -> Result<(), ErrorCode> {
     let partitions = [("t".into(), partition)];
-    match bench.ask(Request::Add { id: "x", producer, partitions: &partitions, client_version: 2 }) {
+    match harness.call(Request::Add { id: "x", producer, partitions: &partitions, client_version: 2 }) {
         Reply::Done(outcome) => outcome,
         other => panic!("{other:?}"),
     }
 }
 
-fn verify(bench: &mut Partition, producer: Producer, partition: i32) -> ErrorCode {
+fn verify(harness: &mut Partition, producer: Producer, partition: i32) -> ErrorCode {
     let partitions = [("t".into(), partition)];
-    match bench.ask(Request::Verify { id: "x", producer, partitions: &partitions }) {
+    match harness.call(Request::Verify { id: "x", producer, partitions: &partitions }) {
         Reply::Verified(verified) => verified[0],
         other => panic!("{other:?}"),
     }
@@ -73,41 +73,42 @@ fn end_of(producer: Producer, committed: bool, client_version: i16) -> Request<'
     Request::End(End { id: "x", producer, committed, client_version, fresh_id: None })
 }
 
-fn end(bench: &mut Partition, producer: Producer, committed: bool) -> Result<Producer, ErrorCode> {
-    producer_of(bench.ask(end_of(producer, committed, 2)))
+fn end(harness: &mut Partition, producer: Producer, committed: bool) -> Result<Producer, ErrorCode> {
+    producer_of(harness.call(end_of(producer, committed, 2)))
 }
 
 /// Takes the only effect, which must be `WriteMarkers`.
-fn markers(bench: &mut Partition) -> Ended {
-    assert_eq!(bench.effects.len(), 1, "{:?}", bench.effects);
-    match bench.effects.remove(0) {
+fn markers(harness: &mut Partition) -> Ended {
+    assert_eq!(harness.effects.len(), 1, "{:?}", harness.effects);
+    match harness.effects.remove(0) {
         Effect::WriteMarkers(ended) => ended,
         other => panic!("{other:?}"),
     }
 }
 
 /// Reports all markers of a transaction as written.
-fn write(bench: &mut Partition, ended: &Ended) {
+fn write(harness: &mut Partition, ended: &Ended) {
     let partitions: Vec<_> = ended.partitions.iter().map(|(topic, at)| (topic.as_str().into(), *at)).collect();
-    bench.ask(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &partitions });
+    harness.call(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &partitions });
 }
 
 /// State, epoch and partitions from DescribeTransactions.
-fn describe(bench: &mut Partition) -> (String, i16, Vec<i32>) {
-    let Reply::Described(told) = bench.ask(Request::Describe("x")) else { panic!("another answer") };
-    let partitions = told.topics.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
-    (told.transaction_state.to_string(), told.producer_epoch, partitions)
+fn describe(harness: &mut Partition) -> (String, i16, Vec<i32>) {
+    let Reply::Described(response) = harness.call(Request::Describe("x")) else { panic!("another answer") };
+    let partitions = response.topics.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
+    (response.transaction_state.to_string(), response.producer_epoch, partitions)
 }
 
-fn state(bench: &mut Partition) -> String {
-    describe(bench).0
+fn state(harness: &mut Partition) -> String {
+    describe(harness).0
 }
 
 /// The ids that ListTransactions returns.
-fn list(bench: &mut Partition, states: &[&str], producer_ids: &[i64], longer_than_ms: i64) -> Vec<String> {
+fn list(harness: &mut Partition, states: &[&str], producer_ids: &[i64], longer_than_ms: i64) -> Vec<String> {
     let (states, producer_ids) = (states.iter().copied().collect(), producer_ids.iter().copied().collect());
-    let filter = ListFilter { states: &states, producer_ids: &producer_ids, longer_than_ms, admits: &|_| true };
-    let Reply::Listed(listed) = bench.ask(Request::List(filter)) else { panic!("another answer") };
+    let filter =
+        ListFilter { states: &states, producer_ids: &producer_ids, longer_than_ms, check_classic_join: &|_| true };
+    let Reply::Listed(listed) = harness.call(Request::List(filter)) else { panic!("another answer") };
     listed.iter().map(|one| one.transactional_id.to_string()).collect()
 }
 

@@ -31,7 +31,7 @@ pub(in crate::group) struct Member {
 impl Member {
     /// Whether the member is exempt from the session timeout because it is waiting for a response. A new member is not:
     /// it does not know its id, so a pending request does not prove that it is alive.
-    pub(in crate::group) fn is_excused(&self) -> bool {
+    pub(in crate::group) fn is_awaiting_response(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 }

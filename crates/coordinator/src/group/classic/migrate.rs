@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
 
-use super::{CONSUMER, ClassicGroup, Member, State, refused_join, refused_sync};
+use super::{CONSUMER, ClassicGroup, Member, State, join_error, sync_error};
 use crate::engine::Now;
 use crate::group::{GroupCx, stamp};
 
@@ -32,10 +32,10 @@ impl ClassicGroup {
     }
 
     /// Fails all pending JoinGroup and SyncGroup requests with `error`.
-    pub(in crate::group) fn refuse_waiting(&mut self, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
+    pub(in crate::group) fn reject_waiting(&mut self, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
         for id in self.member_ids() {
-            self.answer_join(&id, refused_join(&id, error), cx);
-            self.answer_sync(&id, refused_sync(error), cx);
+            self.respond_to_join(&id, join_error(&id, error), cx);
+            self.respond_to_sync(&id, sync_error(error), cx);
         }
     }
 }

@@ -64,7 +64,7 @@ impl ClassicGroup {
     ) -> Option<Records> {
         events::classic_rebalance_started(&self.id, self.generation, reason);
         if self.state == State::CompletingRebalance {
-            self.refuse_assignment(ErrorCode::REBALANCE_IN_PROGRESS, cx);
+            self.reject_assignment(ErrorCode::REBALANCE_IN_PROGRESS, cx);
         }
         self.pending_syncs.clear();
         cx.cancel_timer(&self.sync_timer());
@@ -142,7 +142,7 @@ impl ClassicGroup {
             return Some(records);
         }
         self.enter(State::CompletingRebalance, cx);
-        self.answer_joins(cx);
+        self.respond_to_joins(cx);
         cx.set_timer(self.sync_timer(), self.rebalance_timeout_ms().into());
         None
     }
@@ -160,10 +160,10 @@ impl ClassicGroup {
         elected
     }
 
-    fn answer_joins(&mut self, cx: &mut GroupCx<'_, '_>) {
+    fn respond_to_joins(&mut self, cx: &mut GroupCx<'_, '_>) {
         for id in self.member_ids() {
             let response = self.joined(&id);
-            self.answer_join(&id, response, cx);
+            self.respond_to_join(&id, response, cx);
             self.renew_session(&id, cx);
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
@@ -187,7 +187,7 @@ impl ClassicGroup {
 
     /// Parks a member's JoinGroup. An earlier pending one, from another connection, gets REBALANCE_IN_PROGRESS.
     pub(in crate::group) fn await_join(&mut self, member: &str, ticket: Ticket, cx: &mut GroupCx<'_, '_>) {
-        self.answer_join(member, refused_join(member, ErrorCode::REBALANCE_IN_PROGRESS), cx);
+        self.respond_to_join(member, join_error(member, ErrorCode::REBALANCE_IN_PROGRESS), cx);
         if let Some(member) = self.members.get_mut(member) {
             member.join = Some(ticket);
             self.awaiting_joins += 1;
@@ -195,7 +195,7 @@ impl ClassicGroup {
     }
 
     /// Completes a member's pending JoinGroup, if any.
-    pub(in crate::group) fn answer_join(
+    pub(in crate::group) fn respond_to_join(
         &mut self,
         member: &str,
         response: JoinGroupResponse<'static>,
@@ -210,7 +210,7 @@ impl ClassicGroup {
     /// Parks a member's SyncGroup. An earlier pending one, from another connection, gets REBALANCE_IN_PROGRESS.
     pub(in crate::group) fn await_sync(&mut self, member: &str, ticket: Ticket, cx: &mut GroupCx<'_, '_>) {
         if let Some(before) = self.members.get_mut(member).and_then(|member| member.sync.replace(ticket)) {
-            cx.reply(before, Reply::Sync(refused_sync(ErrorCode::REBALANCE_IN_PROGRESS)));
+            cx.reply(before, Reply::Sync(sync_error(ErrorCode::REBALANCE_IN_PROGRESS)));
         }
     }
 
@@ -220,7 +220,7 @@ impl ClassicGroup {
     }
 
     /// Completes a member's pending SyncGroup. Returns whether there was one.
-    pub(in crate::group) fn answer_sync(
+    pub(in crate::group) fn respond_to_sync(
         &mut self,
         member: &str,
         response: SyncGroupResponse<'static>,
@@ -263,7 +263,7 @@ impl ClassicGroup {
                 member.assignment = assignment(&id);
             }
             let response = self.assigned_to(&id);
-            if self.answer_sync(&id, response, cx) {
+            if self.respond_to_sync(&id, response, cx) {
                 self.renew_session(&id, cx);
             }
         }
@@ -271,12 +271,12 @@ impl ClassicGroup {
     }
 
     /// Clears the assignment and fails all pending SyncGroup requests with `error`.
-    pub(in crate::group) fn refuse_assignment(&mut self, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
+    pub(in crate::group) fn reject_assignment(&mut self, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
         for id in self.member_ids() {
             if let Some(member) = self.members.get_mut(&id) {
                 member.assignment.clear();
             }
-            if self.answer_sync(&id, refused_sync(error), cx) {
+            if self.respond_to_sync(&id, sync_error(error), cx) {
                 self.renew_session(&id, cx);
             }
         }
@@ -294,7 +294,7 @@ impl ClassicGroup {
 }
 
 /// A JoinGroup error response.
-pub(in crate::group) fn refused_join(member: &str, error: ErrorCode) -> JoinGroupResponse<'static> {
+pub(in crate::group) fn join_error(member: &str, error: ErrorCode) -> JoinGroupResponse<'static> {
     JoinGroupResponse {
         error_code: error.0,
         generation_id: -1,
@@ -306,6 +306,6 @@ pub(in crate::group) fn refused_join(member: &str, error: ErrorCode) -> JoinGrou
 }
 
 /// A SyncGroup error response.
-pub(in crate::group) fn refused_sync(error: ErrorCode) -> SyncGroupResponse<'static> {
+pub(in crate::group) fn sync_error(error: ErrorCode) -> SyncGroupResponse<'static> {
     SyncGroupResponse { error_code: error.0, protocol_type: None, protocol_name: None, ..Default::default() }
 }

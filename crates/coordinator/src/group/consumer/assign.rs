@@ -64,7 +64,7 @@ fn uniform(all: &Assignees) -> Assignments {
     if all.members.values().all(|member| Some(&member.topics) == first) {
         load.cut(all);
     }
-    load.give_out(all);
+    load.assign_remaining(all);
     load.balance(all);
     load.assignments
 }
@@ -84,10 +84,10 @@ impl Load {
             load.assignments.insert(Arc::clone(id), Partitions::new());
             load.counts.insert(Arc::clone(id), 0);
             for (topic, partitions) in member.target.iter().filter(|(topic, _)| member.topics.contains(topic)) {
-                let there = all.partitions.get(topic).copied().unwrap_or(0);
-                for partition in partitions.iter().filter(|partition| (0..there).contains(partition)) {
+                let partition_count = all.partitions.get(topic).copied().unwrap_or(0);
+                for partition in partitions.iter().filter(|partition| (0..partition_count).contains(partition)) {
                     if !load.owned.contains(&(*topic, *partition)) {
-                        load.give(id, *topic, *partition);
+                        load.assign_to(id, *topic, *partition);
                     }
                 }
             }
@@ -95,7 +95,7 @@ impl Load {
         load
     }
 
-    fn give(&mut self, member: &Arc<str>, topic: Uuid, partition: i32) {
+    fn assign_to(&mut self, member: &Arc<str>, topic: Uuid, partition: i32) {
         self.assignments.entry(Arc::clone(member)).or_default().entry(topic).or_default().insert(partition);
         *self.counts.entry(Arc::clone(member)).or_default() += 1;
         self.owned.insert((topic, partition));
@@ -124,11 +124,11 @@ impl Load {
         let members = all.members.len().max(1);
         let (quota, mut extra) = (total / members, total % members);
         for id in all.members.keys() {
-            let most = quota + usize::from(extra > 0);
+            let max_size = quota + usize::from(extra > 0);
             extra = extra.saturating_sub(1);
             let own = self.assignments.get(id).cloned().unwrap_or_default();
             let too_many =
-                own.into_iter().flat_map(|(topic, all)| all.into_iter().map(move |one| (topic, one))).skip(most);
+                own.into_iter().flat_map(|(topic, all)| all.into_iter().map(move |one| (topic, one))).skip(max_size);
             for (topic, partition) in too_many.collect::<Vec<_>>() {
                 self.take(id, topic, partition);
             }
@@ -136,7 +136,7 @@ impl Load {
     }
 
     /// Gives each unassigned partition to the least loaded subscriber. Topics with few subscribers come first.
-    fn give_out(&mut self, all: &Assignees) {
+    fn assign_remaining(&mut self, all: &Assignees) {
         let readers_of = |topic: &Uuid| -> Vec<&Arc<str>> {
             all.members.iter().filter(|(_, member)| member.topics.contains(topic)).map(|(id, _)| id).collect()
         };
@@ -149,7 +149,7 @@ impl Load {
             {
                 let fewest = readers.iter().min_by_key(|id| (self.counts.get(**id).copied(), Arc::clone(id)));
                 if let Some(member) = fewest {
-                    self.give(member, *topic, partition);
+                    self.assign_to(member, *topic, partition);
                 }
             }
         }
@@ -159,7 +159,7 @@ impl Load {
     fn balance(&mut self, all: &Assignees) {
         while let Some((from, to, topic, partition)) = self.unfair(all) {
             self.take(&from, topic, partition);
-            self.give(&to, topic, partition);
+            self.assign_to(&to, topic, partition);
         }
     }
 
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn range_gives_runs_and_the_first_members_one_more() {
+    fn range_assigns_contiguous_partitions_and_extra_ones_to_the_first_members() {
         let mut group = all(&[(1, 5), (2, 1)], &[("a", &[1, 2]), ("b", &[1]), ("c", &[1, 2])]);
         assert_eq!(shown(&assign("range", &group)), ["a 1:{0, 1} 2:{0}", "b 1:{2, 3}", "c 1:{4}"]);
         if let Some(member) = group.members.get_mut("c") {
@@ -220,7 +220,7 @@ mod tests {
         let mut group = all(&[(1, 7)], &[("a", &[1])]);
         let mut before = assign("uniform", &group);
         assert_eq!(shown(&before), ["a 1:{0, 1, 2, 3, 4, 5, 6}"]);
-        for (joins, most_moved) in [("b", 3), ("c", 2), ("d", 1)] {
+        for (joins, max_moved) in [("b", 3), ("c", 2), ("d", 1)] {
             let member = group.members["a"].clone();
             group.members.insert(Arc::from(joins), member);
             for (id, target) in &before {
@@ -235,7 +235,7 @@ mod tests {
                 after[id].get(&topic(1)).map_or(0, |own| own.intersection(&before[id][&topic(1)]).count())
             };
             let moved = 7 - before.keys().map(kept).sum::<usize>();
-            assert!(moved <= most_moved, "{moved} when {joins} joins");
+            assert!(moved <= max_moved, "{moved} when {joins} joins");
             before = after;
         }
     }
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_reads_nobody_gets() {
+    fn topics_without_subscribers_are_not_assigned() {
         let group = all(&[(1, 2)], &[("a", &[]), ("b", &[])]);
         assert_eq!(shown(&assign("uniform", &group)), ["a ", "b "]);
         assert!(assign("uniform", &Assignees::default()).is_empty());

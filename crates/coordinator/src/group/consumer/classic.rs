@@ -14,10 +14,10 @@ use super::embedded::{self, Subscription};
 use super::member::{ClassicSide, Member, MemberState};
 use super::migrate::write;
 use super::step::Step;
-use super::{ConsumerGroup, Writing, member_id, start_session_of};
+use super::{ConsumerGroup, GroupWriter, member_id, start_session_of};
 use crate::engine::Ticket;
 use crate::group::api::{Join, Reply};
-use crate::group::classic::{CONSUMER, Identity, Protocols, refused_join, refused_sync};
+use crate::group::classic::{CONSUMER, Identity, Protocols, join_error, sync_error};
 use crate::group::{After, GroupCx, Groups, Timer, events, identity, leave};
 
 /// A JoinGroup response that waits for its records to commit.
@@ -35,7 +35,7 @@ impl Groups {
     /// Handles JoinGroup for a non-empty consumer group.
     pub(in crate::group) fn classic_joins(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         if let Err((member, error)) = self.classic_join(ticket, join, cx) {
-            cx.reply(ticket, Reply::Join(refused_join(&member, error)));
+            cx.reply(ticket, Reply::Join(join_error(&member, error)));
         }
     }
 
@@ -47,34 +47,34 @@ impl Groups {
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<(), (Arc<str>, ErrorCode)> {
         let request = &join.request;
-        let refused = |error| (Arc::from(""), error);
-        let (id, group) = self.consumers.get_key_value(&*request.group_id).expect("the caller has looked");
+        let rejected = |error| (Arc::from(""), error);
+        let (id, group) = self.consumers.get_key_value(&*request.group_id).expect("the caller has checked");
         let member_id = member_id(&request.member_id, cx);
         let protocols = Protocols::of(&request.protocols);
-        group.admits(&member_id, &request.protocol_type, &protocols, cx).map_err(refused)?;
+        group.check_classic_join(&member_id, &request.protocol_type, &protocols, cx).map_err(rejected)?;
         let is_new = request.member_id.is_empty();
         if is_new && join.requires_member_id && request.group_instance_id.is_none() {
             return Err((member_id, ErrorCode::MEMBER_ID_REQUIRED));
         }
         let metadata = Arc::clone(&cx.settings().metadata);
         let mut records = cx.records();
-        let writing = Writing { group: id, records: &mut records };
+        let writing = GroupWriter { group: id, records: &mut records };
         let mut step = Step::new(group, &*metadata, writing);
-        let before = step.classic_member(&member_id, request.group_instance_id.as_deref(), is_new).map_err(refused)?;
+        let before = step.classic_member(&member_id, request.group_instance_id.as_deref(), is_new).map_err(rejected)?;
         let (_, first) = protocols.iter().next().unwrap_or_default();
-        let subscription = Subscription::read(first).ok_or_else(|| refused(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))?;
-        let wanting = wanting(&before, join, &subscription, protocols);
-        let changed = step.subscribe(&before, &wanting).map_err(|(error, _)| refused(error))?;
+        let subscription = Subscription::read(first).ok_or_else(|| rejected(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))?;
+        let updated_member = updated_member(&before, join, &subscription, protocols);
+        let changed = step.subscribe(&before, &updated_member).map_err(|(error, _)| rejected(error))?;
         let owned = subscription.owned(&*metadata);
         let replaced = request.group_instance_id.as_deref().and_then(|instance| group.static_member(instance));
         let downgrades = replaced.is_some_and(|replaced| group.may_downgrade_replacing(replaced, cx.settings()));
         let (after, downgraded) = if downgrades {
             // The member's generation becomes that of the classic group.
-            let after = Member { epoch: group.epoch, ..wanting };
+            let after = Member { epoch: group.epoch, ..updated_member };
             let downgraded = group.downgrade_replacing(id, &after, changed, &mut step.writing, cx);
             (after, Some(downgraded))
         } else {
-            (step.reconcile(&wanting, changed, cx.now().wall_ms, Some(&owned)), None)
+            (step.reconcile(&updated_member, changed, cx.now().wall_ms, Some(&owned)), None)
         };
         let joined = Joined {
             ticket,
@@ -97,7 +97,7 @@ impl Groups {
     ) {
         let Joined { ticket, group, member, response, .. } = joined;
         if let Err(error) = outcome {
-            return cx.reply(ticket, Reply::Join(refused_join("", error)));
+            return cx.reply(ticket, Reply::Join(join_error("", error)));
         }
         if self.consumers.contains_key(&group) {
             cx.cancel_timer(&Timer::ClassicJoin { group: Arc::clone(&group), member: Arc::clone(&member) });
@@ -114,7 +114,7 @@ impl Groups {
         request: &SyncGroupRequest<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) {
-        let response = self.classic_sync(request, cx).unwrap_or_else(refused_sync);
+        let response = self.classic_sync(request, cx).unwrap_or_else(sync_error);
         if response.error_code == 0 {
             cx.reply_when_committed(ticket, Reply::Sync(response));
         } else {
@@ -127,11 +127,11 @@ impl Groups {
         request: &SyncGroupRequest<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<SyncGroupResponse<'static>, ErrorCode> {
-        let who = identity(&request.member_id, request.group_instance_id.as_deref());
+        let sender = identity(&request.member_id, request.group_instance_id.as_deref());
         let (id, group) = self.consumers.get_key_value(&*request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let (member, classic) = group.classic_member(who, request.generation_id)?;
+        let (member, classic) = group.classic_member(sender, request.generation_id)?;
         let (name, subscription) = classic.protocols.iter().next().unwrap_or_default();
-        let differs = |asked: Option<&str>, known: &str| asked.is_some_and(|asked| asked != known);
+        let differs = |requested: Option<&str>, known: &str| requested.is_some_and(|requested| requested != known);
         if differs(request.protocol_type.as_deref(), CONSUMER) || differs(request.protocol_name.as_deref(), name) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
@@ -152,14 +152,14 @@ impl Groups {
     }
 
     /// Handles Heartbeat in a consumer group. Returns REBALANCE_IN_PROGRESS when the member needs to rejoin.
-    pub(in crate::group) fn classic_beats(
+    pub(in crate::group) fn handle_classic_heartbeat(
         &self,
         request: &HeartbeatRequest<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<(), ErrorCode> {
-        let who = identity(&request.member_id, request.group_instance_id.as_deref());
+        let sender = identity(&request.member_id, request.group_instance_id.as_deref());
         let (id, group) = self.consumers.get_key_value(&*request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let (member, classic) = group.classic_member(who, request.generation_id)?;
+        let (member, classic) = group.classic_member(sender, request.generation_id)?;
         start_session_of(id, &member.id, classic.session_timeout_ms.into(), cx);
         if !group.has_next_step(member) && !group.waits_for_assignment(id, cx) {
             return Ok(());
@@ -185,7 +185,7 @@ impl Groups {
                     gone.push(Arc::clone(known));
                 }
             });
-            left.push(leave::answer(member, outcome.err().unwrap_or(ErrorCode::NONE)));
+            left.push(leave::member_response(member, outcome.err().unwrap_or(ErrorCode::NONE)));
         }
         let response = leave::Response::new(left);
         if gone.is_empty() {
@@ -204,7 +204,7 @@ fn expect_join(group: &Arc<str>, member: &Member, cx: &mut GroupCx<'_, '_>) {
 }
 
 /// Returns the member updated from its JoinGroup request.
-fn wanting(before: &Member, join: &Join<'_>, subscription: &Subscription, protocols: Protocols) -> Member {
+fn updated_member(before: &Member, join: &Join<'_>, subscription: &Subscription, protocols: Protocols) -> Member {
     let request = &join.request;
     let mut after = before.clone();
     after.instance = request.group_instance_id.as_deref().map(str::to_owned).or(after.instance);
@@ -234,7 +234,7 @@ fn joined(member: &Member) -> JoinGroupResponse<'static> {
 
 impl ConsumerGroup {
     /// Whether a member of the classic protocol may join.
-    fn admits(
+    fn check_classic_join(
         &self,
         member: &str,
         protocol_type: &str,
@@ -245,24 +245,24 @@ impl ConsumerGroup {
             return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
         }
         let classic = || self.members.values().filter_map(|member| member.classic.as_ref());
-        let known_to_all = |name: &str| classic().all(|other| other.protocols.metadata(name).is_some());
-        let supported = protocol_type == CONSUMER && protocols.names().any(known_to_all);
+        let supported_by_all = |name: &str| classic().all(|other| other.protocols.metadata(name).is_some());
+        let supported = protocol_type == CONSUMER && protocols.names().any(supported_by_all);
         if supported { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
     }
 
     /// Looks up a request's classic-protocol member and checks its generation.
-    fn classic_member(&self, who: Identity<'_>, generation: i32) -> Result<(&Member, &ClassicSide), ErrorCode> {
-        let member = self.identified(who)?;
+    fn classic_member(&self, sender: Identity<'_>, generation: i32) -> Result<(&Member, &ClassicSide), ErrorCode> {
+        let member = self.identified(sender)?;
         let classic = member.classic.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         if member.epoch == generation { Ok((member, classic)) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
     }
 
-    fn identified(&self, who: Identity<'_>) -> Result<&Member, ErrorCode> {
-        let Some(instance) = who.instance else {
-            return self.members.get(who.member).ok_or(ErrorCode::UNKNOWN_MEMBER_ID);
+    fn identified(&self, sender: Identity<'_>) -> Result<&Member, ErrorCode> {
+        let Some(instance) = sender.instance else {
+            return self.members.get(sender.member).ok_or(ErrorCode::UNKNOWN_MEMBER_ID);
         };
         let member = self.static_member(instance).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        if *member.id == *who.member { Ok(member) } else { Err(ErrorCode::FENCED_INSTANCE_ID) }
+        if *member.id == *sender.member { Ok(member) } else { Err(ErrorCode::FENCED_INSTANCE_ID) }
     }
 
     /// Resolves a LeaveGroup entry. An admin client identifies a static member by instance id alone.
@@ -294,8 +294,8 @@ impl ConsumerGroup {
     /// Whether other members still own partitions of this member's target assignment.
     fn waits_for_others(&self, member: &Member) -> bool {
         let target = self.targets.get(&member.id).into_iter().flatten();
-        let mut wanted = target.flat_map(|(topic, partitions)| partitions.iter().map(move |one| (*topic, *one)));
-        wanted.any(|(topic, partition)| {
+        let mut targeted = target.flat_map(|(topic, partitions)| partitions.iter().map(move |one| (*topic, *one)));
+        targeted.any(|(topic, partition)| {
             let has = member.assigned.get(&topic).is_some_and(|own| own.contains_key(&partition));
             !has && self.owners.contains_key(&(topic, partition))
         })

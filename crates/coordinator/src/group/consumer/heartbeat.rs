@@ -14,7 +14,7 @@ use milena_protocol::{ErrorCode, Str};
 use super::member::{Member, MemberState, Owned};
 use super::migrate::{Downgraded, write};
 use super::step::Step;
-use super::{ConsumerGroup, Writing, member_id, start_session};
+use super::{ConsumerGroup, GroupWriter, member_id, start_session};
 use crate::engine::Ticket;
 use crate::group::api::{ConsumerHeartbeat, Reply};
 use crate::group::expire::group_key;
@@ -26,19 +26,19 @@ pub(super) const JOIN: i32 = 0;
 /// Epoch of a member that leaves.
 pub(super) const LEAVE: i32 = -1;
 /// Epoch of a static member that leaves temporarily.
-pub(super) const LEAVE_FOR_NOW: i32 = -2;
+pub(super) const LEAVE_TEMPORARILY: i32 = -2;
 /// Maximum length of an error message, bytes.
-const LONGEST_MESSAGE: usize = 4096;
+const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// Maximum length of a client id, bytes. An id that is not valid UTF-8 grows when it is decoded.
 const MAX_CLIENT_ID_BYTES: usize = i16::MAX as usize;
 
 /// The error code and message of a rejected heartbeat.
-pub(super) type Refusal = (ErrorCode, String);
+pub(super) type HeartbeatError = (ErrorCode, String);
 
 /// A heartbeat response that waits for its records to commit.
 #[derive(Debug)]
-pub struct Beat {
+pub struct PendingHeartbeat {
     pub(super) ticket: Ticket,
     pub(super) response: ConsumerGroupHeartbeatResponse<'static>,
     /// The group whose regular expressions are resolved after the commit.
@@ -58,24 +58,24 @@ impl Groups {
             _ if self.others.contains_key(&*request.group_id) => {
                 Err((ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {} is not a consumer group.", request.group_id)))
             }
-            LEAVE | LEAVE_FOR_NOW => self.consumer_leaves(request, &mut records, cx),
-            _ => self.consumer_beats(heartbeat, &mut records, cx),
+            LEAVE | LEAVE_TEMPORARILY => self.consumer_leaves(request, &mut records, cx),
+            _ => self.handle_consumer_heartbeat(heartbeat, &mut records, cx),
         });
         let Outcome { response, resolve, downgraded } = match outcome {
             Ok(outcome) => outcome,
             Err((error, message)) => {
-                let response = refused(error, message);
+                let response = rejected(error, message);
                 return cx.reply(ticket, Reply::ConsumerHeartbeat(response));
             }
         };
         // The response depends on earlier writes, so it waits for their commit even if `records` is empty.
-        write(records, downgraded, After::Beat(Beat { ticket, response, resolve }), cx);
+        write(records, downgraded, After::PendingHeartbeat(PendingHeartbeat { ticket, response, resolve }), cx);
     }
 
     /// Completes a heartbeat after its records have committed or failed.
     pub(in crate::group) fn complete_heartbeat(
         &mut self,
-        beat: Beat,
+        beat: PendingHeartbeat,
         outcome: Result<(), ErrorCode>,
         cx: &mut GroupCx<'_, '_>,
     ) {
@@ -86,7 +86,7 @@ impl Groups {
                     self.resolve(&group, cx);
                 }
             }
-            Err(error) => cx.reply(beat.ticket, Reply::ConsumerHeartbeat(refused(error, String::new()))),
+            Err(error) => cx.reply(beat.ticket, Reply::ConsumerHeartbeat(rejected(error, String::new()))),
         }
     }
 
@@ -98,7 +98,7 @@ impl Groups {
         joins: bool,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<ConsumerGroup, Refusal> {
+    ) -> Result<ConsumerGroup, HeartbeatError> {
         if self.consumers.contains_key(id) {
             return Ok(ConsumerGroup::new());
         }
@@ -113,12 +113,12 @@ impl Groups {
         }
     }
 
-    fn consumer_beats(
+    fn handle_consumer_heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, HeartbeatError> {
         let request = &heartbeat.request;
         let id: Arc<str> = Arc::from(&*request.group_id);
         let in_rebalance = self.groups.get(&id).is_some_and(|classic| classic.state() != State::Stable);
@@ -127,14 +127,14 @@ impl Groups {
         let metadata = Arc::clone(&cx.settings().metadata);
         let now_ms = cx.now().wall_ms;
         let group = self.consumers.get(&id).unwrap_or(&new);
-        let writing = Writing { group: &id, records };
+        let writing = GroupWriter { group: &id, records };
         let mut step = Step::new(group, &*metadata, writing);
         // If the classic group was rebalancing, its last assignment is incomplete and must be recomputed.
         step.is_upgraded = in_rebalance && !new.is_empty();
         let before = step.member(&member_id, request, cx.settings().consumer_max_size)?;
-        let wanting = wanting(&before, heartbeat);
-        let changed = step.subscribe(&before, &wanting)?;
-        let after = step.reconcile(&wanting, changed, now_ms, request.topic_partitions.as_deref());
+        let updated_member = updated_member(&before, heartbeat);
+        let changed = step.subscribe(&before, &updated_member)?;
+        let after = step.reconcile(&updated_member, changed, now_ms, request.topic_partitions.as_deref());
         let bumped = step.epoch != group.epoch;
         let resolve = step.is_lookup_due(&after, now_ms).then(|| Arc::clone(&id));
         if let Some(group) = self.consumers.get_mut(&id).filter(|_| !bumped) {
@@ -144,7 +144,7 @@ impl Groups {
         let timer = Timer::Revocation { group: Arc::clone(&id), member: member_id };
         if after.state != MemberState::UnrevokedPartitions {
             cx.cancel_timer(&timer);
-        } else if after != wanting {
+        } else if after != updated_member {
             cx.set_timer(timer, after.rebalance_timeout_ms.into());
         }
         let response = ConsumerGroupHeartbeatResponse {
@@ -152,7 +152,8 @@ impl Groups {
             member_epoch: after.epoch,
             heartbeat_interval_ms: i32::try_from(metadata.group_config(&id, "consumer.heartbeat.interval.ms"))
                 .unwrap_or(i32::MAX),
-            assignment: (says_all(request) || after.assigned != before.assigned).then(|| assignment(&after.assigned)),
+            assignment: (is_full_request(request) || after.assigned != before.assigned)
+                .then(|| assignment(&after.assigned)),
             ..Default::default()
         };
         Ok(Outcome { response, resolve, downgraded: None })
@@ -169,7 +170,7 @@ pub(super) struct Outcome {
 }
 
 /// Returns the member updated from its heartbeat.
-fn wanting(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
+fn updated_member(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
     let request = &heartbeat.request;
     let mut after = before.clone();
     let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
@@ -192,14 +193,14 @@ fn wanting(before: &Member, heartbeat: &ConsumerHeartbeat<'_>) -> Member {
 }
 
 /// Whether this is a full heartbeat, which carries all member state. It always gets the assignment in its response.
-fn says_all(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
+fn is_full_request(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     request.member_epoch == JOIN
         || (request.rebalance_timeout_ms != -1 && subscribes && request.topic_partitions.is_some())
 }
 
 /// Validates the request's fields, in the same order as Kafka.
-fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), Refusal> {
+fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), HeartbeatError> {
     let request = &heartbeat.request;
     let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     let is_blank = |text: &Option<Str<'_>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
@@ -229,9 +230,9 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
             return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.");
         }
         JOIN => {}
-        LEAVE_FOR_NOW.. if request.member_id.trim().is_empty() => return invalid("MemberId can't be empty."),
-        LEAVE_FOR_NOW if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
-        LEAVE_FOR_NOW.. => {}
+        LEAVE_TEMPORARILY.. if request.member_id.trim().is_empty() => return invalid("MemberId can't be empty."),
+        LEAVE_TEMPORARILY if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
+        LEAVE_TEMPORARILY.. => {}
         _ => return invalid("MemberEpoch is invalid."),
     }
     match request.server_assignor.as_deref() {
@@ -246,7 +247,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
 
 /// Checks the member epoch. The previous epoch is accepted if the member owns only partitions assigned to it, because
 /// the last response may have been lost.
-pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), HeartbeatError> {
     let owned = request.topic_partitions.as_deref();
     let received = request.member_epoch;
     let lost = received < member.epoch && received == member.previous_epoch && member.has_all(owned);
@@ -263,7 +264,11 @@ pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatReque
 }
 
 /// Returns the static member `named` if its member id is `id`.
-pub(super) fn is_static_member<'m>(named: Option<&'m Member>, id: &str, instance: &str) -> Result<&'m Member, Refusal> {
+pub(super) fn is_static_member<'m>(
+    named: Option<&'m Member>,
+    id: &str,
+    instance: &str,
+) -> Result<&'m Member, HeartbeatError> {
     match named {
         None => Err((ErrorCode::UNKNOWN_MEMBER_ID, format!("Instance id {instance} is unknown."))),
         Some(member) if *member.id != *id => {
@@ -274,7 +279,7 @@ pub(super) fn is_static_member<'m>(named: Option<&'m Member>, id: &str, instance
     }
 }
 
-pub(super) fn unknown_member(id: &str, writing: &Writing<'_>) -> Refusal {
+pub(super) fn unknown_member(id: &str, writing: &GroupWriter<'_>) -> HeartbeatError {
     (ErrorCode::UNKNOWN_MEMBER_ID, format!("Member {id} is not a member of group {}.", writing.group))
 }
 
@@ -288,12 +293,12 @@ fn assignment(assigned: &Owned) -> Assignment<'static> {
 
 /// Truncates an error message to fit its field. Messages can quote request strings of the maximum length.
 pub(super) fn clipped(mut message: String) -> String {
-    message.truncate(message.floor_char_boundary(LONGEST_MESSAGE));
+    message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
     message
 }
 
 /// A heartbeat error response.
-fn refused(error: ErrorCode, message: String) -> ConsumerGroupHeartbeatResponse<'static> {
+fn rejected(error: ErrorCode, message: String) -> ConsumerGroupHeartbeatResponse<'static> {
     let error_message = Some(message).filter(|message| !message.is_empty()).map(clipped).map(Into::into);
     ConsumerGroupHeartbeatResponse { error_code: error.0, error_message, ..Default::default() }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::heartbeat::{LEAVE_FOR_NOW, Outcome, Refusal, is_static_member};
+use super::heartbeat::{HeartbeatError, LEAVE_TEMPORARILY, Outcome, is_static_member};
 use super::member::{Member, MemberState, Owned};
 use super::migrate::{Downgraded, write};
-use super::{ConsumerGroup, Writing};
+use super::{ConsumerGroup, GroupWriter};
 use crate::group::events::{self, Timeout};
 use crate::group::{After, GroupCx, Groups, Timer};
 use crate::records::Records;
@@ -21,7 +21,7 @@ impl Groups {
         request: &ConsumerGroupHeartbeatRequest<'_>,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, HeartbeatError> {
         let (id, member_id) = (&*request.group_id, &*request.member_id);
         let not_found = || (ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
         let (id, group) = self.consumers.get_key_value(id).ok_or_else(not_found)?;
@@ -32,9 +32,9 @@ impl Groups {
                 group.members.get(member_id).ok_or_else(|| (ErrorCode::UNKNOWN_MEMBER_ID, unknown()))?
             }
         };
-        let downgraded = if request.member_epoch == LEAVE_FOR_NOW {
-            let left = Member { epoch: LEAVE_FOR_NOW, revoking: Owned::new(), ..member.clone() };
-            Writing { group: id, records }.current(&left);
+        let downgraded = if request.member_epoch == LEAVE_TEMPORARILY {
+            let left = Member { epoch: LEAVE_TEMPORARILY, revoking: Owned::new(), ..member.clone() };
+            GroupWriter { group: id, records }.current(&left);
             None
         } else {
             events::member_left(id, &member.id);
@@ -93,7 +93,7 @@ impl ConsumerGroup {
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Option<Downgraded> {
-        let mut writing = Writing { group: id, records };
+        let mut writing = GroupWriter { group: id, records };
         if self.may_downgrade_without(gone, cx.settings()) {
             return Some(self.downgrade_without(id, gone, &mut writing, cx));
         }

@@ -120,8 +120,8 @@ impl Member {
     /// Returns the member after one reconciliation step towards its target.
     pub(super) fn reconciled(&self, to: &Target<'_>) -> Self {
         match self.state {
-            MemberState::Stable if self.epoch == to.epoch => self.without_unread(to),
-            MemberState::UnrevokedPartitions if still_owns(&self.revoking, to.owned) => self.without_unread(to),
+            MemberState::Stable if self.epoch == to.epoch => self.revoke_unsubscribed(to),
+            MemberState::UnrevokedPartitions if still_owns(&self.revoking, to.owned) => self.revoke_unsubscribed(to),
             MemberState::Stable | MemberState::UnreleasedPartitions | MemberState::UnrevokedPartitions => {
                 self.step(self.epoch, to)
             }
@@ -130,7 +130,7 @@ impl Member {
     }
 
     /// Revokes the partitions of unsubscribed topics immediately, without waiting for a new target assignment.
-    fn without_unread(&self, to: &Target<'_>) -> Self {
+    fn revoke_unsubscribed(&self, to: &Target<'_>) -> Self {
         let mut next = self.clone();
         let unread = |topic: &Uuid| !to.topics.contains(topic);
         if !to.subscription_changed || !self.assigned.keys().any(unread) {
@@ -151,10 +151,10 @@ impl Member {
 
     fn step(&self, own_epoch: i32, to: &Target<'_>) -> Self {
         let (mut kept, mut revoking, mut waits) = (Owned::new(), Owned::new(), false);
-        let wanted = |topic: &Uuid| to.partitions.get(topic).filter(|_| to.topics.contains(topic));
+        let targeted = |topic: &Uuid| to.partitions.get(topic).filter(|_| to.topics.contains(topic));
         for (topic, partitions) in &self.assigned {
             for (partition, since) in partitions {
-                let keeps = wanted(topic).is_some_and(|wanted| wanted.contains(partition));
+                let keeps = targeted(topic).is_some_and(|targeted| targeted.contains(partition));
                 let side = if keeps { &mut kept } else { &mut revoking };
                 side.entry(*topic).or_default().insert(*partition, *since);
             }
@@ -166,7 +166,7 @@ impl Member {
             return next;
         }
         for topic in to.partitions.keys() {
-            for partition in wanted(topic).into_iter().flatten() {
+            for partition in targeted(topic).into_iter().flatten() {
                 if self.assigned.get(topic).is_some_and(|own| own.contains_key(partition)) {
                     continue;
                 }

@@ -11,10 +11,10 @@ use milena_protocol::ErrorCode;
 
 use super::assign::Partitions;
 use super::embedded::{Assigned, Subscription, assignment, read_assignment};
-use super::heartbeat::Refusal;
+use super::heartbeat::HeartbeatError;
 use super::leave::cancel_timers;
 use super::member::{ClassicSide, Member, Owned};
-use super::{ConsumerGroup, Metadata, Writing, start_session_of};
+use super::{ConsumerGroup, GroupWriter, Metadata, start_session_of};
 use crate::group::api::GroupSettings;
 use crate::group::classic::{self, CONSUMER, ClassicGroup, Protocols, State};
 use crate::group::expire::group_key;
@@ -69,14 +69,14 @@ impl ConsumerGroup {
         classic: &mut ClassicGroup,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, HeartbeatError> {
         let id = Arc::clone(classic.id());
-        let group = Self::of_classic(classic, cx.settings()).map_err(|why| {
-            (ErrorCode::GROUP_ID_NOT_FOUND, format!("Classic group {id} can not become a consumer group: {why}."))
+        let group = Self::of_classic(classic, cx.settings()).map_err(|reason| {
+            (ErrorCode::GROUP_ID_NOT_FOUND, format!("Classic group {id} can not become a consumer group: {reason}."))
         })?;
-        classic.refuse_waiting(ErrorCode::REBALANCE_IN_PROGRESS, cx);
+        classic.reject_waiting(ErrorCode::REBALANCE_IN_PROGRESS, cx);
         records.remove(&group_key(&id));
-        let mut writing = Writing { group: &id, records };
+        let mut writing = GroupWriter { group: &id, records };
         group.members.values().for_each(|member| writing.member(member));
         writing.epoch(group.epoch, group.metadata_hash);
         group.targets.iter().for_each(|(member, target)| writing.target(member, target));
@@ -91,10 +91,10 @@ impl ConsumerGroup {
 
     fn of_classic(classic: &ClassicGroup, settings: &GroupSettings) -> Result<Self, &'static str> {
         if !settings.migration.upgrades {
-            return Err("the broker does not allow it");
+            return Err("the migration policy does not allow it");
         }
         if classic.protocol_type() != Some(CONSUMER) {
-            return Err("its members are no consumers");
+            return Err("its members are not consumers");
         }
         if classic.len() > settings.consumer_max_size {
             return Err("it has too many members");
@@ -167,7 +167,7 @@ impl ConsumerGroup {
         &self,
         id: &Arc<str>,
         gone: &[Arc<str>],
-        writing: &mut Writing<'_>,
+        writing: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
         writing.remove_group(self, self.members.keys().map(|id| &**id));
@@ -181,7 +181,7 @@ impl ConsumerGroup {
         id: &Arc<str>,
         joining: &Member,
         subscription_changed: bool,
-        writing: &mut Writing<'_>,
+        writing: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
         let replaces = |member: &Member| member.instance.is_some() && member.instance == joining.instance;
@@ -203,7 +203,7 @@ impl ConsumerGroup {
         id: &Arc<str>,
         members: Vec<&Member>,
         rebalances: bool,
-        writing: &mut Writing<'_>,
+        writing: &mut GroupWriter<'_>,
         cx: &GroupCx<'_, '_>,
     ) -> Downgraded {
         let metadata = &*cx.settings().metadata;
@@ -243,11 +243,11 @@ fn of_classic_member(
     group: &ClassicGroup,
     metadata: &dyn Metadata,
 ) -> Result<(Member, Subscription), &'static str> {
-    let malformed = "what its members say to each other can not be read";
+    let malformed = "its members' subscriptions or assignments cannot be decoded";
     let subscription = group.subscription(&member.id).and_then(Subscription::read).ok_or(malformed)?;
     let partitions = match read_assignment(&member.assignment, metadata).ok_or(malformed)? {
         Assigned::Partitions(partitions) => partitions,
-        Assigned::WithUserData => return Err("its assignor has data of its own, which would be lost"),
+        Assigned::WithUserData => return Err("its assignor's user data would be lost"),
     };
     let epoch = group.generation();
     let owned = partitions.into_iter().map(|(topic, all)| (topic, all.into_iter().map(|one| (one, epoch)).collect()));

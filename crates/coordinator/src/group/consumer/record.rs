@@ -35,12 +35,12 @@ const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
 /// Writes the records of one group.
-pub(in crate::group) struct Writing<'w> {
+pub(in crate::group) struct GroupWriter<'w> {
     pub(in crate::group) group: &'w str,
     pub(in crate::group) records: &'w mut Records,
 }
 
-impl Writing<'_> {
+impl GroupWriter<'_> {
     pub(super) fn epoch(&mut self, epoch: i32, metadata_hash: i64) {
         let key = ConsumerGroupMetadataKey { group_id: self.group.into() };
         self.records.put(&key, &ConsumerGroupMetadataValue { epoch, metadata_hash }, VERSION);

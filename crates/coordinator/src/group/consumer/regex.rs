@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::member::Member;
-use super::{ConsumerGroup, Metadata, Resolved, Writing};
+use super::{ConsumerGroup, GroupWriter, Metadata, Resolved};
 use crate::expression::whole_match;
 use crate::group::{After, GroupCx, Groups, events};
 
@@ -48,7 +48,7 @@ impl Groups {
         let metadata = Arc::clone(&cx.settings().metadata);
         let names = metadata.names();
         let mut records = cx.records();
-        let mut writing = Writing { group: id, records: &mut records };
+        let mut writing = GroupWriter { group: id, records: &mut records };
         let mut resolved = ConsumerGroup::default();
         let mut differ = false;
         let expressions: BTreeSet<_> = group.members.values().map(|member| &member.regex).collect();

@@ -10,9 +10,9 @@ use milena_protocol::messages::consumer_group_heartbeat_request::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::assign::Partitions;
-use super::heartbeat::{JOIN, LEAVE_FOR_NOW, Refusal, check_epoch, is_static_member, unknown_member};
+use super::heartbeat::{HeartbeatError, JOIN, LEAVE_TEMPORARILY, check_epoch, is_static_member, unknown_member};
 use super::member::{Member, Target};
-use super::{ConsumerGroup, Metadata, Writing, regex};
+use super::{ConsumerGroup, GroupWriter, Metadata, regex};
 use crate::group::events;
 
 /// The state of one request's processing.
@@ -25,11 +25,11 @@ pub(super) struct Step<'s> {
     pub(super) is_upgraded: bool,
     /// The id of the member that a static member replaces.
     gone: Option<Arc<str>>,
-    pub(super) writing: Writing<'s>,
+    pub(super) writing: GroupWriter<'s>,
 }
 
 impl<'s> Step<'s> {
-    pub(super) fn new(group: &'s ConsumerGroup, metadata: &'s dyn Metadata, writing: Writing<'s>) -> Self {
+    pub(super) fn new(group: &'s ConsumerGroup, metadata: &'s dyn Metadata, writing: GroupWriter<'s>) -> Self {
         Self { group, metadata, epoch: group.epoch, is_upgraded: false, gone: None, writing }
     }
 
@@ -38,11 +38,11 @@ impl<'s> Step<'s> {
         &mut self,
         id: &Arc<str>,
         request: &ConsumerGroupHeartbeatRequest<'_>,
-        most: usize,
-    ) -> Result<Member, Refusal> {
+        max_size: usize,
+    ) -> Result<Member, HeartbeatError> {
         let known = self.group.members.get(id);
-        if known.is_none() && self.group.members.len() >= most {
-            let full = format!("The consumer group has reached its maximum capacity of {most} members.");
+        if known.is_none() && self.group.members.len() >= max_size {
+            let full = format!("The consumer group has reached its maximum capacity of {max_size} members.");
             return Err((ErrorCode::GROUP_MAX_SIZE_REACHED, full));
         }
         let Some(instance) = request.instance_id.as_deref() else {
@@ -61,7 +61,7 @@ impl<'s> Step<'s> {
             return Ok(member.clone());
         }
         let Some(old) = named else { return Ok(known.cloned().unwrap_or_else(|| Member::new(Arc::clone(id)))) };
-        if old.epoch != LEAVE_FOR_NOW && old.classic.is_none() {
+        if old.epoch != LEAVE_TEMPORARILY && old.classic.is_none() {
             let held = format!(
                 "Static member {id} with instance id {instance} cannot join the group because the instance id is owned \
                  by {} member.",
@@ -102,7 +102,7 @@ impl<'s> Step<'s> {
 
     /// Writes the member's metadata if it changed. Bumps the group epoch if the subscription, the assignor or the topic
     /// metadata changed. Returns whether the member's subscription changed.
-    pub(super) fn subscribe(&mut self, before: &Member, after: &Member) -> Result<bool, Refusal> {
+    pub(super) fn subscribe(&mut self, before: &Member, after: &Member) -> Result<bool, HeartbeatError> {
         let is_new = !self.group.members.contains_key(&before.id) && self.gone.is_none();
         if is_new || before != after {
             self.writing.member(after);
@@ -118,11 +118,11 @@ impl<'s> Step<'s> {
         }
         let known_expression = self.group.regexes.contains_key(&after.regex) || after.regex.is_empty();
         let default = self.metadata.assignors().into_iter().next().unwrap_or_default();
-        let wanted = ConsumerGroup::assignor(self.group.members.values()).unwrap_or(&default);
-        let wants = ConsumerGroup::assignor(self.group.members_with(Some(after), gone)).unwrap_or(&default);
+        let old_assignor = ConsumerGroup::assignor(self.group.members.values()).unwrap_or(&default);
+        let new_assignor = ConsumerGroup::assignor(self.group.members_with(Some(after), gone)).unwrap_or(&default);
         let names_changed = before.names != after.names;
         let subscription_changed = names_changed || (expression_changed && known_expression);
-        let mut bumps = self.is_upgraded || subscription_changed || wanted != wants;
+        let mut bumps = self.is_upgraded || subscription_changed || old_assignor != new_assignor;
         let member = &after.id;
         let reason = if self.is_upgraded {
             format_args!("the group changed to the consumer protocol")
@@ -131,7 +131,7 @@ impl<'s> Step<'s> {
         } else if subscription_changed {
             format_args!("member {member} changed its subscription")
         } else if bumps {
-            format_args!("the assignor changed to {wants}")
+            format_args!("the assignor changed to {new_assignor}")
         } else {
             format_args!("the metadata of its subscribed topics changed")
         };

@@ -54,28 +54,28 @@ impl Consumer {
     }
 
     /// Sends one heartbeat and applies the response.
-    pub(super) fn beat(&mut self, bench: &mut Group) -> ErrorCode {
-        let response = send(bench, self.request());
+    pub(super) fn beat(&mut self, harness: &mut Group) -> ErrorCode {
+        let response = send(harness, self.request());
         if response.error_code == 0 {
             self.follow(&response);
         }
         ErrorCode(response.error_code)
     }
 
-    pub(super) fn leave(&mut self, bench: &mut Group, epoch: i32) -> ErrorCode {
+    pub(super) fn leave(&mut self, harness: &mut Group, epoch: i32) -> ErrorCode {
         let request = ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..self.request() };
-        let left = ErrorCode(send(bench, request).error_code);
+        let left = ErrorCode(send(harness, request).error_code);
         (self.epoch, self.owned) = (0, BTreeSet::new());
         left
     }
 }
 
 pub(super) fn send(
-    bench: &mut Group,
+    harness: &mut Group,
     request: ConsumerGroupHeartbeatRequest<'_>,
 ) -> ConsumerGroupHeartbeatResponse<'static> {
     let heartbeat = ConsumerHeartbeat { request, client_id: "c", client_host: "/127.0.0.1", requires_member_id: true };
-    match bench.ask(Request::ConsumerHeartbeat(heartbeat)) {
+    match harness.call(Request::ConsumerHeartbeat(heartbeat)) {
         Reply::ConsumerHeartbeat(response) => response,
         other => panic!("{other:?}"),
     }
@@ -85,89 +85,94 @@ pub(super) fn send(
 pub(super) fn over(partitions: usize) -> Group {
     let mut settings = settings();
     settings.metadata = Cluster::of(1, &[("t", 1, partitions)]);
-    Bench::load(TestLog::new(), settings)
+    Harness::load(TestLog::new(), settings)
 }
 
 /// State, epoch and assignment epoch.
-pub(super) fn described(bench: &mut Group) -> (String, i32, i32) {
-    let Reply::DescribeConsumers(group) = bench.ask(Request::DescribeConsumers("g")) else { panic!("another answer") };
+pub(super) fn described(harness: &mut Group) -> (String, i32, i32) {
+    let Reply::DescribeConsumers(group) = harness.call(Request::DescribeConsumers("g")) else {
+        panic!("another answer")
+    };
     (group.group_state.into(), group.group_epoch, group.assignment_epoch)
 }
 
 /// The record types in each batch, negated for tombstones.
-pub(super) fn kinds(bench: &Group) -> Vec<Vec<i16>> {
+pub(super) fn kinds(harness: &Group) -> Vec<Vec<i16>> {
     let kind = |record: milena_records::Record<'_>| {
         let kind = i16::from_be_bytes([record.key.unwrap()[0], record.key.unwrap()[1]]);
         if record.value.is_some() { kind } else { -kind }
     };
-    let batches = bench.log.batches.iter().map(|batch| milena_records::Batch::parse(batch).unwrap());
+    let batches = harness.log.batches.iter().map(|batch| milena_records::Batch::parse(batch).unwrap());
     batches.map(|batch| batch.plain_records().unwrap().map(|record| kind(record.unwrap())).collect()).collect()
 }
 
 #[test]
-fn a_client_id_that_no_record_can_say_is_refused() {
-    let mut bench = over(3);
+fn a_client_id_too_long_for_a_record_is_rejected() {
+    let mut harness = over(3);
     let one = Consumer::new("m");
-    let mut refused = |client_id: &str| {
+    let mut rejected = |client_id: &str| {
         let heartbeat =
             ConsumerHeartbeat { request: one.request(), client_id, client_host: "/h", requires_member_id: true };
-        match bench.ask(Request::ConsumerHeartbeat(heartbeat)) {
+        match harness.call(Request::ConsumerHeartbeat(heartbeat)) {
             Reply::ConsumerHeartbeat(response) => ErrorCode(response.error_code),
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(refused(&"x".repeat(40_000)), ErrorCode::INVALID_REQUEST);
-    assert_eq!(refused(&"x".repeat(32_767)), ErrorCode::NONE);
+    assert_eq!(rejected(&"x".repeat(40_000)), ErrorCode::INVALID_REQUEST);
+    assert_eq!(rejected(&"x".repeat(32_767)), ErrorCode::NONE);
 }
 
 #[test]
 fn a_group_of_one_is_written_as_kafka_writes_it() {
-    let mut bench = over(3);
+    let mut harness = over(3);
     let mut one = Consumer::new("m");
-    assert_eq!(one.beat(&mut bench), ErrorCode::NONE);
+    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
     assert_eq!((one.epoch, one.owned.len()), (2, 3));
-    assert_eq!(described(&mut bench), ("Stable".into(), 2, 2));
-    assert_eq!(one.beat(&mut bench), ErrorCode::NONE);
-    bench.advance(2_000);
-    bench.settings.metadata = Cluster::of(2, &[("t", 1, 4)]);
-    one.beat(&mut bench);
+    assert_eq!(described(&mut harness), ("Stable".into(), 2, 2));
+    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
+    harness.advance(2_000);
+    harness.settings.metadata = Cluster::of(2, &[("t", 1, 4)]);
+    one.beat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (3, 4));
-    assert_eq!(one.leave(&mut bench, -1), ErrorCode::NONE);
-    assert_eq!(described(&mut bench), ("Empty".into(), 4, 4));
-    assert_eq!(kinds(&bench), [vec![5, 3, 7, 6, 8], vec![3, 7, 6, 8], vec![-8, -7, -5, 3, 6]]);
+    assert_eq!(one.leave(&mut harness, -1), ErrorCode::NONE);
+    assert_eq!(described(&mut harness), ("Empty".into(), 4, 4));
+    assert_eq!(kinds(&harness), [vec![5, 3, 7, 6, 8], vec![3, 7, 6, 8], vec![-8, -7, -5, 3, 6]]);
 }
 
 #[test]
-fn partitions_move_only_when_they_were_given_up() {
-    let mut bench = over(4);
+fn partitions_move_only_after_they_are_revoked() {
+    let mut harness = over(4);
     let (mut a, mut b) = (Consumer::new("a"), Consumer::new("b"));
-    a.beat(&mut bench);
+    a.beat(&mut harness);
     // The next assignment is delayed by the assignment interval.
-    b.beat(&mut bench);
+    b.beat(&mut harness);
     assert_eq!((b.epoch, b.owned.len()), (2, 0));
-    bench.advance(1_000);
-    b.beat(&mut bench);
-    assert_eq!((b.epoch, b.owned.len(), described(&mut bench).0), (3, 0, "Reconciling".into()));
-    let told = send(&mut bench, a.request());
-    assert_eq!((told.member_epoch, told.assignment.as_ref().unwrap().topic_partitions[0].partitions.len()), (2, 2));
-    b.beat(&mut bench);
-    assert!(b.owned.is_empty(), "before they were given up");
-    a.follow(&told);
-    a.beat(&mut bench);
-    b.beat(&mut bench);
+    harness.advance(1_000);
+    b.beat(&mut harness);
+    assert_eq!((b.epoch, b.owned.len(), described(&mut harness).0), (3, 0, "Reconciling".into()));
+    let response = send(&mut harness, a.request());
+    assert_eq!(
+        (response.member_epoch, response.assignment.as_ref().unwrap().topic_partitions[0].partitions.len()),
+        (2, 2)
+    );
+    b.beat(&mut harness);
+    assert!(b.owned.is_empty(), "before they were revoked");
+    a.follow(&response);
+    a.beat(&mut harness);
+    b.beat(&mut harness);
     assert_eq!((a.epoch, b.epoch), (3, 3));
     assert_eq!((a.owned.len(), b.owned.len(), a.owned.intersection(&b.owned).count()), (2, 2, 0));
-    assert_eq!(described(&mut bench).0, "Stable");
-    let mut bench = bench.restart();
-    assert_eq!(described(&mut bench).0, "Stable");
-    assert_eq!((a.beat(&mut bench), b.beat(&mut bench)), (ErrorCode::NONE, ErrorCode::NONE));
+    assert_eq!(described(&mut harness).0, "Stable");
+    let mut harness = harness.restart();
+    assert_eq!(described(&mut harness).0, "Stable");
+    assert_eq!((a.beat(&mut harness), b.beat(&mut harness)), (ErrorCode::NONE, ErrorCode::NONE));
     assert_eq!((a.owned.len(), b.owned.len()), (2, 2));
 }
 
 #[test]
-fn what_a_member_reads_no_longer_it_gives_up_before_there_is_another_assignment() {
-    let mut bench = over(2);
-    bench.settings.metadata = Cluster::of(1, &[("t", 1, 2), ("u", 2, 1)]);
+fn unsubscribed_topics_are_revoked_before_the_next_target_assignment() {
+    let mut harness = over(2);
+    harness.settings.metadata = Cluster::of(1, &[("t", 1, 2), ("u", 2, 1)]);
     let mut one = Consumer::new("m");
     let reads = |names: &[&str], request: ConsumerGroupHeartbeatRequest<'static>| ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: Some(names.iter().map(|name| (*name).to_owned().into()).collect()),
@@ -184,151 +189,157 @@ fn what_a_member_reads_no_longer_it_gives_up_before_there_is_another_assignment(
     let topics = |response: &ConsumerGroupHeartbeatResponse<'_>| {
         response.assignment.as_ref().map(|assignment| assignment.topic_partitions.len())
     };
-    let both = send(&mut bench, reads(&["t", "u"], own(&one)));
+    let both = send(&mut harness, reads(&["t", "u"], own(&one)));
     one.follow(&both);
     assert_eq!((one.epoch, topics(&both)), (2, Some(2)));
-    let dropped = send(&mut bench, reads(&["t"], own(&one)));
+    let dropped = send(&mut harness, reads(&["t"], own(&one)));
     assert_eq!((dropped.member_epoch, topics(&dropped)), (2, Some(1)));
-    assert_eq!(described(&mut bench), ("Assigning".into(), 3, 2));
+    assert_eq!(described(&mut harness), ("Assigning".into(), 3, 2));
 }
 
 #[test]
-fn a_member_that_must_give_up_more_than_it_has_given_up_stays_in_its_epoch() {
-    let mut bench = over(3);
+fn a_member_stays_in_its_epoch_until_it_has_revoked_all_required_partitions() {
+    let mut harness = over(3);
     let mut one = Consumer::new("a");
-    one.beat(&mut bench);
+    one.beat(&mut harness);
     for (other, left) in [("b", 2), ("c", 1)] {
-        bench.advance(1_000);
-        Consumer::new(other).beat(&mut bench);
-        one.beat(&mut bench);
+        harness.advance(1_000);
+        Consumer::new(other).beat(&mut harness);
+        one.beat(&mut harness);
         assert_eq!((one.epoch, one.owned.len()), (2, left));
     }
-    one.beat(&mut bench);
+    one.beat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (4, 1));
 }
 
 #[test]
-fn silent_members_are_dropped_and_those_who_give_nothing_up() {
-    let mut bench = over(2);
+fn members_are_removed_after_the_session_or_revocation_timeout() {
+    let mut harness = over(2);
     let (mut a, mut b) = (Consumer::new("a"), Consumer::new("b"));
-    a.beat(&mut bench);
-    bench.advance(1_000);
-    b.beat(&mut bench);
-    send(&mut bench, a.request());
+    a.beat(&mut harness);
+    harness.advance(1_000);
+    b.beat(&mut harness);
+    send(&mut harness, a.request());
     // The member keeps sending heartbeats but does not revoke its partitions.
     for _ in 0..4 {
-        bench.advance(5_000);
-        send(&mut bench, ConsumerGroupHeartbeatRequest { topic_partitions: None, ..a.request() });
-        b.beat(&mut bench);
+        harness.advance(5_000);
+        send(&mut harness, ConsumerGroupHeartbeatRequest { topic_partitions: None, ..a.request() });
+        b.beat(&mut harness);
     }
-    assert_eq!(a.beat(&mut bench), ErrorCode::UNKNOWN_MEMBER_ID);
-    b.beat(&mut bench);
+    assert_eq!(a.beat(&mut harness), ErrorCode::UNKNOWN_MEMBER_ID);
+    b.beat(&mut harness);
     assert_eq!(b.owned.len(), 2);
-    bench.advance(45_000);
-    assert_eq!(b.beat(&mut bench), ErrorCode::UNKNOWN_MEMBER_ID);
-    assert_eq!(described(&mut bench).0, "Empty");
+    harness.advance(45_000);
+    assert_eq!(b.beat(&mut harness), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(described(&mut harness).0, "Empty");
 }
 
 #[test]
 fn epochs_fence() {
-    let mut bench = over(1);
+    let mut harness = over(1);
     let mut one = Consumer::new("m");
     let unknown = ConsumerGroupHeartbeatRequest { member_epoch: 5, ..one.request() };
-    assert_eq!(send(&mut bench, unknown).error_code, ErrorCode::GROUP_ID_NOT_FOUND.0);
-    one.beat(&mut bench);
-    let mut with = |epoch| send(&mut bench, ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..one.request() });
+    assert_eq!(send(&mut harness, unknown).error_code, ErrorCode::GROUP_ID_NOT_FOUND.0);
+    one.beat(&mut harness);
+    let mut with = |epoch| send(&mut harness, ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..one.request() });
     assert_eq!(with(3).error_code, ErrorCode::FENCED_MEMBER_EPOCH.0);
     assert_eq!(with(1).error_code, ErrorCode::FENCED_MEMBER_EPOCH.0);
     assert_eq!(with(-3).error_code, ErrorCode::INVALID_REQUEST.0);
     let other = Consumer { epoch: 2, ..Consumer::new("other") };
-    assert_eq!(send(&mut bench, other.request()).error_code, ErrorCode::UNKNOWN_MEMBER_ID.0);
+    assert_eq!(send(&mut harness, other.request()).error_code, ErrorCode::UNKNOWN_MEMBER_ID.0);
     // The response with the new epoch is lost.
-    bench.advance(1_000);
-    bench.settings.metadata = Cluster::of(2, &[("t", 1, 2)]);
-    assert_eq!(send(&mut bench, one.request()).member_epoch, 3);
-    assert_eq!((one.beat(&mut bench), one.epoch), (ErrorCode::NONE, 3));
+    harness.advance(1_000);
+    harness.settings.metadata = Cluster::of(2, &[("t", 1, 2)]);
+    assert_eq!(send(&mut harness, one.request()).member_epoch, 3);
+    assert_eq!((one.beat(&mut harness), one.epoch), (ErrorCode::NONE, 3));
     one.epoch = 0;
     one.owned.clear();
-    assert_eq!((one.beat(&mut bench), one.epoch, one.owned.len()), (ErrorCode::NONE, 3, 2));
+    assert_eq!((one.beat(&mut harness), one.epoch, one.owned.len()), (ErrorCode::NONE, 3, 2));
 }
 
 #[test]
-fn a_static_member_finds_its_partitions_again() {
-    let mut bench = over(2);
+fn a_static_member_gets_its_partitions_back() {
+    let mut harness = over(2);
     let named = |id: &str| Consumer { instance: Some("i".to_owned()), ..Consumer::new(id) };
     let (mut first, mut second) = (named("first"), named("second"));
-    first.beat(&mut bench);
-    assert_eq!(second.beat(&mut bench), ErrorCode::UNRELEASED_INSTANCE_ID);
-    assert_eq!(first.leave(&mut bench, -2), ErrorCode::NONE);
-    let mut bench = bench.restart();
-    assert_eq!(second.beat(&mut bench), ErrorCode::NONE);
-    assert_eq!((second.epoch, second.owned.len(), described(&mut bench).1), (2, 2, 2));
+    first.beat(&mut harness);
+    assert_eq!(second.beat(&mut harness), ErrorCode::UNRELEASED_INSTANCE_ID);
+    assert_eq!(first.leave(&mut harness, -2), ErrorCode::NONE);
+    let mut harness = harness.restart();
+    assert_eq!(second.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!((second.epoch, second.owned.len(), described(&mut harness).1), (2, 2, 2));
     first.epoch = 2;
-    assert_eq!(first.beat(&mut bench), ErrorCode::FENCED_INSTANCE_ID);
-    bench.advance(50_000);
-    assert_eq!(described(&mut bench).0, "Empty");
+    assert_eq!(first.beat(&mut harness), ErrorCode::FENCED_INSTANCE_ID);
+    harness.advance(50_000);
+    assert_eq!(described(&mut harness).0, "Empty");
 }
 
 #[test]
-fn an_expression_is_looked_up_after_the_heartbeat_and_again_when_there_are_topics() {
-    let mut bench = over(2);
+fn a_regex_is_resolved_after_the_heartbeat_and_again_when_topics_appear() {
+    let mut harness = over(2);
     let mut one = Consumer { regex: Some("t|u.*".to_owned()), ..Consumer::new("m") };
-    one.beat(&mut bench);
+    one.beat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (1, 0));
-    one.beat(&mut bench);
+    one.beat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (2, 2));
-    assert_eq!(kinds(&bench), [vec![5, 8], vec![16, 3], vec![7, 6, 8]]);
-    bench.settings.metadata = Cluster::of(2, &[("t", 1, 2), ("tu", 3, 1), ("unit", 2, 1)]);
-    bench.advance(10_001);
-    one.beat(&mut bench);
-    one.beat(&mut bench);
+    assert_eq!(kinds(&harness), [vec![5, 8], vec![16, 3], vec![7, 6, 8]]);
+    harness.settings.metadata = Cluster::of(2, &[("t", 1, 2), ("tu", 3, 1), ("unit", 2, 1)]);
+    harness.advance(10_001);
+    one.beat(&mut harness);
+    one.beat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (3, 2));
-    assert_eq!(described(&mut bench).0, "Stable");
+    assert_eq!(described(&mut harness).0, "Stable");
     let bad = Consumer { regex: Some("(?=t)".to_owned()), ..Consumer::new("other") };
-    assert_eq!(send(&mut bench, bad.request()).error_code, ErrorCode::INVALID_REGULAR_EXPRESSION.0);
+    assert_eq!(send(&mut harness, bad.request()).error_code, ErrorCode::INVALID_REGULAR_EXPRESSION.0);
 }
 
 #[test]
-fn expressions_are_looked_up_at_most_every_ten_seconds() {
-    let mut bench = over(2);
+fn regexes_are_resolved_at_most_every_ten_seconds() {
+    let mut harness = over(2);
     let regex = |id: &str, regex: &str| Consumer { regex: Some(regex.to_owned()), ..Consumer::new(id) };
     let (mut one, mut two) = (regex("one", "none"), regex("two", "t"));
-    one.beat(&mut bench);
-    one.beat(&mut bench);
-    assert_eq!(described(&mut bench), ("Stable".into(), 1, 1), "an expression for no topic begins no epoch");
-    two.beat(&mut bench);
-    bench.advance(10_000);
-    two.beat(&mut bench);
-    two.beat(&mut bench);
+    one.beat(&mut harness);
+    one.beat(&mut harness);
+    assert_eq!(
+        described(&mut harness),
+        ("Stable".into(), 1, 1),
+        "a regex that matches no topic does not bump the epoch"
+    );
+    two.beat(&mut harness);
+    harness.advance(10_000);
+    two.beat(&mut harness);
+    two.beat(&mut harness);
     assert_eq!((two.epoch, two.owned.len()), (1, 0));
-    bench.advance(1);
-    two.beat(&mut bench);
-    two.beat(&mut bench);
+    harness.advance(1);
+    two.beat(&mut harness);
+    two.beat(&mut harness);
     assert_eq!((two.epoch, two.owned.len()), (2, 2));
 }
 
 #[test]
-fn a_clock_that_was_set_back_does_not_keep_an_expression_waiting() {
-    let mut bench = over(2);
+fn a_clock_that_was_set_back_does_not_delay_regex_resolution() {
+    let mut harness = over(2);
     let regex = |id: &str, regex: &str| Consumer { regex: Some(regex.to_owned()), ..Consumer::new(id) };
     let (mut one, mut two) = (regex("one", "none"), regex("two", "t"));
-    one.beat(&mut bench);
-    bench.log.now.wall_ms -= 1_000;
-    two.beat(&mut bench);
-    two.beat(&mut bench);
+    one.beat(&mut harness);
+    harness.log.now.wall_ms -= 1_000;
+    two.beat(&mut harness);
+    two.beat(&mut harness);
     assert_eq!(two.owned.len(), 2);
 }
 
 #[test]
-fn what_a_member_is_to_give_up_is_described_as_its_own() {
-    let mut bench = over(4);
+fn partitions_pending_revocation_are_described_as_assigned() {
+    let mut harness = over(4);
     let (mut one, mut two) = (Consumer::new("one"), Consumer::new("two"));
-    one.beat(&mut bench);
-    bench.advance(2_000);
-    two.beat(&mut bench);
-    let told = send(&mut bench, one.request());
-    assert_eq!(told.assignment.unwrap().topic_partitions[0].partitions.len(), 2);
-    let Reply::DescribeConsumers(group) = bench.ask(Request::DescribeConsumers("g")) else { panic!("another answer") };
+    one.beat(&mut harness);
+    harness.advance(2_000);
+    two.beat(&mut harness);
+    let response = send(&mut harness, one.request());
+    assert_eq!(response.assignment.unwrap().topic_partitions[0].partitions.len(), 2);
+    let Reply::DescribeConsumers(group) = harness.call(Request::DescribeConsumers("g")) else {
+        panic!("another answer")
+    };
     let described = group.members.iter().find(|member| &*member.member_id == "one").unwrap();
     let partitions = |all: &[_]| -> usize {
         all.iter()
@@ -343,26 +354,26 @@ fn what_a_member_is_to_give_up_is_described_as_its_own() {
 
 #[test]
 fn offsets_are_committed_and_fetched_in_the_member_epoch() {
-    let mut bench = over(2);
+    let mut harness = over(2);
     let mut one = Consumer::new("m");
-    one.beat(&mut bench);
+    one.beat(&mut harness);
     let mut by = |member: &str, epoch, version| {
         let mut request = commit_request(member, epoch, "t", &[(0, 7, "")]);
         request.topics[0].topic_id = Uuid::from_bytes([1; 16]);
-        commit(&mut bench, request, version)
+        commit(&mut harness, request, version)
     };
     assert_eq!(by("m", 2, 9), [ErrorCode::NONE]);
     assert_eq!(by("m", 2, 8), [ErrorCode::UNSUPPORTED_VERSION]);
     assert_eq!([by("m", 3, 9), by("m", 1, 9)].concat(), [ErrorCode::STALE_MEMBER_EPOCH; 2]);
     assert_eq!([by("other", 2, 9), by("", -1, 9)].concat(), [ErrorCode::UNKNOWN_MEMBER_ID; 2]);
-    bench.advance(1_000);
-    bench.settings.metadata = Cluster::of(2, &[("t", 1, 3)]);
-    one.beat(&mut bench);
+    harness.advance(1_000);
+    harness.settings.metadata = Cluster::of(2, &[("t", 1, 3)]);
+    one.beat(&mut harness);
     // The member has owned partition 0 since epoch 2, and partition 2 since epoch 3.
     let mut request = commit_request("m", 2, "t", &[(0, 8, ""), (2, 8, "")]);
     request.topics[0].topic_id = Uuid::from_bytes([1; 16]);
-    assert_eq!(commit(&mut bench, request, 10), [ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH]);
-    assert_eq!(fetch(&mut bench, 0), 8);
+    assert_eq!(commit(&mut harness, request, 10), [ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH]);
+    assert_eq!(fetch(&mut harness, 0), 8);
     let mut fetched = |member_epoch| {
         let group = OffsetFetchRequestGroup {
             group_id: "g".into(),
@@ -370,7 +381,7 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
             member_epoch,
             ..Default::default()
         };
-        match bench.ask(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX }) {
+        match harness.call(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX }) {
             Reply::Fetch(fetched) => fetched.error,
             other => panic!("{other:?}"),
         }
@@ -380,29 +391,29 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
 
 #[test]
 fn a_group_without_members_changes_its_kind() {
-    let mut bench = over(1);
-    commit(&mut bench, commit_request("", -1, "t", &[(0, 5, "")]), 8);
+    let mut harness = over(1);
+    commit(&mut harness, commit_request("", -1, "t", &[(0, 5, "")]), 8);
     let mut one = Consumer::new("m");
-    assert_eq!((one.beat(&mut bench), fetch(&mut bench, 0)), (ErrorCode::NONE, 5));
-    one.leave(&mut bench, -1);
-    let member = stable(&mut bench);
-    assert_eq!(one.beat(&mut bench), ErrorCode::GROUP_ID_NOT_FOUND);
-    let mut bench = bench.restart();
-    assert_eq!((heartbeat(&mut bench, &member, 1), state(&mut bench).as_str()), (ErrorCode::NONE, "Stable"));
-    bench.advance(20_000);
-    assert_eq!(one.beat(&mut bench), ErrorCode::NONE);
-    let mut bench = bench.restart();
-    assert_eq!((described(&mut bench).0.as_str(), state(&mut bench).as_str()), ("Stable", "Dead"));
-    assert_eq!(fetch(&mut bench, 0), 5);
+    assert_eq!((one.beat(&mut harness), fetch(&mut harness, 0)), (ErrorCode::NONE, 5));
+    one.leave(&mut harness, -1);
+    let member = stable(&mut harness);
+    assert_eq!(one.beat(&mut harness), ErrorCode::GROUP_ID_NOT_FOUND);
+    let mut harness = harness.restart();
+    assert_eq!((heartbeat(&mut harness, &member, 1), state(&mut harness).as_str()), (ErrorCode::NONE, "Stable"));
+    harness.advance(20_000);
+    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
+    let mut harness = harness.restart();
+    assert_eq!((described(&mut harness).0.as_str(), state(&mut harness).as_str()), ("Stable", "Dead"));
+    assert_eq!(fetch(&mut harness, 0), 5);
 }
 
 #[test]
-fn what_can_not_be_written_has_not_happened() {
-    let mut bench = over(2);
+fn a_failed_write_leaves_the_consumer_group_unchanged() {
+    let mut harness = over(2);
     let mut one = Consumer::new("m");
-    bench.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_eq!(one.beat(&mut bench), ErrorCode::NOT_COORDINATOR);
-    bench.log.failure = None;
-    assert_eq!(bench.runtime.engine().len(), 0);
-    assert_eq!((one.beat(&mut bench), one.owned.len()), (ErrorCode::NONE, 2));
+    harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    assert_eq!(one.beat(&mut harness), ErrorCode::NOT_COORDINATOR);
+    harness.log.failure = None;
+    assert_eq!(harness.runtime.engine().len(), 0);
+    assert_eq!((one.beat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
 }

@@ -27,7 +27,7 @@ fn load(mut log: TestLog, record_types: &[i16]) -> Group {
     let mut batch = builder.build().unwrap();
     BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset());
     log.batches.push(batch);
-    Bench::load(log, settings())
+    Harness::load(log, settings())
 }
 
 fn stored(record_types: &[i16]) -> Group {
@@ -35,25 +35,25 @@ fn stored(record_types: &[i16]) -> Group {
 }
 
 /// The record types that were written after the first batch.
-fn written(bench: &Group) -> Vec<i16> {
-    let batches = bench.log.batches[1..].iter().map(|batch| Batch::parse(batch).unwrap());
+fn written(harness: &Group) -> Vec<i16> {
+    let batches = harness.log.batches[1..].iter().map(|batch| Batch::parse(batch).unwrap());
     let records = batches.flat_map(|batch| batch.plain_records().unwrap().map(Result::unwrap).collect::<Vec<_>>());
     records.map(|record| i16::from(record.key.unwrap()[1]) * if record.value.is_some() { 1 } else { -1 }).collect()
 }
 
-fn types(bench: &mut Group) -> Vec<String> {
+fn types(harness: &mut Group) -> Vec<String> {
     let all = BTreeSet::new();
-    let Reply::List(groups) = bench.ask(Request::List(ListFilter { states: &all, types: &all })) else { panic!() };
+    let Reply::List(groups) = harness.call(Request::List(ListFilter { states: &all, types: &all })) else { panic!() };
     groups.iter().map(|group| format!("{} {}", group.group_type, group.group_state)).collect()
 }
 
-fn request(bench: &mut Group, api: &str) -> i16 {
+fn request(harness: &mut Group, api: &str) -> i16 {
     let offsets = |member, epoch| commit_request(member, epoch, "t", &[(0, 5, "")]);
     let request = match api {
         "JoinGroup" => {
-            let ticket = join(bench, "");
-            bench.advance(3_000);
-            return joined(bench, ticket).unwrap().error_code;
+            let ticket = join(harness, "");
+            harness.advance(3_000);
+            return joined(harness, ticket).unwrap().error_code;
         }
         "SyncGroup" => Request::Sync(SyncGroupRequest { group_id: "g".into(), ..Default::default() }),
         "ConsumerGroupHeartbeat" => {
@@ -79,7 +79,7 @@ fn request(bench: &mut Group, api: &str) -> i16 {
         "DeleteGroups" => Request::Delete("g"),
         other => panic!("{other}"),
     };
-    match bench.ask(request) {
+    match harness.call(request) {
         Reply::Sync(response) => response.error_code,
         Reply::ConsumerHeartbeat(response) => response.error_code,
         Reply::Commit(topics) => topics[0].partitions[0].error_code,
@@ -103,9 +103,9 @@ fn requests_for_a_held_name_get_kafkas_errors_and_write_nothing() {
         ("DeleteGroups", [68, 69, 68, 0]),
     ] {
         for (group, error) in [SHARE, EMPTY_SHARE, STREAMS, EMPTY_STREAMS].into_iter().zip(errors) {
-            let mut bench = stored(group);
-            assert_eq!(request(&mut bench, api), error, "{api} {group:?}");
-            assert!(error == 0 || written(&bench).is_empty(), "{api} {group:?}");
+            let mut harness = stored(group);
+            assert_eq!(request(&mut harness, api), error, "{api} {group:?}");
+            assert!(error == 0 || written(&harness).is_empty(), "{api} {group:?}");
         }
     }
 }
@@ -119,36 +119,36 @@ fn tombstones_free_the_name() {
 
 #[test]
 fn an_empty_streams_group_becomes_a_classic_group_with_its_offsets() {
-    let mut bench = stored(EMPTY_STREAMS);
-    assert_eq!(request(&mut bench, "OffsetCommit"), 0);
-    bench.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_ne!(request(&mut bench, "JoinGroup"), 0);
-    assert_eq!(types(&mut bench), ["streams Empty"]);
-    bench.log.failure = None;
-    assert_eq!(request(&mut bench, "JoinGroup"), 0);
-    assert_eq!(written(&bench), [1, -20, -17, -23, 2]);
-    let mut bench = bench.restart();
-    assert_eq!((types(&mut bench), fetch(&mut bench, 0)), (vec!["classic Empty".to_owned()], 5));
+    let mut harness = stored(EMPTY_STREAMS);
+    assert_eq!(request(&mut harness, "OffsetCommit"), 0);
+    harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    assert_ne!(request(&mut harness, "JoinGroup"), 0);
+    assert_eq!(types(&mut harness), ["streams Empty"]);
+    harness.log.failure = None;
+    assert_eq!(request(&mut harness, "JoinGroup"), 0);
+    assert_eq!(written(&harness), [1, -20, -17, -23, 2]);
+    let mut harness = harness.restart();
+    assert_eq!((types(&mut harness), fetch(&mut harness, 0)), (vec!["classic Empty".to_owned()], 5));
 }
 
 #[test]
-fn members_expire_and_their_records_go_with_the_group() {
-    let mut bench = stored(STREAMS);
-    bench.advance(44_999);
-    assert_eq!(types(&mut bench), ["streams Stable"]);
-    bench.advance(1);
-    assert_eq!(request(&mut bench, "DeleteGroups"), 0);
-    assert_eq!(written(&bench), [-22, -21, -19, -20, -17, -23]);
-    assert!(types(&mut bench).is_empty());
+fn members_expire_and_their_records_are_deleted_with_the_group() {
+    let mut harness = stored(STREAMS);
+    harness.advance(44_999);
+    assert_eq!(types(&mut harness), ["streams Stable"]);
+    harness.advance(1);
+    assert_eq!(request(&mut harness, "DeleteGroups"), 0);
+    assert_eq!(written(&harness), [-22, -21, -19, -20, -17, -23]);
+    assert!(types(&mut harness).is_empty());
 }
 
 #[test]
 fn the_offsets_of_a_streams_group_do_not_expire() {
     // After compaction the offsets can precede all records of their group.
-    let mut bench = bench();
-    assert_eq!(request(&mut bench, "OffsetCommit"), 0);
-    let mut bench = load(bench.log, EMPTY_STREAMS);
-    bench.advance(3 * settings().offsets_retention_ms);
-    assert_eq!((types(&mut bench), fetch(&mut bench, 0)), (vec!["streams Empty".to_owned()], 5));
-    assert_eq!(bench.log.batches.len(), 2);
+    let mut harness = harness();
+    assert_eq!(request(&mut harness, "OffsetCommit"), 0);
+    let mut harness = load(harness.log, EMPTY_STREAMS);
+    harness.advance(3 * settings().offsets_retention_ms);
+    assert_eq!((types(&mut harness), fetch(&mut harness, 0)), (vec!["streams Empty".to_owned()], 5));
+    assert_eq!(harness.log.batches.len(), 2);
 }

@@ -27,7 +27,7 @@ struct Flight {
     sent: i64,
     arrives: i64,
     /// When the client times out.
-    gives_up: i64,
+    deadline: i64,
     loses_reply: bool,
     call: Option<Call>,
     ticket: Option<Ticket>,
@@ -40,13 +40,13 @@ struct Commits {
     came: i64,
     /// Lower bound on the committed offset: this commit was acknowledged or read.
     floor: i64,
-    refused: BTreeSet<i64>,
+    rejected: BTreeSet<i64>,
 }
 
 struct World {
     seed: u64,
     rng: fastrand::Rng,
-    bench: Group,
+    harness: Group,
     /// Number of committed batches while the high watermark is stalled.
     committed: Option<usize>,
     clients: Vec<Client>,
@@ -57,41 +57,41 @@ struct World {
     /// Which protocols clients start with.
     kinds: Vec<Kind>,
     /// Whether requests and responses are lost and delayed.
-    trouble: bool,
+    faults_enabled: bool,
 }
 
 impl World {
     fn new(seed: u64, kinds: &[Kind], migration: Migration) -> Self {
-        let mut bench = over(PARTITIONS);
-        bench.settings.migration = migration;
-        (bench.settings.max_size, bench.settings.consumer_max_size) = (50, 50);
+        let mut harness = over(PARTITIONS);
+        harness.settings.migration = migration;
+        (harness.settings.max_size, harness.settings.consumer_max_size) = (50, 50);
         let client = |number: usize| Client::new(number, (number == 0).then(|| "i".to_owned()));
         Self {
             seed,
             rng: fastrand::Rng::with_seed(seed),
-            bench,
+            harness,
             committed: None,
             clients: (0..MEMBERS).map(client).collect(),
             flights: (0..MEMBERS).map(|_| None).collect(),
             late: Vec::new(),
             commits: (0..PARTITIONS).map(|_| Commits::default()).collect(),
             kinds: kinds.to_vec(),
-            trouble: true,
+            faults_enabled: true,
         }
     }
 
     fn now(&self) -> i64 {
-        self.bench.log.now.ticks_ms
+        self.harness.log.now.ticks_ms
     }
 
     fn step(&mut self) {
-        self.bench.advance(self.rng.i64(0..4_000));
+        self.harness.advance(self.rng.i64(0..4_000));
         match self.rng.u32(..100) {
             0..3 => self.restart(),
-            3..5 => self.bench.log.now.wall_ms += self.rng.i64(-100_000..100_000),
+            3..5 => self.harness.log.now.wall_ms += self.rng.i64(-100_000..100_000),
             5..9 if self.committed.is_none() => {
-                self.committed = Some(self.bench.log.batches.len());
-                self.bench.log.commits = false;
+                self.committed = Some(self.harness.log.batches.len());
+                self.harness.log.commits = false;
             }
             9..30 => self.commit_all(),
             _ => {}
@@ -104,11 +104,11 @@ impl World {
 
     /// Crashes the coordinator, losing uncommitted writes, and starts a new one.
     fn restart(&mut self) {
-        let mut bench = std::mem::replace(&mut self.bench, over(1));
+        let mut harness = std::mem::replace(&mut self.harness, over(1));
         if let Some(committed) = self.committed.take() {
-            bench.log.batches.truncate(committed);
+            harness.log.batches.truncate(committed);
         }
-        self.bench = bench.restart();
+        self.harness = harness.restart();
         for flight in self.flights.iter_mut().flatten() {
             (flight.loses_reply, flight.ticket) = (flight.loses_reply || flight.ticket.is_some(), None);
         }
@@ -116,8 +116,8 @@ impl World {
 
     fn commit_all(&mut self) {
         self.committed = None;
-        self.bench.log.commits = true;
-        self.bench.drive();
+        self.harness.log.commits = true;
+        self.harness.drive();
     }
 
     fn act(&mut self, at: usize) {
@@ -129,19 +129,19 @@ impl World {
                 client.start(self.kinds[self.rng.usize(..self.kinds.len())]);
                 self.flights[at] = None;
             }
-            0..3 if self.trouble => self.end(at, false),
-            3..6 if self.trouble => self.end(at, true),
+            0..3 if self.faults_enabled => self.end(at, false),
+            3..6 if self.faults_enabled => self.end(at, true),
             _ => {}
         }
         if self.clients[at].runs && self.flights[at].is_none() {
             let call = self.clients[at].next_call(&mut self.rng);
-            let takes = if self.trouble && self.rng.u32(..4) == 0 { self.rng.i64(0..20_000) } else { 0 };
-            let is_lost = self.trouble && self.rng.u32(..12) == 0;
+            let takes = if self.faults_enabled && self.rng.u32(..4) == 0 { self.rng.i64(0..20_000) } else { 0 };
+            let is_lost = self.faults_enabled && self.rng.u32(..12) == 0;
             self.flights[at] = Some(Flight {
                 sent: now,
                 arrives: now + takes,
-                gives_up: now + if matches!(call, Call::Join(_)) { 120_000 } else { 30_000 },
-                loses_reply: self.trouble && self.rng.u32(..12) == 0,
+                deadline: now + if matches!(call, Call::Join(_)) { 120_000 } else { 30_000 },
+                loses_reply: self.faults_enabled && self.rng.u32(..12) == 0,
                 call: Some(call).filter(|_| !is_lost),
                 ticket: None,
                 commits: None,
@@ -150,12 +150,12 @@ impl World {
     }
 
     /// Stops a client, with or without a leave request.
-    fn end(&mut self, at: usize, says_so: bool) {
-        let word = self.clients[at].leave().filter(|_| says_so);
+    fn end(&mut self, at: usize, sends_leave: bool) {
+        let leave_request = self.clients[at].leave().filter(|_| sends_leave);
         self.drop_flight(at);
-        if let Some(call) = word {
+        if let Some(call) = leave_request {
             // The client has already revoked its partitions.
-            call.send(&mut self.bench);
+            call.send(&mut self.harness);
         }
         self.clients[at].stop();
     }
@@ -183,45 +183,45 @@ impl World {
                     (flight.ticket, flight.commits) = (Some(ticket), commits);
                 }
             }
-            self.hear(at);
+            self.record_heartbeat(at);
         }
     }
 
     /// Sends a request to the coordinator. A commit gets the next offset in arrival order.
     fn send(&mut self, call: Call) -> (Ticket, Option<(i32, i64)>) {
-        let Call::Commit(partition, mut request) = call else { return (call.send(&mut self.bench), None) };
+        let Call::Commit(partition, mut request) = call else { return (call.send(&mut self.harness), None) };
         let commits = &mut self.commits[partition as usize];
         commits.came += 1;
         request.topics[0].partitions[0].committed_offset = commits.came;
         let came = commits.came;
-        (Call::Commit(partition, request).send(&mut self.bench), Some((partition, came)))
+        (Call::Commit(partition, request).send(&mut self.harness), Some((partition, came)))
     }
 
-    fn hear(&mut self, at: usize) {
+    fn record_heartbeat(&mut self, at: usize) {
         let now = self.now();
         let Some(flight) = &self.flights[at] else { return };
-        let reply = flight.ticket.and_then(|ticket| self.bench.reply(ticket));
+        let reply = flight.ticket.and_then(|ticket| self.harness.reply(ticket));
         if let (Some(Reply::Commit(topics)), Some((partition, offset))) = (&reply, flight.commits) {
             let commits = &mut self.commits[partition as usize];
             match topics[0].partitions[0].error_code {
                 0 => commits.floor = commits.floor.max(offset),
-                _ => drop(commits.refused.insert(offset)),
+                _ => drop(commits.rejected.insert(offset)),
             }
         }
         match reply {
             Some(reply) if !flight.loses_reply => {
                 let sent = flight.sent;
                 self.flights[at] = None;
-                self.clients[at].hear(sent, &reply);
+                self.clients[at].record_heartbeat(sent, &reply);
             }
-            _ if now >= flight.gives_up => self.drop_flight(at),
+            _ if now >= flight.deadline => self.drop_flight(at),
             _ => {}
         }
     }
 
     fn check(&mut self) {
         let now = self.now();
-        let valid = |client: &&Client| client.runs && now - client.heard < SESSION_MS;
+        let valid = |client: &&Client| client.runs && now - client.last_heartbeat < SESSION_MS;
         let mut seen = BTreeSet::new();
         for client in self.clients.iter().filter(valid) {
             for partition in &client.owned {
@@ -232,19 +232,19 @@ impl World {
             return;
         }
         for (partition, commits) in (0..).zip(&mut self.commits) {
-            let offset = fetch(&mut self.bench, partition).max(0);
+            let offset = fetch(&mut self.harness, partition).max(0);
             assert!(offset >= commits.floor, "seed {}: commit {} is gone for {offset}", self.seed, commits.floor);
-            assert!(!commits.refused.contains(&offset), "seed {}: refused commit {offset} is there", self.seed);
+            assert!(!commits.rejected.contains(&offset), "seed {}: rejected commit {offset} was stored", self.seed);
             commits.floor = offset;
         }
     }
 
     /// Runs all clients without faults until the sessions of dead members have expired.
     fn settle(&mut self) {
-        self.trouble = false;
+        self.faults_enabled = false;
         self.commit_all();
         for _ in 0..120 {
-            self.bench.advance(3_000);
+            self.harness.advance(3_000);
             for at in 0..MEMBERS {
                 self.act(at);
             }
@@ -268,38 +268,38 @@ fn simulate(seed: u64, kinds: &[Kind], migration: Migration) {
 const CONSUMER: Kind = Kind::Consumer;
 const EAGER: Kind = Kind::Classic { eager: true };
 const COOPERATIVE: Kind = Kind::Classic { eager: false };
-const BOTH_WAYS: Migration = Migration { upgrades: true, downgrades: true };
+const BIDIRECTIONAL: Migration = Migration { upgrades: true, downgrades: true };
 
 #[test]
 fn members_of_the_consumer_protocol_share_and_commit() {
-    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER], BIDIRECTIONAL));
 }
 
 #[test]
 fn members_of_the_classic_protocol_share_and_commit() {
-    seeds(RUNS).for_each(|seed| simulate(seed, &[EAGER], BOTH_WAYS));
-    seeds(RUNS).for_each(|seed| simulate(seed, &[COOPERATIVE], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[EAGER], BIDIRECTIONAL));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[COOPERATIVE], BIDIRECTIONAL));
 }
 
 #[test]
 fn members_of_both_protocols_share_and_commit() {
-    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, EAGER], BOTH_WAYS));
-    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE], BOTH_WAYS));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, EAGER], BIDIRECTIONAL));
+    seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE], BIDIRECTIONAL));
 }
 
 #[test]
-fn a_group_that_can_not_go_back_goes_on() {
+fn a_group_that_cannot_be_downgraded_keeps_working() {
     let upgrades = Migration { upgrades: true, downgrades: false };
     seeds(RUNS).for_each(|seed| simulate(seed, &[CONSUMER, COOPERATIVE, COOPERATIVE], upgrades));
 }
 
 #[test]
-fn the_coordinator_may_die_at_every_step() {
+fn the_coordinator_may_crash_at_every_step() {
     let mixes = [&[CONSUMER][..], &[EAGER], &[CONSUMER, COOPERATIVE]];
     for seed in seeds(3) {
         for step in 0..SHORT {
             println!("MILENA_SEED={seed}, restart at step {step}");
-            let mut world = World::new(seed, mixes[seed as usize % mixes.len()], BOTH_WAYS);
+            let mut world = World::new(seed, mixes[seed as usize % mixes.len()], BIDIRECTIONAL);
             (0..step).for_each(|_| world.step());
             world.restart();
             (step..SHORT).for_each(|_| world.step());

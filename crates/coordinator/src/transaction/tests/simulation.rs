@@ -13,7 +13,7 @@ mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Answer, Ask, Client, Request};
+use client::{Client, Operation, Request, Response};
 use server::Server;
 
 use milena_testkit::seeds;
@@ -34,7 +34,7 @@ struct World {
     rng: fastrand::Rng,
     clients: Vec<Client>,
     requests: Vec<Request>,
-    answers: Vec<Answer>,
+    responses: Vec<Response>,
     /// The outcomes reported to producers, by transaction number.
     promised: BTreeMap<u64, bool>,
     /// Partitions that have acknowledged records of a transaction.
@@ -52,7 +52,7 @@ impl World {
             rng,
             clients: Vec::new(),
             requests: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             promised: BTreeMap::new(),
             acknowledged: BTreeSet::new(),
             next_transaction: 0,
@@ -66,7 +66,7 @@ impl World {
             0..2 => self.succeed(id),
             2..250 => self.act(id),
             250..520 => self.deliver_request(),
-            520..800 => self.deliver_answer(),
+            520..800 => self.deliver_response(),
             800..960 => self.server.work(&mut self.rng, true),
             960..964 => self.server.let_time_pass(&mut self.rng),
             964..968 => self.server.toggle_faults(&mut self.rng),
@@ -74,7 +74,7 @@ impl World {
             970 => self.server.jump(&mut self.rng),
             _ => {}
         }
-        self.collect_answers();
+        self.collect_responses();
     }
 
     /// A new client takes over a transactional id. The previous one may still be alive.
@@ -90,14 +90,14 @@ impl World {
         let living = self.clients.iter().enumerate().filter(|(_, client)| client.id == id && !client.is_dead);
         let Some(at) = self.rng.choice(living.map(|(at, _)| at).collect::<Vec<_>>()) else { return self.succeed(id) };
         let client = &mut self.clients[at];
-        let ask = match client.waiting.clone() {
+        let call = match client.waiting.clone() {
             // Usually keep waiting for the response.
             Some((number, _)) if number > 0 && self.rng.u32(..32) > 0 => return,
-            Some((_, ask)) => ask,
+            Some((_, call)) => call,
             None => client.next(&mut self.rng, &mut self.next_transaction),
         };
         self.next_request += 1;
-        client.waiting = Some((self.next_request, ask.clone()));
+        client.waiting = Some((self.next_request, call.clone()));
         // Before version 2, a delayed request cannot be distinguished from one of the next transaction.
         if client.version < 2 {
             self.requests.retain(|request| request.client != at);
@@ -108,7 +108,7 @@ impl World {
             number: self.next_request,
             id: client.id,
             version: client.version,
-            ask,
+            call,
         });
     }
 
@@ -128,40 +128,41 @@ impl World {
         self.server.take(request);
     }
 
-    fn collect_answers(&mut self) {
-        self.answers.extend(self.server.take_answers());
+    fn collect_responses(&mut self) {
+        self.responses.extend(self.server.take_responses());
     }
 
-    fn deliver_answer(&mut self) {
-        if self.answers.is_empty() {
+    fn deliver_response(&mut self) {
+        if self.responses.is_empty() {
             return;
         }
-        let at = self.rng.usize(..self.answers.len());
-        let answer = self.answers.swap_remove(at);
+        let at = self.rng.usize(..self.responses.len());
+        let response = self.responses.swap_remove(at);
         if self.rng.u32(..100) < LOST {
             return;
         }
-        let client = &mut self.clients[answer.client];
-        let Some((_, ask)) = client.waiting.take_if(|(number, _)| *number == answer.number && !client.is_dead) else {
+        let client = &mut self.clients[response.client];
+        let Some((_, call)) = client.waiting.take_if(|(number, _)| *number == response.number && !client.is_dead)
+        else {
             return;
         };
-        match (&ask, answer.outcome) {
-            (Ask::Write { transaction, partition, .. }, Ok(_)) => {
+        match (&call, response.outcome) {
+            (Operation::Write { transaction, partition, .. }, Ok(_)) => {
                 self.acknowledged.insert((*transaction, *partition));
             }
-            (Ask::End { transaction, committed, .. }, Ok(_)) => {
+            (Operation::End { transaction, committed, .. }, Ok(_)) => {
                 let before = self.promised.insert(*transaction, *committed);
                 assert_eq!(before, None, "transaction {transaction} has ended twice");
             }
             _ => {}
         }
-        client.learn(&ask, answer.outcome);
+        client.learn(&call, response.outcome);
     }
 
     /// Crashes and restarts the server. Requests and responses in flight are lost.
     fn restart(&mut self) {
         self.requests.clear();
-        self.answers.clear();
+        self.responses.clear();
         self.server.restart(&mut self.rng);
     }
 
@@ -187,7 +188,7 @@ impl World {
                 assert_eq!(
                     end,
                     Some(promised),
-                    "transaction {transaction} in partition {partition} did not end as was said"
+                    "transaction {transaction} in partition {partition} did not end as acknowledged"
                 );
             }
         }
@@ -210,7 +211,7 @@ fn no_transaction_is_torn_lost_or_open_for_ever() {
 }
 
 #[test]
-fn the_process_may_die_at_every_step() {
+fn the_process_may_crash_at_every_step() {
     for seed in seeds(4) {
         for step in 0..SHORT {
             println!("MILENA_SEED={seed}, restart at step {step}");

@@ -28,16 +28,16 @@ pub(super) enum Kind {
 enum Phase {
     Joins,
     Syncs,
-    Beats,
+    Heartbeating,
 }
 
 /// A client's request.
 #[derive(Debug, Clone)]
 pub(super) enum Call {
-    ConsumerBeat(ConsumerGroupHeartbeatRequest<'static>),
+    ConsumerHeartbeat(ConsumerGroupHeartbeatRequest<'static>),
     Join(JoinGroupRequest<'static>),
     Sync(SyncGroupRequest<'static>),
-    Beat(HeartbeatRequest<'static>),
+    PendingHeartbeat(HeartbeatRequest<'static>),
     Leave(LeaveGroupRequest<'static>),
     /// A commit for this partition. The offset is chosen on arrival, in log order.
     Commit(i32, OffsetCommitRequest<'static>),
@@ -47,15 +47,15 @@ impl Call {
     /// Whether the request is harmless if delayed: it carries its epoch and does not report owned partitions.
     pub(super) fn may_come_late(&self) -> bool {
         match self {
-            Self::ConsumerBeat(_) | Self::Join(_) => false,
-            Self::Sync(_) | Self::Beat(_) | Self::Leave(_) | Self::Commit(..) => true,
+            Self::ConsumerHeartbeat(_) | Self::Join(_) => false,
+            Self::Sync(_) | Self::PendingHeartbeat(_) | Self::Leave(_) | Self::Commit(..) => true,
         }
     }
 
-    pub(super) fn send(self, bench: &mut Group) -> Ticket {
+    pub(super) fn send(self, harness: &mut Group) -> Ticket {
         let (client_id, client_host) = ("c", "/127.0.0.1");
-        bench.send(match self {
-            Self::ConsumerBeat(request) => Request::ConsumerHeartbeat(ConsumerHeartbeat {
+        harness.send(match self {
+            Self::ConsumerHeartbeat(request) => Request::ConsumerHeartbeat(ConsumerHeartbeat {
                 request,
                 client_id,
                 client_host,
@@ -69,7 +69,7 @@ impl Call {
                 skips_assignment: true,
             }),
             Self::Sync(request) => Request::Sync(request),
-            Self::Beat(request) => Request::Heartbeat(request),
+            Self::PendingHeartbeat(request) => Request::Heartbeat(request),
             Self::Leave(request) => Request::Leave(request),
             Self::Commit(_, request) => Request::Commit { request, version: 9 },
         })
@@ -92,9 +92,9 @@ pub(super) struct Client {
     /// The members and their owned partitions, if this client is the leader.
     leads: Vec<(String, BTreeSet<i32>)>,
     /// Send time of the last answered heartbeat. Only heartbeats are certain to renew the session.
-    pub(super) heard: i64,
+    pub(super) last_heartbeat: i64,
     /// Send time of the last answered request.
-    answered: i64,
+    responded: i64,
 }
 
 impl Client {
@@ -110,8 +110,8 @@ impl Client {
             owned: BTreeSet::new(),
             phase: Phase::Joins,
             leads: Vec::new(),
-            heard: i64::MIN / 2,
-            answered: 0,
+            last_heartbeat: i64::MIN / 2,
+            responded: 0,
         }
     }
 
@@ -133,19 +133,19 @@ impl Client {
     /// Drops all partitions, so that the client must rejoin.
     fn forget(&mut self) {
         self.owned.clear();
-        self.heard = i64::MIN / 2;
+        self.last_heartbeat = i64::MIN / 2;
         self.phase = Phase::Joins;
         self.epoch = if self.kind == Kind::Consumer { 0 } else { -1 };
     }
 
     fn is_joined(&self) -> bool {
-        if self.kind == Kind::Consumer { self.epoch > 0 } else { self.phase == Phase::Beats }
+        if self.kind == Kind::Consumer { self.epoch > 0 } else { self.phase == Phase::Heartbeating }
     }
 
     /// Drops all partitions after a session timeout without a response, because others may own them by now.
     pub(super) fn expire(&mut self, now: i64) {
         let joined = !self.owned.is_empty() || self.is_joined();
-        if self.runs && joined && now - self.answered >= SESSION_MS {
+        if self.runs && joined && now - self.responded >= SESSION_MS {
             self.forget();
         }
     }
@@ -158,10 +158,10 @@ impl Client {
             return self.commit(*partition);
         }
         match (self.kind, self.phase) {
-            (Kind::Consumer, _) => Call::ConsumerBeat(self.consumer_beat(self.epoch)),
+            (Kind::Consumer, _) => Call::ConsumerHeartbeat(self.consumer_heartbeat(self.epoch)),
             (Kind::Classic { .. }, Phase::Joins) => self.join(),
             (Kind::Classic { .. }, Phase::Syncs) => self.sync(),
-            (Kind::Classic { .. }, Phase::Beats) => Call::Beat(HeartbeatRequest {
+            (Kind::Classic { .. }, Phase::Heartbeating) => Call::PendingHeartbeat(HeartbeatRequest {
                 group_id: "g".into(),
                 generation_id: self.epoch,
                 member_id: self.member.clone().into(),
@@ -173,8 +173,8 @@ impl Client {
     /// The leave request, if any. A static classic-protocol member sends none.
     pub(super) fn leave(&self) -> Option<Call> {
         match (self.kind, &self.instance) {
-            (Kind::Consumer, Some(_)) => Some(Call::ConsumerBeat(self.consumer_beat(-2))),
-            (Kind::Consumer, None) => Some(Call::ConsumerBeat(self.consumer_beat(-1))),
+            (Kind::Consumer, Some(_)) => Some(Call::ConsumerHeartbeat(self.consumer_heartbeat(-2))),
+            (Kind::Consumer, None) => Some(Call::ConsumerHeartbeat(self.consumer_heartbeat(-1))),
             (Kind::Classic { .. }, Some(_)) => None,
             (Kind::Classic { .. }, None) => Some(Call::Leave(LeaveGroupRequest {
                 group_id: "g".into(),
@@ -184,7 +184,7 @@ impl Client {
         }
     }
 
-    fn consumer_beat(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
+    fn consumer_heartbeat(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
         let owned = TopicPartitions { topic_id: Uuid::from_bytes([1; 16]), partitions: list(&self.owned).into() };
         ConsumerGroupHeartbeatRequest {
             group_id: "g".into(),
@@ -243,7 +243,7 @@ impl Client {
     }
 
     /// Handles the response to a request that was sent at `sent`.
-    pub(super) fn hear(&mut self, sent: i64, reply: &Reply) {
+    pub(super) fn record_heartbeat(&mut self, sent: i64, reply: &Reply) {
         let error = match reply {
             Reply::ConsumerHeartbeat(response) => response.error_code,
             Reply::Join(response) => response.error_code,
@@ -256,8 +256,8 @@ impl Client {
             // A commit does not count as renewing the session.
             (ErrorCode::NONE, Reply::Commit(_)) => {}
             (ErrorCode::NONE, reply) => {
-                self.answer(sent, reply);
-                self.go_on(reply);
+                self.response(sent, reply);
+                self.handle_reply(reply);
             }
             (ErrorCode::MEMBER_ID_REQUIRED, Reply::Join(response)) => self.member = response.member_id.to_string(),
             // The client retries.
@@ -267,7 +267,7 @@ impl Client {
             // The next heartbeat returns the current epoch.
             (ErrorCode::STALE_MEMBER_EPOCH, _) => {}
             (ErrorCode::REBALANCE_IN_PROGRESS, reply) => {
-                self.answer(sent, reply);
+                self.response(sent, reply);
                 self.phase = Phase::Joins;
             }
             (ErrorCode::ILLEGAL_GENERATION, _) => self.forget(),
@@ -281,14 +281,14 @@ impl Client {
         }
     }
 
-    fn answer(&mut self, sent: i64, reply: &Reply) {
-        self.answered = sent;
+    fn response(&mut self, sent: i64, reply: &Reply) {
+        self.responded = sent;
         if matches!(reply, Reply::ConsumerHeartbeat(_) | Reply::Heartbeat(_)) {
-            self.heard = sent;
+            self.last_heartbeat = sent;
         }
     }
 
-    fn go_on(&mut self, reply: &Reply) {
+    fn handle_reply(&mut self, reply: &Reply) {
         match reply {
             Reply::ConsumerHeartbeat(response) => self.follow(response),
             Reply::Join(response) => {
@@ -301,10 +301,10 @@ impl Client {
             }
             Reply::Sync(response) => {
                 let assigned = assigned_in(&response.assignment);
-                let gives_up = self.owned.iter().any(|own| !assigned.contains(own));
+                let deadline = self.owned.iter().any(|own| !assigned.contains(own));
                 self.owned = assigned;
                 // After a revocation, rejoin so that the next generation can reassign the partitions.
-                self.phase = if gives_up { Phase::Joins } else { Phase::Beats };
+                self.phase = if deadline { Phase::Joins } else { Phase::Heartbeating };
             }
             _ => {}
         }

@@ -9,7 +9,7 @@ use super::partition::{GROUP, PARTITIONS};
 
 /// The body of a client's request.
 #[derive(Debug, Clone)]
-pub(super) enum Ask {
+pub(super) enum Operation {
     /// InitProducerId.
     Init { expected: Option<Producer> },
     /// AddPartitionsToTxn, used before version 2.
@@ -30,12 +30,12 @@ pub(super) struct Request {
     pub(super) id: &'static str,
     /// The client's transaction version.
     pub(super) version: i16,
-    pub(super) ask: Ask,
+    pub(super) call: Operation,
 }
 
 /// A response in flight.
 #[derive(Debug, Clone)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) client: usize,
     pub(super) number: u64,
     /// The producer id and epoch to use from now on. Meaningless for requests that do not change them.
@@ -48,7 +48,7 @@ pub(super) struct Client {
     pub(super) version: i16,
     pub(super) is_dead: bool,
     /// The outstanding request.
-    pub(super) waiting: Option<(u64, Ask)>,
+    pub(super) waiting: Option<(u64, Operation)>,
     producer: Option<Producer>,
     /// Number of the open transaction.
     transaction: Option<u64>,
@@ -76,31 +76,31 @@ impl Client {
     }
 
     /// Chooses the client's next request.
-    pub(super) fn next(&mut self, rng: &mut fastrand::Rng, next_transaction: &mut u64) -> Ask {
-        let Some(producer) = self.producer else { return Ask::Init { expected: None } };
+    pub(super) fn next(&mut self, rng: &mut fastrand::Rng, next_transaction: &mut u64) -> Operation {
+        let Some(producer) = self.producer else { return Operation::Init { expected: None } };
         let transaction = *self.transaction.get_or_insert_with(|| {
             *next_transaction += 1;
             *next_transaction
         });
         if rng.u32(..20) == 0 {
             // A producer that recovers from an error reinitializes with its current id and epoch.
-            return Ask::Init { expected: Some(producer) };
+            return Operation::Init { expected: Some(producer) };
         }
         if self.must_abort || (!self.added.is_empty() && rng.u32(..4) == 0) {
             let committed = !self.must_abort && rng.u32(..3) > 0;
-            return Ask::End { producer, transaction, committed };
+            return Operation::End { producer, transaction, committed };
         }
         let partition = rng.usize(..PARTITIONS);
         if self.version < 2 && !self.added.contains(&partition) {
-            return Ask::Add { producer, partition };
+            return Operation::Add { producer, partition };
         }
-        Ask::Write { producer, transaction, partition, sequence: self.sequences[partition] }
+        Operation::Write { producer, transaction, partition, sequence: self.sequences[partition] }
     }
 
     /// Applies a response.
-    pub(super) fn learn(&mut self, ask: &Ask, outcome: Result<Producer, ErrorCode>) {
+    pub(super) fn learn(&mut self, call: &Operation, outcome: Result<Producer, ErrorCode>) {
         let error = match outcome {
-            Ok(producer) => return self.succeed(ask, producer),
+            Ok(producer) => return self.succeed(call, producer),
             Err(error) => error,
         };
         match error {
@@ -108,9 +108,9 @@ impl Client {
             ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::NOT_COORDINATOR
             | ErrorCode::NOT_ENOUGH_REPLICAS
-            | ErrorCode::KAFKA_STORAGE_ERROR => self.waiting = Some((0, ask.clone())),
+            | ErrorCode::KAFKA_STORAGE_ERROR => self.waiting = Some((0, call.clone())),
             ErrorCode::TRANSACTION_ABORTABLE | ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
-                if !matches!(ask, Ask::End { .. }) =>
+                if !matches!(call, Operation::End { .. }) =>
             {
                 self.must_abort = true;
             }
@@ -118,17 +118,17 @@ impl Client {
         }
     }
 
-    fn succeed(&mut self, ask: &Ask, producer: Producer) {
-        match ask {
-            Ask::Init { .. } => self.begin(producer),
-            Ask::Add { partition, .. } => _ = self.added.insert(*partition),
-            Ask::Write { partition, .. } => {
+    fn succeed(&mut self, call: &Operation, producer: Producer) {
+        match call {
+            Operation::Init { .. } => self.begin(producer),
+            Operation::Add { partition, .. } => _ = self.added.insert(*partition),
+            Operation::Write { partition, .. } => {
                 self.added.insert(*partition);
                 if *partition != GROUP {
                     self.sequences[*partition] += 1;
                 }
             }
-            Ask::End { .. } => {
+            Operation::End { .. } => {
                 self.begin(if self.version < 2 { self.producer.unwrap_or(at(-1, -1)) } else { producer })
             }
         }

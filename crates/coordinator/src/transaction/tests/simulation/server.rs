@@ -8,7 +8,7 @@ use milena_protocol::messages::OffsetCommitRequest;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_records::{Batch, BatchMut, EndTransaction};
 
-use super::client::{Answer, Ask, Request as Asked};
+use super::client::{Operation, Request as ClientRequest, Response};
 use super::partition::{GROUP, NO_SEQUENCE, PARTITIONS, Partition as Data, Write};
 use super::*;
 use crate::engine::Ticket;
@@ -27,12 +27,12 @@ enum Pending {
 /// The simulated broker process.
 pub(super) struct Server {
     pub(super) version: i16,
-    bench: Option<Partition>,
-    group: Option<Bench<Groups>>,
+    harness: Option<Partition>,
+    group: Option<Harness<Groups>>,
     partitions: [Data; PARTITIONS],
     /// Requests in progress.
-    pending: Vec<(Asked, Pending)>,
-    answers: Vec<Answer>,
+    pending: Vec<(ClientRequest, Pending)>,
+    responses: Vec<Response>,
     /// Markers that are to be written.
     effects: VecDeque<Effect>,
     next_producer_id: i64,
@@ -47,18 +47,18 @@ impl Server {
     /// Creates a server with a random transaction version. Producers may start with few epochs left.
     pub(super) fn new(rng: &mut fastrand::Rng) -> Self {
         let version = [0, 2, 2][rng.usize(..3)];
-        let mut bench = bench(version);
+        let mut harness = harness(version);
         if rng.u32(..3) == 0 {
-            bench = exhausted(bench, LAST_EPOCH - rng.i16(0..6));
+            harness = exhausted(harness, LAST_EPOCH - rng.i16(0..6));
         }
         Self {
             version,
-            committed: bench.log.batches.len(),
-            bench: Some(bench),
-            group: Some(Bench::load(TestLog::new(), group::tests::settings())),
+            committed: harness.log.batches.len(),
+            harness: Some(harness),
+            group: Some(Harness::load(TestLog::new(), group::tests::settings())),
             partitions: Default::default(),
             pending: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             effects: VecDeque::new(),
             next_producer_id: 100,
             uncommitted_offsets: BTreeMap::new(),
@@ -66,11 +66,11 @@ impl Server {
         }
     }
 
-    fn bench(&mut self) -> &mut Partition {
-        self.bench.as_mut().expect("it is only away during a restart")
+    fn harness(&mut self) -> &mut Partition {
+        self.harness.as_mut().expect("it is only away during a restart")
     }
 
-    fn group(&mut self) -> &mut Bench<Groups> {
+    fn group(&mut self) -> &mut Harness<Groups> {
         self.group.as_mut().expect("it is only away during a restart")
     }
 
@@ -80,44 +80,44 @@ impl Server {
     }
 
     /// Accepts a request.
-    pub(super) fn take(&mut self, asked: Asked) {
-        let Asked { id, version, .. } = asked;
+    pub(super) fn take(&mut self, requested: ClientRequest) {
+        let ClientRequest { id, version, .. } = requested;
         let fresh_id = Some(self.fresh_id());
-        let ticket = match asked.ask {
-            Ask::Init { expected } => {
-                self.bench().send(Request::Init(Init { id, timeout_ms: TIMEOUT_MS, expected, fresh_id }))
+        let ticket = match requested.call {
+            Operation::Init { expected } => {
+                self.harness().send(Request::Init(Init { id, timeout_ms: TIMEOUT_MS, expected, fresh_id }))
             }
-            Ask::Add { producer, partition } => {
+            Operation::Add { producer, partition } => {
                 let partitions = [name(partition)];
-                self.bench().send(Request::Add { id, producer, partitions: &partitions, client_version: 0 })
+                self.harness().send(Request::Add { id, producer, partitions: &partitions, client_version: 0 })
             }
-            Ask::End { producer, committed, .. } => {
-                self.bench().send(Request::End(End { id, producer, committed, client_version: version, fresh_id }))
+            Operation::End { producer, committed, .. } => {
+                self.harness().send(Request::End(End { id, producer, committed, client_version: version, fresh_id }))
             }
-            Ask::Write { producer, partition, .. } => {
+            Operation::Write { producer, partition, .. } => {
                 let Some(guard) = self.partitions[partition].begin(producer) else {
-                    return self.pending.push((asked, Pending::Append(None)));
+                    return self.pending.push((requested, Pending::Append(None)));
                 };
-                let allowed = self.verify(&asked, producer, partition);
+                let allowed = self.verify(&requested, producer, partition);
                 return match allowed {
-                    Ok(()) => self.pending.push((asked, Pending::Append(Some(guard)))),
-                    Err(error) => self.answer(&asked, Err(error)),
+                    Ok(()) => self.pending.push((requested, Pending::Append(Some(guard)))),
+                    Err(error) => self.response(&requested, Err(error)),
                 };
             }
         };
-        self.pending.push((asked, Pending::Coordinator(ticket)));
+        self.pending.push((requested, Pending::Coordinator(ticket)));
         self.settle();
     }
 
     /// Whether a transaction may begin in a partition.
-    fn verify(&mut self, asked: &Asked, producer: Producer, partition: usize) -> Result<(), ErrorCode> {
-        let (id, partitions) = (asked.id, [name(partition)]);
-        let request = match asked.version {
+    fn verify(&mut self, requested: &ClientRequest, producer: Producer, partition: usize) -> Result<(), ErrorCode> {
+        let (id, partitions) = (requested.id, [name(partition)]);
+        let request = match requested.version {
             2 => Request::Add { id, producer, partitions: &partitions, client_version: 2 },
             _ => Request::Verify { id, producer, partitions: &partitions },
         };
-        let ticket = self.bench().send(request);
-        match self.bench().reply(ticket) {
+        let ticket = self.harness().send(request);
+        match self.harness().reply(ticket) {
             Some(Reply::Done(outcome)) => outcome,
             Some(Reply::Verified(verified)) if verified[0] == ErrorCode::NONE => Ok(()),
             Some(Reply::Verified(verified)) => Err(verified[0]),
@@ -126,39 +126,39 @@ impl Server {
         }
     }
 
-    fn answer(&mut self, asked: &Asked, outcome: Result<Producer, ErrorCode>) {
-        self.answers.push(Answer { client: asked.client, number: asked.number, outcome });
+    fn response(&mut self, requested: &ClientRequest, outcome: Result<Producer, ErrorCode>) {
+        self.responses.push(Response { client: requested.client, number: requested.number, outcome });
     }
 
     /// Collects the coordinator's replies and effects.
     fn settle(&mut self) {
-        let bench = self.bench.as_mut().expect("it is only away during a restart");
-        self.effects.extend(bench.effects.drain(..));
-        if bench.log.commits {
-            self.committed = bench.log.batches.len();
+        let harness = self.harness.as_mut().expect("it is only away during a restart");
+        self.effects.extend(harness.effects.drain(..));
+        if harness.log.commits {
+            self.committed = harness.log.batches.len();
         }
         let pending = std::mem::take(&mut self.pending);
-        for (asked, how) in pending {
+        for (requested, how) in pending {
             let Pending::Coordinator(ticket) = how else {
-                self.pending.push((asked, how));
+                self.pending.push((requested, how));
                 continue;
             };
-            match self.bench().reply(ticket) {
-                Some(Reply::Producer(outcome)) => self.answer(&asked, outcome),
-                Some(Reply::Done(outcome)) => self.answer(&asked, outcome.map(|()| at(-1, -1))),
+            match self.harness().reply(ticket) {
+                Some(Reply::Producer(outcome)) => self.response(&requested, outcome),
+                Some(Reply::Done(outcome)) => self.response(&requested, outcome.map(|()| at(-1, -1))),
                 Some(other) => panic!("{other:?}"),
-                None => self.pending.push((asked, Pending::Coordinator(ticket))),
+                None => self.pending.push((requested, Pending::Coordinator(ticket))),
             }
         }
     }
 
-    pub(super) fn take_answers(&mut self) -> Vec<Answer> {
-        std::mem::take(&mut self.answers)
+    pub(super) fn take_responses(&mut self) -> Vec<Response> {
+        std::mem::take(&mut self.responses)
     }
 
     /// Drops a client's pending requests.
     pub(super) fn forget(&mut self, client: usize) {
-        self.pending.retain(|(asked, _)| asked.client != client);
+        self.pending.retain(|(requested, _)| requested.client != client);
     }
 
     /// Performs one pending append or effect.
@@ -173,14 +173,14 @@ impl Server {
     }
 
     fn append(&mut self, index: usize) {
-        let (asked, Pending::Append(guard)) = self.pending.swap_remove(index) else { return };
-        let Ask::Write { producer, transaction, partition, sequence } = asked.ask else { return };
+        let (requested, Pending::Append(guard)) = self.pending.swap_remove(index) else { return };
+        let Operation::Write { producer, transaction, partition, sequence } = requested.call else { return };
         let sequence = if partition == GROUP { NO_SEQUENCE } else { sequence };
         let outcome = self.partitions[partition].append(&Write { producer, transaction, sequence }, guard);
         if partition == GROUP && outcome.is_ok() {
-            self.commit_offset(asked.id, producer, transaction);
+            self.commit_offset(requested.id, producer, transaction);
         }
-        self.answer(&asked, outcome.map(|_| at(-1, -1)));
+        self.response(&requested, outcome.map(|_| at(-1, -1)));
     }
 
     /// Commits the transaction's number as the group's offset for the partition that matches the transactional id.
@@ -199,7 +199,7 @@ impl Server {
             }],
             ..Default::default()
         };
-        self.group().ask(group::Request::CommitInTransaction { request, version: 5, producer });
+        self.group().call(group::Request::CommitInTransaction { request, version: 5, producer });
         self.uncommitted_offsets.entry(producer.id).or_default().insert(id, transaction);
     }
 
@@ -209,7 +209,7 @@ impl Server {
             Some(Effect::WriteMarkers(ended)) => ended,
             Some(Effect::ProducerIdWanted(id)) => {
                 let fresh_id = self.fresh_id();
-                self.bench().send(Request::Abort { id: &id, fresh_id });
+                self.harness().send(Request::Abort { id: &id, fresh_id });
                 return;
             }
             None => return,
@@ -226,7 +226,7 @@ impl Server {
             // Crash before the coordinator learns the result.
             return self.restart(rng);
         }
-        self.bench().send(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &done });
+        self.harness().send(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &done });
     }
 
     /// Writes a marker. A rejected marker is not needed, because the transaction has already ended in that partition.
@@ -237,12 +237,12 @@ impl Server {
         let Producer { id, epoch } = ended.producer;
         let end = EndTransaction { committed: ended.committed, coordinator_epoch: 0 };
         let mut batch = end.marker(id, epoch, 0).build().expect("a marker");
-        let bench = self.group();
-        BatchMut::parse(&mut batch).expect("a marker").set_base_offset(bench.log.end_offset());
-        bench.log.batches.push(batch);
-        let end_offset = bench.log.end_offset();
-        bench.runtime.transaction_ended(id, ended.committed, end_offset);
-        bench.drive();
+        let harness = self.group();
+        BatchMut::parse(&mut batch).expect("a marker").set_base_offset(harness.log.end_offset());
+        harness.log.batches.push(batch);
+        let end_offset = harness.log.end_offset();
+        harness.runtime.transaction_ended(id, ended.committed, end_offset);
+        harness.drive();
         let offsets = self.uncommitted_offsets.remove(&id).unwrap_or_default();
         if ended.committed {
             self.offsets.extend(offsets);
@@ -251,48 +251,48 @@ impl Server {
 
     pub(super) fn let_time_pass(&mut self, rng: &mut fastrand::Rng) {
         let ms = [1, RETRY_MS, 2 * TIMEOUTS_INTERVAL_MS][rng.usize(..3)];
-        self.bench().advance(ms);
+        self.harness().advance(ms);
         self.settle();
     }
 
     /// Moves the wall clock by a random jump.
     pub(super) fn jump(&mut self, rng: &mut fastrand::Rng) {
         let ms = [-2_000_000, -1_500, 1_500, 2_000_000][rng.usize(..4)];
-        self.bench().log.now.wall_ms += ms;
+        self.harness().log.now.wall_ms += ms;
     }
 
     pub(super) fn toggle_faults(&mut self, rng: &mut fastrand::Rng) {
         let (fails, commits) = (rng.u32(..3) == 0, rng.u32(..3) > 0);
         self.settle();
-        let log = &mut self.bench().log;
+        let log = &mut self.harness().log;
         log.failure = fails.then_some(ErrorCode::KAFKA_STORAGE_ERROR);
         log.commits = commits;
-        self.bench().drive();
+        self.harness().drive();
         self.settle();
     }
 
     /// Crashes and restarts. Only committed batches are guaranteed to survive.
     pub(super) fn restart(&mut self, rng: &mut fastrand::Rng) {
         self.pending.clear();
-        self.answers.clear();
+        self.responses.clear();
         self.effects.clear();
         self.partitions.iter_mut().for_each(Data::restart);
-        self.group = self.group.take().map(Bench::restart);
-        let mut bench = self.bench.take().expect("there is one restart at a time");
-        let written = bench.log.batches.len();
-        let sure = if bench.log.commits { written } else { self.committed };
-        bench.log.batches.truncate(rng.usize(sure..=written));
-        bench.log.failure = None;
-        self.bench = Some(bench.restart());
+        self.group = self.group.take().map(Harness::restart);
+        let mut harness = self.harness.take().expect("there is one restart at a time");
+        let written = harness.log.batches.len();
+        let acknowledged = if harness.log.commits { written } else { self.committed };
+        harness.log.batches.truncate(rng.usize(acknowledged..=written));
+        harness.log.failure = None;
+        self.harness = Some(harness.restart());
         self.settle();
     }
 
     /// Stops all faults and advances time until all transactions have ended.
     pub(super) fn heal(&mut self, rng: &mut fastrand::Rng) {
         self.pending.clear();
-        let log = &mut self.bench().log;
+        let log = &mut self.harness().log;
         (log.failure, log.commits) = (None, true);
-        self.bench().drive();
+        self.harness().drive();
         for _ in 0..6 {
             self.settle();
             while !self.effects.is_empty() {
@@ -300,8 +300,8 @@ impl Server {
                 self.settle();
             }
             // Jump far enough that every transaction times out, even if the clock was set back.
-            self.bench().log.now.wall_ms += 4_000_000;
-            self.bench().advance(2 * TIMEOUTS_INTERVAL_MS);
+            self.harness().log.now.wall_ms += 4_000_000;
+            self.harness().advance(2 * TIMEOUTS_INTERVAL_MS);
         }
     }
 
@@ -325,7 +325,7 @@ impl Server {
                 let offset = group::tests::fetch(self.group(), partition_of(id));
                 assert_eq!(offset, expected, "the offset of {id}");
             }
-            self.group = self.group.take().map(Bench::restart);
+            self.group = self.group.take().map(Harness::restart);
         }
     }
 }
@@ -340,20 +340,20 @@ fn partition_of(id: &str) -> i32 {
 }
 
 /// Seeds the log with producers that already have this epoch.
-fn exhausted(mut bench: Partition, epoch: i16) -> Partition {
+fn exhausted(mut harness: Partition, epoch: i16) -> Partition {
     for (number, id) in (0..).zip(IDS) {
         let known = Transaction {
             producer: at(number, epoch),
             timeout_ms: TIMEOUT_MS,
-            ..Transaction::unborn(number).next(State::CompleteCommit, 1_000_000)
+            ..Transaction::placeholder(number).next(State::CompleteCommit, 1_000_000)
         };
         let mut records = crate::Records::new(0, 1 << 20);
         records.put(&crate::transaction::key(id), &known.value(1), 1);
         for mut batch in records.finish().expect("a short record") {
-            let end = bench.log.batches.last().map_or(0, |batch| Batch::parse(batch).expect("a batch").next_offset());
+            let end = harness.log.batches.last().map_or(0, |batch| Batch::parse(batch).expect("a batch").next_offset());
             BatchMut::parse(&mut batch).expect("a batch").set_base_offset(end);
-            bench.log.batches.push(batch);
+            harness.log.batches.push(batch);
         }
     }
-    bench.restart()
+    harness.restart()
 }

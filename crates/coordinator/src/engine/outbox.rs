@@ -1,0 +1,54 @@
+//! The writes, replies and effects that an engine has produced and the runtime has not processed yet.
+
+use std::collections::VecDeque;
+
+use super::{Engine, Ticket};
+use crate::records::Records;
+
+/// The action to take after a write.
+pub(crate) enum Then<E: Engine> {
+    Nothing,
+    Settle(E::After),
+    Reply(Ticket, E::Reply),
+}
+
+/// One batch to append. An empty batch is a barrier that waits for the writes before it.
+pub(crate) struct Write<E: Engine> {
+    pub(crate) batch: Vec<u8>,
+    pub(crate) replay: bool,
+    pub(crate) then: Then<E>,
+}
+
+/// The engine's pending outputs.
+pub(crate) struct Outbox<E: Engine> {
+    pub(crate) replies: Vec<(Ticket, E::Reply)>,
+    pub(crate) effects: Vec<E::Effect>,
+    pub(crate) awaiting: Vec<Ticket>,
+    pub(crate) writes: VecDeque<Write<E>>,
+    /// Continuations of writes that could not be encoded into batches.
+    pub(crate) failed: Vec<E::After>,
+}
+
+impl<E: Engine> Outbox<E> {
+    pub(crate) fn write(&mut self, records: Records, replay: bool, then: Then<E>) {
+        match records.finish() {
+            Ok(batches) => {
+                let mut writes: Vec<_> =
+                    batches.into_iter().map(|batch| Write { batch, replay, then: Then::Nothing }).collect();
+                match writes.last_mut() {
+                    Some(last) => last.then = then,
+                    None => writes.push(Write { batch: Vec::new(), replay, then }),
+                }
+                self.writes.extend(writes);
+            }
+            Err(_) => match then {
+                Then::Settle(after) => self.failed.push(after),
+                Then::Nothing | Then::Reply(..) => {}
+            },
+        }
+    }
+
+    pub(crate) fn wait(&mut self, then: Then<E>) {
+        self.writes.push_back(Write { batch: Vec::new(), replay: false, then });
+    }
+}
