@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_appended_once_and_taken_away_as_often_as_it_is_named() {
+    fn an_entry_is_appended_once_and_subtracted_once_per_occurrence() {
         let existing = overrides(&[("cleanup.policy", "a,b,a,c,a")]);
         let edit = |operation, value| {
             let edits = [Edit { name: "cleanup.policy", operation, value: Some(value) }];
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_keys_and_missing_values_are_refused() {
+    fn repeated_keys_and_missing_values_are_rejected() {
         let check = |pairs: &[(&str, Option<&str>)]| {
             let edit = |&(name, value): &_| Edit { name, operation: Operation::Set, value };
             check_shape(&pairs.iter().map(edit).collect::<Vec<_>>()).unwrap_err()

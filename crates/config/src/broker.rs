@@ -14,10 +14,10 @@ use std::path::PathBuf;
 pub use listeners::{Listener, SecurityProtocol, Voter};
 
 use crate::Overrides;
+use crate::broker_key;
 use crate::definition::{self, Definition};
-use crate::dynamic;
 use crate::error::ConfigError;
-use crate::settings::{Origin, Settings};
+use crate::settings::{Origin, Settings, StartError, built_in_assignor};
 use crate::value::Value;
 
 /// Dynamic broker configuration as stored in the metadata image.
@@ -29,32 +29,9 @@ pub struct DynamicConfig {
     pub default: Overrides,
 }
 
-/// An invalid static setting that prevents startup, with its origin.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StartError {
-    /// The validation error.
-    pub error: ConfigError,
-    /// Where the setting was set, or `None` if it is missing.
-    pub origin: Option<Origin>,
-    /// A suggested fix.
-    pub advice: Option<&'static str>,
-}
-
 /// Advice for when `listeners` gives no address that can be advertised.
-const ADVERTISE: &str = "advertised.listeners is not set, so clients are told what listeners says. Set it to where they \
-                         find the broker, or listen on :PORT, of which they are told this machine's name.";
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.origin {
-            Some(origin) => write!(f, "{} ({origin})", self.error)?,
-            None => write!(f, "{}", self.error)?,
-        }
-        self.advice.map_or(Ok(()), |advice| write!(f, "\n  {advice}"))
-    }
-}
-
-impl std::error::Error for StartError {}
+const ADVERTISE: &str = "advertised.listeners is not set, so the value of listeners is advertised. Set it to an \
+                         address that clients can reach, or listen on :PORT to advertise this machine's hostname.";
 
 /// A replication factor above the number of brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +66,7 @@ pub struct BrokerConfig {
     advertised: Vec<Listener>,
     advertised_controllers: Vec<Listener>,
     voters: Vec<Voter>,
-    own_start: bool,
+    built_in_defaults: bool,
 }
 
 impl BrokerConfig {
@@ -105,19 +82,19 @@ impl BrokerConfig {
         let mut settings = settings.clone();
         settings.resolve().map_err(|error| vec![error])?;
         if !settings.has_file() {
-            fill_own_start(&mut settings);
+            fill_built_in_defaults(&mut settings);
         }
         settings.apply_listen_flag();
         let statics = with_node_id_synonyms(settings.iter().map(|(n, s)| (n.to_owned(), s.value.clone())).collect());
         let located = |error: ConfigError| {
-            let mut stated = settings.get(error.name());
+            let mut setting = settings.get(error.name());
             let mut advice = None;
             // Without `advertised.listeners`, the invalid address came from `listeners`.
-            if stated.is_none() && error.name() == "advertised.listeners" {
-                stated = settings.get("listeners");
-                advice = stated.filter(|s| s.value.contains("0.0.0.0")).map(|_| ADVERTISE);
+            if setting.is_none() && error.name() == "advertised.listeners" {
+                setting = settings.get("listeners");
+                advice = setting.filter(|s| s.value.contains("0.0.0.0")).map(|_| ADVERTISE);
             }
-            StartError { error: settings.redact(error), origin: stated.map(|s| s.origin.clone()), advice }
+            StartError { error: settings.redact(error), origin: setting.map(|s| s.origin.clone()), advice }
         };
         let (values, errors) = parse_values(&statics);
         if !errors.is_empty() {
@@ -127,14 +104,19 @@ impl BrokerConfig {
                 "broker.id" => settings.get("node.id"),
                 _ => None,
             };
-            let is_said = |error: &ConfigError| settings.get(error.name()).is_some() || other(error.name()).is_none();
-            return Err(errors.into_iter().filter(is_said).map(located).collect());
+            let is_reported =
+                |error: &ConfigError| settings.get(error.name()).is_some() || other(error.name()).is_none();
+            return Err(errors.into_iter().filter(is_reported).map(located).collect());
         }
         let layers = Layers { effective: statics.clone(), statics, dynamic: DynamicConfig::default() };
         Self::assemble(layers, values, !settings.has_file()).map_err(|error| vec![located(error)])
     }
 
-    fn assemble(layers: Layers, values: BTreeMap<&'static str, Value>, own_start: bool) -> Result<Self, ConfigError> {
+    fn assemble(
+        layers: Layers,
+        values: BTreeMap<&'static str, Value>,
+        built_in_defaults: bool,
+    ) -> Result<Self, ConfigError> {
         let typed = getters::Typed::new(&values);
         let mut config = Self {
             statics: layers.statics,
@@ -146,7 +128,7 @@ impl BrokerConfig {
             advertised: Vec::new(),
             advertised_controllers: Vec::new(),
             voters: Vec::new(),
-            own_start,
+            built_in_defaults,
         };
         config.listeners = listeners::listeners(&config)?;
         config.advertised = listeners::advertised(&config)?;
@@ -261,7 +243,10 @@ impl BrokerConfig {
 
     /// Whether the node started without a properties file as the only voter, with no controller listener.
     pub fn is_closed_quorum_of_one(&self) -> bool {
-        self.own_start && self.is_controller() && self.voters.is_empty() && self.controller_listeners().next().is_none()
+        self.built_in_defaults
+            && self.is_controller()
+            && self.voters.is_empty()
+            && self.controller_listeners().next().is_none()
     }
 
     /// Log retention in ms, or -1 for unlimited: `log.retention.ms`, else minutes, else hours.
@@ -314,12 +299,15 @@ impl BrokerConfig {
     /// The replication factor settings that exceed `brokers`, so that their topics cannot be created.
     pub fn unreachable_replicas(&self, brokers: usize) -> Vec<UnreachableReplicas> {
         const NEEDED: [(&str, &str); 3] = [
-            ("offsets.topic.replication.factor", "__consumer_offsets can't be made, and no group works without it"),
+            (
+                "offsets.topic.replication.factor",
+                "__consumer_offsets cannot be created, so consumer groups do not work",
+            ),
             (
                 "transaction.state.log.replication.factor",
-                "__transaction_state can't be made, and no transaction works without it",
+                "__transaction_state cannot be created, so transactions do not work",
             ),
-            ("default.replication.factor", "no topic can be made whose creator does not name a number"),
+            ("default.replication.factor", "topics cannot be created without an explicit replication factor"),
         ];
         let beyond = |(key, consequence): (&'static str, &'static str)| {
             let wanted = self.integer(key).filter(|wanted| usize::try_from(*wanted).is_ok_and(|n| n > brokers))?;
@@ -350,15 +338,6 @@ impl BrokerConfig {
     }
 }
 
-/// The short name of an assignor that Kafka ships, given that name or its class.
-pub(crate) fn built_in_assignor(name: &str) -> Option<&'static str> {
-    match name {
-        "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some("uniform"),
-        "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some("range"),
-        _ => None,
-    }
-}
-
 /// The raw values of each configuration layer.
 struct Layers {
     statics: Overrides,
@@ -367,7 +346,7 @@ struct Layers {
 }
 
 /// Defaults for a node started without a properties file. A single node can hold only one replica.
-pub(crate) const OWN_START: [(&str, &str); 11] = [
+pub(crate) const BUILT_IN_DEFAULTS: [(&str, &str); 11] = [
     ("node.id", "1"),
     ("process.roles", "broker,controller"),
     ("listeners", "PLAINTEXT://localhost:9092"),
@@ -381,8 +360,8 @@ pub(crate) const OWN_START: [(&str, &str); 11] = [
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 
-fn fill_own_start(settings: &mut Settings) {
-    for (name, value) in OWN_START {
+fn fill_built_in_defaults(settings: &mut Settings) {
+    for (name, value) in BUILT_IN_DEFAULTS {
         // `broker.id` is the deprecated synonym of `node.id`.
         if name != "node.id" || settings.get("broker.id").is_none() {
             settings.set(name.to_owned(), value.to_owned(), Origin::BuiltIn);
@@ -398,13 +377,13 @@ fn max_connections_per_ip_overrides(config: &BrokerConfig) -> Result<Vec<(String
         let (host, limit) = entry.rsplit_once(':')?;
         Some((host.trim().to_owned(), limit.trim().parse().ok()?))
     };
-    let refuse = |entry: &String| {
+    let reject = |entry: &String| {
         ConfigError::rule(
             name,
             format!("Error parsing configuration property '{name}': {entry} is not {{ip}}:{{limit}}"),
         )
     };
-    entries.iter().map(|entry| parse(entry).ok_or_else(|| refuse(entry))).collect()
+    entries.iter().map(|entry| parse(entry).ok_or_else(|| reject(entry))).collect()
 }
 
 /// Copies `node.id` to `broker.id`, or the reverse, if only one is set.
@@ -435,7 +414,7 @@ fn parse_values(raw: &Overrides) -> (BTreeMap<&'static str, Value>, Vec<ConfigEr
     for (listener, _) in listeners.iter().filter_map(|listener| listener.split_once("://")) {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         for (name, text) in raw.iter().filter(|(name, _)| name.starts_with(&prefix)) {
-            errors.extend(dynamic::check_value(name, text).err().map(|error| error.with_name(name)));
+            errors.extend(broker_key::check_value(name, text).err().map(|error| error.with_name(name)));
         }
     }
     (values, errors)

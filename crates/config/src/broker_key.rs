@@ -1,11 +1,8 @@
-//! Dynamic broker configuration: which keys may change at runtime, per broker or cluster-wide, with or without a
-//! listener prefix, and their synonyms. `change` validates changes.
+//! Rules for a single broker key: its listener prefix, its synonyms, and whether and at which level it may change at
+//! runtime.
 
-mod change;
 mod references;
 
-pub use change::{check_alter, check_replacement};
-pub(crate) use change::{refuse_names, remove_invalid};
 pub(crate) use references::resolve;
 
 use crate::Overrides;
@@ -20,6 +17,27 @@ const LISTENER_MECHANISM_KEYS: [&str; 5] = [
     "sasl.login.class",
     "sasl.server.callback.handler.class",
 ];
+
+/// Keys that may only change with a listener's prefix.
+pub(crate) const LISTENER_ONLY: [&str; 10] = [
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// Keys that may be set cluster-wide even with a listener prefix.
+const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
+    ["max.connection.creation.rate", "max.connections", "num.network.threads"];
+
+/// Keys that Kafka applies while it runs, and Milena only at the start.
+const START_ONLY: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.network.threads"];
 
 /// Groups of synonyms, highest precedence first.
 const SYNONYMS: [&[&str]; 3] = [
@@ -76,4 +94,35 @@ pub(crate) fn overlay(below: &Overrides, above: &Overrides) -> Overrides {
     }
     result.extend(above.iter().map(|(n, v)| (n.clone(), v.clone())));
     result
+}
+
+/// Removes the stored entries that would be rejected on their own, so that they neither take effect nor block
+/// later changes. Returns the reason for each.
+pub(crate) fn remove_invalid(props: &mut Overrides, per_broker: bool) -> Vec<ConfigError> {
+    let (_, mut invalid) = resolve(props, props);
+    let misplaced = |name: &&String| {
+        is_read_only(name) || LISTENER_ONLY.contains(&name.as_str()) || (!per_broker && is_per_broker(name))
+    };
+    for name in props.keys().filter(misplaced) {
+        invalid
+            .push((name.clone(), ConfigError::rule(name, format!("{name} cannot be set dynamically at this level"))));
+    }
+    for (name, _) in &invalid {
+        props.remove(name);
+    }
+    invalid.into_iter().map(|(_, error)| error).collect()
+}
+
+pub(crate) fn is_read_only(name: &str) -> bool {
+    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::ReadOnly)
+}
+
+pub(crate) fn is_per_broker(name: &str) -> bool {
+    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::PerBroker)
+        || listener_base(name).is_some_and(|base| !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base))
+}
+
+/// Whether the running node acts on a dynamic change of this key.
+pub(crate) fn applies_dynamically(definition: &Definition) -> bool {
+    definition.effective && definition.update_mode != UpdateMode::ReadOnly && !START_ONLY.contains(&definition.name)
 }

@@ -6,77 +6,8 @@ use std::sync::LazyLock;
 
 use crate::error::ConfigError;
 use crate::validator::Validator;
+pub use crate::value::ConfigType;
 use crate::value::Value;
-
-/// The type of a configuration's value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ConfigType {
-    /// `true` or `false`.
-    Boolean,
-    /// A string.
-    String,
-    /// A 32-bit integer.
-    Int,
-    /// A 16-bit integer.
-    Short,
-    /// A 64-bit integer.
-    Long,
-    /// 64-bit floating point.
-    Double,
-    /// Comma-separated strings.
-    List,
-    /// The name of a Java class.
-    Class,
-    /// A string that is never displayed.
-    Password,
-}
-
-impl ConfigType {
-    /// Code in DescribeConfigs responses, version 3 and later.
-    pub fn code(self) -> i8 {
-        match self {
-            Self::Boolean => 1,
-            Self::String => 2,
-            Self::Int => 3,
-            Self::Short => 4,
-            Self::Long => 5,
-            Self::Double => 6,
-            Self::List => 7,
-            Self::Class => 8,
-            Self::Password => 9,
-        }
-    }
-
-    /// Kafka's name of the type: `INT`, `LIST`, ….
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Boolean => "BOOLEAN",
-            Self::String => "STRING",
-            Self::Int => "INT",
-            Self::Short => "SHORT",
-            Self::Long => "LONG",
-            Self::Double => "DOUBLE",
-            Self::List => "LIST",
-            Self::Class => "CLASS",
-            Self::Password => "PASSWORD",
-        }
-    }
-
-    fn from_name(name: &str) -> Self {
-        const ALL: [ConfigType; 9] = [
-            ConfigType::Boolean,
-            ConfigType::String,
-            ConfigType::Int,
-            ConfigType::Short,
-            ConfigType::Long,
-            ConfigType::Double,
-            ConfigType::List,
-            ConfigType::Class,
-            ConfigType::Password,
-        ];
-        ALL.into_iter().find(|t| t.name() == name).unwrap_or_else(|| panic!("unknown type {name} in a table"))
-    }
-}
 
 /// When a broker configuration may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::fmt::Write;
 use std::sync::LazyLock;
 
-use crate::broker::OWN_START;
+use crate::broker::BUILT_IN_DEFAULTS;
+use crate::broker_key::applies_dynamically;
 use crate::definition::{self, Catalog, Definition, UpdateMode};
-use crate::effect::{UNSUPPORTED_KEYS, follows_changes};
+use crate::effect::UNSUPPORTED_KEYS;
 
 /// One line about a key, never empty.
 pub fn line(definition: &Definition) -> String {
@@ -58,8 +59,9 @@ fn own_line(definition: &Definition) -> Option<&'static str> {
 
 /// The page about all keys.
 pub fn page() -> String {
-    let own_start: String = OWN_START.iter().map(|(key, value)| format!("| `{key}` | `{value}` |\n")).collect();
-    let mut page = include_str!("../data/configuration_head.md").replace("{own_start}\n", &own_start);
+    let built_in_defaults: String =
+        BUILT_IN_DEFAULTS.iter().map(|(key, value)| format!("| `{key}` | `{value}` |\n")).collect();
+    let mut page = include_str!("../data/configuration_head.md").replace("{built_in_defaults}\n", &built_in_defaults);
     let own = |d: &&Definition| d.name.starts_with("milena.");
     let mut section = |title: &str, definitions: Vec<&Definition>| {
         if !definitions.is_empty() {
@@ -108,7 +110,7 @@ fn table(page: &mut String, definitions: &[&Definition]) {
             None => "unset".to_owned(),
         };
         let allowed = d.validator.describe().unwrap_or_default();
-        let mode = if follows_changes(d) { d.update_mode } else { UpdateMode::ReadOnly };
+        let mode = if applies_dynamically(d) { d.update_mode } else { UpdateMode::ReadOnly };
         let (kind, mode) = (d.kind.name().to_lowercase(), mode.name());
         let _ = writeln!(page, "| `{}` | {kind} | {default} | {allowed} | {mode} | {} |", d.name, line(d));
     }

@@ -6,27 +6,11 @@ use std::collections::HashSet;
 use crate::Overrides;
 use crate::alter::{Edit, Operation};
 use crate::broker::{BrokerConfig, DynamicConfig};
-use crate::definition::{self, ConfigType, UpdateMode};
+use crate::broker_key::{LISTENER_ONLY, is_per_broker, is_read_only, resolve};
+pub use crate::broker_key::{check_value, definition_of, is_dynamic, listener_base, synonyms};
+use crate::definition::{self, ConfigType};
 use crate::error::{AlterError, ConfigError};
 use crate::value::Value;
-
-/// Keys that may only change with a listener's prefix.
-const LISTENER_ONLY: [&str; 10] = [
-    "ssl.key.password",
-    "ssl.keystore.certificate.chain",
-    "ssl.keystore.key",
-    "ssl.keystore.location",
-    "ssl.keystore.password",
-    "ssl.keystore.type",
-    "ssl.truststore.certificates",
-    "ssl.truststore.location",
-    "ssl.truststore.password",
-    "ssl.truststore.type",
-];
-
-/// Keys that may be set cluster-wide even with a listener prefix.
-const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
-    ["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
 /// Thread counts that one change may at most double or halve.
 const THREAD_COUNTS: [&str; 8] = [
@@ -67,19 +51,19 @@ pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) 
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
 pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overrides) -> Result<(), AlterError> {
-    refuse_names(props, "Cannot update these configs dynamically", is_read_only)?;
-    refuse_names(
+    reject_names(props, "Cannot update these configs dynamically", is_read_only)?;
+    reject_names(
         props,
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         |name| LISTENER_ONLY.contains(&name),
     )?;
     // As in Kafka, types are checked with the providers of the same resource only.
-    if let Some((_, error)) = super::resolve(props, props).1.into_iter().next() {
+    if let Some((_, error)) = resolve(props, props).1.into_iter().next() {
         return Err(invalid_request(error));
     }
     if !per_broker {
         let what = "Cannot update these configs at default cluster level, broker id must be specified";
-        refuse_names(props, what, is_per_broker)?;
+        reject_names(props, what, is_per_broker)?;
     }
     let dynamic = config.dynamic().clone();
     let dynamic = match per_broker {
@@ -95,38 +79,12 @@ pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overri
     })
 }
 
-/// Removes the stored entries that [`check_replacement`] would reject on their own, so that they neither take effect nor block
-/// later changes. Returns the reason for each.
-pub(crate) fn remove_invalid(props: &mut Overrides, per_broker: bool) -> Vec<ConfigError> {
-    let (_, mut invalid) = super::resolve(props, props);
-    let misplaced = |name: &&String| {
-        is_read_only(name) || LISTENER_ONLY.contains(&name.as_str()) || (!per_broker && is_per_broker(name))
-    };
-    for name in props.keys().filter(misplaced) {
-        invalid
-            .push((name.clone(), ConfigError::rule(name, format!("{name} cannot be set dynamically at this level"))));
-    }
-    for (name, _) in &invalid {
-        props.remove(name);
-    }
-    invalid.into_iter().map(|(_, error)| error).collect()
-}
-
-fn is_read_only(name: &str) -> bool {
-    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::ReadOnly)
-}
-
-fn is_per_broker(name: &str) -> bool {
-    definition::broker().get(name).is_some_and(|d| d.update_mode == UpdateMode::PerBroker)
-        || super::listener_base(name).is_some_and(|base| !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base))
-}
-
 fn invalid_request(error: ConfigError) -> AlterError {
     AlterError::InvalidRequest(error.to_string())
 }
 
-pub(crate) fn refuse_names(props: &Overrides, what: &str, refused: impl Fn(&str) -> bool) -> Result<(), AlterError> {
-    let names: Vec<&str> = props.keys().map(String::as_str).filter(|name| refused(name)).collect();
+pub(crate) fn reject_names(props: &Overrides, what: &str, rejected: impl Fn(&str) -> bool) -> Result<(), AlterError> {
+    let names: Vec<&str> = props.keys().map(String::as_str).filter(|name| rejected(name)).collect();
     if names.is_empty() {
         return Ok(());
     }

@@ -1,13 +1,17 @@
 //! No broker setting is ignored silently. A static one without effect is reported at the start. A dynamic change without effect
 //! is rejected, unless a single Kafka node with plaintext listeners would not act on it either; then it is stored and logged.
 
+use std::cell::LazyCell;
+
 use crate::Overrides;
 use crate::alter::Change;
 use crate::broker::BrokerConfig;
-use crate::definition::{self, Definition, UpdateMode};
-use crate::dynamic::{definition_of, listener_base, refuse_names};
+use crate::broker_key::{applies_dynamically, definition_of, listener_base};
+use crate::definition::{self, Definition};
+use crate::dynamic::reject_names;
 use crate::error::AlterError;
 use crate::providers::is_provider_setting;
+use crate::settings::{Setting, Settings, Warning, is_known};
 
 /// Keys of features that Milena lacks. Ignoring one would bypass a check or hide records, so any value other than an empty one or
 /// `false` fails the start.
@@ -20,9 +24,6 @@ pub const UNSUPPORTED_KEYS: [&str; 4] = [
 
 /// Keys that take effect with a listener's prefix.
 const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connections"];
-
-/// Keys that Kafka applies while it runs, and Milena only at the start.
-const START_ONLY: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.network.threads"];
 
 /// Prefixes of the keys for TLS, SASL, tiered storage and replication between brokers. Tools such as `kafka-reassign-partitions`
 /// set them on every cluster.
@@ -37,13 +38,42 @@ const NOT_APPLICABLE: [&str; 8] = [
     "ssl.",
 ];
 
-/// Whether the running node acts on a dynamic change of this key.
-pub(crate) fn follows_changes(definition: &Definition) -> bool {
-    definition.effective && definition.update_mode != UpdateMode::ReadOnly && !START_ONLY.contains(&definition.name)
+/// Values that suit a single node, so they need no warning although they have no effect. `None` matches any value.
+const SINGLE_NODE_VALUES: [(&str, Option<&str>); 3] = [
+    ("inter.broker.listener.name", None),
+    ("share.coordinator.state.topic.min.isr", Some("1")),
+    ("share.coordinator.state.topic.replication.factor", Some("1")),
+];
+
+impl Settings {
+    /// A startup warning that lists the settings whose values have no effect.
+    pub fn without_effect(&self) -> Option<Warning> {
+        let config = LazyCell::new(|| BrokerConfig::load(self).ok());
+        let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
+            Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
+            // Without a file, `log.dirs` has a built-in value.
+            None if *name == "log.dir" => !self.has_file() || self.get("log.dirs").is_some(),
+            None => is_without_effect(name, setting),
+        };
+        let ignored: Vec<&str> = self.iter().filter(has_no_effect).map(|(name, _)| name).collect();
+        (!ignored.is_empty()).then(|| Warning { message: format!("without effect: {}", ignored.join(", ")) })
+    }
+}
+
+fn is_without_effect(name: &str, setting: &Setting) -> bool {
+    let value = setting.value.trim();
+    let suits_single_node =
+        |(key, expected): &(&str, Option<&str>)| *key == name && expected.is_none_or(|expected| expected == value);
+    let is_ignored = |d: &Definition| {
+        !d.effective
+            && d.default_text().unwrap_or_default() != value
+            && !SINGLE_NODE_VALUES.iter().any(suits_single_node)
+    };
+    definition_of(name).is_some_and(is_ignored)
 }
 
 /// Whether `name` is a connection limit of a listener that the node opens. Kafka, too, requires the prefix in lower case.
-pub(crate) fn is_listener_limit(config: &BrokerConfig, name: &str) -> bool {
+fn is_listener_limit(config: &BrokerConfig, name: &str) -> bool {
     PER_LISTENER.iter().any(|key| {
         let listener = name.strip_prefix("listener.name.").and_then(|rest| rest.strip_suffix(key)?.strip_suffix('.'));
         listener.is_some_and(|listener| config.broker_listeners().any(|open| open.name.to_lowercase() == listener))
@@ -53,7 +83,7 @@ pub(crate) fn is_listener_limit(config: &BrokerConfig, name: &str) -> bool {
 /// The names of the stored dynamic settings that have no effect.
 pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
     let has_effect = |name: &str| {
-        definition::broker().get(name).is_some_and(follows_changes)
+        definition::broker().get(name).is_some_and(applies_dynamically)
             || is_provider_setting(name)
             || is_listener_limit(config, name)
     };
@@ -72,12 +102,41 @@ pub fn check_changes(config: &BrokerConfig, existing: &Overrides, changes: &[Cha
     let set: Overrides = set.collect();
     let is_ignored = |name: &str| {
         let Some(definition) = definition_of(name) else { return false };
-        let only_kafka_acts = match listener_base(name) {
+        let only_kafka_applies = match listener_base(name) {
             Some(base) => base == "num.network.threads",
-            None => !follows_changes(definition) && !NOT_APPLICABLE.iter().any(|prefix| name.starts_with(prefix)),
+            None => !applies_dynamically(definition) && !NOT_APPLICABLE.iter().any(|prefix| name.starts_with(prefix)),
         };
         let in_effect = definition.parse(&set[name]).is_ok_and(|value| value == *config.value(definition.name));
-        only_kafka_acts && !in_effect && existing.get(name) != set.get(name)
+        only_kafka_applies && !in_effect && existing.get(name) != set.get(name)
     };
-    refuse_names(&set, "Cannot update these configs dynamically, because the change would have no effect", is_ignored)
+    reject_names(&set, "Cannot update these configs dynamically, because the change would have no effect", is_ignored)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn values_that_suit_a_single_node_are_not_reported_as_without_effect() {
+        let mut settings = Settings::new();
+        let text = "inter.broker.listener.name=PLAINTEXT\nshare.coordinator.state.topic.replication.factor=1\n\
+                    share.coordinator.state.topic.min.isr=1\ntransaction.state.log.min.isr=1\nauthorizer.class.name=";
+        settings.file(Path::new("f"), text).unwrap();
+        assert_eq!(settings.without_effect(), None);
+        settings.override_flag("share.coordinator.state.topic.replication.factor=2").unwrap();
+        let message = settings.without_effect().unwrap().message;
+        assert_eq!(message, "without effect: share.coordinator.state.topic.replication.factor");
+    }
+
+    #[test]
+    fn keys_without_effect_are_reported_unless_at_their_default() {
+        let mut settings = Settings::new();
+        let text = "num.replica.fetchers=4\nlistener.name.x.ssl.key.password=s\nreplica.fetch.min.bytes=1\nlog.dirs=/d";
+        settings.file(Path::new("f"), text).unwrap();
+        let message = settings.without_effect().unwrap().message;
+        assert_eq!(message, "without effect: listener.name.x.ssl.key.password, num.replica.fetchers");
+        assert!(settings.warnings().is_empty());
+    }
 }

@@ -16,6 +16,7 @@
 
 pub mod alter;
 pub mod broker;
+mod broker_key;
 pub mod client_metrics;
 pub mod definition;
 pub mod describe;

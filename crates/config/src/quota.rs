@@ -42,18 +42,18 @@ pub fn validate(entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) 
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
 pub fn validate_entity(entity: &[(&str, Option<&str>)]) -> Result<(), AlterError> {
-    let refuse = |message: String| Err(AlterError::InvalidRequest(message));
+    let reject = |message: String| Err(AlterError::InvalidRequest(message));
     if entity.is_empty() {
-        return refuse("Invalid empty client quota entity".to_owned());
+        return reject("Invalid empty client quota entity".to_owned());
     }
     if let Some((kind, _)) = entity.iter().find(|(kind, _)| !matches!(*kind, "user" | "client-id" | "ip")) {
-        return refuse(format!("Unhandled client quota entity type: {kind}"));
+        return reject(format!("Unhandled client quota entity type: {kind}"));
     }
     if let Some((kind, _)) = entity.iter().find(|(_, name)| *name == Some("")) {
-        return refuse(format!("Empty {kind} not supported"));
+        return reject(format!("Empty {kind} not supported"));
     }
     if entity.len() > 1 && entity.iter().any(|(kind, _)| *kind == "ip") {
-        return refuse(
+        return reject(
             "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId".to_owned(),
         );
     }

@@ -3,18 +3,16 @@
 
 mod resolve;
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::broker::{BrokerConfig, built_in_assignor};
+use crate::broker_key;
 use crate::definition;
-use crate::dynamic;
-use crate::effect;
 use crate::environment;
+use crate::error::ConfigError;
 use crate::properties;
 use crate::providers::is_provider_setting;
 use crate::suggest;
@@ -104,6 +102,29 @@ pub enum SettingsError {
     Listen(String),
 }
 
+/// An invalid static setting that prevents startup, with its origin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StartError {
+    /// The validation error.
+    pub error: ConfigError,
+    /// Where the setting was set, or `None` if it is missing.
+    pub origin: Option<Origin>,
+    /// A suggested fix.
+    pub advice: Option<&'static str>,
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.origin {
+            Some(origin) => write!(f, "{} ({origin})", self.error)?,
+            None => write!(f, "{}", self.error)?,
+        }
+        self.advice.map_or(Ok(()), |advice| write!(f, "\n  {advice}"))
+    }
+}
+
+impl std::error::Error for StartError {}
+
 /// The raw static settings by name.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
@@ -185,9 +206,10 @@ impl Settings {
     /// # Errors
     /// An address without a port.
     pub fn listen_flag(&mut self, address: &str) -> Result<(), SettingsError> {
-        let has_port = |place: &String| place.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let places = value::parse_list(address);
-        if places.is_empty() || !places.iter().all(has_port) {
+        let has_port =
+            |endpoint: &String| endpoint.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let addresses = value::parse_list(address);
+        if addresses.is_empty() || !addresses.iter().all(has_port) {
             return Err(SettingsError::Listen(address.to_owned()));
         }
         self.listen = Some(address.to_owned());
@@ -204,14 +226,14 @@ impl Settings {
             .into_iter()
             .partition(|listener| name_of(listener).is_some_and(|name| controllers.contains(&name)));
         let mut listeners = value::parse_list(&address);
-        if let [place] = &mut listeners[..]
-            && !place.contains("://")
+        if let [endpoint] = &mut listeners[..]
+            && !endpoint.contains("://")
         {
             let name = if let [one] = &replaced[..] { name_of(one) } else { None };
-            *place = format!("{}://{place}", name.unwrap_or_else(|| "PLAINTEXT".to_owned()));
+            *endpoint = format!("{}://{endpoint}", name.unwrap_or_else(|| "PLAINTEXT".to_owned()));
         }
-        let named_anew = |listener: &String| listeners.iter().any(|new| name_of(new) == name_of(listener));
-        let kept: Vec<String> = kept.into_iter().filter(|listener| !named_anew(listener)).collect();
+        let is_replaced = |listener: &String| listeners.iter().any(|new| name_of(new) == name_of(listener));
+        let kept: Vec<String> = kept.into_iter().filter(|listener| !is_replaced(listener)).collect();
         listeners.extend(kept);
         let origin = Origin::Flag { flag: format!("--listen {address}") };
         self.set("listeners".to_owned(), listeners.join(","), origin);
@@ -244,54 +266,36 @@ impl Settings {
     /// `advertised.listeners` unchanged.
     pub fn warnings(&self) -> Vec<Warning> {
         let unknown = self.iter().filter(|(name, _)| !is_known(name)).map(unknown_name);
-        let told = self.get("advertised.listeners").filter(|told| self.listen.is_some() && told.origin.rank() < FLAG);
-        let told = told.map(|Setting { value, origin }| Warning {
-            message: format!("clients are told advertised.listeners={value} ({origin}), whatever --listen says"),
+        let advertised = self
+            .get("advertised.listeners")
+            .filter(|advertised| self.listen.is_some() && advertised.origin.rank() < FLAG);
+        let advertised = advertised.map(|Setting { value, origin }| Warning {
+            message: format!("advertised.listeners={value} ({origin}) is advertised to clients regardless of --listen"),
         });
-        unknown.chain(told).chain(self.custom_assignors()).chain(self.notes.iter().cloned()).collect()
+        unknown.chain(advertised).chain(self.custom_assignors()).chain(self.notes.iter().cloned()).collect()
     }
 
     fn custom_assignors(&self) -> impl Iterator<Item = Warning> {
         let names = self.get("group.consumer.assignors").map(|setting| value::parse_list(&setting.value));
         names.into_iter().flatten().filter(|name| built_in_assignor(name).is_none()).map(|name| Warning {
-            message: format!("group.consumer.assignors: {name} is not available; uniform is used in its place"),
+            message: format!("group.consumer.assignors: {name} is not available; using uniform instead"),
         })
     }
+}
 
-    /// A startup warning that lists the settings whose values have no effect.
-    pub fn without_effect(&self) -> Option<Warning> {
-        let config = LazyCell::new(|| BrokerConfig::load(self).ok());
-        let has_no_effect = |(name, setting): &(&str, &Setting)| match dynamic::listener_base(name) {
-            Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| effect::is_listener_limit(config, name)),
-            // Without a file, `log.dirs` has a built-in value.
-            None if *name == "log.dir" => !self.has_file || self.get("log.dirs").is_some(),
-            None => is_idle(name, setting),
-        };
-        let idle: Vec<&str> = self.iter().filter(has_no_effect).map(|(name, _)| name).collect();
-        (!idle.is_empty()).then(|| Warning { message: format!("without effect: {}", idle.join(", ")) })
+pub(crate) fn is_known(name: &str) -> bool {
+    const PROVIDER_SUFFIXES: [&str; 3] = [".class", ".param.allowed.paths", ".param.allowlist.pattern"];
+    broker_key::definition_of(name).is_some()
+        || (is_provider_setting(name) && PROVIDER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
+}
+
+/// The short name of an assignor that Kafka ships, given that name or its class.
+pub(crate) fn built_in_assignor(name: &str) -> Option<&'static str> {
+    match name {
+        "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some("uniform"),
+        "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some("range"),
+        _ => None,
     }
-}
-
-/// Values that suit a single node, so they need no warning although they have no effect. `None` matches any value.
-const RIGHT_ALONE: [(&str, Option<&str>); 3] = [
-    ("inter.broker.listener.name", None),
-    ("share.coordinator.state.topic.min.isr", Some("1")),
-    ("share.coordinator.state.topic.replication.factor", Some("1")),
-];
-
-fn is_known(name: &str) -> bool {
-    const OF_PROVIDERS: [&str; 3] = [".class", ".param.allowed.paths", ".param.allowlist.pattern"];
-    dynamic::definition_of(name).is_some()
-        || (is_provider_setting(name) && OF_PROVIDERS.iter().any(|suffix| name.ends_with(suffix)))
-}
-
-fn is_idle(name: &str, setting: &Setting) -> bool {
-    let value = setting.value.trim();
-    let is_right = |(key, right): &(&str, Option<&str>)| *key == name && right.is_none_or(|right| right == value);
-    let asks_in_vain = |d: &definition::Definition| {
-        !d.effective && d.default_text().unwrap_or_default() != value && !RIGHT_ALONE.iter().any(is_right)
-    };
-    dynamic::definition_of(name).is_some_and(asks_in_vain)
 }
 
 fn unknown_name((name, setting): (&str, &Setting)) -> Warning {
@@ -324,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_to_listen_at_has_a_port() {
+    fn a_listen_address_needs_a_port() {
         for address in ["localhost:9092", ":9092", "[::1]:0", "A://h:1,B://:2"] {
             assert!(Settings::new().listen_flag(address).is_ok(), "{address}");
         }
@@ -335,29 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_right_for_a_node_alone_are_not_told_to_be_without_effect() {
-        let mut settings = Settings::new();
-        let text = "inter.broker.listener.name=PLAINTEXT\nshare.coordinator.state.topic.replication.factor=1\n\
-                    share.coordinator.state.topic.min.isr=1\ntransaction.state.log.min.isr=1\nauthorizer.class.name=";
-        settings.file(Path::new("f"), text).unwrap();
-        assert_eq!(settings.without_effect(), None);
-        settings.override_flag("share.coordinator.state.topic.replication.factor=2").unwrap();
-        let message = settings.without_effect().unwrap().message;
-        assert_eq!(message, "without effect: share.coordinator.state.topic.replication.factor");
-    }
-
-    #[test]
-    fn names_that_change_nothing_are_told_where_they_are_not_at_their_default() {
-        let mut settings = Settings::new();
-        let text = "num.replica.fetchers=4\nlistener.name.x.ssl.key.password=s\nreplica.fetch.min.bytes=1\nlog.dirs=/d";
-        settings.file(Path::new("f"), text).unwrap();
-        let message = settings.without_effect().unwrap().message;
-        assert_eq!(message, "without effect: listener.name.x.ssl.key.password, num.replica.fetchers");
-        assert!(settings.warnings().is_empty());
-    }
-
-    #[test]
-    fn what_clients_are_told_beside_a_listen_flag_is_a_warning() {
+    fn advertised_listeners_with_a_listen_flag_cause_a_warning() {
         let mut settings = Settings::new();
         settings.file(Path::new("f"), "advertised.listeners=PLAINTEXT://a:1").unwrap();
         assert!(settings.warnings().is_empty());
@@ -365,7 +347,7 @@ mod tests {
         let messages: Vec<_> = settings.warnings().into_iter().map(|w| w.message).collect();
         assert_eq!(
             messages,
-            ["clients are told advertised.listeners=PLAINTEXT://a:1 (f, line 1), whatever --listen says"]
+            ["advertised.listeners=PLAINTEXT://a:1 (f, line 1) is advertised to clients regardless of --listen"]
         );
         settings.override_flag("advertised.listeners=PLAINTEXT://localhost:2").unwrap();
         assert!(settings.warnings().is_empty());

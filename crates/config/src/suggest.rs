@@ -11,23 +11,23 @@ pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> O
 }
 
 /// Edit distance in characters, where swapping two neighbours is one edit.
-fn distance(left: &str, right: &str) -> usize {
+fn distance(left: &str, expected: &str) -> usize {
     let left: Vec<char> = left.chars().collect();
-    let right: Vec<char> = right.chars().collect();
+    let expected: Vec<char> = expected.chars().collect();
     let mut before: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=right.len()).collect();
+    let mut last: Vec<usize> = (0..=expected.len()).collect();
     for i in 1..=left.len() {
-        let mut row = vec![i; right.len() + 1];
-        for j in 1..=right.len() {
-            let substituted = last[j - 1] + usize::from(left[i - 1] != right[j - 1]);
+        let mut row = vec![i; expected.len() + 1];
+        for j in 1..=expected.len() {
+            let substituted = last[j - 1] + usize::from(left[i - 1] != expected[j - 1]);
             row[j] = substituted.min(last[j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && left[i - 1] == right[j - 2] && left[i - 2] == right[j - 1] {
+            if i > 1 && j > 1 && left[i - 1] == expected[j - 2] && left[i - 2] == expected[j - 1] {
                 row[j] = row[j].min(before[j - 2] + 1);
             }
         }
         before = std::mem::replace(&mut last, row);
     }
-    last[right.len()]
+    last[expected.len()]
 }
 
 #[cfg(test)]
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_finds_its_name_and_nonsense_finds_none() {
+    fn a_typo_gets_a_suggestion_and_nonsense_gets_none() {
         let known = ["num.partitions", "log.dirs", "log.dir", "listeners"];
         assert_eq!(nearest("num.partition", known.into_iter()), Some("num.partitions"));
         assert_eq!(nearest("log.dris", known.into_iter()), Some("log.dirs"));

@@ -198,15 +198,15 @@ pub fn validate(broker: &BrokerConfig, overrides: &Overrides, existing: &Overrid
 }
 
 fn validate_remote_storage(broker: &BrokerConfig, config: &TopicConfig) -> Result<(), AlterError> {
-    let refuse = |message: &str| Err(AlterError::InvalidConfig(message.to_owned()));
+    let reject = |message: &str| Err(AlterError::InvalidConfig(message.to_owned()));
     if !broker.remote_log_storage_system_enable() {
-        return refuse(
+        return reject(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
              storage.",
         );
     }
     if config.cleanup_policy.compact {
-        return refuse(
+        return reject(
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.",
         );
     }

@@ -108,32 +108,32 @@ impl Validator {
     /// # Errors
     /// Kafka's message.
     pub fn check(&self, name: &str, value: &Value) -> Result<(), ConfigError> {
-        let refuse = |reason: String| Err(ConfigError::invalid(name, value.shown(), reason));
+        let reject = |reason: String| Err(ConfigError::invalid(name, value.shown(), reason));
         match (self, value) {
             (Self::Range { min, max, or }, _) => check_range(name, value, *min, *max, *or),
             (Self::OneOf(allowed), Value::String(text)) if !allowed.contains(&text.as_str()) => {
-                refuse(format!("String must be one of: {}", allowed.join(", ")))
+                reject(format!("String must be one of: {}", allowed.join(", ")))
             }
             (Self::OneOfAnyCase(allowed), Value::String(text))
                 if !allowed.iter().any(|a| a.eq_ignore_ascii_case(text)) =>
             {
-                refuse(format!("String must be one of (case insensitive): {}", allowed.join(", ")))
+                reject(format!("String must be one of (case insensitive): {}", allowed.join(", ")))
             }
             (Self::List { empty, of, .. }, Value::List(entries)) => check_list(name, entries, *empty, of),
             (Self::List { null: false, .. }, Value::Null) => {
                 Err(ConfigError::rule(name, format!("Configuration '{name}' values must not be null.")))
             }
-            (Self::NonNull, Value::Null) => refuse("entry must be non null".to_owned()),
-            (Self::NonEmpty, Value::String(text)) if text.is_empty() => refuse("String must be non-empty".to_owned()),
+            (Self::NonNull, Value::Null) => reject("entry must be non null".to_owned()),
+            (Self::NonEmpty, Value::String(text)) if text.is_empty() => reject("String must be non-empty".to_owned()),
             (Self::Voters, Value::List(entries)) => check_voters(name, entries),
             (Self::Servers, Value::List(entries)) => check_servers(name, entries),
             (Self::ThrottledReplicas, Value::List(entries)) if !throttled_replicas_are_valid(entries) => {
-                refuse(format!(
+                reject(format!(
                     "{name} must be the literal '*' or a list of replicas in the following format: \
                  [partitionId]:[brokerId],[partitionId]:[brokerId],..."
                 ))
             }
-            (Self::OffsetReset, Value::String(text)) if !offset_reset_is_valid(text) => refuse(format!(
+            (Self::OffsetReset, Value::String(text)) if !offset_reset_is_valid(text) => reject(format!(
                 "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' or of \
                  the format 'by_duration:<PnDTnHnMn.nS>'."
             )),
@@ -174,17 +174,17 @@ fn check_range(
     max: Option<Limit>,
     or: Option<Limit>,
 ) -> Result<(), ConfigError> {
-    let refuse = |reason: String| Err(ConfigError::invalid(name, value.shown(), reason));
-    let Some(number) = value.number() else { return refuse("Value must be non-null".to_owned()) };
+    let reject = |reason: String| Err(ConfigError::invalid(name, value.shown(), reason));
+    let Some(number) = value.number() else { return reject("Value must be non-null".to_owned()) };
     let below = number < min.number;
     let above = max.is_some_and(|max| number > max.number);
     match (or, max) {
         (Some(or), Some(max)) if (below || above) && number != or.number => {
-            refuse(format!("Value must be between {} and {} or equal to {}", min.text, max.text, or.text))
+            reject(format!("Value must be between {} and {} or equal to {}", min.text, max.text, or.text))
         }
         (Some(_), _) => Ok(()),
-        (None, _) if below => refuse(format!("Value must be at least {}", min.text)),
-        (None, Some(max)) if above => refuse(format!("Value must be no more than {}", max.text)),
+        (None, _) if below => reject(format!("Value must be at least {}", min.text)),
+        (None, Some(max)) if above => reject(format!("Value must be no more than {}", max.text)),
         _ => Ok(()),
     }
 }

@@ -136,11 +136,11 @@ fn broker_listeners(config: &BrokerConfig) -> Result<(), ConfigError> {
             .to_owned()
     })?;
     // Without a properties file, an error about the inter-broker listener would be confusing.
-    if config.own_start
+    if config.built_in_defaults
         && let Some(listener) = config.broker_listeners().find(|l| l.protocol != SecurityProtocol::Plaintext)
     {
         let (name, protocol) = (&listener.name, listener.protocol.name());
-        let message = format!("listener {name} wants {protocol}: TLS and SASL are not served, only PLAINTEXT");
+        let message = format!("listener {name} uses {protocol}: TLS and SASL are not supported, only PLAINTEXT");
         return Err(ConfigError::rule("listeners", message));
     }
     require(config.advertised_listeners().iter().all(|l| l.host != "0.0.0.0"), name, || {

@@ -1,7 +1,7 @@
 //! Puts the dynamic values on top of the static ones.
 
 use super::{BrokerConfig, DynamicConfig, Layers, parse_values};
-use crate::dynamic;
+use crate::broker_key;
 use crate::error::ConfigError;
 use crate::providers::is_provider_setting;
 
@@ -10,8 +10,8 @@ impl BrokerConfig {
     /// it or because the static settings or a provider's values changed. Such a value is ignored and its error is
     /// returned. All other values apply.
     pub fn with_dynamic(&self, mut dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
-        let mut ignored = dynamic::remove_invalid(&mut dynamic.default, false);
-        ignored.extend(dynamic::remove_invalid(&mut dynamic.broker, true));
+        let mut ignored = broker_key::remove_invalid(&mut dynamic.default, false);
+        ignored.extend(broker_key::remove_invalid(&mut dynamic.broker, true));
         loop {
             let error = match self.try_with_dynamic(dynamic.clone()) {
                 Ok(config) => return (config, ignored),
@@ -28,7 +28,7 @@ impl BrokerConfig {
     /// one first, until the error is gone.
     fn cause_of(&self, error: &ConfigError, stored: &DynamicConfig) -> Option<String> {
         let names = stored.broker.keys().chain(stored.default.keys()).map(String::as_str);
-        let others = names.filter(|name| dynamic::definition_of(name).is_some() && !is_provider_setting(name));
+        let others = names.filter(|name| broker_key::definition_of(name).is_some() && !is_provider_setting(name));
         let mut rest = stored.clone();
         let ends_error =
             |name: &&str| rest.remove(name) && self.try_with_dynamic(rest.clone()).err().as_ref() != Some(error);
@@ -37,9 +37,9 @@ impl BrokerConfig {
 
     /// Returns the configuration with new dynamic values, or an error if any is invalid.
     pub(crate) fn try_with_dynamic(&self, dynamic: DynamicConfig) -> Result<Self, ConfigError> {
-        let written = dynamic::overlay(&dynamic.default, &dynamic.broker);
-        let (resolved, errors) = dynamic::resolve(&written, &dynamic::overlay(&self.statics, &written));
-        let effective = dynamic::overlay(&self.statics, &resolved);
+        let written = broker_key::overlay(&dynamic.default, &dynamic.broker);
+        let (resolved, errors) = broker_key::resolve(&written, &broker_key::overlay(&self.statics, &written));
+        let effective = broker_key::overlay(&self.statics, &resolved);
         let (values, parse_errors) = parse_values(&effective);
         if let Some((_, error)) = errors.into_iter().next() {
             return Err(error);
@@ -48,7 +48,7 @@ impl BrokerConfig {
             return Err(error);
         }
         let layers = Layers { statics: self.statics.clone(), dynamic, effective };
-        Self::assemble(layers, values, self.own_start).map_err(|error| match written.get(error.name()) {
+        Self::assemble(layers, values, self.built_in_defaults).map_err(|error| match written.get(error.name()) {
             Some(reference) if resolved.get(error.name()) != Some(reference) => error.redacted(reference),
             _ => error,
         })

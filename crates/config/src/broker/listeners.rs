@@ -164,24 +164,24 @@ pub(super) fn protocol_map(config: &BrokerConfig) -> Result<Vec<(String, Securit
 fn parse(config: &BrokerConfig, key: &str, distinct_ports: bool) -> Result<Vec<Listener>, ConfigError> {
     let entries = config.list(key);
     let shown = format!("[{}]", entries.join(", "));
-    let refuse =
+    let reject =
         |what: String| ConfigError::rule(key, format!("Error creating broker listeners from '{shown}': {what}"));
     let map = protocol_map(config)?;
     let mut listeners = Vec::with_capacity(entries.len());
     for entry in entries {
         let (name, host, port) =
-            endpoint(entry).ok_or_else(|| refuse(format!("Unable to parse {entry} to a broker endpoint")))?;
+            endpoint(entry).ok_or_else(|| reject(format!("Unable to parse {entry} to a broker endpoint")))?;
         let name = name.to_uppercase();
         let protocol = map.iter().find(|(n, _)| *n == name).map(|(_, p)| *p);
-        let protocol = protocol.ok_or_else(|| refuse(format!("No security protocol defined for listener {name}")))?;
+        let protocol = protocol.ok_or_else(|| reject(format!("No security protocol defined for listener {name}")))?;
         listeners.push(Listener { name, protocol, host: host.to_owned(), port });
     }
     let repeated = |i: usize| listeners[..i].iter().any(|l: &Listener| l.name == listeners[i].name);
     if (0..listeners.len()).any(repeated) {
-        return Err(refuse(format!("Each listener must have a different name, listeners: {shown}")));
+        return Err(reject(format!("Each listener must have a different name, listeners: {shown}")));
     }
     if distinct_ports {
-        check_ports(&listeners, &shown).map_err(refuse)?;
+        check_ports(&listeners, &shown).map_err(reject)?;
     }
     Ok(listeners)
 }

@@ -1,10 +1,9 @@
 //! References to config providers in dynamic values. The metadata log keeps the reference, and the node resolves it at every
 //! change of its configuration.
 
-use super::{check_value, definition_of};
+use super::{applies_dynamically, check_value, definition_of};
 use crate::Overrides;
 use crate::definition::ConfigType;
-use crate::effect;
 use crate::error::ConfigError;
 use crate::providers::{Providers, is_provider_setting};
 use crate::validator::Validator;
@@ -52,7 +51,7 @@ fn takes_references(name: &str) -> bool {
                 Validator::List { of, .. } => !of.is_empty(),
                 _ => false,
             };
-            is_choice && definition.name == name && effect::follows_changes(definition)
+            is_choice && definition.name == name && applies_dynamically(definition)
         }
     })
 }

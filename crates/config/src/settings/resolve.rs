@@ -5,9 +5,8 @@ use std::path::Path;
 
 use encoding_rs::mem::decode_latin1;
 
-use super::{FLAG, Settings, Warning};
+use super::{FLAG, Settings, StartError, Warning};
 use crate::Overrides;
-use crate::broker::StartError;
 use crate::error::ConfigError;
 use crate::providers::Providers;
 use crate::value::java_trim;

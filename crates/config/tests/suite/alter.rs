@@ -74,10 +74,10 @@ fn edit(text: &str) -> Edit<'_> {
 }
 
 #[test]
-fn alterations_are_answered_as_kafka_answers_them() {
+fn alterations_get_the_same_results_as_in_kafka() {
     let mut node = Node::new();
     let mut wrong = Vec::new();
-    for line in include_str!("data/alter.tsv").lines() {
+    for line in include_str!("../data/alter.tsv").lines() {
         let cells: Vec<&str> = line.split('\t').collect();
         if cells[0] == "@session" {
             node = Node::new();

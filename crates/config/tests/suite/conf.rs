@@ -6,7 +6,7 @@ use milena_config::broker::DynamicConfig;
 use milena_config::describe::{self, Options};
 use milena_config::{BrokerConfig, Overrides, Settings, TopicConfig, quota, topic};
 
-fn own_start() -> BrokerConfig {
+fn built_in_defaults() -> BrokerConfig {
     BrokerConfig::load(&Settings::new()).unwrap()
 }
 
@@ -16,7 +16,7 @@ fn overrides(pairs: &[(&str, &str)]) -> Overrides {
 
 #[test]
 fn without_settings_the_node_is_a_closed_quorum_of_one() {
-    let config = own_start();
+    let config = built_in_defaults();
     assert_eq!(config.node_id(), 1);
     assert!(config.is_broker() && config.is_controller() && config.is_closed_quorum_of_one());
     assert_eq!(config.log_dirs(), ["./milena-data"]);
@@ -26,7 +26,7 @@ fn without_settings_the_node_is_a_closed_quorum_of_one() {
 }
 
 #[test]
-fn flags_change_directory_and_listener_of_the_own_start() {
+fn flags_override_the_built_in_directory_and_listener() {
     let mut settings = Settings::new();
     settings.data_dir_flag("/d");
     settings.listen_flag("127.0.0.1:1234").unwrap();
@@ -62,7 +62,7 @@ fn a_listen_flag_leaves_the_controllers_their_listeners() {
 }
 
 #[test]
-fn an_address_that_nobody_can_reach_is_refused_with_what_to_do() {
+fn an_unroutable_address_is_rejected_with_advice() {
     let mut settings = Settings::new();
     settings.listen_flag("0.0.0.0:9092").unwrap();
     let errors = BrokerConfig::load(&settings).unwrap_err();
@@ -79,7 +79,7 @@ fn an_address_that_nobody_can_reach_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn every_bad_value_is_reported_with_its_place() {
+fn every_bad_value_is_reported_with_its_origin() {
     let mut settings = Settings::new();
     settings.file(Path::new("s.properties"), "process.roles=broker\n\nnum.partitions=0\nlog.roll.hours=x").unwrap();
     settings.environment([("KAFKA_LOG_RETENTION_MS".into(), "abc".into())]);
@@ -126,15 +126,15 @@ fn a_listener_may_have_its_own_value() {
 }
 
 #[test]
-fn keys_filter_and_documentation_come_when_asked() {
+fn keys_are_filtered_and_documentation_is_included_on_request() {
     let keys = ["retention.ms", "no.such.key"].into();
     let options = Options { keys: Some(&keys), documentation: true, ..Options::default() };
-    let entries = describe::topic(&own_start(), &Overrides::new(), options);
+    let entries = describe::topic(&built_in_defaults(), &Overrides::new(), options);
     assert_eq!(entries.len(), 1);
     assert!(entries[0].synonyms.is_empty() && entries[0].documentation.as_ref().is_some_and(|d| !d.is_empty()));
     let none = [].into();
     let all = Options { keys: Some(&none), ..Options::default() };
-    assert_eq!(describe::topic(&own_start(), &Overrides::new(), all).len(), 37);
+    assert_eq!(describe::topic(&built_in_defaults(), &Overrides::new(), all).len(), 37);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn remote_storage_rules_hold_between_values() {
     let mut settings = Settings::new();
     settings.override_flag("remote.log.storage.system.enable=true").unwrap();
     let config = BrokerConfig::load(&settings).unwrap();
-    for line in include_str!("data/remote_storage.tsv").lines() {
+    for line in include_str!("../data/remote_storage.tsv").lines() {
         let (new, rest) = line.split_once('\t').unwrap();
         let (existing, expected) = rest.split_once('\t').unwrap();
         let parse = |text: &str| -> Overrides {
@@ -192,7 +192,7 @@ fn quotas_are_checked_by_entity_key_and_value() {
 }
 
 #[test]
-fn what_is_wrong_with_the_nodes_id_is_said_once_and_of_the_name_that_was_used() {
+fn an_invalid_node_id_is_reported_once_under_the_name_that_was_set() {
     for name in ["node.id", "broker.id"] {
         let mut settings = Settings::new();
         settings.override_flag(&format!("{name}=x")).unwrap();
@@ -203,23 +203,23 @@ fn what_is_wrong_with_the_nodes_id_is_said_once_and_of_the_name_that_was_used() 
 }
 
 #[test]
-fn without_a_file_a_listener_that_is_not_served_is_said_to_be_that() {
+fn without_a_file_an_unsupported_listener_is_reported_as_unsupported() {
     let mut settings = Settings::new();
     settings.override_flag("listeners=SSL://localhost:1").unwrap();
     let error = BrokerConfig::load(&settings).unwrap_err().remove(0).error.to_string();
-    assert_eq!(error, "listener SSL wants SSL: TLS and SASL are not served, only PLAINTEXT");
+    assert_eq!(error, "listener SSL uses SSL: TLS and SASL are not supported, only PLAINTEXT");
 }
 
 #[test]
-fn replication_factors_above_the_number_of_brokers_are_told() {
+fn replication_factors_above_the_number_of_brokers_are_reported() {
     let config = BrokerConfig::load(&Settings::new()).unwrap();
     assert_eq!(config.unreachable_replicas(1), []);
     let mut settings = Settings::new();
     settings.override_flag("offsets.topic.replication.factor=3").unwrap();
     let config = BrokerConfig::load(&settings).unwrap();
-    let told: Vec<String> = config.unreachable_replicas(1).iter().map(ToString::to_string).collect();
-    let expected = "offsets.topic.replication.factor is 3, and there is 1 broker: __consumer_offsets can't be made, and no \
-                    group works without it";
-    assert_eq!(told, [expected]);
+    let messages: Vec<String> = config.unreachable_replicas(1).iter().map(ToString::to_string).collect();
+    let expected = "offsets.topic.replication.factor is 3, and there is 1 broker: __consumer_offsets cannot be created, \
+                    so consumer groups do not work";
+    assert_eq!(messages, [expected]);
     assert_eq!(config.unreachable_replicas(3), []);
 }

@@ -86,10 +86,10 @@ fn check(data: &str) {
 
 #[test]
 fn a_fresh_node_is_described_as_kafka_describes_it() {
-    check(include_str!("data/describe_fresh.tsv"));
+    check(include_str!("../data/describe_fresh.tsv"));
 }
 
 #[test]
 fn a_node_with_dynamic_settings_is_described_as_kafka_describes_it() {
-    check(include_str!("data/describe_altered.tsv"));
+    check(include_str!("../data/describe_altered.tsv"));
 }

@@ -26,9 +26,9 @@ fn outcome(case: &str) -> String {
 }
 
 #[test]
-fn settings_are_accepted_and_refused_as_kafka_does_it() {
+fn settings_are_accepted_and_rejected_as_kafka_does_it() {
     let mut wrong = Vec::new();
-    for line in include_str!("data/start.tsv").lines() {
+    for line in include_str!("../data/start.tsv").lines() {
         let (case, expected) = line.split_once('\t').unwrap();
         let got = outcome(case);
         if got != expected {
@@ -184,5 +184,5 @@ fn a_log_dir_that_log_dirs_hides_is_reported() {
 fn an_assignor_may_be_named_by_its_class() {
     let settings = settings("group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor,a.B");
     assert_eq!(BrokerConfig::load(&settings).unwrap().consumer_assignors(), ["range", "a.B"]);
-    assert_eq!(warnings(settings), ["group.consumer.assignors: a.B is not available; uniform is used in its place"]);
+    assert_eq!(warnings(settings), ["group.consumer.assignors: a.B is not available; using uniform instead"]);
 }

@@ -7,12 +7,12 @@ fn unescape(text: &str) -> String {
 }
 
 #[test]
-fn every_key_judges_raw_values_as_kafka_does() {
+fn every_key_validates_raw_values_as_kafka_does() {
     let mut catalog: &Catalog = definition::broker();
     let mut names: Vec<&str> = Vec::new();
     let mut wrong = Vec::new();
-    let mut judged = 0;
-    for line in include_str!("data/validation.tsv").lines() {
+    let mut checked = 0;
+    for line in include_str!("../data/validation.tsv").lines() {
         let cells: Vec<&str> = line.split('\t').collect();
         if let Some(kind) = cells[0].strip_prefix('@') {
             catalog = match kind {
@@ -24,7 +24,7 @@ fn every_key_judges_raw_values_as_kafka_does() {
             names = cells[1].split(',').collect();
             continue;
         }
-        let (raw, verdict, text) = (unescape(cells[0]), cells[1], unescape(cells[2]));
+        let (raw, expected_kind, text) = (unescape(cells[0]), cells[1], unescape(cells[2]));
         for name in &names {
             let definition = catalog.get(name).unwrap_or_else(|| panic!("no definition of {name}"));
             let outcome = match definition.parse(&raw) {
@@ -32,13 +32,13 @@ fn every_key_judges_raw_values_as_kafka_does() {
                 Ok(value) => ("ok", value.text().unwrap_or_default()),
                 Err(error) => ("error", error.to_string()),
             };
-            judged += 1;
-            let expected = (verdict, text.replace("{name}", name));
+            checked += 1;
+            let expected = (expected_kind, text.replace("{name}", name));
             if outcome != expected {
                 wrong.push(format!("{name}={raw:?}\n  expected {expected:?}\n  got      {outcome:?}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{} of {judged} wrong:\n{}", wrong.len(), wrong[..wrong.len().min(20)].join("\n"));
-    assert!(judged > 13_000, "{judged}");
+    assert!(wrong.is_empty(), "{} of {checked} wrong:\n{}", wrong.len(), wrong[..wrong.len().min(20)].join("\n"));
+    assert!(checked > 13_000, "{checked}");
 }

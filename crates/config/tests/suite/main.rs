@@ -1,0 +1,7 @@
+//! The integration tests, in one binary because each binary costs link time.
+
+mod alter;
+mod conf;
+mod describe;
+mod start;
+mod validation;
