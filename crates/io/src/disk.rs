@@ -1,4 +1,4 @@
-//! The contract between the logs and a disk. Every implementation passes the one conformance suite in `tests/conformance.rs`.
+//! The contract between the logs and a disk. Every implementation passes the one conformance suite in `tests/suite/conformance.rs`.
 //! Sockets and the clock are elsewhere.
 
 use std::io::{self, IoSlice};
@@ -79,7 +79,7 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Makes all earlier data and directory changes durable on the file system that holds `path`. Cheaper than many
-    /// fsyncs.
+    /// fsyncs. `Unsupported` on systems without `syncfs`, so check [`syncs_together`](Self::syncs_together) first.
     fn sync_file_system(&self, path: &Path) -> io::Result<()>;
 
     /// Whether [`sync_file_system`](Self::sync_file_system) of `root` is known to make all of `paths` durable. It is not on FUSE and network
@@ -118,8 +118,8 @@ pub fn is_out_of_files(error: &io::Error) -> bool {
 /// that the file was truncated.
 pub fn is_disk_failure(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, OutOfMemory, QuotaExceeded, StorageFull, UnexpectedEof};
-    let passes = [FileTooLarge, OutOfMemory, QuotaExceeded, StorageFull, UnexpectedEof].contains(&error.kind());
-    !passes && !is_out_of_files(error)
+    let transient = [FileTooLarge, OutOfMemory, QuotaExceeded, StorageFull, UnexpectedEof].contains(&error.kind());
+    !transient && !is_out_of_files(error)
 }
 
 /// An open file. All positions are bytes from its beginning; there is no cursor.
@@ -127,7 +127,7 @@ pub fn is_disk_failure(error: &io::Error) -> bool {
 /// The real disk may close the descriptor between calls and reopen it, so every call can fail with [`is_out_of_files`], and has then changed nothing.
 ///
 /// Several threads may use a handle at once. Writers must coordinate among themselves.
-#[allow(clippy::len_without_is_empty, reason = "a length that may fail to be read is no collection's")]
+#[allow(clippy::len_without_is_empty, reason = "a file is not a collection, and reading its length can fail")]
 pub trait File: Send + Sync + std::fmt::Debug {
     /// Reads into `buf` from `position`. A short read happens only at the end of the file.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;

@@ -1,10 +1,11 @@
 //! Disk, clock and randomness as traits: the real ones and simulated ones.
 //!
 //! Defines the traits ([`Disk`], [`File`], [`Clock`], [`Rng`]) with their production and test implementations. Knows
-//! nothing of Kafka's file formats.
+//! nothing of Kafka's file formats. The system calls that differ between operating systems are in [`platform`].
 
 pub mod clock;
 pub mod disk;
+pub mod platform;
 mod real;
 pub mod rng;
 mod sim;

@@ -1,4 +1,4 @@
-//! The operating system's disk. Linux calls are made through `rustix`; interrupted and short calls are continued here, so that
+//! The operating system's disk. Interrupted and short calls are continued here, so that
 //! callers see whole writes or an error.
 
 mod cache;
@@ -11,19 +11,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation, SeekFrom};
+use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
+use crate::platform;
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};
 
 /// Maximum number of buffers in one `pwritev`.
 const IOV_MAX: usize = 1024;
-/// The `statfs` magic numbers of the file systems on which `syncfs` makes every file durable: ext2 to ext4, XFS, Btrfs, F2FS, ZFS,
-/// overlayfs and tmpfs. On FUSE it never reaches the server.
-const SYNCFS_FILE_SYSTEMS: [u32; 7] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0x794c_7630, 0x0102_1994];
 
 /// The operating system's file system.
 #[derive(Debug, Default, Clone)]
@@ -99,18 +96,17 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        evicting(|| fs::File::open(dir))?.sync_all()
+        platform::sync_all(&evicting(|| fs::File::open(dir))?)
     }
 
     fn sync_file_system(&self, path: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(evicting(|| fs::File::open(path))?)?)
+        platform::sync_file_system(&evicting(|| fs::File::open(path))?)
     }
 
     fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool {
         let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
         let root_device = device(root);
-        rustix::fs::statfs(root).is_ok_and(|found| SYNCFS_FILE_SYSTEMS.contains(&(found.f_type as u32)))
-            && paths.iter().all(|path| device(path) == root_device)
+        platform::has_syncfs(root) && paths.iter().all(|path| device(path) == root_device)
     }
 
     fn is_link(&self, path: &Path) -> bool {
@@ -123,7 +119,7 @@ impl Disk for RealDisk {
         if !self.held.lock().insert(key.clone()) {
             return Ok(None);
         }
-        match take(path) {
+        match try_lock_file(path) {
             Ok(Some(file)) => Ok(Some(Box::new(RealLock { file, path: key, held: Arc::clone(&self.held) }))),
             other => {
                 self.held.lock().remove(&key);
@@ -134,7 +130,7 @@ impl Disk for RealDisk {
 }
 
 /// Locks a file, creating it if missing; `None` if another process holds the lock.
-fn take(path: &Path) -> io::Result<Option<fs::File>> {
+fn try_lock_file(path: &Path) -> io::Result<Option<fs::File>> {
     loop {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -153,7 +149,7 @@ fn take(path: &Path) -> io::Result<Option<fs::File>> {
 fn is_at(file: &fs::File, path: &Path) -> io::Result<bool> {
     let own = file.metadata()?;
     match fs::metadata(path) {
-        Ok(there) => Ok((there.dev(), there.ino()) == (own.dev(), own.ino())),
+        Ok(current) => Ok((current.dev(), current.ino()) == (own.dev(), own.ino())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
@@ -169,7 +165,7 @@ struct RealLock {
 
 impl DiskLock for RealLock {
     fn sync_file_system(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.file)?)
+        platform::sync_file_system(&self.file)
     }
 
     fn release(self: Box<Self>) -> io::Result<()> {
@@ -218,28 +214,22 @@ impl File for fs::File {
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut at = position;
         for bufs in bufs.chunks(IOV_MAX) {
-            let want: usize = bufs.iter().map(|buf| buf.len()).sum();
+            let total: usize = bufs.iter().map(|buf| buf.len()).sum();
             let done = match rustix::io::pwritev(self, bufs, at) {
                 Ok(done) => done,
                 Err(Errno::INTR) => 0,
                 Err(errno) => return Err(errno.into()),
             };
-            if done < want {
+            if done < total {
                 write_rest(self, bufs, done, at)?;
             }
-            at += want as u64;
+            at += total as u64;
         }
         Ok(())
     }
 
     fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {
-        // This moves the file cursor, which nothing else uses.
-        match rustix::fs::seek(self, SeekFrom::Data(position)) {
-            Ok(data) => Ok(Some(data)),
-            Err(Errno::NXIO) => Ok(None),
-            Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok((position < self.len()?).then_some(position)),
-            Err(errno) => Err(errno.into()),
-        }
+        platform::skip_hole(self, position)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -251,13 +241,7 @@ impl File for fs::File {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        loop {
-            match rustix::fs::fallocate(self, FallocateFlags::KEEP_SIZE, position, len) {
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Err(io::ErrorKind::Unsupported.into()),
-                result => return Ok(result?),
-            }
-        }
+        platform::allocate(self, position, len)
     }
 
     fn set_modified_ms(&self, ms: i64) -> io::Result<()> {
@@ -265,11 +249,11 @@ impl File for fs::File {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        fs::File::sync_data(self)
+        platform::sync_data(self)
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        fs::File::sync_all(self)
+        platform::sync_all(self)
     }
 
     fn os_file(&self) -> io::Result<Arc<fs::File>> {
@@ -282,15 +266,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_was_removed_is_not_at_its_path_even_when_another_one_is() {
+    fn a_removed_file_is_distinguished_from_a_new_one_at_its_path() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(".lock");
-        let file = take(&path).unwrap().unwrap();
+        let file = try_lock_file(&path).unwrap().unwrap();
         assert!(is_at(&file, &path).unwrap());
         fs::remove_file(&path).unwrap();
         assert!(!is_at(&file, &path).unwrap());
         fs::write(&path, []).unwrap();
         assert!(!is_at(&file, &path).unwrap());
-        assert!(is_at(&take(&path).unwrap().unwrap(), &path).unwrap());
+        assert!(is_at(&try_lock_file(&path).unwrap().unwrap(), &path).unwrap());
     }
 }

@@ -2,10 +2,11 @@
 //! disk can be put at any of them. What survives a crash is decided by the seed, within the contract of [`Disk`].
 
 mod crash;
+mod file;
 mod inode;
 mod tree;
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
 use crate::rng::{Rng, SimRng};
-use inode::{Content, InodeId};
+use file::SimFile;
+use inode::InodeId;
 use tree::Tree;
 
 /// What a step does; faults can be narrowed to one kind.
@@ -95,7 +97,7 @@ struct State {
     fail_at: Option<(u64, FaultKind)>,
     crashed: bool,
     /// Counts restarts. Handles from before a restart are invalid.
-    life: u64,
+    generation: u64,
     faults: Vec<Fault>,
     locks: Vec<std::path::PathBuf>,
     trace: Vec<String>,
@@ -119,7 +121,7 @@ impl SimDisk {
             crash_at: None,
             fail_at: None,
             crashed: false,
-            life: 0,
+            generation: 0,
             faults: Vec::new(),
             locks: Vec::new(),
             trace: Vec::new(),
@@ -172,13 +174,13 @@ impl SimDisk {
         let mut state = self.state.lock();
         let State { tree, rng, .. } = &mut *state;
         crash::lose_power(tree, rng);
-        state.new_life();
+        state.next_generation();
     }
 
     /// Simulates a process crash: all written data stays, and existing handles and locks become invalid.
     pub fn kill_process(&self) {
         let mut state = self.state.lock();
-        state.new_life();
+        state.next_generation();
     }
 
     /// Adds a fault.
@@ -216,7 +218,7 @@ impl SimDisk {
             self.released.wait(state);
         }
         let at = state.held.iter().position(|held| *held == kind);
-        state.held.swap_remove(at.expect("it was put there above, and each takes one away"));
+        state.held.swap_remove(at.expect("this call was added above"));
     }
 
     /// Removes all faults.
@@ -227,7 +229,7 @@ impl SimDisk {
     /// Flips one bit of a file, durably. Panics if the file or the byte does not exist.
     pub fn flip_bit(&self, path: &Path, byte: u64, bit: u8) {
         let mut state = self.state.lock();
-        let content = state.tree.file_mut(path).expect("a bit is flipped in a file that exists");
+        let content = state.tree.file_mut(path).expect("the file must exist");
         content.flip_bit(byte as usize, bit);
     }
 
@@ -238,19 +240,19 @@ impl SimDisk {
 
     fn handle(&self, state: &State, inode: InodeId, path: &Path, writable: bool) -> Arc<dyn File> {
         let path = path.to_string_lossy().into_owned();
-        Arc::new(SimFile { disk: self.clone(), inode, path, writable, life: state.life })
+        Arc::new(SimFile { disk: self.clone(), inode, path, writable, generation: state.generation })
     }
 }
 
 impl State {
-    fn new_life(&mut self) {
+    fn next_generation(&mut self) {
         self.crashed = false;
         self.crash_at = None;
-        self.life += 1;
+        self.generation += 1;
         self.locks.clear();
     }
 
-    fn alive(&self) -> io::Result<()> {
+    fn check_power(&self) -> io::Result<()> {
         if self.crashed { Err(power_is_off()) } else { Ok(()) }
     }
 
@@ -265,7 +267,7 @@ impl State {
 
     /// Counts a step. Returns `Ok(true)` if power fails during it; the caller then applies part of the step or none.
     fn step(&mut self, kind: StepKind, path: &str) -> io::Result<bool> {
-        self.alive()?;
+        self.check_power()?;
         self.steps += 1;
         self.trace.push(format!("{:5} {kind:?} {path}", self.steps));
         if self.crash_at == Some(self.steps) {
@@ -303,12 +305,9 @@ fn power_is_off() -> io::Error {
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut state = self.state.lock();
-        state.alive()?;
+        state.check_power()?;
         let found = match state.tree.lookup_file(path) {
-            Ok(inode) if mode == OpenMode::CreateNew => {
-                let _ = inode;
-                return Err(io::ErrorKind::AlreadyExists.into());
-            }
+            Ok(_) if mode == OpenMode::CreateNew => return Err(io::ErrorKind::AlreadyExists.into()),
             Ok(inode) => inode,
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Err(error) if matches!(mode, OpenMode::Read | OpenMode::Write) => return Err(error),
@@ -355,19 +354,19 @@ impl Disk for SimDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
         let state = self.state.lock();
-        state.alive()?;
+        state.check_power()?;
         state.tree.list(dir)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>> {
         let state = self.state.lock();
-        state.alive()?;
+        state.check_power()?;
         state.tree.metadata(path)
     }
 
     fn modified_ms(&self, path: &Path) -> io::Result<i64> {
         let state = self.state.lock();
-        state.alive()?;
+        state.check_power()?;
         state.tree.modified_ms(path)
     }
 
@@ -410,8 +409,8 @@ impl Disk for SimDisk {
             return Ok(None);
         }
         state.locks.push(path.to_owned());
-        let life = state.life;
-        Ok(Some(Box::new(SimLock { disk: self.clone(), path: path.to_owned(), life })))
+        let generation = state.generation;
+        Ok(Some(Box::new(SimLock { disk: self.clone(), path: path.to_owned(), generation })))
     }
 }
 
@@ -419,7 +418,7 @@ impl Disk for SimDisk {
 struct SimLock {
     disk: SimDisk,
     path: std::path::PathBuf,
-    life: u64,
+    generation: u64,
 }
 
 impl DiskLock for SimLock {
@@ -438,136 +437,8 @@ impl DiskLock for SimLock {
 impl Drop for SimLock {
     fn drop(&mut self) {
         let mut state = self.disk.state.lock();
-        if state.life == self.life {
+        if state.generation == self.generation {
             state.locks.retain(|held| *held != self.path);
         }
-    }
-}
-
-#[derive(Debug)]
-struct SimFile {
-    disk: SimDisk,
-    inode: InodeId,
-    path: String,
-    writable: bool,
-    life: u64,
-}
-
-impl SimFile {
-    /// Blocks while syncs are held. Returns the number of the last change before the sync began.
-    fn begin_sync(&self) -> u64 {
-        let mut state = self.disk.state.lock();
-        let newest = state.tree.content_mut(self.inode).newest();
-        self.disk.wait_while_held(&mut state, StepKind::Sync, &self.path);
-        newest
-    }
-
-    fn look<T>(&self, look: impl FnOnce(&mut Content) -> T) -> io::Result<T> {
-        let mut state = self.disk.state.lock();
-        state.alive()?;
-        if state.life != self.life {
-            return Err(power_is_off());
-        }
-        Ok(look(state.tree.content_mut(self.inode)))
-    }
-
-    fn change<T>(&self, kind: StepKind, change: impl FnOnce(&mut Content, &mut SimRng, Outcome) -> T) -> io::Result<T> {
-        let mut state = self.disk.state.lock();
-        if state.life != self.life {
-            return Err(power_is_off());
-        }
-        if !self.writable {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        let step = state.step(kind, &self.path);
-        let outcome = match &step {
-            Ok(false) => Outcome::Done,
-            Ok(true) => Outcome::PowerOff,
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => Outcome::NoSpace,
-            Err(_) => return step.map(|_| unreachable!("the step failed")),
-        };
-        let State { tree, rng, now_ms, .. } = &mut *state;
-        let content = tree.content_mut(self.inode);
-        if matches!(kind, StepKind::Write | StepKind::Truncate) {
-            content.modified_ms = *now_ms;
-        }
-        let value = change(content, rng, outcome);
-        match step? {
-            false => Ok(value),
-            true => Err(power_is_off()),
-        }
-    }
-}
-
-/// The outcome of a step on a file's content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    Done,
-    PowerOff,
-    NoSpace,
-}
-
-impl File for SimFile {
-    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut state = self.disk.state.lock();
-        self.disk.wait_while_held(&mut state, StepKind::Read, &self.path);
-        state.alive()?;
-        if state.life != self.life {
-            return Err(power_is_off());
-        }
-        state.fault(StepKind::Read, &self.path)?;
-        state.reads += 1;
-        Ok(state.tree.content_mut(self.inode).read(buf, position))
-    }
-
-    fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        let mut bytes = bufs.iter().map(|buf| &buf[..]).collect::<Vec<_>>().concat();
-        self.change(StepKind::Write, |content, rng, outcome| {
-            if outcome != Outcome::Done {
-                bytes.truncate(rng.below(bytes.len() as u64 + 1) as usize);
-            }
-            content.write(position, bytes);
-        })
-    }
-
-    fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {
-        self.look(|content| content.skip_zeros(position))
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.look(|content| content.len())
-    }
-
-    fn truncate(&self, len: u64) -> io::Result<()> {
-        self.change(StepKind::Truncate, |content, rng, outcome| {
-            if outcome == Outcome::Done || (outcome == Outcome::PowerOff && rng.below(2) == 0) {
-                content.truncate(len);
-            }
-        })
-    }
-
-    fn allocate(&self, _position: u64, _len: u64) -> io::Result<()> {
-        self.change(StepKind::Allocate, |_, _, _| ())
-    }
-
-    fn set_modified_ms(&self, ms: i64) -> io::Result<()> {
-        self.look(|content| content.modified_ms = ms)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        let newest = self.begin_sync();
-        self.change(StepKind::Sync, |content, _, outcome| {
-            if outcome == Outcome::Done {
-                content.sync_to(newest);
-            }
-        })
-    }
-
-    fn sync_all(&self) -> io::Result<()> {
-        self.sync_data()
-    }
-
-    fn os_file(&self) -> io::Result<Arc<std::fs::File>> {
-        Err(io::ErrorKind::Unsupported.into())
     }
 }

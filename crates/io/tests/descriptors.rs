@@ -87,7 +87,7 @@ fn a_closed_handle_never_reads_a_later_file_of_the_same_name() {
 }
 
 #[test]
-fn idle_descriptors_make_way_when_none_is_free() {
+fn idle_descriptors_are_evicted_when_none_is_free() {
     alone(|disk, dir| {
         let first = create(disk, &dir.join("a"), "a");
         let _connections: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
@@ -106,7 +106,7 @@ fn an_open_that_stalls_blocks_no_other_path() {
     alone(|disk, dir| {
         // Opening a FIFO for reading waits for a writer.
         let fifo = dir.join("fifo");
-        rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, 0o600.into()).unwrap();
+        assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
         std::thread::scope(|scope| {
             scope.spawn(|| disk.open(&fifo, OpenMode::Read).unwrap());
             for _ in 0..200 {

@@ -2,13 +2,15 @@
 //!
 //! `echo serve ADDRESS [reactors]` serves until killed. `echo drive ADDRESS DEPTH REQUESTS` sends frames of 100 bytes,
 //! DEPTH at a time, on one connection. `echo idle ADDRESS COUNT` opens connections, sends one frame on each, and keeps them.
+#![allow(clippy::disallowed_methods, reason = "it measures real time")]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
 
-use milena_net::{Frames, ListenerConfig, NetConfig, Peer, Replies, Server, Service};
+use milena_net::{BoundServer, Frames, ListenerConfig, NetConfig, Peer, Replies, Service};
+use milena_runtime::Env;
 
 const FRAME_BYTES: usize = 100;
 
@@ -43,7 +45,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn serve(address: SocketAddr, reactors: Option<usize>) -> Result<(), Box<dyn std::error::Error>> {
     let listener = ListenerConfig { name: "ECHO".into(), host: address.ip().to_string(), port: address.port() };
     let config = NetConfig { listeners: vec![listener], reactors, backlog: 1024, ..NetConfig::default() };
-    let server = Server::start(config, Arc::new(Echo))?;
+    let server = BoundServer::bind(config, &Env::real())?.start(Arc::new(Echo))?;
     println!("{:?}", server.local_addrs());
     loop {
         std::thread::park();

@@ -1,41 +1,48 @@
 //! The accept loop of one listener. It assigns connections to the reactors round-robin.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_io::{close_idle_file, is_out_of_files, open_files_limit};
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::Peer;
-use crate::reactor::{Accepted, Shared};
-use crate::server::Listener;
+use crate::limits::Permit;
+use crate::listener::Listener;
+use crate::state::ServerState;
+use crate::stream::AcceptedSocket;
 
 /// Backoff after `accept` fails because the process or system is out of descriptors or memory.
-const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
+const EXHAUSTED_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Descriptors reserved for each reactor's runtime, and for the process's locks, listeners and standard streams.
 const DESCRIPTORS_PER_REACTOR: usize = 4;
 const OTHER_DESCRIPTORS: usize = 32;
 
-/// Id of the next connection.
-static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+/// An accepted connection on its way to its reactor.
+pub(crate) struct Accepted {
+    pub(crate) socket: AcceptedSocket,
+    pub(crate) peer: Peer,
+    pub(crate) permit: Permit,
+}
 
 /// Accepts until dropped.
-pub(crate) async fn run(listener: Listener, shared: Arc<Shared>, outboxes: Arc<[mpsc::Sender<Accepted>]>) {
+pub(crate) async fn run(listener: Listener, shared: Arc<ServerState>, queues: Arc<[mpsc::Sender<Accepted>]>) {
     let Listener { name, socket, address } = listener;
-    let socket = match TcpListener::from_std(socket) {
+    let socket = match socket.register() {
         Ok(socket) => socket,
-        Err(e) => return tracing::error!("listener {name} at {address} cannot be watched: {e}"),
+        Err(e) => return tracing::error!("listener {name} at {address} cannot be polled: {e}"),
     };
-    let mut turn = 0;
+    let mut next_reactor = 0;
     let mut exhausted = false;
     loop {
-        match socket.accept().await.and_then(|(socket, remote)| Ok((socket.into_std()?, remote))) {
-            Ok(_) if shared.connections.total() >= max_connections(open_files_limit(), outboxes.len()) => {
+        match socket.accept().await {
+            Ok((AcceptedSocket::Tcp(_), _))
+                if shared.connections.total() >= max_connections(open_files_limit(), queues.len()) =>
+            {
                 if !std::mem::replace(&mut exhausted, true) {
                     let (limit, connections) = (open_files_limit(), shared.connections.total());
                     tracing::warn!(
@@ -46,14 +53,14 @@ pub(crate) async fn run(listener: Listener, shared: Arc<Shared>, outboxes: Arc<[
             }
             Ok((socket, remote)) => {
                 exhausted = false;
-                deal(socket, remote, &name, &shared, &outboxes, &mut turn).await;
+                assign(socket, remote, &name, &shared, &queues, &mut next_reactor).await;
             }
             Err(e) if is_out_of_files(&e) && close_idle_file() => {}
             Err(e) if is_exhausted(&e) => {
                 if !std::mem::replace(&mut exhausted, true) {
-                    tracing::warn!("listener {name} at {address} cannot accept: {e}; trying again until it can");
+                    tracing::warn!("listener {name} at {address} cannot accept: {e}; retrying");
                 }
-                tokio::time::sleep(EXHAUSTED_PAUSE).await;
+                tokio::time::sleep(EXHAUSTED_BACKOFF).await;
             }
             // The incoming connection has already closed.
             Err(e) => tracing::debug!("listener {name} at {address}: {e}"),
@@ -61,34 +68,36 @@ pub(crate) async fn run(listener: Listener, shared: Arc<Shared>, outboxes: Arc<[
     }
 }
 
-async fn deal(
-    socket: TcpStream,
+async fn assign(
+    socket: AcceptedSocket,
     remote: SocketAddr,
     name: &Arc<str>,
-    shared: &Shared,
-    outboxes: &[mpsc::Sender<Accepted>],
-    turn: &mut usize,
+    shared: &ServerState,
+    queues: &[mpsc::Sender<Accepted>],
+    next_reactor: &mut usize,
 ) {
     // An IPv4 peer of an IPv6 socket.
     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
     let permit = match shared.connections.acquire(name, remote.ip()).await {
         Ok(permit) => permit,
         Err(max) => {
-            return tracing::info!("a connection from {remote} is closed: there are {max} from that address already");
+            return tracing::info!(
+                "rejected a connection from {remote}: that address has reached its limit of {max} connections"
+            );
         }
     };
     let Ok(local) = socket.local_addr() else { return };
-    let reactor = *turn % outboxes.len();
-    *turn = turn.wrapping_add(1);
+    let reactor = *next_reactor % queues.len();
+    *next_reactor = next_reactor.wrapping_add(1);
     let peer = Peer {
-        id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+        id: shared.next_connection_id.fetch_add(1, Ordering::Relaxed),
         listener: Arc::clone(name),
         local: SocketAddr::new(local.ip().to_canonical(), local.port()),
         remote,
         reactor,
     };
     // Fails only when the server stops.
-    let _ = outboxes[reactor].send(Accepted { socket, peer, permit }).await;
+    let _ = queues[reactor].send(Accepted { socket, peer, permit }).await;
 }
 
 /// Maximum connections under an open-files limit. An eighth is reserved for the logs, so that connections cannot block

@@ -11,43 +11,44 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use crate::frames::{Frames, Gate, Head};
+use crate::accept::Accepted;
+use crate::frames::{FrameState, Frames, Gate};
 use crate::limits::Permit;
 use crate::outgoing::{FileRange, Piece};
-use crate::queue::ReplyQueue;
-use crate::reactor::{Accepted, Entry, Reactor, Verdict};
-use crate::received::Received;
-use crate::replies::{Replies, ReplyLimits};
-use crate::round::{BRIEF_BYTES, Place, Served};
+use crate::prefetch::Prefetcher;
+use crate::queue::{ReplyLimits, ReplyQueue};
+use crate::received::ReceiveBuffer;
+use crate::replies::Replies;
+use crate::round::{BRIEF_BYTES, Schedule, Turn};
+use crate::state::{ConnectionEntry, Eviction, ReactorState};
 use crate::stream::Stream;
-use crate::warm::Warmth;
 use crate::{Peer, Service};
 
 /// Bytes sent per turn before yielding to other connections.
 const MAX_SENT_PER_TURN: usize = 512 << 10;
 
 /// Why a connection ends.
-enum End {
+enum CloseReason {
     /// The peer closed the connection.
     Peer,
     /// The socket failed.
     Failed(io::Error),
     /// The service closed the connection, or a frame was invalid.
-    Reason(Cow<'static, str>),
-    Swept(Verdict),
+    Requested(Cow<'static, str>),
+    Evicted(Eviction),
     /// The server is shutting down.
     Stopped,
 }
 
-impl fmt::Display for End {
+impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Peer => f.write_str("closed by the peer"),
             Self::Failed(e) => write!(f, "{e}"),
-            Self::Reason(reason) => f.write_str(reason),
-            Self::Swept(Verdict::Idle) => f.write_str("idle for too long"),
-            Self::Swept(Verdict::Stalled) => f.write_str("memory is short, and a frame takes too long"),
-            Self::Stopped => f.write_str("the server stops"),
+            Self::Requested(reason) => f.write_str(reason),
+            Self::Evicted(Eviction::Idle) => f.write_str("idle for too long"),
+            Self::Evicted(Eviction::Stalled) => f.write_str("its request stalled while the memory limit was reached"),
+            Self::Stopped | Self::Evicted(Eviction::Shutdown) => f.write_str("the server is shutting down"),
         }
     }
 }
@@ -59,14 +60,14 @@ pub(crate) struct Connection<S: Service> {
     service: Arc<S>,
     /// `Some` until the connection is dropped.
     session: Option<S::Session>,
-    received: Received,
+    received: ReceiveBuffer,
     queue: ReplyQueue,
-    warmth: Warmth,
-    place: Place,
+    prefetcher: Prefetcher,
+    schedule: Schedule,
     /// The peer has closed its sending side.
     eof: bool,
-    entry: Rc<Entry>,
-    reactor: Rc<Reactor>,
+    entry: Rc<ConnectionEntry>,
+    reactor: Rc<ReactorState>,
     _permit: Permit,
 }
 
@@ -75,21 +76,21 @@ impl<S: Service> Unpin for Connection<S> {}
 
 impl<S: Service> Connection<S> {
     /// Takes over an accepted connection on its reactor.
-    pub(crate) fn open(reactor: Rc<Reactor>, service: Arc<S>, accepted: Accepted) -> io::Result<Self> {
+    pub(crate) fn open(reactor: Rc<ReactorState>, service: Arc<S>, accepted: Accepted) -> io::Result<Self> {
         let Accepted { socket, peer, permit } = accepted;
         let stream = Stream::new(socket)?;
         let session = catch_unwind(AssertUnwindSafe(|| service.connect(&peer)))
-            .map_err(|panic| io::Error::other(format!("a panic: {}", message(&*panic))))?;
-        let entry = reactor.enter(peer.id);
+            .map_err(|panic| io::Error::other(format!("the service panicked: {}", message(&*panic))))?;
+        let entry = reactor.register(peer.id);
         Ok(Self {
             stream,
             peer,
             service,
             session: Some(session),
-            received: Received::default(),
+            received: ReceiveBuffer::default(),
             queue: ReplyQueue::new(),
-            warmth: Warmth::default(),
-            place: Place::default(),
+            prefetcher: Prefetcher::default(),
+            schedule: Schedule::default(),
             eof: false,
             entry,
             reactor,
@@ -107,7 +108,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Does all work that is possible without blocking.
-    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.queue.poll(cx);
         let mut sent = 0;
         let mut buffer_was_full = false;
@@ -118,22 +119,25 @@ impl<S: Service> Connection<S> {
             self.serve();
             self.queue.poll_fresh(cx);
             if self.queue.closing().is_some_and(|closing| closing.now) {
-                return Poll::Ready(self.end());
+                return Poll::Ready(self.close_reason());
             }
-            if received > unserved && self.place.puts_off(self.outcome(received)) {
-                return go_behind(cx);
+            if received > unserved && self.schedule.should_delay_send(self.outcome(received)) {
+                return requeue(cx);
             }
             unserved = self.received.len();
             let flushed = match self.flush(cx, &mut sent) {
                 Poll::Ready(Ok(())) => true,
-                Poll::Ready(Err(e)) => return Poll::Ready(End::Failed(e)),
+                Poll::Ready(Err(e)) => return Poll::Ready(CloseReason::Failed(e)),
                 Poll::Pending => false,
             };
             if self.has_servable_frame() {
                 continue;
             }
-            if flushed && !self.queue.has_outstanding() && (self.queue.closing().is_some() || self.is_last_turn()) {
-                return Poll::Ready(self.end());
+            if flushed
+                && !self.queue.has_outstanding()
+                && (self.queue.closing().is_some() || self.has_stopped_reading())
+            {
+                return Poll::Ready(self.close_reason());
             }
             if !self.may_read(cx) {
                 return Poll::Pending;
@@ -145,36 +149,37 @@ impl<S: Service> Connection<S> {
             }
             match ready!(self.read(cx)) {
                 Ok(was_full) => buffer_was_full = was_full,
-                Err(e) => return Poll::Ready(End::Failed(e)),
+                Err(e) => return Poll::Ready(CloseReason::Failed(e)),
             }
         }
     }
 
     /// Classifies the turn that served `received` bytes as brief or long.
-    fn outcome(&self, received: usize) -> Served {
+    fn outcome(&self, received: usize) -> Turn {
         let out = &self.queue.out;
-        let is_answered = self.received.len() == 0 && !self.queue.has_outstanding();
-        if !is_answered || received > BRIEF_BYTES || out.len() > BRIEF_BYTES as u64 {
-            return Served::AtLength;
+        let all_replied = self.received.len() == 0 && !self.queue.has_outstanding();
+        if !all_replied || received > BRIEF_BYTES || out.len() > BRIEF_BYTES as u64 {
+            return Turn::Long;
         }
-        Served::Briefly { has_replies: !out.is_empty() }
+        Turn::Brief { has_replies: !out.is_empty() }
     }
 
     /// Whether reading has stopped for good.
-    fn is_last_turn(&self) -> bool {
+    fn has_stopped_reading(&self) -> bool {
         self.eof || self.reactor.is_stopping()
     }
 
-    fn end(&mut self) -> End {
+    fn close_reason(&mut self) -> CloseReason {
         match self.queue.take_closing() {
-            Some(closing) => End::Reason(closing.reason),
-            None if self.eof => End::Peer,
-            None => End::Stopped,
+            Some(closing) => CloseReason::Requested(closing.reason),
+            None if self.eof => CloseReason::Peer,
+            None => CloseReason::Stopped,
         }
     }
 
     fn has_servable_frame(&self) -> bool {
-        self.queue.may_serve(self.limits()) && matches!(self.received.head(self.max_frame_bytes()), Head::Complete(_))
+        self.queue.may_serve(self.limits())
+            && matches!(self.received.head(self.max_frame_bytes()), FrameState::Complete(_))
     }
 
     /// Passes complete frames to the service, as far as the reply limits allow.
@@ -183,11 +188,13 @@ impl<S: Service> Connection<S> {
         let Some(session) = &mut self.session else { return };
         while self.queue.may_serve(limits) {
             match self.received.head(max_frame_bytes) {
-                Head::Complete(_) => {}
-                Head::Unknown | Head::Partial(_) => return,
-                Head::Hostile(prefix) => {
+                FrameState::Complete(_) => {}
+                FrameState::Unknown | FrameState::Partial(_) => return,
+                FrameState::Invalid(prefix) => {
                     self.received.clear();
-                    self.queue.close(Cow::Owned(format!("a frame of {prefix} bytes, not 0 to {max_frame_bytes}")));
+                    self.queue.close(Cow::Owned(format!(
+                        "received a frame of {prefix} bytes, expected 0 to {max_frame_bytes}"
+                    )));
                     return;
                 }
             }
@@ -196,9 +203,9 @@ impl<S: Service> Connection<S> {
             let mut replies = Replies::new(&mut self.queue, &gate, &self.reactor.shared.memory, limits);
             self.service.serve(session, &mut frames, &mut replies);
             let (taken, bytes) = (frames.taken(), frames.taken_bytes());
-            if !replies.complete(taken) || taken == 0 {
-                tracing::error!(peer = %self.peer.remote, "the service took {taken} frames and did not answer each once");
-                self.queue.close_now(Cow::Borrowed("unanswered frames"));
+            if !replies.is_complete(taken) || taken == 0 {
+                tracing::error!(peer = %self.peer.remote, "the service took {taken} frames and did not reply to each exactly once");
+                self.queue.close_now(Cow::Borrowed("frames without a reply"));
             }
             self.received.served(bytes, taken);
             self.reactor.begin_frame(&self.entry);
@@ -218,12 +225,12 @@ impl<S: Service> Connection<S> {
             let result = match piece {
                 Piece::Bytes { bytes, more } => self.stream.try_send(bytes, more),
                 Piece::File(FileRange { file, position, len, cold: false, .. }) => {
-                    self.stream.try_send_file(file, *position, *len)
+                    self.stream.try_send_file(&**file, *position, *len)
                 }
                 Piece::File(FileRange { file, position, len, .. }) => {
-                    let warm = ready!(self.warmth.poll(cx, file, *position, *len));
-                    let sent = self.stream.try_send_file(file, *position, warm);
-                    sent.inspect(|count| self.warmth.sent(*count as u64))
+                    let cached = ready!(self.prefetcher.poll(cx, file, *position, *len));
+                    let sent = self.stream.try_send_file(&**file, *position, cached);
+                    sent.inspect(|count| self.prefetcher.sent(*count as u64))
                 }
             };
             match result {
@@ -251,31 +258,31 @@ impl<S: Service> Connection<S> {
 
     /// Whether to read more frames. If only the memory limit prevents it, registers for a wake-up.
     fn may_read(&mut self, cx: &Context<'_>) -> bool {
-        let wanted = !self.is_last_turn() && self.queue.may_serve(self.limits());
+        let wants_read = !self.has_stopped_reading() && self.queue.may_serve(self.limits());
         let memory = &self.reactor.shared.memory;
-        let waits = wanted
-            && memory.is_short()
+        let waits = wants_read
+            && memory.is_exhausted()
             && !self.received.fits(self.max_frame_bytes())
             && memory.wait(self.peer.id, self.entry.claim.get(), cx.waker());
         if self.entry.waits_for_memory.replace(waits) && !waits {
-            memory.forget(self.peer.id);
+            memory.cancel_wait(self.peer.id);
         }
-        wanted && !waits
+        wants_read && !waits
     }
 
     /// Reads once. Returns whether the buffer filled up, in which case more data may be available.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         ready!(self.stream.poll_readable(cx))?;
         let mut pool = self.reactor.pool.borrow_mut();
-        let room = self.received.room(&mut pool, self.reactor.shared.config.max_frame_bytes);
-        let count = match self.stream.try_read(room) {
+        let free_space = self.received.free_space(&mut pool, self.reactor.shared.config.max_frame_bytes);
+        let count = match self.stream.try_read(free_space) {
             Ok(count) => count,
             Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 return Poll::Ready(Ok(false));
             }
             Err(e) => return Poll::Ready(Err(e)),
         };
-        let was_full = count == room.len();
+        let was_full = count == free_space.len();
         self.eof = count == 0;
         self.received.filled(count);
         self.reactor.touch(&self.entry);
@@ -283,9 +290,9 @@ impl<S: Service> Connection<S> {
     }
 
     /// Ends the turn, and returns unneeded buffers to the pool.
-    fn settle(&mut self) {
+    fn release_buffers(&mut self) {
         let mut pool = self.reactor.pool.borrow_mut();
-        self.received.settle(&mut pool);
+        self.received.release_buffers(&mut pool);
         if self.queue.out.is_empty() {
             pool.put_output(std::mem::take(&mut self.queue.out.bytes));
         }
@@ -309,19 +316,19 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn wake_up(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        self.entry.remember(cx.waker());
-        if let Some(verdict) = self.entry.verdict() {
-            return Poll::Ready(End::Swept(verdict));
+    fn wake_up(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        self.entry.set_waker(cx.waker());
+        if let Some(eviction) = self.entry.eviction() {
+            return Poll::Ready(CloseReason::Evicted(eviction));
         }
-        if self.place.steps_back() {
-            return go_behind(cx);
+        if self.schedule.should_yield() {
+            return requeue(cx);
         }
         if self.queue.out.bytes.capacity() == 0 {
-            self.queue.out.bytes = self.reactor.pool.borrow_mut().take_output(self.place.is_brief());
+            self.queue.out.bytes = self.reactor.pool.borrow_mut().take_output(self.schedule.is_brief());
         }
         let end = self.turn(cx);
-        self.settle();
+        self.release_buffers();
         end
     }
 }
@@ -335,15 +342,15 @@ impl<S: Service> Future for Connection<S> {
             Ok(Poll::Ready(end)) => {
                 let Peer { remote, listener, .. } = &self.peer;
                 match &end {
-                    End::Reason(_) | End::Swept(Verdict::Stalled) => {
+                    CloseReason::Requested(_) | CloseReason::Evicted(Eviction::Stalled) => {
                         tracing::info!(peer = %remote, %listener, "connection ended: {end}");
                     }
                     _ => tracing::debug!(peer = %remote, %listener, "connection ended: {end}"),
                 }
-                self.stream.end();
+                self.stream.discard_input();
             }
             Err(panic) => {
-                tracing::error!(peer = %self.peer.remote, "a panic ends the connection: {}", message(&*panic));
+                tracing::error!(peer = %self.peer.remote, "closing the connection after a panic: {}", message(&*panic));
             }
         }
         Poll::Ready(())
@@ -354,9 +361,9 @@ impl<S: Service> Drop for Connection<S> {
     fn drop(&mut self) {
         self.claim(0);
         if self.entry.waits_for_memory.get() {
-            self.reactor.shared.memory.forget(self.peer.id);
+            self.reactor.shared.memory.cancel_wait(self.peer.id);
         }
-        self.reactor.leave(self.peer.id);
+        self.reactor.unregister(self.peer.id);
         let outstanding = std::mem::replace(&mut self.queue, ReplyQueue::new());
         let session = self.session.take();
         let ended = catch_unwind(AssertUnwindSafe(|| {
@@ -364,13 +371,13 @@ impl<S: Service> Drop for Connection<S> {
             session.into_iter().for_each(|session| self.service.disconnect(session));
         }));
         if let Err(panic) = ended {
-            tracing::error!(peer = %self.peer.remote, "a panic after the connection's end: {}", message(&*panic));
+            tracing::error!(peer = %self.peer.remote, "panic while closing a connection: {}", message(&*panic));
         }
     }
 }
 
 /// Reschedules the task behind the connections that are already known to be ready.
-fn go_behind(cx: &Context<'_>) -> Poll<End> {
+fn requeue(cx: &Context<'_>) -> Poll<CloseReason> {
     cx.waker().wake_by_ref();
     Poll::Pending
 }
@@ -385,5 +392,5 @@ fn yield_turn(cx: &mut Context<'_>) {
 /// The message of a panic payload.
 fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a message")
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }

@@ -7,7 +7,7 @@ pub(crate) const PREFIX_BYTES: usize = 4;
 
 /// The state of the first frame in the receive buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Head {
+pub(crate) enum FrameState {
     /// The length prefix is incomplete.
     Unknown,
     /// A frame of this many bytes is partly received.
@@ -15,19 +15,19 @@ pub(crate) enum Head {
     /// A frame of this many bytes is fully received.
     Complete(usize),
     /// The prefix is negative or above the limit.
-    Hostile(i32),
+    Invalid(i32),
 }
 
-impl Head {
+impl FrameState {
     /// Reads the prefix at the front of `bytes`.
     pub(crate) fn of(bytes: &[u8], max_frame_bytes: usize) -> Self {
         let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Self::Unknown };
         let prefix = i32::from_be_bytes(*prefix);
         match usize::try_from(prefix) {
-            Ok(len) if len > max_frame_bytes => Self::Hostile(prefix),
+            Ok(len) if len > max_frame_bytes => Self::Invalid(prefix),
             Ok(len) if bytes.len() - PREFIX_BYTES >= len => Self::Complete(len),
             Ok(len) => Self::Partial(len),
-            Err(_) => Self::Hostile(prefix),
+            Err(_) => Self::Invalid(prefix),
         }
     }
 }
@@ -63,8 +63,8 @@ impl<'a> Frames<'a> {
     }
 
     fn next_len(&self) -> Option<usize> {
-        match Head::of(self.rest, self.max_frame_bytes) {
-            Head::Complete(len) if !self.gate.shut.get() => Some(len),
+        match FrameState::of(self.rest, self.max_frame_bytes) {
+            FrameState::Complete(len) if !self.gate.shut.get() => Some(len),
             _ => None,
         }
     }

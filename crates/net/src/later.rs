@@ -4,25 +4,25 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::{Outgoing, Reply, spare};
+use crate::{Outgoing, spare};
 
 /// The future of a reply.
-pub(crate) trait LaterReply {
+pub(crate) trait RecyclableFuture<T> {
     /// As [`Future::poll`].
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply>;
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T>;
 
     /// Drops the future and keeps its box.
     fn recycle(self: Pin<Box<Self>>);
 }
 
-pub(crate) fn future<F: Future<Output = Reply> + 'static>(reply: F) -> Pin<Box<dyn LaterReply>> {
+pub(crate) fn future<F: Future + 'static>(reply: F) -> Pin<Box<dyn RecyclableFuture<F::Output>>> {
     let mut boxed: Pin<Box<Option<F>>> = spare::take().unwrap_or_else(|| Box::pin(None));
     boxed.set(Some(reply));
     boxed
 }
 
-impl<F: Future<Output = Reply> + 'static> LaterReply for Option<F> {
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply> {
+impl<F: Future + 'static> RecyclableFuture<F::Output> for Option<F> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         self.as_pin_mut().expect("only a spare box is empty").poll(cx)
     }
 

@@ -17,18 +17,24 @@ mod frames;
 mod later;
 /// Connection limits, and the memory limit for partial frames and unsent replies.
 mod limits;
+/// Listening sockets.
+mod listener;
 /// The output buffer of bytes and file ranges.
 mod outgoing;
 /// The pool of free buffers.
 mod pool;
+/// Loading file ranges into the page cache before they are sent.
+mod prefetch;
 /// The replies of one connection in request order.
 mod queue;
-/// One thread with its connections, and the sweep that closes idle ones.
+/// The thread or task that runs a set of connections.
 mod reactor;
 /// The receive buffer.
 mod received;
 /// Immediate and deferred replies.
 mod replies;
+/// The outcome of a deferred reply.
+mod reply;
 /// The order in which a reactor's connections are served and send their replies.
 mod round;
 /// Starting and stopping.
@@ -37,10 +43,10 @@ mod server;
 mod service;
 /// Per-thread reuse of allocations between requests.
 pub mod spare;
+/// State shared by connections, and the sweep that closes idle ones.
+mod state;
 /// The socket of one connection.
 mod stream;
-/// Bringing ranges of files into the page cache before they are sent.
-mod warm;
 
 pub use config::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig};
 pub use error::NetError;
@@ -48,6 +54,7 @@ pub use frames::Frames;
 pub use limits::{Claim, Connections};
 pub use milena_io::FileOwner;
 pub use outgoing::{FileRange, Outgoing};
-pub use replies::{Pipelining, Replies, Reply};
+pub use replies::Replies;
+pub use reply::{Pipelining, Reply};
 pub use server::{BoundServer, Server};
 pub use service::{Peer, Service};

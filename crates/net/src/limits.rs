@@ -1,13 +1,14 @@
 //! Limits shared by all reactors: the number of connections, and the memory for frames and large replies.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::ConnectionLimits;
 
@@ -20,7 +21,7 @@ const MAX_RATE_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Connections {
     counts: Mutex<Counts>,
-    room: Notify,
+    released: Notify,
 }
 
 #[derive(Debug)]
@@ -98,13 +99,13 @@ impl Connections {
     pub(crate) fn new(limits: ConnectionLimits) -> Self {
         let counts =
             Counts { limits, total: 0, per_ip: HashMap::new(), rate: Rate::default(), per_listener: HashMap::new() };
-        Self { counts: Mutex::new(counts), room: Notify::new() }
+        Self { counts: Mutex::new(counts), released: Notify::new() }
     }
 
     /// Replaces the limits. Existing connections stay open.
     pub fn limit(&self, limits: ConnectionLimits) {
         lock(&self.counts).limits = limits;
-        self.room.notify_waiters();
+        self.released.notify_waiters();
     }
 
     /// Number of open connections.
@@ -120,7 +121,7 @@ impl Connections {
             tokio::time::sleep(delay).await;
         }
         loop {
-            let mut freed = std::pin::pin!(self.room.notified());
+            let mut freed = std::pin::pin!(self.released.notified());
             freed.as_mut().enable();
             if let Some(outcome) = self.try_acquire(listener, ip) {
                 return outcome;
@@ -144,14 +145,14 @@ impl Drop for Permit {
         if let Some(listener) = counts.per_listener.get_mut(&self.listener) {
             listener.open -= 1;
         }
-        if let Some(from_there) = counts.per_ip.get_mut(&self.ip) {
-            *from_there -= 1;
-            if *from_there == 0 {
+        if let Some(open) = counts.per_ip.get_mut(&self.ip) {
+            *open -= 1;
+            if *open == 0 {
                 counts.per_ip.remove(&self.ip);
             }
         }
         drop(counts);
-        self.connections.room.notify_waiters();
+        self.connections.released.notify_waiters();
     }
 }
 
@@ -163,7 +164,7 @@ pub(crate) struct ReceiveMemory {
     limit: u64,
     claimed: AtomicU64,
     /// Waiting connections by id, each with the bytes it has claimed.
-    waiting: Mutex<HashMap<u64, (Waker, u64)>>,
+    waiting: Mutex<BTreeMap<u64, (Waker, u64)>>,
 }
 
 impl ReceiveMemory {
@@ -172,12 +173,12 @@ impl ReceiveMemory {
     }
 
     /// Whether the limit is reached, so that connections needing more memory must wait.
-    pub(crate) fn is_short(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.claimed.load(Ordering::SeqCst) >= self.limit
     }
 
     /// Whether any connection is waiting for memory.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         !lock(&self.waiting).is_empty()
     }
 
@@ -205,15 +206,15 @@ impl ReceiveMemory {
     pub(crate) fn wait(&self, id: u64, held: u64, waker: &Waker) -> bool {
         lock(&self.waiting).insert(id, (waker.clone(), held));
         // Check again: memory may have been freed before the waker was registered.
-        if self.is_short() {
+        if self.is_exhausted() {
             return true;
         }
-        self.forget(id);
+        self.cancel_wait(id);
         false
     }
 
     /// Removes connection `id` from the waiters.
-    pub(crate) fn forget(&self, id: u64) {
+    pub(crate) fn cancel_wait(&self, id: u64) {
         lock(&self.waiting).remove(&id);
     }
 }
@@ -303,25 +304,25 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_takes_counts_until_it_is_dropped() {
+    fn a_claim_counts_until_it_is_dropped() {
         let memory = Arc::new(ReceiveMemory::new(100));
         let claims = [Claim::new(&memory, 60), Claim::new(&memory, 60)];
-        assert!(memory.is_short() && memory.wait(1, 0, Waker::noop()));
+        assert!(memory.is_exhausted() && memory.wait(1, 0, Waker::noop()));
         drop(claims);
-        assert!(!memory.is_short() && !memory.is_wanted());
+        assert!(!memory.is_exhausted() && !memory.has_waiters());
         assert_eq!(memory.claimed.load(Ordering::SeqCst), 0);
     }
 
     #[test]
-    fn memory_is_short_until_claims_fall_below_the_limit() {
+    fn memory_is_exhausted_until_claims_fall_below_the_limit() {
         let memory = ReceiveMemory::new(100);
         memory.change(0, 99);
-        assert!(!memory.is_short());
+        assert!(!memory.is_exhausted());
         memory.change(0, 50);
-        assert!(memory.is_short() && memory.wait(1, 0, Waker::noop()) && memory.is_wanted());
+        assert!(memory.is_exhausted() && memory.wait(1, 0, Waker::noop()) && memory.has_waiters());
         memory.change(99, 60);
-        assert!(memory.is_short() && memory.is_wanted());
+        assert!(memory.is_exhausted() && memory.has_waiters());
         memory.change(60, 0);
-        assert!(!memory.is_short() && !memory.is_wanted());
+        assert!(!memory.is_exhausted() && !memory.has_waiters());
     }
 }

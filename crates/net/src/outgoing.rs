@@ -27,8 +27,8 @@ impl FileRange {
     /// Handles a send error. Only disk errors are reported to the owner, and most errors are the socket's.
     pub(crate) fn failed(&self, error: &io::Error) {
         // A socket never returns EIO.
-        let is_the_disks = rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO);
-        if let Some(owner) = self.owner.as_ref().filter(|_| is_the_disks) {
+        let is_disk_error = rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO);
+        if let Some(owner) = self.owner.as_ref().filter(|_| is_disk_error) {
             owner.unreadable(rustix::io::Errno::IO.into());
         }
     }
@@ -211,7 +211,7 @@ impl Outgoing {
             self.sent += count;
             return;
         }
-        let range = &mut placed.expect("only what was given is sent").range;
+        let range = &mut placed.expect("more bytes were sent than were queued").range;
         let count = count as u64;
         range.position += count;
         range.len -= count;
@@ -240,9 +240,9 @@ impl Outgoing {
         (self.sent, self.ranges_sent) = (0, 0);
         self.bytes.clear();
         self.ranges.clear();
-        let room = self.ranges.capacity() * size_of::<PlacedRange>();
-        if room > 0 {
-            spare::keep(std::mem::take(&mut self.ranges), room);
+        let capacity_bytes = self.ranges.capacity() * size_of::<PlacedRange>();
+        if capacity_bytes > 0 {
+            spare::keep(std::mem::take(&mut self.ranges), capacity_bytes);
         }
     }
 }
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_of_a_file_hears_of_its_disk_and_not_of_the_connection() {
+    fn a_file_owner_is_notified_of_disk_errors_but_not_of_socket_errors() {
         #[derive(Debug, Default)]
         struct Owner(std::sync::atomic::AtomicUsize);
         impl FileOwner for Owner {
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_in_bits_is_sent_once() {
+    fn partial_sends_deliver_each_byte_once() {
         let mut out = Outgoing::empty();
         for len in 1..=20_u8 {
             let mark = out.begin();

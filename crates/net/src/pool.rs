@@ -1,13 +1,13 @@
 //! One reactor's pool of free buffers. Receive buffers are initialised to their full length, so reads need no
 //! uninitialised memory.
 
-use crate::round::{BRIEF_BYTES, MAX_PUT_OFF};
+use crate::round::{BRIEF_BYTES, MAX_DELAYED_SENDS};
 
 /// Size of the standard receive buffer, in bytes.
-pub(crate) const WAKE_BYTES: usize = 256 << 10;
+pub(crate) const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Largest buffer that is pooled, in bytes.
 pub(crate) const MAX_KEPT_BYTES: usize = 4 << 20;
-/// Maximum pooled buffers of each kind: `WAKE_BYTES`, larger ones, and long output.
+/// Maximum pooled buffers of each kind: `READ_BUFFER_BYTES`, larger ones, and long output.
 const MAX_KEPT: [usize; 3] = [16, 4, 4];
 /// Largest capacity of a buffer for brief output, in bytes: a vector grows by doubling.
 const MAX_BRIEF_OUTPUT_BYTES: usize = 2 * BRIEF_BYTES;
@@ -16,22 +16,22 @@ const MAX_KEPT_OUTPUT_BYTES: usize = 1 << 20;
 
 /// Free buffers.
 #[derive(Debug, Default)]
-pub(crate) struct Pool {
-    wake: Shelf,
-    large: Shelf,
-    output: Shelf,
-    brief_output: Shelf,
+pub(crate) struct BufferPool {
+    standard: FreeList,
+    large: FreeList,
+    output: FreeList,
+    brief_output: FreeList,
 }
 
 /// Free buffers of one kind, with the most recently used last.
 #[derive(Debug, Default)]
-struct Shelf {
+struct FreeList {
     free: Vec<Vec<u8>>,
     /// Fewest free buffers since the last trim.
     fewest: usize,
 }
 
-impl Shelf {
+impl FreeList {
     fn take(&mut self, min_len: usize) -> Option<Vec<u8>> {
         let index = self.free.iter().rposition(|buffer| buffer.len() >= min_len)?;
         let buffer = self.free.remove(index);
@@ -53,11 +53,11 @@ impl Shelf {
     }
 }
 
-impl Pool {
+impl BufferPool {
     /// A buffer for at least `len` received bytes.
     pub(crate) fn take(&mut self, len: usize) -> Vec<u8> {
-        if len <= WAKE_BYTES {
-            return self.wake.take(0).unwrap_or_else(|| vec![0; WAKE_BYTES]);
+        if len <= READ_BUFFER_BYTES {
+            return self.standard.take(0).unwrap_or_else(|| vec![0; READ_BUFFER_BYTES]);
         }
         let rounded = if len <= MAX_KEPT_BYTES { len.next_power_of_two() } else { len };
         self.large.take(len).unwrap_or_else(|| vec![0; rounded])
@@ -66,8 +66,8 @@ impl Pool {
     /// Returns a receive buffer to the pool.
     pub(crate) fn put(&mut self, buffer: Vec<u8>) {
         match buffer.len() {
-            WAKE_BYTES => self.wake.put(buffer, MAX_KEPT[0]),
-            len if len > WAKE_BYTES && len <= MAX_KEPT_BYTES => self.large.put(buffer, MAX_KEPT[1]),
+            READ_BUFFER_BYTES => self.standard.put(buffer, MAX_KEPT[0]),
+            len if len > READ_BUFFER_BYTES && len <= MAX_KEPT_BYTES => self.large.put(buffer, MAX_KEPT[1]),
             _ => {}
         }
     }
@@ -83,7 +83,7 @@ impl Pool {
     pub(crate) fn put_output(&mut self, buffer: Vec<u8>) {
         debug_assert!(buffer.is_empty());
         match buffer.capacity() {
-            1..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MAX_PUT_OFF + 1),
+            1..=MAX_BRIEF_OUTPUT_BYTES => self.brief_output.put(buffer, MAX_DELAYED_SENDS + 1),
             bytes if bytes > 0 && bytes <= MAX_KEPT_OUTPUT_BYTES => self.output.put(buffer, MAX_KEPT[2]),
             _ => {}
         }
@@ -91,7 +91,7 @@ impl Pool {
 
     /// Frees the buffers that were unused since the last call.
     pub(crate) fn trim(&mut self) {
-        self.wake.trim(1);
+        self.standard.trim(1);
         self.large.trim(0);
         self.output.trim(1);
         self.brief_output.trim(1);
@@ -103,24 +103,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buffers_come_back_and_are_freed_when_nobody_needs_them() {
-        let mut pool = Pool::default();
+    fn buffers_are_reused_and_freed_when_unused() {
+        let mut pool = BufferPool::default();
         let held: Vec<_> = (0..3).map(|_| pool.take(100)).collect();
-        assert!(held.iter().all(|buffer| buffer.len() == WAKE_BYTES));
+        assert!(held.iter().all(|buffer| buffer.len() == READ_BUFFER_BYTES));
         held.into_iter().for_each(|buffer| pool.put(buffer));
         pool.trim();
-        assert_eq!(pool.wake.free.len(), 3, "they were in use since the last trim");
+        assert_eq!(pool.standard.free.len(), 3, "they were in use since the last trim");
         pool.trim();
-        assert_eq!(pool.wake.free.len(), 1);
+        assert_eq!(pool.standard.free.len(), 1);
     }
 
     #[test]
     fn a_longer_buffer_is_rounded_up_and_kept_unless_it_is_huge() {
-        let mut pool = Pool::default();
-        let buffer = pool.take(WAKE_BYTES + 1);
-        assert_eq!(buffer.len(), 2 * WAKE_BYTES);
+        let mut pool = BufferPool::default();
+        let buffer = pool.take(READ_BUFFER_BYTES + 1);
+        assert_eq!(buffer.len(), 2 * READ_BUFFER_BYTES);
         pool.put(buffer);
-        assert_eq!(pool.take(WAKE_BYTES + 1).len(), 2 * WAKE_BYTES);
+        assert_eq!(pool.take(READ_BUFFER_BYTES + 1).len(), 2 * READ_BUFFER_BYTES);
         let huge = pool.take(MAX_KEPT_BYTES + 1);
         assert_eq!(huge.len(), MAX_KEPT_BYTES + 1);
         pool.put(huge);

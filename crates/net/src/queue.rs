@@ -8,15 +8,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::later::{self, LaterReply};
+use crate::later::{self, RecyclableFuture};
 use crate::outgoing::{Outgoing, TooLong};
-use crate::replies::{Content, Pipelining, Reply, ReplyLimits};
+use crate::reply::{Content, Pipelining, Reply};
 
 /// Number of unsent file ranges at which a connection's next frames wait.
 const MAX_UNSENT_RANGES: usize = 1024;
 
 /// Maximum slot capacity kept by a connection with no deferred replies.
 const MAX_IDLE_SLOTS: usize = 8;
+
+/// Limits on a connection's queued replies, at which serving pauses.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReplyLimits {
+    pub(crate) max_in_flight: usize,
+    pub(crate) max_unsent_bytes: usize,
+}
 
 /// A deferred reply, and the ready replies queued behind it.
 struct Slot {
@@ -28,11 +35,11 @@ struct Slot {
 
 enum SlotState {
     /// Not polled yet.
-    Fresh(Pin<Box<dyn LaterReply>>),
+    Fresh(Pin<Box<dyn RecyclableFuture<Reply>>>),
     /// Polled with the task's waker, because it was at the front.
-    First(Pin<Box<dyn LaterReply>>),
+    First(Pin<Box<dyn RecyclableFuture<Reply>>>),
     /// Polled with its own waker, because other replies were ahead of it.
-    Behind(Pin<Box<dyn LaterReply>>, Arc<SlotWaker>),
+    Behind(Pin<Box<dyn RecyclableFuture<Reply>>>, Arc<SlotWaker>),
     /// Resolved.
     Done(Reply),
 }
@@ -103,7 +110,7 @@ impl ReplyQueue {
     }
 
     /// Queues a deferred reply.
-    pub(crate) fn push(&mut self, reply: Pin<Box<dyn LaterReply>>, pipelining: Pipelining) {
+    pub(crate) fn push(&mut self, reply: Pin<Box<dyn RecyclableFuture<Reply>>>, pipelining: Pipelining) {
         let holds = pipelining == Pipelining::Hold;
         self.held += usize::from(holds);
         self.fresh += 1;

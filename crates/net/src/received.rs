@@ -1,8 +1,8 @@
 //! One connection's receive buffer. An idle connection holds no buffer. A connection in the middle of a short frame
 //! holds little more than the bytes received.
 
-use crate::frames::{Head, PREFIX_BYTES};
-use crate::pool::{MAX_KEPT_BYTES, Pool, WAKE_BYTES};
+use crate::frames::{FrameState, PREFIX_BYTES};
+use crate::pool::{BufferPool, MAX_KEPT_BYTES, READ_BUFFER_BYTES};
 
 /// Up to this many leftover bytes are kept between wake-ups in an exactly sized buffer.
 const STASH_BYTES: usize = 16 << 10;
@@ -11,24 +11,24 @@ const GROWTH: usize = 4;
 
 /// Received bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub(crate) struct ReceiveBuffer {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
     /// Size, with prefix, of the last frame larger than the standard buffer, as long as such frames keep arriving. The
     /// peer has shown that it fills buffers of this size.
-    usual: usize,
+    last_large_frame: usize,
 }
 
-impl Received {
+impl ReceiveBuffer {
     /// Bytes not served yet.
     pub(crate) fn len(&self) -> usize {
         self.end - self.start
     }
 
     /// The state of the first frame.
-    pub(crate) fn head(&self, max_frame_bytes: usize) -> Head {
-        Head::of(&self.buffer[self.start..self.end], max_frame_bytes)
+    pub(crate) fn head(&self, max_frame_bytes: usize) -> FrameState {
+        FrameState::of(&self.buffer[self.start..self.end], max_frame_bytes)
     }
 
     /// Bytes not served yet.
@@ -40,10 +40,10 @@ impl Received {
     pub(crate) fn served(&mut self, bytes: usize, frames: usize) {
         debug_assert!(bytes <= self.len());
         self.start += bytes;
-        if frames > 1 || bytes <= WAKE_BYTES {
-            self.usual = 0;
+        if frames > 1 || bytes <= READ_BUFFER_BYTES {
+            self.last_large_frame = 0;
         } else {
-            self.usual = bytes.min(MAX_KEPT_BYTES);
+            self.last_large_frame = bytes.min(MAX_KEPT_BYTES);
         }
     }
 
@@ -53,17 +53,17 @@ impl Received {
     }
 
     /// Free space to read into, at least one byte.
-    pub(crate) fn room(&mut self, pool: &mut Pool, max_frame_bytes: usize) -> &mut [u8] {
+    pub(crate) fn free_space(&mut self, pool: &mut BufferPool, max_frame_bytes: usize) -> &mut [u8] {
         let len = self.len();
         let need = match self.head(max_frame_bytes) {
-            Head::Partial(frame) | Head::Complete(frame) => frame + PREFIX_BYTES,
-            Head::Unknown | Head::Hostile(_) => PREFIX_BYTES,
+            FrameState::Partial(frame) | FrameState::Complete(frame) => frame + PREFIX_BYTES,
+            FrameState::Unknown | FrameState::Invalid(_) => PREFIX_BYTES,
         };
         // The buffer never grows far beyond the bytes received, whatever length the prefix claims.
-        let allowed = len.saturating_mul(GROWTH).max(self.usual).max(WAKE_BYTES);
-        let wanted = need.max(self.usual).clamp(WAKE_BYTES, allowed).max(len + 1);
-        if self.buffer.len() < wanted {
-            let mut longer = pool.take(wanted);
+        let allowed = len.saturating_mul(GROWTH).max(self.last_large_frame).max(READ_BUFFER_BYTES);
+        let size = need.max(self.last_large_frame).clamp(READ_BUFFER_BYTES, allowed).max(len + 1);
+        if self.buffer.len() < size {
+            let mut longer = pool.take(size);
             longer[..len].copy_from_slice(&self.buffer[self.start..self.end]);
             pool.put(std::mem::replace(&mut self.buffer, longer));
             (self.start, self.end) = (0, len);
@@ -81,8 +81,8 @@ impl Received {
     }
 
     /// Ends the wake-up, and returns the buffer to the pool if little or nothing is left in it.
-    pub(crate) fn settle(&mut self, pool: &mut Pool) {
-        if self.buffer.len() < WAKE_BYTES && self.len() > 0 {
+    pub(crate) fn release_buffers(&mut self, pool: &mut BufferPool) {
+        if self.buffer.len() < READ_BUFFER_BYTES && self.len() > 0 {
             return;
         }
         if self.len() <= STASH_BYTES {
@@ -100,8 +100,8 @@ impl Received {
     /// Whether the partial frame fits in the current buffer.
     pub(crate) fn fits(&self, max_frame_bytes: usize) -> bool {
         match self.head(max_frame_bytes) {
-            Head::Partial(frame) => frame + PREFIX_BYTES <= self.buffer.len(),
-            Head::Unknown | Head::Complete(_) | Head::Hostile(_) => false,
+            FrameState::Partial(frame) => frame + PREFIX_BYTES <= self.buffer.len(),
+            FrameState::Unknown | FrameState::Complete(_) | FrameState::Invalid(_) => false,
         }
     }
 }
@@ -113,20 +113,20 @@ mod tests {
     const MAX: usize = 100 << 20;
 
     /// Receives `bytes` in one wake-up, and serves whole frames.
-    fn receive(received: &mut Received, pool: &mut Pool, mut bytes: &[u8]) -> usize {
+    fn receive(received: &mut ReceiveBuffer, pool: &mut BufferPool, mut bytes: &[u8]) -> usize {
         let mut frames = 0;
         while !bytes.is_empty() {
-            let room = received.room(pool, MAX);
-            let count = room.len().min(bytes.len());
-            room[..count].copy_from_slice(&bytes[..count]);
+            let free_space = received.free_space(pool, MAX);
+            let count = free_space.len().min(bytes.len());
+            free_space[..count].copy_from_slice(&bytes[..count]);
             bytes = &bytes[count..];
             received.filled(count);
-            while let Head::Complete(len) = received.head(MAX) {
+            while let FrameState::Complete(len) = received.head(MAX) {
                 received.served(len + PREFIX_BYTES, 1);
                 frames += 1;
             }
         }
-        received.settle(pool);
+        received.release_buffers(pool);
         frames
     }
 
@@ -138,14 +138,14 @@ mod tests {
 
     #[test]
     fn nothing_is_held_between_frames() {
-        let (mut received, mut pool) = (Received::default(), Pool::default());
+        let (mut received, mut pool) = (ReceiveBuffer::default(), BufferPool::default());
         assert_eq!(receive(&mut received, &mut pool, &framed(100).repeat(3)), 3);
         assert_eq!((received.held(), received.len()), (0, 0));
     }
 
     #[test]
-    fn a_frame_that_trickles_in_holds_what_it_got() {
-        let (mut received, mut pool) = (Received::default(), Pool::default());
+    fn a_frame_that_trickles_in_holds_only_the_bytes_received() {
+        let (mut received, mut pool) = (ReceiveBuffer::default(), BufferPool::default());
         let frame = framed(100);
         for (index, byte) in frame.iter().enumerate().take(100) {
             assert_eq!(receive(&mut received, &mut pool, &[*byte]), 0);
@@ -156,35 +156,35 @@ mod tests {
     }
 
     #[test]
-    fn a_long_frame_that_has_only_begun_holds_next_to_nothing() {
-        let (mut received, mut pool) = (Received::default(), Pool::default());
+    fn the_prefix_of_a_large_frame_allocates_no_large_buffer() {
+        let (mut received, mut pool) = (ReceiveBuffer::default(), BufferPool::default());
         receive(&mut received, &mut pool, &framed(MAX)[..7]);
         assert_eq!(received.held(), 7);
         assert!(!received.fits(MAX));
     }
 
     #[test]
-    fn a_buffer_grows_with_what_arrives() {
-        let (mut received, mut pool) = (Received::default(), Pool::default());
+    fn a_buffer_grows_with_the_bytes_received() {
+        let (mut received, mut pool) = (ReceiveBuffer::default(), BufferPool::default());
         let frame = framed(20 << 20);
         let mut arrived = 0;
         for piece in frame.chunks(64 << 10) {
             receive(&mut received, &mut pool, piece);
             arrived += piece.len();
-            let limit = (arrived * GROWTH).next_power_of_two().max(WAKE_BYTES);
+            let limit = (arrived * GROWTH).next_power_of_two().max(READ_BUFFER_BYTES);
             assert!(received.held() <= limit as u64, "{} bytes for {arrived}", received.held());
         }
         assert_eq!((received.held(), received.len()), (0, 0));
     }
 
     #[test]
-    fn who_sends_long_frames_again_and_again_gets_long_buffers_at_once() {
-        let (mut received, mut pool) = (Received::default(), Pool::default());
+    fn repeated_large_frames_get_a_large_buffer_immediately() {
+        let (mut received, mut pool) = (ReceiveBuffer::default(), BufferPool::default());
         let frame = framed(1 << 20);
         receive(&mut received, &mut pool, &frame);
-        assert!(received.room(&mut pool, MAX).len() >= frame.len());
-        received.settle(&mut pool);
+        assert!(received.free_space(&mut pool, MAX).len() >= frame.len());
+        received.release_buffers(&mut pool);
         receive(&mut received, &mut pool, &framed(100));
-        assert_eq!(received.room(&mut pool, MAX).len(), WAKE_BYTES);
+        assert_eq!(received.free_space(&mut pool, MAX).len(), READ_BUFFER_BYTES);
     }
 }

@@ -9,95 +9,95 @@ use std::cell::Cell;
 /// Maximum bytes of requests, and of replies, in a brief turn.
 pub(crate) const BRIEF_BYTES: usize = 4 << 10;
 /// Maximum connections per reactor with a delayed send.
-pub(crate) const MAX_PUT_OFF: usize = 256;
+pub(crate) const MAX_DELAYED_SENDS: usize = 256;
 
 thread_local! {
     /// Whether any connection has read in this round.
-    static UNDER_WAY: Cell<bool> = const { Cell::new(false) };
+    static ROUND_STARTED: Cell<bool> = const { Cell::new(false) };
     /// Number of connections with a delayed send.
-    static PUT_OFF: Cell<usize> = const { Cell::new(0) };
+    static DELAYED_SENDS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Starts a new round after this thread's reactor was idle.
 pub(crate) fn begin() {
-    UNDER_WAY.set(false);
+    ROUND_STARTED.set(false);
 }
 
 /// How a connection served the bytes that it read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Served {
+pub(crate) enum Turn {
     /// The requests were small, and all have short replies or none.
-    Briefly {
+    Brief {
         /// There is something to send.
         has_replies: bool,
     },
     /// Anything else.
-    AtLength,
+    Long,
 }
 
 /// A connection's scheduling state in the round. It moves behind the others by waking itself.
 #[derive(Debug, Default)]
-pub(crate) enum Place {
+pub(crate) enum Schedule {
     /// Its last read was not served briefly.
     #[default]
     Long,
     /// Like `Long`, and it has already yielded once.
-    SteppedBack,
+    Yielded,
     /// Its last read was served briefly.
     Brief,
     /// Like `Brief`, and its replies wait for its next turn.
-    PutOff { _counted: Counted },
+    Delayed { _permit: DelayPermit },
 }
 
-/// Counts one connection in [`PUT_OFF`] until dropped.
+/// Counts one connection in [`DELAYED_SENDS`] until dropped.
 #[derive(Debug)]
-pub(crate) struct Counted(());
+pub(crate) struct DelayPermit(());
 
-impl Counted {
-    fn unless_too_many() -> Option<Self> {
-        let before = PUT_OFF.get();
-        (before < MAX_PUT_OFF).then(|| {
-            PUT_OFF.set(before + 1);
+impl DelayPermit {
+    fn try_acquire() -> Option<Self> {
+        let before = DELAYED_SENDS.get();
+        (before < MAX_DELAYED_SENDS).then(|| {
+            DELAYED_SENDS.set(before + 1);
             Self(())
         })
     }
 }
 
-impl Drop for Counted {
+impl Drop for DelayPermit {
     fn drop(&mut self) {
-        PUT_OFF.set(PUT_OFF.get() - 1);
+        DELAYED_SENDS.set(DELAYED_SENDS.get() - 1);
     }
 }
 
-impl Place {
+impl Schedule {
     /// Called at the start of a turn. Returns whether to yield to the others first, which happens at most once per
     /// turn.
-    pub(crate) fn steps_back(&mut self) -> bool {
+    pub(crate) fn should_yield(&mut self) -> bool {
         match self {
-            Self::Long if PUT_OFF.get() > 0 => *self = Self::SteppedBack,
-            Self::SteppedBack => *self = Self::Long,
-            Self::PutOff { .. } => *self = Self::Brief,
+            Self::Long if DELAYED_SENDS.get() > 0 => *self = Self::Yielded,
+            Self::Yielded => *self = Self::Long,
+            Self::Delayed { .. } => *self = Self::Brief,
             Self::Long | Self::Brief => {}
         }
-        matches!(self, Self::SteppedBack)
+        matches!(self, Self::Yielded)
     }
 
     /// Called after serving a read. Returns whether to delay the send until the other connections have run.
-    pub(crate) fn puts_off(&mut self, served: Served) -> bool {
-        let is_first = !UNDER_WAY.replace(true);
+    pub(crate) fn should_delay_send(&mut self, served: Turn) -> bool {
+        let is_first = !ROUND_STARTED.replace(true);
         *self = match served {
-            Served::Briefly { has_replies: true } if !is_first => {
-                Counted::unless_too_many().map_or(Self::Brief, |_counted| Self::PutOff { _counted })
+            Turn::Brief { has_replies: true } if !is_first => {
+                DelayPermit::try_acquire().map_or(Self::Brief, |_permit| Self::Delayed { _permit })
             }
-            Served::Briefly { .. } => Self::Brief,
-            Served::AtLength => Self::Long,
+            Turn::Brief { .. } => Self::Brief,
+            Turn::Long => Self::Long,
         };
-        matches!(self, Self::PutOff { .. })
+        matches!(self, Self::Delayed { .. })
     }
 
     /// Whether the last turn was a brief one.
     pub(crate) fn is_brief(&self) -> bool {
-        matches!(self, Self::Brief | Self::PutOff { .. })
+        matches!(self, Self::Brief | Self::Delayed { .. })
     }
 }
 
@@ -105,27 +105,27 @@ impl Place {
 mod tests {
     use super::*;
 
-    const ANSWERED: Served = Served::Briefly { has_replies: true };
+    const REPLIED: Turn = Turn::Brief { has_replies: true };
 
     #[test]
-    fn all_but_the_first_of_a_round_put_off_brief_replies_up_to_a_limit() {
+    fn all_connections_but_the_first_delay_brief_replies_up_to_a_limit() {
         begin();
-        let mut places: Vec<_> = (0..MAX_PUT_OFF + 2).map(|_| Place::default()).collect();
-        let put_off: Vec<_> = places.iter_mut().map(|place| place.puts_off(ANSWERED)).collect();
-        assert_eq!(put_off, [&[false][..], &[true; MAX_PUT_OFF], &[false]].concat());
-        drop(places);
-        assert_eq!(PUT_OFF.get(), 0);
-        assert!(!Place::default().puts_off(Served::Briefly { has_replies: false }));
-        assert!(!Place::default().puts_off(Served::AtLength));
+        let mut schedules: Vec<_> = (0..MAX_DELAYED_SENDS + 2).map(|_| Schedule::default()).collect();
+        let delayed: Vec<_> = schedules.iter_mut().map(|schedule| schedule.should_delay_send(REPLIED)).collect();
+        assert_eq!(delayed, [&[false][..], &[true; MAX_DELAYED_SENDS], &[false]].concat());
+        drop(schedules);
+        assert_eq!(DELAYED_SENDS.get(), 0);
+        assert!(!Schedule::default().should_delay_send(Turn::Brief { has_replies: false }));
+        assert!(!Schedule::default().should_delay_send(Turn::Long));
     }
 
     #[test]
-    fn who_takes_long_steps_back_once_and_only_for_replies_that_were_put_off() {
-        let (mut long, mut brief) = (Place::default(), Place::default());
-        long.puts_off(Served::AtLength);
-        assert!(!long.steps_back());
-        assert!(brief.puts_off(ANSWERED));
-        assert_eq!([long.steps_back(), long.steps_back()], [true, false]);
-        assert_eq!([brief.steps_back(), long.steps_back()], [false, false]);
+    fn a_slow_connection_yields_once_and_only_to_delayed_replies() {
+        let (mut long, mut brief) = (Schedule::default(), Schedule::default());
+        long.should_delay_send(Turn::Long);
+        assert!(!long.should_yield());
+        assert!(brief.should_delay_send(REPLIED));
+        assert_eq!([long.should_yield(), long.should_yield()], [true, false]);
+        assert_eq!([brief.should_yield(), long.should_yield()], [false, false]);
     }
 }

@@ -8,7 +8,7 @@ use crate::{Frames, Replies};
 /// The two ends of a connection.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// Connection id, unique for the life of the process.
+    /// Connection id, unique within its server.
     pub id: u64,
     /// Name of the listener that accepted it.
     pub listener: Arc<str>,
@@ -20,7 +20,7 @@ pub struct Peer {
     pub reactor: usize,
 }
 
-/// Turns frames into replies. All calls for a connection come from its reactor's thread, inside a tokio runtime that
+/// Turns frames into replies. All calls for a connection come from its reactor, inside a tokio runtime that
 /// has `spawn_local` and timers. A panic in any of them closes that connection only.
 pub trait Service: Send + Sync + 'static {
     /// State of one connection; lives on its reactor.

@@ -8,14 +8,14 @@ use std::cell::RefCell;
 /// Maximum size of one spare, in bytes.
 const MAX_SPARE_BYTES: usize = 128 << 10;
 /// Maximum total size of a thread's spares of one type, in bytes.
-const MAX_SHELF_BYTES: usize = 1 << 20;
+const MAX_LIST_BYTES: usize = 1 << 20;
 
 thread_local! {
-    /// A [`Shelf`] for each of the few types.
-    static SHELVES: RefCell<Vec<Box<dyn Any>>> = const { RefCell::new(Vec::new()) };
+    /// A [`SpareList`] for each of the few types.
+    static LISTS: RefCell<Vec<Box<dyn Any>>> = const { RefCell::new(Vec::new()) };
 }
 
-struct Shelf<T> {
+struct SpareList<T> {
     /// Each spare with its size in bytes.
     spares: Vec<(T, usize)>,
     bytes: usize,
@@ -23,9 +23,9 @@ struct Shelf<T> {
 
 /// Takes this thread's most recently kept `T`, if any.
 pub fn take<T: 'static>() -> Option<T> {
-    with_shelf(|shelf| {
-        let (spare, bytes) = shelf.spares.pop()?;
-        shelf.bytes -= bytes;
+    with_list(|list| {
+        let (spare, bytes) = list.spares.pop()?;
+        list.bytes -= bytes;
         Some(spare)
     })
 }
@@ -34,22 +34,22 @@ pub fn take<T: 'static>() -> Option<T> {
 /// references may live as long as the thread. Its `Drop` must not call into this module.
 pub fn keep<T: 'static>(spare: T, bytes: usize) {
     let bytes = bytes + size_of::<(T, usize)>();
-    with_shelf(|shelf| {
-        if bytes <= MAX_SPARE_BYTES && shelf.bytes + bytes <= MAX_SHELF_BYTES {
-            shelf.bytes += bytes;
-            shelf.spares.push((spare, bytes));
+    with_list(|list| {
+        if bytes <= MAX_SPARE_BYTES && list.bytes + bytes <= MAX_LIST_BYTES {
+            list.bytes += bytes;
+            list.spares.push((spare, bytes));
         }
     });
 }
 
-fn with_shelf<T: 'static, R>(work: impl FnOnce(&mut Shelf<T>) -> R) -> R {
-    SHELVES.with_borrow_mut(|shelves| {
-        if let Some(shelf) = shelves.iter_mut().find_map(|shelf| shelf.downcast_mut()) {
-            return work(shelf);
+fn with_list<T: 'static, R>(work: impl FnOnce(&mut SpareList<T>) -> R) -> R {
+    LISTS.with_borrow_mut(|lists| {
+        if let Some(list) = lists.iter_mut().find_map(|list| list.downcast_mut()) {
+            return work(list);
         }
-        let mut shelf = Shelf { spares: Vec::new(), bytes: 0 };
-        let result = work(&mut shelf);
-        shelves.push(Box::new(shelf));
+        let mut list = SpareList { spares: Vec::new(), bytes: 0 };
+        let result = work(&mut list);
+        lists.push(Box::new(list));
         result
     })
 }
@@ -59,11 +59,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spares_come_back_by_their_type_as_far_as_there_is_room() {
+    fn spares_are_reused_by_type_within_the_limits() {
         keep('x', 0);
         keep('y', MAX_SPARE_BYTES);
         for _ in 0..2 {
-            (0..100_u8).for_each(|number| keep(number, MAX_SHELF_BYTES / 10));
+            (0..100_u8).for_each(|number| keep(number, MAX_LIST_BYTES / 10));
             assert_eq!(std::iter::from_fn(take).collect::<Vec<u8>>(), [8, 7, 6, 5, 4, 3, 2, 1, 0]);
         }
         assert_eq!([take(), take()], [Some('x'), None]);

@@ -9,7 +9,7 @@ use common::{Client, Running, config};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 #[test]
-fn without_descriptors_the_connections_that_are_there_go_on_and_others_wait() {
+fn without_descriptors_open_connections_are_served_and_new_ones_wait() {
     let running = Running::start(config());
     let mut first = running.connect();
     first.echo(b"r0");

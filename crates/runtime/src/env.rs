@@ -8,15 +8,17 @@ use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
 use parking_lot::Mutex;
 
 use crate::fatal::FatalErrors;
+use crate::network::Network;
 use crate::task::{Shutdown, Task};
 use crate::thread_pool::ThreadPool;
 
-/// One node's clock, disk, random numbers and executors. Clones share them.
+/// One node's clock, disk, network, random numbers and executors. Clones share them.
 #[derive(Clone)]
 pub struct Env {
     clock: Arc<dyn Clock>,
     disk: Arc<dyn Disk>,
     fatal: FatalErrors,
+    network: Option<Arc<dyn Network>>,
     rng: EnvRng,
     /// Whether tasks and jobs run on the caller's thread.
     simulated: bool,
@@ -30,13 +32,24 @@ impl Env {
 
     /// Real threads and random numbers, with the given clock and disk.
     pub fn threaded(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Self {
-        Self { clock, disk, fatal: FatalErrors::default(), rng: EnvRng(None), simulated: false }
+        Self { clock, disk, fatal: FatalErrors::default(), network: None, rng: EnvRng(None), simulated: false }
     }
 
     /// Runs every task and job as a local task of the calling thread's tokio runtime, with seeded random numbers.
     pub fn simulated(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>, seed: u64) -> Self {
         let rng = EnvRng(Some(Arc::new(Mutex::new(SimRng::new(seed)))));
         Self { rng, simulated: true, ..Self::threaded(clock, disk) }
+    }
+
+    /// Replaces the operating system's sockets with a simulated network.
+    #[must_use]
+    pub fn with_network(self, network: Arc<dyn Network>) -> Self {
+        Self { network: Some(network), ..self }
+    }
+
+    /// The simulated network, or `None` for the operating system's sockets.
+    pub fn network(&self) -> Option<&dyn Network> {
+        self.network.as_deref()
     }
 
     /// The clock.

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 /// An error that stops the node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,33 +39,24 @@ pub enum Fatal {
 
 /// Holds a node's first fatal error. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct FatalErrors(watch::Sender<Option<Fatal>>);
+pub struct FatalErrors(Arc<SetOnce<Fatal>>);
 
 impl FatalErrors {
     /// Reports a fatal error. Only the first one is kept.
     pub fn report(&self, fatal: Fatal) {
-        self.0.send_if_modified(|reported| {
-            let first = reported.is_none();
-            reported.get_or_insert(fatal);
-            first
-        });
+        let _ = self.0.set(fatal);
     }
 
     /// # Errors
     /// The fatal error, if one was reported.
     pub fn check(&self) -> Result<(), Fatal> {
-        self.0.borrow().clone().map_or(Ok(()), Err)
+        self.0.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Waits for a fatal error, which may never occur.
     pub fn wait(&self) -> impl Future<Output = Fatal> + use<> {
-        let mut reported = self.0.subscribe();
-        async move {
-            match reported.wait_for(Option::is_some).await.ok().and_then(|fatal| fatal.clone()) {
-                Some(fatal) => fatal,
-                None => std::future::pending().await,
-            }
-        }
+        let reported = Arc::clone(&self.0);
+        async move { reported.wait().await.clone() }
     }
 
     /// Makes a panic on `thread` fatal for as long as the guard lives.

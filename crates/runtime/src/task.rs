@@ -1,35 +1,45 @@
 //! Background loops: async tasks that have a thread each in production and share one in the simulator.
 
 use std::io;
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{SetOnce, oneshot};
 
 use crate::fatal::PanicGuard;
 
 /// A running background loop. Dropping it requests shutdown without waiting.
 pub struct Task<T = ()> {
-    shutdown: watch::Sender<()>,
+    shutdown: ShutdownOnDrop,
     output: oneshot::Receiver<T>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Tells a task when to stop.
+/// Requests a task's shutdown when it is dropped.
+#[derive(Default)]
+struct ShutdownOnDrop(Arc<SetOnce<()>>);
+
+impl Drop for ShutdownOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.set(());
+    }
+}
+
+/// Signals to a task that it should stop.
 #[derive(Clone)]
-pub struct Shutdown(watch::Receiver<()>);
+pub struct Shutdown(Arc<SetOnce<()>>);
 
 impl Shutdown {
     /// Whether the task should stop.
     pub fn is_requested(&self) -> bool {
-        self.0.has_changed().is_err()
+        self.0.initialized()
     }
 
     /// Returns when the task should stop.
     pub async fn requested(&self) {
-        // Nothing is ever sent, so this returns when the sender is dropped.
-        let _ = self.0.clone().changed().await;
+        self.0.wait().await;
     }
 
     /// Runs `work` to its end, or returns `None` as soon as the task should stop.
@@ -53,7 +63,8 @@ impl<T: Send + 'static> Task<T> {
         guard: PanicGuard,
         run: impl FnOnce(Shutdown) -> F + Send + 'static,
     ) -> io::Result<Self> {
-        let (shutdown, signal) = watch::channel(());
+        let shutdown = ShutdownOnDrop::default();
+        let signal = Arc::clone(&shutdown.0);
         let (done, output) = oneshot::channel();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             // The guard is dropped first, so that a panic is reported before `stop` returns.
@@ -67,7 +78,8 @@ impl<T: Send + 'static> Task<T> {
         guard: PanicGuard,
         run: impl FnOnce(Shutdown) -> F + 'static,
     ) -> Self {
-        let (shutdown, signal) = watch::channel(());
+        let shutdown = ShutdownOnDrop::default();
+        let signal = Arc::clone(&shutdown.0);
         let (done, output) = oneshot::channel();
         tokio::task::spawn_local(async move {
             let _guard = guard;

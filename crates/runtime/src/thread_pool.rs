@@ -143,9 +143,9 @@ impl Shared {
                 return Some(job);
             }
             state.idle += 1;
-            let late = !surplus && !state.stopping && self.work.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
+            let timed_out = !surplus && !state.stopping && self.work.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
             state.idle -= 1;
-            if surplus || ((late || state.stopping) && state.jobs.is_empty()) {
+            if surplus || ((timed_out || state.stopping) && state.jobs.is_empty()) {
                 state.threads -= 1;
                 self.exited.notify_all();
                 return None;
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_threads_than_allowed_work_at_once_and_a_stop_does_what_is_queued() {
+    fn the_thread_limit_holds_and_stop_runs_the_queued_jobs() {
         let threads = ThreadPool::new("test", 2, None);
         let (done, busy, peak) =
             (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
@@ -191,16 +191,16 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_any_more_is_not_done() {
+    fn a_cancelled_call_is_skipped() {
         let threads = ThreadPool::new("test", 1, None);
         let (go, wait) = mpsc::channel::<()>();
         threads.run(move || assert!(wait.recv().is_err()));
         let done = Arc::<AtomicUsize>::default();
-        let (given_up, awaited) = (Arc::clone(&done), Arc::clone(&done));
-        let mut given_up = Box::pin(threads.call(move || given_up.fetch_add(1, Ordering::SeqCst)));
-        let polled = given_up.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+        let (cancelled, awaited) = (Arc::clone(&done), Arc::clone(&done));
+        let mut cancelled = Box::pin(threads.call(move || cancelled.fetch_add(1, Ordering::SeqCst)));
+        let polled = cancelled.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
         assert!(polled.is_pending());
-        drop(given_up);
+        drop(cancelled);
         let mut awaited = Box::pin(threads.call(move || awaited.fetch_add(1, Ordering::SeqCst)));
         assert!(awaited.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_pending());
         drop(go);
@@ -209,12 +209,12 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_takes_no_thread_away() {
+    fn a_thread_survives_a_panic_in_a_job() {
         let threads = ThreadPool::new("test", 1, None);
-        let (result, tell) = (mpsc::channel(), 7);
-        threads.run(|| panic!("as the test wants it"));
+        let (result, value) = (mpsc::channel(), 7);
+        threads.run(|| panic!("on purpose"));
         let to = result.0;
-        threads.run(move || to.send(tell).unwrap());
+        threads.run(move || to.send(value).unwrap());
         assert_eq!(result.1.recv(), Ok(7));
     }
 }

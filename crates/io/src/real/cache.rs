@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::OFlags;
 use rustix::process::{Resource, getrlimit};
 
 use crate::disk::{File, OpenMode, is_out_of_files};
+use crate::platform;
 
 /// Maximum number of cached descriptors, however high the process limit is.
 const MAX_OPEN_FILES: usize = 1 << 16;
@@ -84,12 +84,12 @@ impl PathLock {
     fn new(paths: impl Fn(&Registry) -> Vec<Arc<Path>>) -> Self {
         let mut registry = REGISTRY.lock();
         loop {
-            let wanted = paths(&registry);
+            let requested = paths(&registry);
             let overlaps =
-                |held: &Arc<Path>| wanted.iter().any(|path| path.starts_with(held) || held.starts_with(path));
+                |held: &Arc<Path>| requested.iter().any(|path| path.starts_with(held) || held.starts_with(path));
             if !registry.locked.iter().any(overlaps) {
-                registry.locked.extend(wanted.iter().cloned());
-                return Self(wanted);
+                registry.locked.extend(requested.iter().cloned());
+                return Self(requested);
             }
             UNLOCKED.wait(&mut registry);
         }
@@ -215,8 +215,8 @@ fn open_descriptor(path: &Path, mode: OpenMode) -> io::Result<Arc<fs::File>> {
         OpenMode::CreateNew => options.write(true).create_new(true),
     };
     let file = evicting(|| options.open(path))?;
-    // Otherwise each read after a write changes the inode. Only the file's owner may set this flag.
-    let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+    // Otherwise each read after a write changes the inode.
+    platform::disable_atime(&file);
     Ok(Arc::new(file))
 }
 

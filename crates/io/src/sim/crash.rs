@@ -11,17 +11,17 @@ const SECTOR: usize = 512;
 /// Decides for every file and directory what survives, and makes that the durable and the live state.
 pub(super) fn lose_power(tree: &mut Tree, rng: &mut SimRng) {
     // One mode for the whole disk makes the pure cases (all kept, all lost) as likely as the mixtures.
-    let mood = rng.below(4);
+    let mode = rng.below(4);
     for inode in &mut tree.inodes {
         match inode {
-            Inode::File(content) => settle_file(content, mood, rng),
-            Inode::Dir(dir) => settle_dir(dir, mood, rng),
+            Inode::File(content) => crash_file(content, mode, rng),
+            Inode::Dir(dir) => crash_dir(dir, mode, rng),
         }
     }
 }
 
-fn settle_dir(dir: &mut Directory, mood: u64, rng: &mut SimRng) {
-    let keep = match mood {
+fn crash_dir(dir: &mut Directory, mode: u64, rng: &mut SimRng) {
+    let keep = match mode {
         0 => 0,
         1 => dir.pending.len(),
         _ => rng.below(dir.pending.len() as u64 + 1) as usize,
@@ -32,19 +32,19 @@ fn settle_dir(dir: &mut Directory, mood: u64, rng: &mut SimRng) {
     dir.live.clone_from(&dir.durable);
 }
 
-fn settle_file(content: &mut Content, mood: u64, rng: &mut SimRng) {
+fn crash_file(content: &mut Content, mode: u64, rng: &mut SimRng) {
     let pending = std::mem::take(&mut content.pending);
     let prefix = rng.below(pending.len() as u64 + 1) as usize;
     for (number, change) in pending.into_iter().enumerate() {
-        match mood {
+        match mode {
             0 => {}
             1 => change.apply(&mut content.durable),
             2 if number < prefix => change.apply(&mut content.durable),
-            2 if number == prefix => torn(change, rng, &mut content.durable),
+            2 if number == prefix => apply_torn(change, rng, &mut content.durable),
             2 => {}
             _ => match rng.below(4) {
                 0 => {}
-                1 => torn(change, rng, &mut content.durable),
+                1 => apply_torn(change, rng, &mut content.durable),
                 _ => change.apply(&mut content.durable),
             },
         }
@@ -53,7 +53,7 @@ fn settle_file(content: &mut Content, mood: u64, rng: &mut SimRng) {
 }
 
 /// Applies part of a write: a prefix of its sectors, or any subset with the file already extended.
-fn torn(change: Change, rng: &mut SimRng, to: &mut Vec<u8>) {
+fn apply_torn(change: Change, rng: &mut SimRng, to: &mut Vec<u8>) {
     let Change::Write { position, bytes } = change else { return };
     let whole_length = rng.below(2) == 0;
     if whole_length && to.len() < position as usize + bytes.len() {

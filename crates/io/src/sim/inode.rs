@@ -33,7 +33,7 @@ pub(super) struct Content {
     pub(super) durable: Vec<u8>,
     pub(super) pending: Vec<Change>,
     /// Number of changes that are no longer pending.
-    settled: u64,
+    synced_changes: u64,
     /// When it was last written or truncated, ms since 1970.
     pub(super) modified_ms: i64,
 }
@@ -71,7 +71,7 @@ impl Content {
 
     /// Number of the last change so far.
     pub(super) fn newest(&self) -> u64 {
-        self.settled + self.pending.len() as u64
+        self.synced_changes + self.pending.len() as u64
     }
 
     pub(super) fn sync(&mut self) {
@@ -80,7 +80,7 @@ impl Content {
 
     /// Makes the changes up to this number durable.
     pub(super) fn sync_to(&mut self, number: u64) {
-        let count = number.saturating_sub(self.settled) as usize;
+        let count = number.saturating_sub(self.synced_changes) as usize;
         if count == self.pending.len() && count > 0 {
             self.durable.clone_from(&self.live);
             self.pending.clear();
@@ -88,7 +88,7 @@ impl Content {
             let durable = &mut self.durable;
             self.pending.drain(..count).for_each(|change| change.apply(durable));
         }
-        self.settled += count as u64;
+        self.synced_changes += count as u64;
     }
 
     pub(super) fn flip_bit(&mut self, byte: usize, bit: u8) {

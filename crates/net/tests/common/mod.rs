@@ -1,6 +1,7 @@
 //! A service controlled by its frames, and a blocking client. A frame's first byte is the command and its second the
 //! argument. Replies echo the frame unless the command specifies otherwise.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
+#![allow(clippy::disallowed_methods, reason = "the clients use real time")]
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -10,12 +11,14 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use milena_net::{
-    FileRange, Frames, ListenerConfig, NetConfig, Outgoing, Peer, Pipelining, Replies, Reply, Server, Service,
+    BoundServer, FileRange, Frames, ListenerConfig, NetConfig, NetError, Outgoing, Peer, Pipelining, Replies, Reply,
+    Server, Service,
 };
+use milena_runtime::Env;
 use tokio::sync::Semaphore;
 
 /// Timeout for expected events. Only a failing test reaches it.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An event recorded by the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +34,7 @@ pub enum Event {
 
 /// The test service and its controls.
 #[derive(Default)]
-pub struct Lab {
+pub struct TestService {
     events: Arc<Mutex<Vec<Event>>>,
     changed: Condvar,
     gates: Mutex<HashMap<u8, Arc<Semaphore>>>,
@@ -39,13 +42,13 @@ pub struct Lab {
     pub file: Option<Arc<File>>,
 }
 
-impl Lab {
-    /// A lab whose `f` frames are answered from `file`.
+impl TestService {
+    /// A service that replies to `f` frames from `file`.
     pub fn with_file(file: File) -> Self {
         Self { file: Some(Arc::new(file)), ..Self::default() }
     }
 
-    fn note(&self, event: Event) {
+    fn record(&self, event: Event) {
         self.events.lock().unwrap().push(event);
         self.changed.notify_all();
     }
@@ -68,7 +71,7 @@ impl Lab {
     pub fn wait_for(&self, event: &Event, count: usize) {
         let happened = |events: &[Event]| events.iter().filter(|other| *other == event).count() >= count;
         let events = self.events.lock().unwrap();
-        let (events, _) = self.changed.wait_timeout_while(events, PATIENCE, |events| !happened(events)).unwrap();
+        let (events, _) = self.changed.wait_timeout_while(events, TIMEOUT, |events| !happened(events)).unwrap();
         let count_now = events.iter().filter(|other| *other == event).count();
         assert!(count_now >= count, "{event:?} has happened {count_now} times: {events:?}");
     }
@@ -92,11 +95,11 @@ impl Lab {
             match frame[0] {
                 b'w' => Reply::write(move |out| {
                     out.bytes.extend_from_slice(&frame);
-                    if frame.ends_with(b" fails") { Err("asked to".into()) } else { Ok(()) }
+                    if frame.ends_with(b" fails") { Err("on purpose".into()) } else { Ok(()) }
                 }),
-                b'k' => Reply::close("asked to, later"),
+                b'k' => Reply::close("on purpose, deferred"),
                 b'N' => Reply::none(),
-                b'y' => panic!("asked to, later"),
+                b'y' => panic!("on purpose, deferred"),
                 _ => {
                     let mut out = Outgoing::new();
                     out.bytes.extend_from_slice(&frame);
@@ -110,7 +113,7 @@ impl Lab {
     /// Keeps the whole reactor waiting at a gate.
     fn block(&self, frame: &[u8], replies: &mut Replies<'_>) {
         let (gate, begun) = (self.gate(frame[1]), Instant::now());
-        while gate.forget_permits(1) == 0 && begun.elapsed() < 2 * PATIENCE {
+        while gate.forget_permits(1) == 0 && begun.elapsed() < 2 * TIMEOUT {
             std::thread::sleep(Duration::from_millis(1));
         }
         replies.ready(|out| out.bytes.extend_from_slice(frame));
@@ -140,14 +143,14 @@ impl Lab {
         out.file(range(0, 5));
     }
 
-    fn answer(&self, frame: &[u8], replies: &mut Replies<'_>) {
+    fn reply(&self, frame: &[u8], replies: &mut Replies<'_>) {
         match frame.first() {
             Some(b'l' | b'w' | b'h' | b'k' | b'N' | b'y') => self.later(frame, replies),
             Some(b'B') => self.block(frame, replies),
             Some(b'n') => replies.none(),
-            Some(b'c') => replies.close("asked to"),
-            Some(b'C') => replies.close_now("asked to"),
-            Some(b'x') => panic!("asked to"),
+            Some(b'c') => replies.close("on purpose"),
+            Some(b'C') => replies.close_now("on purpose"),
+            Some(b'x') => panic!("on purpose"),
             Some(b'u') => {}
             Some(b'f') => replies.ready(|out| self.file(out, false)),
             Some(b'F') => replies.ready(|out| self.file(out, true)),
@@ -171,37 +174,37 @@ impl Lab {
     }
 }
 
-impl Service for Lab {
+impl Service for TestService {
     type Session = ();
 
     fn connect(&self, peer: &Peer) {
         self.peers.lock().unwrap().push(peer.clone());
-        self.note(Event::Connected);
+        self.record(Event::Connected);
     }
 
     fn serve(&self, (): &mut (), frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
-        self.note(Event::Called);
+        self.record(Event::Called);
         match frames.peek().and_then(<[u8]>::first) {
             // Take all frames before replying to the first.
             Some(b'a') => {
                 let taken: Vec<&mut [u8]> = std::iter::from_fn(|| frames.take()).collect();
                 for frame in taken {
-                    self.note(Event::Served(frame.to_vec()));
-                    self.answer(frame, replies);
+                    self.record(Event::Served(frame.to_vec()));
+                    self.reply(frame, replies);
                 }
             }
             Some(b'0') => {}
             _ => {
                 while let Some(frame) = frames.take() {
-                    self.note(Event::Served(frame.to_vec()));
-                    self.answer(frame, replies);
+                    self.record(Event::Served(frame.to_vec()));
+                    self.reply(frame, replies);
                 }
             }
         }
     }
 
     fn disconnect(&self, (): ()) {
-        self.note(Event::Disconnected);
+        self.record(Event::Disconnected);
     }
 }
 
@@ -215,20 +218,25 @@ pub fn config() -> NetConfig {
     NetConfig { listeners: vec![listener()], reactors: Some(2), backlog: 1024, ..NetConfig::default() }
 }
 
-/// A running server of a [`Lab`].
+/// Binds real sockets.
+pub fn bind(config: NetConfig) -> Result<BoundServer, NetError> {
+    BoundServer::bind(config, &Env::real())
+}
+
+/// A running server of a [`TestService`].
 pub struct Running {
     pub server: Server,
-    pub lab: Arc<Lab>,
+    pub service: Arc<TestService>,
 }
 
 impl Running {
     pub fn start(config: NetConfig) -> Self {
-        Self::with(config, Lab::default())
+        Self::with(config, TestService::default())
     }
 
-    pub fn with(config: NetConfig, lab: Lab) -> Self {
-        let lab = Arc::new(lab);
-        Self { server: Server::start(config, Arc::clone(&lab)).unwrap(), lab }
+    pub fn with(config: NetConfig, service: TestService) -> Self {
+        let service = Arc::new(service);
+        Self { server: bind(config).unwrap().start(Arc::clone(&service)).unwrap(), service }
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -247,7 +255,7 @@ impl Client {
     pub fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Self(stream)
     }
 

@@ -11,7 +11,7 @@ fn content(disk: &SimDisk, path: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn what_was_synced_survives_and_the_rest_is_kept_lost_torn_or_reordered() {
+fn synced_data_survives_and_unsynced_data_is_kept_lost_torn_or_reordered() {
     let (old, new) = (vec![1u8; 2048], vec![2u8; 2048]);
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
@@ -70,7 +70,7 @@ fn power_fails_in_the_middle_of_the_chosen_step_and_the_same_seed_repeats_it() {
 }
 
 #[test]
-fn a_killed_process_loses_nothing_that_was_written() {
+fn a_killed_process_loses_no_written_data() {
     let disk = SimDisk::new(1);
     disk.open(Path::new("/f"), OpenMode::Create).unwrap().write_at(b"abc", 0).unwrap();
     let lock = disk.lock(Path::new("/l")).unwrap();

@@ -1,10 +1,8 @@
 //! Bytes in and out: frames in pieces, frames of hostile lengths, large frames, files, and readers that do not read.
 
-mod common;
-
 use std::io::{Read, Write};
 
-use common::{Client, Event, Lab, Running, config, framed};
+use crate::common::{Client, Event, Running, TestService, config, framed};
 use milena_net::NetConfig;
 
 #[test]
@@ -48,11 +46,11 @@ fn an_empty_frame_reaches_the_service() {
     let running = Running::start(config());
     let mut client = running.connect();
     client.echo(b"");
-    assert_eq!(running.lab.served(), 1);
+    assert_eq!(running.service.served(), 1);
 }
 
 #[test]
-fn a_hostile_length_ends_the_connection_after_the_replies_before_it() {
+fn an_invalid_frame_size_closes_the_connection_after_earlier_replies() {
     let running = Running::start(NetConfig { max_frame_bytes: 1000, ..config() });
     for prefix in [-1, i32::MIN, i32::MAX, 1001, i32::from_be_bytes(*b"GET ")] {
         let mut client = running.connect();
@@ -64,7 +62,7 @@ fn a_hostile_length_ends_the_connection_after_the_replies_before_it() {
 }
 
 #[test]
-fn the_longest_frame_allowed_may_have_begun_and_stay_so() {
+fn an_incomplete_frame_of_the_maximum_size_is_not_rejected() {
     let running = Running::start(config());
     let mut client = running.connect();
     client.send(&[b"request"]);
@@ -97,16 +95,16 @@ fn with_file() -> (Running, Vec<u8>) {
     let content: Vec<u8> = (0..200_000_u32).map(|at| (at / 7) as u8).collect();
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(&content).unwrap();
-    (Running::with(config(), Lab::with_file(file)), content)
+    (Running::with(config(), TestService::with_file(file)), content)
 }
 
 #[test]
-fn file_ranges_stand_where_they_belong_between_bytes() {
+fn file_ranges_and_bytes_are_sent_in_order() {
     let (running, content) = with_file();
     let mut client = running.connect();
     let expected = [b"<", &content[10..100_010], b">", &content[..5]].concat();
     client.send(&[b"r0", b"f", b"F", b"r1", b"l2", b"F", b"r3"]);
-    running.lab.open(b'2');
+    running.service.open(b'2');
     assert_eq!(client.receive(), b"r0");
     assert!(client.receive() == expected);
     assert!(client.receive() == expected);
@@ -119,7 +117,7 @@ fn file_ranges_stand_where_they_belong_between_bytes() {
 #[test]
 fn a_file_that_has_become_shorter_ends_the_connection() {
     let (running, _) = with_file();
-    running.lab.file.as_ref().unwrap().set_len(50_000).unwrap();
+    running.service.file.as_ref().unwrap().set_len(50_000).unwrap();
     for (at, command) in [b"f", b"F"].into_iter().enumerate() {
         let mut client = running.connect();
         client.send(&[command]);
@@ -127,12 +125,12 @@ fn a_file_that_has_become_shorter_ends_the_connection() {
         // The bytes that exist arrive, then EOF. Bytes that were not in the file are never sent.
         let _ = client.0.read_to_end(&mut rest);
         assert!(rest.len() < 100_000);
-        running.lab.wait_for(&Event::Disconnected, at + 1);
+        running.service.wait_for(&Event::Disconnected, at + 1);
     }
 }
 
 #[test]
-fn who_does_not_read_is_not_served() {
+fn a_client_that_does_not_read_is_not_served() {
     const REPLY: usize = 4 + (1 << 20);
     const BUFFERS: usize = 1 << 20;
     let running =
@@ -143,12 +141,12 @@ fn who_does_not_read_is_not_served() {
     let mut reply = vec![0; REPLY];
     for received in 0..count {
         // At any time, the server is at most one reply ahead of its limit plus the kernel's buffers.
-        let served = running.lab.served();
+        let served = running.service.served();
         let room = BUFFERS.max(client_buffer_bytes(&client)) + (1 << 20) + REPLY;
         assert!(served * REPLY <= received * REPLY + room, "{served} replies were made, {received} received");
         client.0.read_exact(&mut reply).unwrap();
     }
-    assert_eq!(running.lab.served(), count);
+    assert_eq!(running.service.served(), count);
 }
 
 /// The kernel's maximum receive buffer size.
@@ -171,7 +169,7 @@ fn a_slow_reader_gets_everything() {
 }
 
 #[test]
-fn a_reply_that_no_frame_can_hold_ends_the_connection_after_those_before_it() {
+fn an_oversized_reply_closes_the_connection_after_earlier_replies() {
     let (running, _) = with_file();
     let mut client = running.connect();
     client.send(&[b"r1", b"L", b"r2"]);

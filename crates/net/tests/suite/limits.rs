@@ -1,17 +1,15 @@
 //! Limits shared by connections: total count, count per address, memory and idle time.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{Client, Event, PATIENCE, Running, config, framed};
-use milena_net::{ConnectionLimits, NetConfig, Server};
+use crate::common::{Client, Event, Running, TIMEOUT, bind, config, framed};
+use milena_net::{ConnectionLimits, NetConfig};
 
 /// Waits until `count` connections are left.
 fn wait_for_connections(running: &Running, count: usize) {
     let started = Instant::now();
     while running.server.connections() != count {
-        assert!(started.elapsed() < PATIENCE, "{} connections, not {count}", running.server.connections());
+        assert!(started.elapsed() < TIMEOUT, "{} connections, not {count}", running.server.connections());
         std::thread::yield_now();
     }
 }
@@ -29,10 +27,10 @@ fn a_thousand_connections_are_served() {
     for client in &mut clients {
         assert_eq!(client.receive(), b"r0");
     }
-    running.lab.wait_for(&Event::Served(b"r2".to_vec()), 1000);
+    running.service.wait_for(&Event::Served(b"r2".to_vec()), 1000);
     assert_eq!(running.server.connections(), 1000);
     for _ in 0..1000 {
-        running.lab.open(b'1');
+        running.service.open(b'1');
     }
     for client in &mut clients {
         assert_eq!(client.receive(), b"l1");
@@ -40,7 +38,7 @@ fn a_thousand_connections_are_served() {
     }
     drop(clients);
     wait_for_connections(&running, 0);
-    running.lab.wait_for(&Event::Disconnected, 1000);
+    running.service.wait_for(&Event::Disconnected, 1000);
 }
 
 #[test]
@@ -80,7 +78,7 @@ fn connections_beyond_the_limit_wait_until_another_ends() {
     first.echo(b"r3");
     drop(first);
     assert_eq!(second.receive(), b"r2");
-    let connections: Vec<_> = running.lab.events().into_iter().filter(|event| *event != Event::Called).collect();
+    let connections: Vec<_> = running.service.events().into_iter().filter(|event| *event != Event::Called).collect();
     let served = |frame: &[u8]| Event::Served(frame.to_vec());
     let one_after_the_other =
         [Event::Connected, served(b"r1"), served(b"r3"), Event::Disconnected, Event::Connected, served(b"r2")];
@@ -88,12 +86,12 @@ fn connections_beyond_the_limit_wait_until_another_ends() {
 }
 
 #[test]
-fn a_limit_that_is_raised_lets_those_in_that_wait() {
+fn raising_the_limit_admits_waiting_connections() {
     let connections = ConnectionLimits { max: 1, ..Default::default() };
-    let bound = Server::bind(NetConfig { connections, ..config() }).unwrap();
+    let bound = bind(NetConfig { connections, ..config() }).unwrap();
     let limits = bound.limits();
-    let lab = std::sync::Arc::new(common::Lab::default());
-    let running = Running { server: bound.start(std::sync::Arc::clone(&lab)).unwrap(), lab };
+    let service = std::sync::Arc::new(crate::common::TestService::default());
+    let running = Running { server: bound.start(std::sync::Arc::clone(&service)).unwrap(), service };
     let mut first = running.connect();
     first.echo(b"r1");
     let mut second = running.connect();
@@ -104,7 +102,7 @@ fn a_limit_that_is_raised_lets_those_in_that_wait() {
 }
 
 #[test]
-fn idle_connections_are_closed_whatever_they_wait_for() {
+fn idle_connections_are_closed_even_with_a_pending_reply() {
     let running = Running::start(NetConfig { max_idle: Some(Duration::from_millis(40)), ..config() });
     let mut silent = running.connect();
     silent.assert_finished();
@@ -128,7 +126,7 @@ fn idle_connections_are_closed_whatever_they_wait_for() {
 }
 
 #[test]
-fn while_memory_is_short_frames_that_fit_go_on_and_others_wait() {
+fn at_the_memory_limit_only_frames_that_fit_their_buffer_are_read() {
     let running = Running::start(NetConfig { max_receive_memory_bytes: 100_000, ..config() });
     let mut holder = running.connect();
     let frame = framed(&[1; 200_000]);
@@ -145,7 +143,7 @@ fn while_memory_is_short_frames_that_fit_go_on_and_others_wait() {
 }
 
 #[test]
-fn while_memory_is_short_a_frame_that_makes_no_progress_is_given_up() {
+fn at_the_memory_limit_a_stalled_frame_closes_its_connection() {
     let running = Running::start(NetConfig {
         max_receive_memory_bytes: 100_000,
         stalled_frame_timeout: Duration::from_millis(40),
@@ -160,7 +158,7 @@ fn while_memory_is_short_a_frame_that_makes_no_progress_is_given_up() {
 }
 
 #[test]
-fn while_memory_is_short_a_frame_of_which_a_byte_comes_now_and_then_is_given_up() {
+fn at_the_memory_limit_a_trickling_frame_closes_its_connection() {
     let running = Running::start(NetConfig {
         max_receive_memory_bytes: 100_000,
         stalled_frame_timeout: Duration::from_millis(200),
@@ -180,7 +178,7 @@ fn while_memory_is_short_a_frame_of_which_a_byte_comes_now_and_then_is_given_up(
 }
 
 #[test]
-fn while_memory_is_short_a_long_reply_that_nobody_reads_is_given_up() {
+fn at_the_memory_limit_a_large_unread_reply_closes_its_connection() {
     let running = Running::start(NetConfig {
         max_receive_memory_bytes: 100_000,
         stalled_frame_timeout: Duration::from_millis(40),
@@ -190,11 +188,11 @@ fn while_memory_is_short_a_long_reply_that_nobody_reads_is_given_up() {
     holders[0].send(&[b"b\x40"]);
     // The same reply, queued behind a deferred one.
     holders[1].send(&[b"l1", b"b\x40"]);
-    running.lab.wait_for(&Event::Served(b"b\x40".to_vec()), 2);
+    running.service.wait_for(&Event::Served(b"b\x40".to_vec()), 2);
     // Other clients that need memory wait until it is freed.
     let (mut other, started) = (running.connect(), Instant::now());
     while running.server.connections() > 1 {
-        assert!(started.elapsed() < PATIENCE, "replies are kept for those who do not read them");
+        assert!(started.elapsed() < TIMEOUT, "replies are kept for those who do not read them");
         other.echo(b"r1");
     }
     let mut reply = Vec::new();
@@ -203,7 +201,7 @@ fn while_memory_is_short_a_long_reply_that_nobody_reads_is_given_up() {
 }
 
 #[test]
-fn who_waits_for_memory_in_the_middle_of_a_frame_is_not_closed_for_that() {
+fn a_connection_is_not_closed_for_waiting_for_memory() {
     let stalled = Duration::from_millis(200);
     let running =
         Running::start(NetConfig { max_receive_memory_bytes: 100_000, stalled_frame_timeout: stalled, ..config() });
@@ -213,14 +211,14 @@ fn who_waits_for_memory_in_the_middle_of_a_frame_is_not_closed_for_that() {
     std::thread::sleep(2 * stalled);
     let mut holder = running.connect();
     holder.send(&[b"b\x10"]);
-    running.lab.wait_for(&Event::Served(b"b\x10".to_vec()), 1);
+    running.service.wait_for(&Event::Served(b"b\x10".to_vec()), 1);
     std::thread::sleep(stalled / 2);
     other.send_raw(&frame[5..]);
     assert_eq!(other.receive(), b"r1");
 }
 
 #[test]
-fn of_connections_that_all_wait_for_memory_those_that_hold_next_to_nothing_stay() {
+fn if_all_connections_wait_for_memory_those_with_small_claims_stay_open() {
     let stalled_frame_timeout = Duration::from_millis(500);
     let limits = NetConfig { reactors: Some(1), max_receive_memory_bytes: 100_000, stalled_frame_timeout, ..config() };
     let running = Running::start(limits);
@@ -233,28 +231,28 @@ fn of_connections_that_all_wait_for_memory_those_that_hold_next_to_nothing_stay(
     // The reactor sees the rest of their frames after memory runs short and before its next sweep.
     let mut holder = running.connect();
     holder.send_raw(&[&framed(b"B0"), &long[..20_000]].concat());
-    running.lab.wait_for(&Event::Served(b"B0".to_vec()), 1);
+    running.service.wait_for(&Event::Served(b"B0".to_vec()), 1);
     others.iter_mut().for_each(|other| other.send_raw(&short[3..]));
     // The holder starts waiting for memory when more of its frame arrives.
     holder.send_raw(&long[20_000..20_001]);
-    running.lab.open(b'0');
+    running.service.open(b'0');
     assert_eq!(holder.receive(), b"B0");
     assert_eq!(others.map(|mut other| other.receive()), [b"r1"; 3]);
     holder.assert_gone();
 }
 
 #[test]
-fn memory_of_requests_that_wait_counts_too() {
+fn pending_requests_count_against_the_memory_limit() {
     let running = Running::start(NetConfig { max_receive_memory_bytes: 100_000, ..config() });
     let mut holder = running.connect();
     let frame = [&b"m1"[..], &[1; 150_000]].concat();
     holder.send(&[&frame]);
-    running.lab.wait_for(&Event::Served(frame), 1);
+    running.service.wait_for(&Event::Served(frame), 1);
     let mut other = running.connect();
     other.send(&[b"r2"]);
-    running.lab.open(b'1');
+    running.service.open(b'1');
     assert_eq!((holder.receive(), other.receive()), (b"released".to_vec(), b"r2".to_vec()));
-    let events = running.lab.events();
+    let events = running.service.events();
     let place = |event: &Event| events.iter().position(|other| other == event).unwrap();
     assert!(place(&Event::Released) < place(&Event::Served(b"r2".to_vec())), "{events:?}");
 }

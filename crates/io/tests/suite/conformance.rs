@@ -4,7 +4,7 @@ use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_io::{Disk, FileExt, Metadata, OpenMode, RealDisk, SimDisk};
+use milena_io::{Disk, FileExt, Metadata, OpenMode, RealDisk, SimDisk, platform};
 
 /// Runs a check on both disks, each with an empty directory.
 fn on_both(check: impl Fn(&dyn Disk, &Path)) {
@@ -20,7 +20,7 @@ fn kind<T>(result: std::io::Result<T>) -> Option<ErrorKind> {
 }
 
 #[test]
-fn the_open_modes_find_make_and_refuse() {
+fn each_open_mode_opens_creates_or_fails() {
     on_both(|disk, base| {
         let path = base.join("f");
         for mode in [OpenMode::Read, OpenMode::Write] {
@@ -38,7 +38,7 @@ fn the_open_modes_find_make_and_refuse() {
 }
 
 #[test]
-fn writes_land_whole_and_reads_are_short_only_at_the_end() {
+fn writes_are_complete_and_reads_are_short_only_at_the_end() {
     on_both(|disk, base| {
         let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
         let parts: Vec<Vec<u8>> = (0..2500u32).map(|at| at.to_be_bytes().to_vec()).collect();
@@ -56,7 +56,7 @@ fn writes_land_whole_and_reads_are_short_only_at_the_end() {
 }
 
 #[test]
-fn truncating_cuts_and_grows_with_zeros_and_reserving_changes_no_length() {
+fn truncate_shrinks_or_zero_extends_and_allocate_keeps_the_length() {
     on_both(|disk, base| {
         let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
         file.write_at(b"abcdef", 0).unwrap();
@@ -73,7 +73,7 @@ fn truncating_cuts_and_grows_with_zeros_and_reserving_changes_no_length() {
 }
 
 #[test]
-fn a_hole_is_skipped_no_further_than_to_the_next_byte_that_is_not_zero() {
+fn skip_hole_never_skips_a_nonzero_byte() {
     on_both(|disk, base| {
         let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
         assert_eq!(file.skip_hole(0).unwrap(), None);
@@ -89,7 +89,7 @@ fn a_hole_is_skipped_no_further_than_to_the_next_byte_that_is_not_zero() {
 }
 
 #[test]
-fn names_are_made_listed_renamed_and_removed() {
+fn files_are_created_listed_renamed_and_removed() {
     on_both(|disk, base| {
         disk.create_dir_all(&base.join("a/b")).unwrap();
         disk.create_dir_all(&base.join("a/b")).unwrap();
@@ -109,7 +109,8 @@ fn names_are_made_listed_renamed_and_removed() {
         disk.rename(&base.join("a"), &base.join("c")).unwrap();
         assert_eq!(list(base.join("c")), [("b".into(), true), ("m".into(), false)]);
         disk.sync_dir(&base.join("c")).unwrap();
-        disk.sync_file_system(base).unwrap();
+        let has_syncfs = base.starts_with("/base") || !platform::is_portable();
+        assert_eq!(kind(disk.sync_file_system(base)), (!has_syncfs).then_some(ErrorKind::Unsupported));
         assert_eq!(kind(disk.rename(&base.join("no"), &base.join("c/d"))), Some(ErrorKind::NotFound));
         disk.remove_file(&base.join("c/m")).unwrap();
         assert_eq!(kind(disk.remove_file(&base.join("c/m"))), Some(ErrorKind::NotFound));
@@ -121,7 +122,7 @@ fn names_are_made_listed_renamed_and_removed() {
 }
 
 #[test]
-fn a_file_knows_when_its_content_was_changed_also_under_another_name() {
+fn a_rename_keeps_the_modification_time() {
     on_both(|disk, base| {
         let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
         file.write_at(b"abc", 0).unwrap();
@@ -133,7 +134,7 @@ fn a_file_knows_when_its_content_was_changed_also_under_another_name() {
 }
 
 #[test]
-fn a_handle_works_on_after_its_name_is_gone() {
+fn a_handle_stays_usable_after_its_file_is_removed() {
     on_both(|disk, base| {
         let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
         file.write_at(b"abc", 0).unwrap();
@@ -189,7 +190,10 @@ fn only_the_real_disk_has_files_for_sendfile() {
 }
 
 #[test]
-fn a_read_leaves_the_time_of_access_alone() {
+fn a_read_does_not_update_the_access_time_on_linux() {
+    if platform::is_portable() {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let file = RealDisk::new().open(&dir.path().join("f"), OpenMode::Create).unwrap();
     file.write_at(b"abc", 0).unwrap();
@@ -200,13 +204,14 @@ fn a_read_leaves_the_time_of_access_alone() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_link_to_another_file_system_is_not_synced_with_its_directory() {
     let (disk, dir) = (RealDisk::new(), tempfile::tempdir_in("/dev/shm").unwrap());
     let (file, link) = (dir.path().join("file"), dir.path().join("link"));
     std::fs::write(&file, []).unwrap();
     std::os::unix::fs::symlink("/proc", &link).unwrap();
     assert!(disk.is_link(&link) && !disk.is_link(&file));
-    assert!(disk.syncs_together(dir.path(), &[&file]));
+    assert_eq!(disk.syncs_together(dir.path(), &[&file]), !platform::is_portable());
     assert!(!disk.syncs_together(dir.path(), &[&file, &link]));
     assert!(!disk.syncs_together(&link, &[&link]), "only known file systems are trusted");
 }

@@ -1,0 +1,74 @@
+//! The system calls that differ between operating systems.
+//!
+//! Linux has its own implementation. Every other system uses the portable one, which needs only POSIX. A debug build on
+//! Linux uses the portable one too if `MILENA_PORTABLE_IO` is set, so that the tests can run on it.
+
+#[cfg(target_os = "linux")]
+mod linux;
+mod portable;
+
+use std::fs::File;
+use std::io;
+use std::net::TcpStream;
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+use std::sync::LazyLock;
+
+#[cfg(not(target_os = "linux"))]
+use portable as linux;
+
+/// Whether the portable implementation is in use. It is a constant in release builds.
+#[inline]
+pub fn is_portable() -> bool {
+    static FORCED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("MILENA_PORTABLE_IO").is_some());
+    !cfg!(target_os = "linux") || (cfg!(debug_assertions) && *FORCED)
+}
+
+/// Declares functions that call their namesake in the implementation in use.
+macro_rules! dispatch {
+    ($($(#[$doc:meta])* $vis:vis fn $name:ident($($arg:ident: $type:ty),*) $(-> $output:ty)?;)*) => {$(
+        $(#[$doc])*
+        #[inline]
+        $vis fn $name($($arg: $type),*) $(-> $output)? {
+            if is_portable() { portable::$name($($arg),*) } else { linux::$name($($arg),*) }
+        }
+    )*};
+}
+
+dispatch! {
+    /// Sets the options that an accepted socket may not have inherited from its listener.
+    pub fn init_accepted(socket: &TcpStream) -> io::Result<()>;
+
+    /// Sends bytes without raising `SIGPIPE`. With `more`, the kernel may wait for further bytes to fill the packet.
+    pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], more: bool) -> io::Result<usize>;
+
+    /// Sends up to `len` bytes of a file with `sendfile`. After `Unsupported` the caller must copy them.
+    pub fn send_file(target: BorrowedFd<'_>, file: &File, position: u64, len: usize) -> io::Result<usize>;
+
+    /// Whether this byte is in the page cache. False if the system cannot report that.
+    pub fn is_cached(file: &File, position: u64) -> bool;
+
+    /// Loads up to `len` bytes into the page cache. Returns their number, which is 0 at the end of the file.
+    pub fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usize>;
+
+    /// Keeps reads from updating the file's access time, where that is possible.
+    pub(crate) fn disable_atime(file: &File);
+
+    /// See [`crate::File::allocate`].
+    pub(crate) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()>;
+
+    /// See [`crate::File::skip_hole`].
+    pub(crate) fn skip_hole(file: &File, position: u64) -> io::Result<Option<u64>>;
+
+    /// Fsyncs a file's data and length, through the drive's cache.
+    pub(crate) fn sync_data(file: &File) -> io::Result<()>;
+
+    /// Fsyncs a file or directory with all of its metadata, through the drive's cache.
+    pub(crate) fn sync_all(file: &File) -> io::Result<()>;
+
+    /// Whether [`sync_file_system`] makes every file on the file system of `path` durable.
+    pub(crate) fn has_syncfs(path: &Path) -> bool;
+
+    /// Calls `syncfs`, or fails with `Unsupported`.
+    pub(crate) fn sync_file_system(file: &File) -> io::Result<()>;
+}

@@ -1,0 +1,91 @@
+//! The Linux implementation.
+
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::net::TcpStream;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+
+use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
+use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
+use rustix::net::SendFlags;
+
+use super::portable;
+
+/// The `statfs` magic numbers of the file systems on which `syncfs` makes every file durable: ext2 to ext4, XFS, Btrfs, F2FS, ZFS,
+/// overlayfs and tmpfs. On FUSE it never reaches the server.
+const SYNCFS_FILE_SYSTEMS: [u32; 7] =
+    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0x794c_7630, 0x0102_1994];
+
+/// An accepted socket inherits all options.
+pub(super) fn init_accepted(_socket: &TcpStream) -> io::Result<()> {
+    Ok(())
+}
+
+#[inline]
+pub(super) fn send(socket: BorrowedFd<'_>, bytes: &[u8], more: bool) -> io::Result<usize> {
+    let mut flags = SendFlags::NOSIGNAL;
+    flags.set(SendFlags::MORE, more);
+    Ok(rustix::net::send(socket, bytes, flags)?)
+}
+
+#[inline]
+pub(super) fn send_file(target: BorrowedFd<'_>, file: &File, mut position: u64, len: usize) -> io::Result<usize> {
+    match rustix::fs::sendfile(target, file, Some(&mut position), len) {
+        // The file system, the kernel or a sandbox does not offer it.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => Err(io::ErrorKind::Unsupported.into()),
+        sent => Ok(sent?),
+    }
+}
+
+pub(super) fn is_cached(file: &File, position: u64) -> bool {
+    preadv2(file, &mut [IoSliceMut::new(&mut [0])], position, ReadWriteFlags::NOWAIT).is_ok()
+}
+
+/// Sends the range to `/dev/null`. That copies nothing, and Linux treats it as an ordinary read: it reads ahead into large pages,
+/// which are cheaper to allocate and send than those of `POSIX_FADV_WILLNEED`.
+pub(super) fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usize> {
+    let null = File::options().write(true).open("/dev/null")?;
+    match send_file(null.as_fd(), file, position, len) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => portable::prefetch(file, position, len),
+        loaded => loaded,
+    }
+}
+
+pub(super) fn disable_atime(file: &File) {
+    // Only the file's owner may set this flag.
+    let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+}
+
+pub(super) fn allocate(file: &File, position: u64, len: u64) -> io::Result<()> {
+    match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, len)) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
+        result => Ok(result?),
+    }
+}
+
+pub(super) fn skip_hole(file: &File, position: u64) -> io::Result<Option<u64>> {
+    // This moves the file cursor, which nothing else uses.
+    match rustix::fs::seek(file, SeekFrom::Data(position)) {
+        Ok(data) => Ok(Some(data)),
+        Err(Errno::NXIO) => Ok(None),
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => portable::skip_hole(file, position),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+pub(super) fn sync_data(file: &File) -> io::Result<()> {
+    file.sync_data()
+}
+
+pub(super) fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all()
+}
+
+pub(super) fn has_syncfs(path: &Path) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|stat| SYNCFS_FILE_SYSTEMS.contains(&(stat.f_type as u32)))
+}
+
+pub(super) fn sync_file_system(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(file)?)
+}

@@ -1,0 +1,78 @@
+//! The POSIX implementation, with the two additions that macOS needs: `F_FULLFSYNC` and `SO_NOSIGPIPE`.
+
+use std::fs::File;
+use std::io;
+use std::net::TcpStream;
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+
+use rustix::io::retry_on_intr;
+use rustix::net::SendFlags;
+
+/// Bytes per read of [`prefetch`].
+const PREFETCH_READ_BYTES: usize = 64 << 10;
+
+/// POSIX does not specify which options an accepted socket inherits.
+pub(super) fn init_accepted(socket: &TcpStream) -> io::Result<()> {
+    #[cfg(target_vendor = "apple")]
+    rustix::net::sockopt::set_socket_nosigpipe(socket, true)?;
+    socket.set_nodelay(true)
+}
+
+pub(super) fn send(socket: BorrowedFd<'_>, bytes: &[u8], _more: bool) -> io::Result<usize> {
+    #[cfg(target_vendor = "apple")]
+    let flags = SendFlags::empty();
+    #[cfg(not(target_vendor = "apple"))]
+    let flags = SendFlags::NOSIGNAL;
+    Ok(rustix::net::send(socket, bytes, flags)?)
+}
+
+pub(super) fn send_file(_target: BorrowedFd<'_>, _file: &File, _position: u64, _len: usize) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(super) fn is_cached(_file: &File, _position: u64) -> bool {
+    false
+}
+
+pub(super) fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usize> {
+    let mut discarded = [0; PREFETCH_READ_BYTES];
+    Ok(retry_on_intr(|| rustix::io::pread(file, &mut discarded[..len.min(PREFETCH_READ_BYTES)], position))?)
+}
+
+pub(super) fn disable_atime(_file: &File) {}
+
+/// `posix_fallocate` would change the file's length.
+pub(super) fn allocate(_file: &File, _position: u64, _len: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(super) fn skip_hole(file: &File, position: u64) -> io::Result<Option<u64>> {
+    Ok((position < file.metadata()?.len()).then_some(position))
+}
+
+pub(super) fn sync_data(file: &File) -> io::Result<()> {
+    sync_all(file)
+}
+
+pub(super) fn sync_all(file: &File) -> io::Result<()> {
+    // On macOS `fsync` leaves the data in the drive's cache. Network file systems offer nothing stronger.
+    #[cfg(target_vendor = "apple")]
+    {
+        use rustix::io::Errno;
+        match retry_on_intr(|| rustix::fs::fcntl_fullfsync(file)) {
+            Err(Errno::NOTSUP | Errno::OPNOTSUPP | Errno::NOTTY | Errno::INVAL) => {}
+            result => return Ok(result?),
+        }
+    }
+    Ok(retry_on_intr(|| rustix::fs::fsync(file))?)
+}
+
+pub(super) fn has_syncfs(_path: &Path) -> bool {
+    false
+}
+
+/// `sync` may return before the data is written, and reports no errors.
+pub(super) fn sync_file_system(_file: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,0 +1,211 @@
+//! The state that connections share, per server and per reactor, and the sweep that closes idle and stalled connections.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::task::Waker;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::NetConfig;
+use crate::limits::{Connections, ReceiveMemory};
+use crate::pool::{BufferPool, READ_BUFFER_BYTES};
+
+/// Shortest and longest time between two sweeps.
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// State shared by all reactors of a server.
+pub(crate) struct ServerState {
+    pub(crate) config: NetConfig,
+    pub(crate) connections: Arc<Connections>,
+    pub(crate) memory: Arc<ReceiveMemory>,
+    pub(crate) next_connection_id: AtomicU64,
+}
+
+impl ServerState {
+    pub(crate) fn new(config: NetConfig) -> Self {
+        let connections = Arc::new(Connections::new(config.connections.clone()));
+        let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
+        Self { config, connections, memory, next_connection_id: AtomicU64::new(0) }
+    }
+}
+
+/// State shared by the connections of one reactor.
+pub(crate) struct ReactorState {
+    pub(crate) shared: Arc<ServerState>,
+    pub(crate) pool: RefCell<BufferPool>,
+    /// Time of the last sweep, since the reactor started. A coarse clock that costs nothing to read.
+    now: Cell<Duration>,
+    entries: RefCell<BTreeMap<u64, Rc<ConnectionEntry>>>,
+    stopping: Cell<bool>,
+    /// Notified when the last connection closes.
+    empty: Notify,
+}
+
+/// Why the reactor closes a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Eviction {
+    /// No traffic for too long. This applies even with a reply outstanding, because nothing else would detect a dead
+    /// peer.
+    Idle,
+    /// Other connections need memory, and this one's frame has made no progress or is the oldest overdue one.
+    Stalled,
+    /// The shutdown timeout has passed.
+    Shutdown,
+}
+
+/// The reactor's record of a connection.
+#[derive(Default)]
+pub(crate) struct ConnectionEntry {
+    /// When the connection last had traffic, in the reactor's time.
+    last_active: Cell<Duration>,
+    /// Bytes claimed from the receive memory, for received data and large replies.
+    pub(crate) claim: Cell<u64>,
+    /// When the frame that holds the claim started, in the reactor's time.
+    frame_started: Cell<Duration>,
+    /// Reading is paused by the memory limit, so the lack of progress is not the connection's fault.
+    pub(crate) waits_for_memory: Cell<bool>,
+    eviction: Cell<Option<Eviction>>,
+    waker: RefCell<Option<Waker>>,
+}
+
+impl ConnectionEntry {
+    /// Stores the waker to notify of an eviction.
+    pub(crate) fn set_waker(&self, waker: &Waker) {
+        let mut stored = self.waker.borrow_mut();
+        if !stored.as_ref().is_some_and(|stored| stored.will_wake(waker)) {
+            *stored = Some(waker.clone());
+        }
+    }
+
+    pub(crate) fn eviction(&self) -> Option<Eviction> {
+        self.eviction.get()
+    }
+
+    fn evict(&self, eviction: Eviction) {
+        self.eviction.set(Some(eviction));
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = &*self.waker.borrow() {
+            waker.wake_by_ref();
+        }
+    }
+}
+
+impl ReactorState {
+    pub(crate) fn new(shared: Arc<ServerState>) -> Self {
+        Self {
+            shared,
+            pool: RefCell::default(),
+            now: Cell::default(),
+            entries: RefCell::default(),
+            stopping: Cell::new(false),
+            empty: Notify::new(),
+        }
+    }
+
+    /// Registers a connection.
+    pub(crate) fn register(&self, id: u64) -> Rc<ConnectionEntry> {
+        let entry = Rc::new(ConnectionEntry::default());
+        self.touch(&entry);
+        self.entries.borrow_mut().insert(id, Rc::clone(&entry));
+        entry
+    }
+
+    /// Unregisters a connection.
+    pub(crate) fn unregister(&self, id: u64) {
+        let mut entries = self.entries.borrow_mut();
+        entries.remove(&id);
+        if entries.is_empty() {
+            self.empty.notify_one();
+        }
+    }
+
+    /// Records traffic on a connection.
+    pub(crate) fn touch(&self, entry: &ConnectionEntry) {
+        entry.last_active.set(self.now.get());
+    }
+
+    /// Records the start of a new frame.
+    pub(crate) fn begin_frame(&self, entry: &ConnectionEntry) {
+        entry.frame_started.set(self.now.get());
+    }
+
+    /// Whether the reactor is shutting down and has stopped reading.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.get()
+    }
+
+    fn sweep(&self, now: Duration) {
+        self.now.set(now);
+        self.pool.borrow_mut().trim();
+        let config = &self.shared.config;
+        let under_pressure = self.shared.memory.is_exhausted() && self.shared.memory.has_waiters();
+        let entries = self.entries.borrow();
+        let timed_out = |since: &Cell<Duration>| now.saturating_sub(since.get()) > config.stalled_frame_timeout;
+        let holds_memory = |entry: &Rc<ConnectionEntry>| under_pressure && entry.claim.get() > 0;
+        let is_waiting = |entry: &Rc<ConnectionEntry>| entry.waits_for_memory.get();
+        // Waiting connections are closed only if they hold most of the memory, so that closing others would not help.
+        let evict_waiting = under_pressure && self.shared.memory.is_held_by_waiting();
+        // Waiting connections with a few bytes and no buffer are spared while others hold more.
+        let largest_claim =
+            entries.values().filter(|entry| is_waiting(entry)).map(|entry| entry.claim.get()).max().unwrap_or(0);
+        let has_large_claim =
+            |entry: &Rc<ConnectionEntry>| entry.claim.get() >= largest_claim.min(READ_BUFFER_BYTES as u64);
+        let is_evictable = |entry: &Rc<ConnectionEntry>| {
+            holds_memory(entry) && (!is_waiting(entry) || (evict_waiting && has_large_claim(entry)))
+        };
+        // Trickling bytes is not progress: the connection that has held its memory longest is closed.
+        let slowest = entries.values().filter(|entry| is_evictable(entry) && timed_out(&entry.frame_started));
+        let slowest = slowest.min_by_key(|entry| entry.frame_started.get());
+        for entry in entries.values() {
+            let idle = now.saturating_sub(entry.last_active.get());
+            let is_slowest = slowest.is_some_and(|slowest| Rc::ptr_eq(slowest, entry));
+            let eviction = if is_slowest || (is_evictable(entry) && timed_out(&entry.last_active)) {
+                Eviction::Stalled
+            } else if config.max_idle.is_some_and(|max| idle > max) {
+                Eviction::Idle
+            } else {
+                continue;
+            };
+            entry.evict(eviction);
+        }
+    }
+
+    /// Sweeps at least once a second, until dropped.
+    pub(crate) async fn run_sweeps(self: Rc<Self>) {
+        let config = &self.shared.config;
+        let shortest = config.max_idle.unwrap_or(Duration::MAX).min(config.stalled_frame_timeout);
+        let started = Instant::now();
+        let mut ticks = tokio::time::interval((shortest / 4).clamp(MIN_SWEEP_INTERVAL, MAX_SWEEP_INTERVAL));
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.sweep(started.elapsed());
+        }
+    }
+
+    /// Lets connections finish for up to `timeout`, and closes the rest.
+    pub(crate) async fn drain(&self, timeout: Duration) {
+        self.stopping.set(true);
+        self.entries.borrow().values().for_each(|entry| entry.wake());
+        if tokio::time::timeout(timeout, self.all_closed()).await.is_err() {
+            tracing::info!("closing {} connections with requests in flight", self.entries.borrow().len());
+            self.entries.borrow().values().for_each(|entry| entry.evict(Eviction::Shutdown));
+            self.all_closed().await;
+        }
+    }
+
+    async fn all_closed(&self) {
+        while !self.entries.borrow().is_empty() {
+            self.empty.notified().await;
+        }
+    }
+}
