@@ -1,6 +1,7 @@
 //! Signals that request a graceful shutdown.
 
 use std::future::{pending, poll_fn};
+use std::io::IsTerminal;
 use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -72,9 +73,10 @@ fn spawn_listener() -> watch::Receiver<Option<Signal>> {
     receiver
 }
 
-/// Whether SIGHUP is ignored; false without `/proc`. `sigaction` would need `unsafe`.
+/// Whether SIGHUP is ignored. `sigaction` would need `unsafe`, so without `/proc` it guesses: `nohup` redirects
+/// standard output away from the terminal.
 fn ignores_hang_up() -> bool {
-    let status = std::fs::read("/proc/self/status").unwrap_or_default();
+    let Ok(status) = std::fs::read("/proc/self/status") else { return !io::stdout().is_terminal() };
     let status = String::from_utf8_lossy(&status);
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     // Bit 0 is signal 1.
