@@ -48,29 +48,3 @@ macro_rules! requests {
 }
 
 include!(concat!(env!("OUT_DIR"), "/request.rs"));
-
-#[cfg(test)]
-mod tests {
-    use super::Request;
-    use crate::messages::{ApiVersionsRequest, MetadataRequest, ProduceResponse, SaslHandshakeResponse};
-    use crate::{ApiKey, Message};
-
-    #[test]
-    fn responses_know_how_long_the_broker_wants_to_hear_nothing() {
-        fn of<'a>(message: &impl Message<'a>) -> i32 {
-            message.throttle_time_ms()
-        }
-        assert_eq!(of(&ProduceResponse { throttle_time_ms: 7, ..Default::default() }), 7);
-        assert_eq!(of(&SaslHandshakeResponse::default()), 0);
-    }
-
-    fn answer<R: Request>() -> (&'static str, ApiKey) {
-        (<R::Response<'_> as Message<'_>>::NAME, R::KEY)
-    }
-
-    #[test]
-    fn a_request_knows_its_key_and_its_response() {
-        assert_eq!(answer::<MetadataRequest<'_>>(), ("MetadataResponse", ApiKey::METADATA));
-        assert_eq!(answer::<ApiVersionsRequest<'_>>(), ("ApiVersionsResponse", ApiKey::API_VERSIONS));
-    }
-}

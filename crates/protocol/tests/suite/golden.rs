@@ -1,12 +1,11 @@
 //! Tests the codec against bytes from Kafka's own encoder: every message in every version, with every nullable field
 //! null and set, every tagged field present, and every array empty and filled. Also tests bytes that Kafka rejects.
 
-mod support;
-
 use milena_protocol::catalog::{self, Entry, Transcoded};
 use milena_protocol::{EncodeError, Writer};
 use serde_json::Value;
-use support::{hex, lines, same_json, unhex};
+
+use crate::support::{hex, lines, same_json, unhex};
 
 fn entry(line: &Value) -> (&'static Entry, i16, Vec<u8>) {
     let name = line["name"].as_str().unwrap();

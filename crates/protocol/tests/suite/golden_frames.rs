@@ -1,7 +1,5 @@
 //! Whole frames and prefixed records as Kafka writes them: headers, sizes, record types and versions.
 
-mod support;
-
 use milena_protocol::catalog::{self, Entry};
 use milena_protocol::framing;
 use milena_protocol::json::ToJson;
@@ -10,7 +8,8 @@ use milena_protocol::{
     ApiKey, Message, MetadataRecord, Reader, RemoteLogRecord, Writer, request_header_version, response_header_version,
 };
 use serde_json::Value;
-use support::{hex, lines, same_json, unhex};
+
+use crate::support::{hex, lines, same_json, unhex};
 
 /// One test vector.
 struct Frame {
