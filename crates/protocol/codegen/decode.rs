@@ -7,7 +7,9 @@ use crate::codegen::{names, types};
 pub(super) fn function(message: &Message, s: &Struct) -> String {
     let tagged = types::tagged(s);
     let mutable = if tagged.is_empty() { "" } else { "mut " };
-    let mut out = "fn dec(r: &mut Reader<'a>, v: i16) -> Result<Self, DecodeError> {\n".to_owned();
+    let mut out =
+        "fn dec(r: &mut Reader<'a>, v: impl Into<i16>) -> Result<Self, DecodeError> {\nlet v: i16 = v.into();\n"
+            .to_owned();
     out += &types::define_flexible(message, s);
     out += &format!("let {mutable}m = Self {{\n");
     for field in types::untagged(s) {

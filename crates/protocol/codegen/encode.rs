@@ -6,7 +6,9 @@ use crate::codegen::{names, types};
 
 /// `fn enc` of a struct.
 pub(super) fn function(message: &Message, s: &Struct) -> String {
-    let mut out = "fn enc(&self, w: &mut Writer, v: i16) -> Result<(), EncodeError> {\n".to_owned();
+    let mut out =
+        "fn enc(&self, w: &mut Writer, v: impl Into<i16>) -> Result<(), EncodeError> {\nlet v: i16 = v.into();\n"
+            .to_owned();
     out += &types::define_flexible(message, s);
     for field in types::untagged(s) {
         out += &untagged(message, s, field);

@@ -12,7 +12,8 @@ pub(super) fn message(message: &Message) -> String {
 
 fn implementation(s: &Struct) -> String {
     let lifetime = if s.borrows { "<'_>" } else { "" };
-    let mut out = format!("impl ToJson for {}{lifetime} {{\nfn to_json(&self, v: i16) -> Value {{\n", s.name);
+    let mut out =
+        format!("impl ToJson for {}{lifetime} {{\n#[inline]\nfn to_json(&self, v: i16) -> Value {{\n", s.name);
     out += "let mut m = Map::new();\n";
     for field in &s.fields {
         let line = format!("put(&mut m, \"{}\", &self.{}, v);\n", names::json(&field.name), names::field(&field.name));

@@ -30,6 +30,7 @@ pub(super) fn list(s: &Struct) -> String {
         "thread_local!(static {shelf}: Shelf<{}> = const {{ Shelf::empty() }});
 impl<'a> {name} {{
 /// An empty array, with the memory of one that this thread has recycled.
+#[inline]
 pub fn list() -> Vec<Self> {{ {shelf}.with(Shelf::take) }}
 }}
 ",

@@ -20,7 +20,7 @@ pub(super) fn module(message: &Message) -> String {
         out += &decode::function(message, s);
         out += &encode::function(message, s);
         if reuse::has_shelf(message, s) {
-            out += "fn array() -> Vec<Self> { Self::list() }\n}\n";
+            out += "#[inline]\nfn array() -> Vec<Self> { Self::list() }\n}\n";
             out += &reuse::list(s);
         } else {
             out += "}\n";
@@ -78,7 +78,7 @@ fn default(s: &Struct) -> String {
         return String::new();
     }
     let lifetime = if s.borrows { "<'_>" } else { "" };
-    let mut out = format!("impl Default for {}{lifetime} {{\nfn default() -> Self {{\nSelf {{\n", s.name);
+    let mut out = format!("impl Default for {}{lifetime} {{\n#[inline]\nfn default() -> Self {{\nSelf {{\n", s.name);
     for field in &s.fields {
         out += &format!("{}: {},\n", names::field(&field.name), types::default(field));
     }
@@ -87,10 +87,11 @@ fn default(s: &Struct) -> String {
 
 fn message_impl(message: &Message) -> String {
     let throttles = message.root().fields.iter().any(|field| field.name == "ThrottleTimeMs");
-    let throttle = if throttles { "fn throttle_time_ms(&self) -> i32 { self.throttle_time_ms }\n" } else { "" };
+    let throttle =
+        if throttles { "#[inline]\nfn throttle_time_ms(&self) -> i32 { self.throttle_time_ms }\n" } else { "" };
     let errors = match visit_errors(message, message.root(), "self") {
         visits if visits.is_empty() => visits,
-        visits => format!("fn for_each_error_code(&self, visit: &mut dyn FnMut(i16)) {{\n{visits}}}\n"),
+        visits => format!("#[inline]\nfn for_each_error_code(&self, visit: &mut dyn FnMut(i16)) {{\n{visits}}}\n"),
     };
     format!(
         "impl<'a> Message<'a> for {} {{
@@ -99,7 +100,9 @@ const API_KEY: Option<i16> = {:?};
 const MIN_VERSION: i16 = {};
 const MAX_VERSION: i16 = {};
 const FLEXIBLE_FROM: i16 = {};
+#[inline]
 fn decode(r: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError> {{ crate::message::decode(r, version) }}
+#[inline]
 fn encode(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError> {{ crate::message::encode(self, w, version) }}
 {throttle}{errors}}}
 ",

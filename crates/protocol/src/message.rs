@@ -43,11 +43,14 @@ pub trait Message<'a>: Sized {
 }
 
 /// A generated struct, top-level or nested. The version passed in must be valid for the message.
+///
+/// The version is always an `i16`. Its type is a parameter because a generic function is compiled only if it is used.
+/// Unlike an `#[inline]` function, it is not compiled again by every crate of a debug build.
 pub(crate) trait Wire<'a>: Sized {
     /// The minimum encoded size in any version, in bytes.
     const MIN_SIZE: usize;
-    fn dec(r: &mut Reader<'a>, v: i16) -> Result<Self, DecodeError>;
-    fn enc(&self, w: &mut Writer, v: i16) -> Result<(), EncodeError>;
+    fn dec(r: &mut Reader<'a>, v: impl Into<i16>) -> Result<Self, DecodeError>;
+    fn enc(&self, w: &mut Writer, v: impl Into<i16>) -> Result<(), EncodeError>;
     /// An empty array to decode into.
     fn array() -> Vec<Self> {
         Vec::new()

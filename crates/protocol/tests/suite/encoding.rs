@@ -42,7 +42,7 @@ fn gaps_filled_by_the_caller_give_the_bytes_of_a_response_without_gaps() {
 }
 
 #[test]
-fn an_empty_gap_leaves_no_mark() {
+fn an_empty_gap_is_not_recorded() {
     let mut w = Writer::new();
     fetch([Records::Gap(0), Records::Gap(0)], "").encode(&mut w, 17).unwrap();
     assert_eq!(w.gaps, []);
@@ -61,7 +61,7 @@ fn tagged_fields_of_every_size_read_back() {
 }
 
 #[test]
-fn a_field_that_the_version_lacks_is_dropped_or_refused_as_the_definition_says() {
+fn a_field_that_the_version_lacks_is_dropped_or_rejected_as_the_definition_says() {
     let ignorable = FetchRequest { rack_id: "r".into(), session_id: 5, ..Default::default() };
     let bytes = encode(&ignorable, 4).unwrap();
     assert_eq!(FetchRequest::decode(&mut Reader::new(&bytes), 4), Ok(FetchRequest::default()));
@@ -73,7 +73,7 @@ fn a_field_that_the_version_lacks_is_dropped_or_refused_as_the_definition_says()
 }
 
 #[test]
-fn null_is_refused_where_the_version_has_none() {
+fn null_is_rejected_where_the_version_has_none() {
     let response = JoinGroupResponse { protocol_name: None, ..Default::default() };
     let error = EncodeError::UnexpectedNull { field: "JoinGroupResponse.ProtocolName" };
     assert_eq!(encode(&response, 6), Err(error));
@@ -119,7 +119,7 @@ fn lengths_and_booleans_are_read_as_leniently_as_kafka_does() {
 fn the_table_of_apis_is_kafkas() {
     let number = |text: &str| if text == "none" { i16::MAX } else { text.parse().unwrap() };
     let mut rows = 0;
-    for line in include_str!("data/apis.tsv").lines().skip(1) {
+    for line in include_str!("../data/apis.tsv").lines().skip(1) {
         let row: Vec<&str> = line.split('\t').collect();
         let key = ApiKey(row[0].parse().unwrap());
         assert_eq!(key.name(), row[1]);

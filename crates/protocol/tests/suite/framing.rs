@@ -11,12 +11,8 @@ fn a_request_frame_has_the_length_in_its_prefix() {
     let size = i32::from_be_bytes(w.buf[1..5].try_into().unwrap());
     assert_eq!(size as usize, w.buf.len() - 5);
     let (header, r) = decode_request_header(&w.buf[5..]).unwrap();
-    let expected = RequestHeader {
-        request_api_key: 3,
-        request_api_version: 12,
-        correlation_id: 5,
-        client_id: Some("me".into()),
-    };
+    let expected =
+        RequestHeader { request_api_key: 3, request_api_version: 12, correlation_id: 5, client_id: Some("me".into()) };
     assert_eq!((header, r.rest()[0]), (expected, 1));
 }
 

@@ -69,7 +69,7 @@ fn unknown_tagged_fields_are_skipped() {
 }
 
 #[test]
-fn what_kafka_refuses_to_decode_is_refused() {
+fn input_that_kafka_rejects_is_rejected() {
     let mut refused = 0;
     for line in lines("reject") {
         let (entry, version, bytes) = entry(&line);
@@ -82,7 +82,7 @@ fn what_kafka_refuses_to_decode_is_refused() {
 }
 
 #[test]
-fn versions_that_do_not_exist_are_refused_both_ways() {
+fn versions_that_do_not_exist_are_rejected_both_ways() {
     for entry in catalog::ENTRIES {
         for version in [entry.min - 1, entry.max + 1, i16::MIN, i16::MAX] {
             assert!((entry.transcode)(&[0; 64], version, &mut Writer::new()).is_err());
