@@ -4,13 +4,13 @@ FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends build-essential && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package milena
+RUN cargo build --profile dist --locked --package milena && strip --strip-debug target/dist/milena
 
 FROM debian:bookworm-slim
-LABEL org.opencontainers.image.title="milena" org.opencontainers.image.description="Apache Kafka, translated into Rust"
+LABEL org.opencontainers.image.title="milena" org.opencontainers.image.description="An independent implementation of Apache Kafka in Rust"
 RUN useradd --create-home --uid 1000 --shell /bin/bash appuser \
     && mkdir -p /opt/kafka/bin /opt/kafka/config /etc/kafka/docker /etc/kafka/secrets /mnt/shared/config /var/lib/kafka/data
-COPY --from=build /source/target/release/milena /opt/kafka/bin/milena
+COPY --from=build /source/target/dist/milena /opt/kafka/bin/milena
 COPY docker/run docker/server.properties /etc/kafka/docker/
 RUN /opt/kafka/bin/milena install-aliases /opt/kafka/bin \
     && chown --recursive appuser /opt/kafka /etc/kafka /mnt/shared /var/lib/kafka

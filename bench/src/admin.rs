@@ -11,7 +11,7 @@ use crate::producer::Identity;
 use crate::wire::Reader;
 
 /// How long a server may take over one administrative step: Apache Kafka may need over a minute for 9,900 partitions.
-const PATIENCE: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The Produce and Fetch versions of a run.
 #[derive(Clone, Copy, Debug)]
@@ -32,10 +32,10 @@ impl Admin {
     /// Connects to a server.
     pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
-        // While nobody listens at a port of the ephemeral range, a connection may reach itself.
-        ensure!(stream.local_addr()? != addr, "nobody listens at {addr}");
+        // While no server listens at a port of the ephemeral range, a connection may reach itself.
+        ensure!(stream.local_addr()? != addr, "no server listens at {addr}");
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         Ok(Self { stream, correlation: 0 })
     }
 
@@ -72,13 +72,13 @@ impl Admin {
         let reply = self.call(messages::create_topic(name, partitions, configs))?;
         match messages::read_create_topic(self.open(&reply)?)? {
             0 | TOPIC_ALREADY_EXISTS => self.find_topic(name, Some(partitions)),
-            code => bail!("creating topic {name}: the server answers error code {code}"),
+            code => bail!("creating topic {name}: error code {code}"),
         }
     }
 
     /// Looks a topic up, waiting until each of its partitions has a leader.
     pub(crate) fn find_topic(&mut self, name: &str, partitions: Option<u32>) -> Result<Topic> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             let reply = self.call(messages::metadata(&[name]))?;
             let topics = messages::read_metadata(self.open(&reply)?)?;
@@ -89,7 +89,7 @@ impl Admin {
                 return Ok(topic);
             }
             if Instant::now() > until {
-                bail!("topic {name} is not there, or some of its partitions have no leader");
+                bail!("topic {name} does not exist, or some of its partitions have no leader");
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -108,7 +108,7 @@ impl Admin {
 
     /// Waits until the server has a coordinator for a group.
     pub(crate) fn find_coordinator(&mut self, group: &str) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             let reply = self.call(messages::find_coordinator(Coordinated::Group(group)))?;
             let code = messages::read_find_coordinator(self.open(&reply)?)?;
@@ -116,7 +116,7 @@ impl Admin {
                 return Ok(());
             }
             if Instant::now() > until {
-                bail!("looking for the coordinator of {group}: the server answers error code {code}");
+                bail!("finding the coordinator of {group}: error code {code}");
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -124,7 +124,7 @@ impl Admin {
 
     /// Commits offsets of a group, waiting while the server loads its coordinator; gives the request that did.
     pub(crate) fn commit(&mut self, group: &str, topic: &Topic) -> Result<Vec<u8>> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             let reply = self.call(messages::find_coordinator(Coordinated::Group(group)))?;
             let mut code = messages::read_find_coordinator(self.open(&reply)?)?;
@@ -137,7 +137,7 @@ impl Admin {
                 return Ok(commit);
             }
             if Instant::now() > until {
-                bail!("committing offsets of {group}: the server answers error code {code}");
+                bail!("committing offsets of {group}: error code {code}");
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -157,7 +157,7 @@ impl Admin {
 
     /// Gets a producer's id and epoch, waiting while the server loads its coordinator. With an id it is a transactional one.
     pub(crate) fn producer_id(&mut self, transactional_id: Option<&str>) -> Result<Identity> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(id) = transactional_id {
                 // The first one who asks has the coordinator's topic made.
@@ -166,15 +166,15 @@ impl Admin {
             let reply = self.call(messages::init_producer_id(transactional_id))?;
             match messages::read_init_producer_id(self.open(&reply)?)? {
                 (0, id, epoch) => return Ok(Identity { id, epoch }),
-                (code, ..) if Instant::now() > until => bail!("InitProducerId: the server answers error code {code}"),
+                (code, ..) if Instant::now() > until => bail!("InitProducerId: error code {code}"),
                 _ => std::thread::sleep(Duration::from_millis(50)),
             }
         }
     }
 
     /// Waits until every partition answers a Fetch: Metadata may name a leader before it leads.
-    pub(crate) fn wait_until_led(&mut self, version: i16, topic: &Topic) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+    pub(crate) fn wait_for_leader(&mut self, version: i16, topic: &Topic) -> Result<()> {
+        let until = Instant::now() + WAIT_TIMEOUT;
         while let Err(e) = self.end_offsets(version, topic, &[]) {
             if Instant::now() > until {
                 return Err(e);
@@ -193,11 +193,11 @@ impl Admin {
         let mut ends = vec![-1; topic.partitions as usize];
         messages::read_fetch(self.open(&reply)?, version, |part| {
             messages::check_code(part.code, "Fetch of a partition")?;
-            *ends.get_mut(part.partition as usize).context("a partition not asked for")? = part.high_watermark;
+            *ends.get_mut(part.partition as usize).context("a partition that was not requested")? = part.high_watermark;
             Ok(())
         })?;
         if ends.contains(&-1) {
-            bail!("a Fetch reply without some of the partitions asked for");
+            bail!("the Fetch response lacks some requested partitions");
         }
         Ok(ends)
     }

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_walk_refuses_a_gap_and_a_flipped_bit() {
+    fn the_walk_rejects_a_gap_and_a_flipped_bit() {
         let mut batch = build(&spec(Codec::None), 1).unwrap().bytes;
         assert!(walk(&batch, 5, true, |_| ()).is_err());
         batch[100] ^= 1;
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamped_batch_keeps_a_true_crc() {
+    fn a_stamped_batch_has_a_valid_crc() {
         let mut batch = build(&spec(Codec::Lz4), 1).unwrap().bytes;
         stamp(&mut batch, 4000, 0, 17);
         assert!(walk(&batch, 0, true, |_| ()).is_ok());

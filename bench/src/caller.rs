@@ -17,7 +17,7 @@ pub(crate) struct Caller {
     reply_lens: Vec<Option<usize>>,
     depth: usize,
     /// Closes the connection after the last of the frames, and begins a new one.
-    anew: bool,
+    reconnecting: bool,
     /// The next frame.
     cursor: usize,
     correlation: i32,
@@ -40,16 +40,16 @@ impl Caller {
     }
 
     /// Repeats `frames`, each after the answer to the one before, with a new connection every time.
-    pub(crate) fn anew(frames: Vec<Vec<u8>>) -> Self {
+    pub(crate) fn reconnecting(frames: Vec<Vec<u8>>) -> Self {
         Self::with(frames, 1, true)
     }
 
-    fn with(frames: Vec<Vec<u8>>, depth: usize, anew: bool) -> Self {
+    fn with(frames: Vec<Vec<u8>>, depth: usize, reconnecting: bool) -> Self {
         Self {
             reply_lens: vec![None; frames.len()],
             frames,
             depth,
-            anew,
+            reconnecting,
             cursor: 0,
             correlation: 0,
             began: 0,
@@ -87,11 +87,11 @@ impl Role for Caller {
         if let Some(code) = self.code {
             messages::check_code(code(body)?, "a call")?;
         }
-        let (began, at) = self.waiting.pop_front().ok_or_else(|| anyhow::anyhow!("a reply to nothing"))?;
+        let (began, at) = self.waiting.pop_front().ok_or_else(|| anyhow::anyhow!("a response without a request"))?;
         let usual = *self.reply_lens[at].get_or_insert(reply.len());
-        ensure!(reply.len() == usual, "a reply of {} bytes where {usual} are usual", reply.len());
+        ensure!(reply.len() == usual, "a response of {} bytes instead of {usual}", reply.len());
         let is_last = at + 1 == self.frames.len();
-        self.ends_connection = self.anew && is_last;
+        self.ends_connection = self.reconnecting && is_last;
         if world.recording && is_last {
             world.stats.calls += 1;
             world.stats.call_latency.add(now - began);
@@ -117,7 +117,7 @@ impl Role for Silent {
     }
 
     fn reply(&mut self, _now: u64, _reply: &[u8], _world: &mut World) -> Result<()> {
-        anyhow::bail!("a reply to nothing")
+        anyhow::bail!("a response without a request")
     }
 
     fn in_flight(&self) -> usize {

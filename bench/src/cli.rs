@@ -12,7 +12,7 @@ use crate::messages::FetchLimits;
 #[derive(Debug, Parser)]
 #[command(version, about)]
 pub(crate) struct Cli {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         load: Load,
     },
-    /// Read an existing topic from its start, again and again, and check what comes.
+    /// Read an existing topic from its start repeatedly, and check the batches.
     Fetch {
         #[command(flatten)]
         target: Target,
@@ -42,7 +42,7 @@ pub(crate) enum Command {
         /// Topic to read.
         #[arg(long)]
         topic: String,
-        /// Consumers; they share the partitions out among themselves.
+        /// Number of consumers. The partitions are divided among them.
         #[arg(long, default_value_t = 1)]
         consumers: u32,
     },
@@ -59,7 +59,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         fetch: FetchArgs,
         #[command(flatten)]
-        company: Company,
+        others: OtherClients,
     },
     /// Repeat one small request.
     Call {
@@ -70,7 +70,7 @@ pub(crate) enum Command {
         /// Which request.
         #[arg(long, value_enum, default_value_t = Call::Metadata)]
         api: Call,
-        /// Topic asked for, with Metadata; created if it's not there.
+        /// Topic of the Metadata requests. It is created if it does not exist.
         #[arg(long, default_value = "kbench-call")]
         topic: String,
         /// Partitions of that topic.
@@ -83,7 +83,7 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 1)]
         depth: usize,
     },
-    /// Do transactions: `--spread` batches, each for another partition of the connection's own, and a commit.
+    /// Run transactions: `--spread` batches, each to a different partition of the connection, then a commit.
     Transact {
         #[command(flatten)]
         target: Target,
@@ -101,7 +101,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         groups: GroupArgs,
     },
-    /// Fill a compacted topic, let the server clean it, and wait until it has.
+    /// Fill a compacted topic and measure until the server has compacted it.
     Compact {
         #[command(flatten)]
         target: Target,
@@ -115,12 +115,12 @@ pub(crate) enum Command {
         #[command(flatten)]
         recover: RecoverArgs,
     },
-    /// Start a server and time it until it answers ApiVersions, then stop it.
+    /// Start a server and time it until it responds to ApiVersions, then stop it.
     Startup {
         /// Address at which the server will listen.
         #[arg(long)]
         addr: SocketAddr,
-        /// How long to let the server settle before its memory is looked at again, in s.
+        /// Delay before memory is measured a second time, in seconds.
         #[arg(long, default_value_t = 5.0)]
         settle: f64,
         /// Leave the server running.
@@ -135,12 +135,12 @@ pub(crate) enum Command {
         /// Folder whose files are dropped, at any depth.
         dir: PathBuf,
     },
-    /// Run the practical floor: the least work that still keeps a log and answers truly.
+    /// Run the baseline server, which does the minimum needed to store a log and respond correctly.
     Floor {
         /// Address to listen at.
         #[arg(long, default_value = "127.0.0.1:9092")]
         listen: SocketAddr,
-        /// Folder for the log; what a former floor left in it is deleted.
+        /// Directory for the log. The files of an earlier run are deleted.
         #[arg(long)]
         dir: PathBuf,
     },
@@ -149,13 +149,13 @@ pub(crate) enum Command {
 /// The server under test.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Target {
-    /// Its address.
+    /// Address of the server.
     #[arg(long, default_value = "127.0.0.1:9092")]
     pub addr: SocketAddr,
-    /// Its process, for CPU time and memory.
+    /// Process id of the server, for CPU time and memory.
     #[arg(long)]
     pub pid: Option<u32>,
-    /// Its name in the output.
+    /// Name of the server in the output.
     #[arg(long, default_value = "server")]
     pub server: String,
     /// The cell's name in the output.
@@ -175,7 +175,7 @@ pub(crate) struct Window {
     /// Length of the steady window, in s.
     #[arg(long, default_value_t = 4.0)]
     pub duration: f64,
-    /// Ends the steady window once so many MiB of batches were produced in it.
+    /// Ends the steady window after this many MiB of batches.
     #[arg(long)]
     pub max_mib: Option<u64>,
 }
@@ -183,19 +183,19 @@ pub(crate) struct Window {
 /// The topic produced to.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TopicArgs {
-    /// Its name; by default one of its own for each run. It must be new.
+    /// Name of the topic, which must not exist. By default each run generates one.
     #[arg(long)]
     pub topic: Option<String>,
-    /// Its partitions.
+    /// Number of partitions.
     #[arg(long, default_value_t = 12)]
     pub partitions: u32,
-    /// How many of them are produced to; all without it.
+    /// Number of partitions to produce to; all by default.
     #[arg(long)]
     pub active: Option<u32>,
     /// A setting of the topic as `key=value`; may be repeated.
     #[arg(long, value_parser = setting)]
     pub config: Vec<(String, String)>,
-    /// Keep it after the run.
+    /// Keep the topic after the run.
     #[arg(long)]
     pub keep: bool,
 }
@@ -212,16 +212,16 @@ fn setting(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// What is produced.
+/// The produce load.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Load {
-    /// Producing connections. They share the partitions out, or share partitions if there are fewer.
+    /// Producer connections. The partitions are divided among them, or shared if there are too few.
     #[arg(long, default_value_t = 4)]
     pub connections: u32,
     /// Requests in flight on each connection.
     #[arg(long, default_value_t = 5)]
     pub depth: usize,
-    /// Acknowledgements asked for: 0, 1 or -1.
+    /// Required acknowledgements: 0, 1 or -1.
     #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
     pub acks: i16,
     /// Records per second of all connections together: an open loop. Without it, a closed loop.
@@ -230,7 +230,7 @@ pub(crate) struct Load {
     /// Bytes of a record's value.
     #[arg(long, default_value_t = 1024)]
     pub record_bytes: usize,
-    /// Uncompressed bytes of a batch at most.
+    /// Maximum uncompressed size of a batch, in bytes.
     #[arg(long, default_value_t = 64 << 10)]
     pub batch_bytes: usize,
     /// Records of a batch, instead of `--batch-bytes`.
@@ -242,18 +242,18 @@ pub(crate) struct Load {
     /// Content of the values.
     #[arg(long, value_enum, default_value_t = Payload::Random)]
     pub payload: Payload,
-    /// Batches (each for another partition) in a request at most.
+    /// Maximum number of batches in a request, each for a different partition.
     #[arg(long, default_value_t = 1)]
     pub spread: usize,
     /// Send as idempotent producers: with producer ids and sequence numbers.
     #[arg(long)]
     pub idempotent: bool,
-    /// Give the records so many keys, as a compacted topic needs them; none without it.
+    /// Number of distinct keys, for a compacted topic. By default records have no key.
     #[arg(long)]
     pub keys: Option<u64>,
 }
 
-/// What is recovered.
+/// Options of `recover`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RecoverArgs {
     /// The server's log directory, whose recovery points are removed, so that every batch must be checked.
@@ -264,7 +264,7 @@ pub(crate) struct RecoverArgs {
     pub topic: String,
 }
 
-/// Which groups there are. Their members first wait as long as the server lets a new group wait for members: the warm-up
+/// Options of `groups`. A new group first waits for the server's initial rebalance delay, so the warm-up
 /// must be longer.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct GroupArgs {
@@ -274,10 +274,10 @@ pub(crate) struct GroupArgs {
     /// Members of each group, with a connection each.
     #[arg(long, default_value_t = 10)]
     pub members: u32,
-    /// From one heartbeat of a member to the next, in ms. One that is not answered in that time fails the run.
+    /// Heartbeat interval, in ms. The run fails if a response takes longer.
     #[arg(long, default_value_t = 3000)]
     pub heartbeat_ms: u64,
-    /// From one rebalance of a group to the next, in ms; none without it.
+    /// Interval between rebalances of a group, in ms. By default there are none.
     #[arg(long)]
     pub rebalance_ms: Option<u64>,
     /// Session timeout, in ms.
@@ -285,7 +285,7 @@ pub(crate) struct GroupArgs {
     pub session_ms: i32,
 }
 
-/// What is cleaned.
+/// Options of `compact`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct CompactArgs {
     /// The server's log directory, where its files are counted and its checkpoint is read.
@@ -294,7 +294,7 @@ pub(crate) struct CompactArgs {
     /// MiB of batches.
     #[arg(long, default_value_t = 256)]
     pub mib: u64,
-    /// Keys that the records have, all equally often.
+    /// Number of distinct keys, all equally frequent.
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
     /// Size of a segment.
@@ -345,13 +345,13 @@ pub(crate) struct FetchArgs {
     /// Longest wait of a fetch without data, in ms.
     #[arg(long, default_value_t = 500)]
     pub max_wait_ms: i32,
-    /// Bytes that end that wait.
+    /// Minimum size of a fetch response, in bytes.
     #[arg(long, default_value_t = 1)]
     pub min_bytes: i32,
-    /// Bytes of a reply at most.
+    /// Maximum size of a fetch response, in bytes.
     #[arg(long, default_value_t = 50 << 20)]
     pub max_bytes: i32,
-    /// Bytes of a partition in a reply at most.
+    /// Maximum size per partition in a fetch response, in bytes.
     #[arg(long, default_value_t = 1 << 20)]
     pub partition_bytes: i32,
     /// Check the CRC of every batch.
@@ -374,25 +374,25 @@ impl FetchArgs {
     }
 }
 
-/// Who else is connected while a mix produces.
+/// The clients that `mix` runs beside the producers.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Company {
+pub(crate) struct OtherClients {
     /// Tail consumers, each of which reads every partition produced to.
     #[arg(long, default_value_t = 0)]
     pub fanout: u32,
     /// Existing topic that the cold readers read once, from the start of the steady window on.
     #[arg(long, requires = "cold_readers")]
     pub cold_topic: Option<String>,
-    /// Cold readers; they share the partitions out. The window ends when all are at the end.
+    /// Number of cold readers. They divide the partitions, and the window ends when all reach the end.
     #[arg(long, default_value_t = 0)]
     pub cold_readers: u32,
-    /// Consumers that long-poll a topic to which nobody writes.
+    /// Consumers that long-poll an idle topic.
     #[arg(long, default_value_t = 0)]
     pub idle: u32,
     /// Partitions that each idle consumer polls.
     #[arg(long, default_value_t = 10)]
     pub idle_partitions: u32,
-    /// Connections that say nothing.
+    /// Connections that send no requests.
     #[arg(long, default_value_t = 0)]
     pub silent: u32,
 }

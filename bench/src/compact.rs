@@ -16,7 +16,7 @@ use crate::report::{self, Measured};
 use crate::run::own_name;
 
 /// How long the server may take.
-const PATIENCE: Duration = Duration::from_secs(100);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(100);
 /// Where Kafka's cleaner says how far it is, in each log directory.
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
 /// The server looks for logs to clean this often.
@@ -40,17 +40,17 @@ pub(crate) fn compact(target: &Target, args: &CompactArgs) -> Result<Value> {
         ("file.delete.delay.ms", "0"),
     ];
     let topic = admin.create_topic(&name, 1, &configs)?;
-    admin.wait_until_led(versions.fetch, &topic)?;
+    admin.wait_for_leader(versions.fetch, &topic)?;
     fill(&mut admin, versions, &topic, args)?;
     let log = args.data_dir.join(format!("{name}-0"));
     let dirty = bytes_below_last_segment(&log)?;
 
     let me = std::process::id();
-    let look = || target.pid.map(Sample::take).transpose();
-    let (own_before, before) = (Sample::take(me)?, look()?);
+    let sample = || target.pid.map(Sample::take).transpose();
+    let (own_before, before) = (Sample::take(me)?, sample()?);
     admin.alter_config(Resource::Topic(&name), RATIO, Some(ALWAYS))?;
     let cleaned_to = wait_until_clean(&args.data_dir, &name)?;
-    let (after, own_after) = (look()?, Sample::take(me)?);
+    let (after, own_after) = (sample()?, Sample::take(me)?);
 
     let left = bytes_below_last_segment(&log)?;
     ensure!(left < dirty, "nothing was cleaned: {left} of {dirty} bytes are left");
@@ -94,8 +94,8 @@ fn bytes_below_last_segment(log: &Path) -> Result<u64> {
 
 /// Waits for the checkpoint's line of the topic; the offset up to which it is clean.
 fn wait_until_clean(data_dir: &Path, name: &str) -> Result<i64> {
-    let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
+    let started = Instant::now();
+    while started.elapsed() < WAIT_TIMEOUT {
         let text = std::fs::read_to_string(data_dir.join(CHECKPOINT)).unwrap_or_default();
         let mut lines = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(" 0 ")?.parse().ok());
         if let Some(offset) = lines.find(|offset| *offset > 0) {
@@ -103,5 +103,5 @@ fn wait_until_clean(data_dir: &Path, name: &str) -> Result<i64> {
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    bail!("the server has cleaned nothing after {PATIENCE:?}")
+    bail!("the server has cleaned nothing after {WAIT_TIMEOUT:?}")
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 /// Smallest receive buffer, and the longest read, in bytes.
 const RECV_BYTES: usize = 256 << 10;
 /// The same of a frugal connection, in bytes: it is made anew for each reply.
-const FRUGAL_RECV_BYTES: usize = 4 << 10;
+const SMALL_RECV_BYTES: usize = 4 << 10;
 /// Smallest frame that goes out without a copy when nothing is queued before it, in bytes.
 const DIRECT_BYTES: usize = 16 << 10;
 
@@ -21,7 +21,7 @@ pub(crate) struct Conn {
     start: usize,
     end: usize,
     /// It keeps no buffer between replies.
-    frugal: bool,
+    small_buffers: bool,
 }
 
 impl Conn {
@@ -30,17 +30,17 @@ impl Conn {
         let stream = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        Ok(Self { stream, out: Vec::new(), out_sent: 0, inbox: Vec::new(), start: 0, end: 0, frugal: false })
+        Ok(Self { stream, out: Vec::new(), out_sent: 0, inbox: Vec::new(), start: 0, end: 0, small_buffers: false })
     }
 
     /// The same, keeping no buffer between replies: for thousands of connections that are idle most of the time.
-    pub(crate) fn frugal(self, frugal: bool) -> Self {
-        Self { frugal, ..self }
+    pub(crate) fn small_buffers(self, small_buffers: bool) -> Self {
+        Self { small_buffers, ..self }
     }
 
     /// Another connection to the same server.
     pub(crate) fn again(&self) -> Result<Self> {
-        Ok(Self::connect(self.stream.peer_addr()?)?.frugal(self.frugal))
+        Ok(Self::connect(self.stream.peer_addr()?)?.small_buffers(self.small_buffers))
     }
 
     /// The socket.
@@ -78,7 +78,7 @@ impl Conn {
 
     /// Reads once and hands each whole reply, without its length prefix, to `handle`.
     pub(crate) fn receive(&mut self, mut handle: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
-        self.make_room();
+        self.grow_buffer();
         // Megabytes in one read would count in the latency of all other connections.
         let until = self.inbox.len().min(self.end + RECV_BYTES);
         match self.stream.read(&mut self.inbox[self.end..until]) {
@@ -96,7 +96,7 @@ impl Conn {
         }
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
-            if self.frugal {
+            if self.small_buffers {
                 self.inbox = Vec::new();
             }
         }
@@ -110,17 +110,17 @@ impl Conn {
     }
 
     /// Makes room for the rest of the reply at the front, or for a good read.
-    fn make_room(&mut self) {
-        let least = if self.frugal { FRUGAL_RECV_BYTES } else { RECV_BYTES };
-        let need = (4 + self.frame_len().unwrap_or(0)).max(least);
+    fn grow_buffer(&mut self) {
+        let min = if self.small_buffers { SMALL_RECV_BYTES } else { RECV_BYTES };
+        let need = (4 + self.frame_len().unwrap_or(0)).max(min);
         if self.start > 0 && self.inbox.len() - self.start < need {
             self.inbox.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
         }
         self.inbox.reserve((self.start + need).saturating_sub(self.inbox.len()));
         // New memory is touched a read at a time: megabytes of page faults would be a stall of the load itself.
-        let room = (self.start + need).min(self.end + RECV_BYTES);
-        self.inbox.resize(self.inbox.len().max(room), 0);
+        let capacity = (self.start + need).min(self.end + RECV_BYTES);
+        self.inbox.resize(self.inbox.len().max(capacity), 0);
     }
 }
 
@@ -140,11 +140,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frugal_connection_takes_replies_of_any_length_and_keeps_no_buffer() {
+    fn a_connection_with_small_buffers_reads_any_length_and_frees_its_buffer() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut conn = Conn::connect(listener.local_addr().unwrap()).unwrap().frugal(true);
+        let mut conn = Conn::connect(listener.local_addr().unwrap()).unwrap().small_buffers(true);
         let (mut server, _) = listener.accept().unwrap();
-        for len in [3, 3 * FRUGAL_RECV_BYTES] {
+        for len in [3, 3 * SMALL_RECV_BYTES] {
             server.write_all(&(len as u32).to_be_bytes()).unwrap();
             server.write_all(&vec![7; len]).unwrap();
             let mut got = 0;

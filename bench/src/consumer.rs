@@ -22,7 +22,7 @@ pub(crate) struct Consumer {
     start_at: u64,
     positions: Vec<Position>,
     /// By partition: its place in `positions`.
-    place_of: Vec<Option<usize>>,
+    index_of: Vec<Option<usize>>,
     /// Keeps a fetch session if set.
     session: Option<Session>,
     /// Places whose offset the session does not know yet.
@@ -46,7 +46,7 @@ pub(crate) struct ConsumerSpec {
     pub version: i16,
     /// Topic.
     pub topic: Topic,
-    /// Its partitions.
+    /// Number of partitions.
     pub partitions: Vec<u32>,
     /// Limits of each request.
     pub limits: FetchLimits,
@@ -61,9 +61,9 @@ pub(crate) struct ConsumerSpec {
 impl Consumer {
     /// A consumer that starts at offset 0 of each of its partitions.
     pub(crate) fn new(spec: ConsumerSpec) -> Self {
-        let mut place_of = vec![None; spec.topic.partitions as usize];
-        for (place, &partition) in spec.partitions.iter().enumerate() {
-            place_of[partition as usize] = Some(place);
+        let mut index_of = vec![None; spec.topic.partitions as usize];
+        for (index, &partition) in spec.partitions.iter().enumerate() {
+            index_of[partition as usize] = Some(index);
         }
         let positions = spec.partitions.iter();
         Self {
@@ -74,7 +74,7 @@ impl Consumer {
             check_crc: spec.check_crc,
             start_at: spec.start_at,
             positions: positions.map(|&partition| Position { partition, offset: 0, at_end: false }).collect(),
-            place_of,
+            index_of,
             session: spec.sessions.then(Session::default),
             changed: Vec::new(),
             correlation: 0,
@@ -86,15 +86,15 @@ impl Consumer {
     /// The next request: whole, or in a session only what changed.
     fn request(&mut self) -> Vec<u8> {
         let Self { version, topic, limits, positions, changed, .. } = self;
-        let tell = |place: usize| (positions[place].partition, positions[place].offset);
+        let partition_offset = |index: usize| (positions[index].partition, positions[index].offset);
         let mut frame = match &mut self.session {
             Some(session) if session.id != 0 => {
                 session.epoch = session.epoch.checked_add(1).unwrap_or(1);
-                messages::fetch(*version, topic, limits, *session, changed.iter().map(|&place| tell(place)))
+                messages::fetch(*version, topic, limits, *session, changed.iter().map(|&index| partition_offset(index)))
             }
             session => {
                 let epoch = if session.is_some() { 0 } else { -1 };
-                let whole = (0..positions.len()).map(tell);
+                let whole = (0..positions.len()).map(partition_offset);
                 messages::fetch(*version, topic, limits, Session { id: 0, epoch }, whole)
             }
         };
@@ -107,10 +107,10 @@ impl Consumer {
     /// Takes in one partition of a reply.
     fn take(&mut self, now: u64, part: &messages::Fetched<'_>, world: &mut World) -> Result<u64> {
         messages::check_code(part.code, "Fetch of a partition")?;
-        let Some(place) = self.place_of.get(part.partition as usize).copied().flatten() else {
-            bail!("partition {} was not asked for", part.partition);
+        let Some(index) = self.index_of.get(part.partition as usize).copied().flatten() else {
+            bail!("partition {} was not requested", part.partition);
         };
-        let position = &mut self.positions[place];
+        let position = &mut self.positions[index];
         let World { recording, ledgers, stats, .. } = world;
         let timed = *recording && self.kind == ReaderKind::Tail;
         let found = batch::walk(part.records, position.offset, self.check_crc, |base| {
@@ -129,7 +129,7 @@ impl Consumer {
             position.offset = 0;
         }
         if found.records > 0 {
-            self.changed.push(place);
+            self.changed.push(index);
         }
         Ok(found.records)
     }
@@ -149,7 +149,7 @@ impl Role for Consumer {
     }
 
     fn reply(&mut self, now: u64, reply: &[u8], world: &mut World) -> Result<()> {
-        ensure!(std::mem::take(&mut self.waiting), "a reply to nothing");
+        ensure!(std::mem::take(&mut self.waiting), "a response without a request");
         let body = messages::open_reply(reply, self.correlation)?;
         let mut records = 0;
         let version = self.version;
@@ -186,7 +186,7 @@ impl Role for Consumer {
         usize::from(self.waiting)
     }
 
-    fn is_frugal(&self) -> bool {
+    fn uses_small_buffers(&self) -> bool {
         self.kind == ReaderKind::Idle
     }
 }

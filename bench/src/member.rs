@@ -20,7 +20,7 @@ const MEMBER_ID_REQUIRED: i16 = 79;
 
 /// How members of a run behave; times in ns.
 #[derive(Clone, Copy)]
-pub(crate) struct Manner {
+pub(crate) struct MemberConfig {
     /// From one heartbeat to the next.
     pub heartbeat: u64,
     /// From one rebalance of a group to the next; none without it.
@@ -39,7 +39,7 @@ enum Stage {
 /// A member.
 pub(crate) struct Member {
     group: String,
-    manner: Manner,
+    config: MemberConfig,
     id: String,
     generation: i32,
     stage: Stage,
@@ -58,10 +58,10 @@ pub(crate) struct Member {
 
 impl Member {
     /// One that joins at `start`.
-    pub(crate) fn new(group: String, manner: Manner, start: u64) -> Self {
+    pub(crate) fn new(group: String, config: MemberConfig, start: u64) -> Self {
         Self {
             group,
-            manner,
+            config,
             id: String::new(),
             generation: -1,
             stage: Stage::Joins,
@@ -76,7 +76,7 @@ impl Member {
 
     fn request(&self) -> Vec<u8> {
         match self.stage {
-            Stage::Joins => join(&self.group, &self.id, self.manner.session_ms),
+            Stage::Joins => join(&self.group, &self.id, self.config.session_ms),
             Stage::Syncs => sync(&self.group, self.generation, &self.id, &self.leads),
             Stage::Beats => heartbeat(&self.group, self.generation, &self.id),
         }
@@ -108,9 +108,9 @@ impl Member {
             return Ok(());
         }
         messages::check_code(code, "SyncGroup")?;
-        ensure!(body.compact_bytes()? == self.id.as_bytes(), "the assignment is somebody else's");
+        ensure!(body.compact_bytes()? == self.id.as_bytes(), "the assignment is for another member");
         self.stage = Stage::Beats;
-        self.due = now + self.manner.heartbeat;
+        self.due = now + self.config.heartbeat;
         if self.leads.is_empty() {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl Member {
             world.stats.rebalances += 1;
             world.stats.rebalance_latency.add(now - since);
         }
-        let wait = self.manner.rebalance.unwrap_or(u64::MAX);
+        let wait = self.config.rebalance.unwrap_or(u64::MAX);
         if self.next_rebalance == u64::MAX && wait != u64::MAX {
             // Groups take turns rather than all rebalance at once.
             let spread = self.group.bytes().fold(0u64, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
@@ -129,11 +129,11 @@ impl Member {
         Ok(())
     }
 
-    fn beaten(&mut self, now: u64, due: u64, mut body: Reader<'_>, world: &mut World) -> Result<()> {
+    fn on_heartbeat(&mut self, now: u64, due: u64, mut body: Reader<'_>, world: &mut World) -> Result<()> {
         body.i32()?; // throttle, ms
         let code = body.i16()?;
-        ensure!(now - due < self.manner.heartbeat, "a heartbeat was answered {} ms late", (now - due) / 1_000_000);
-        self.due = due + self.manner.heartbeat;
+        ensure!(now - due < self.config.heartbeat, "a heartbeat response was {} ms late", (now - due) / 1_000_000);
+        self.due = due + self.config.heartbeat;
         if world.recording {
             world.stats.call_latency.add(now - due);
         }
@@ -148,10 +148,10 @@ impl Member {
 impl Role for Member {
     fn pump(&mut self, now: u64, conn: &mut Conn, _world: &mut World) -> Result<Option<u64>> {
         if let Some(since) = self.waits_since {
-            if self.stage == Stage::Beats && now - since >= self.manner.heartbeat {
-                bail!("a heartbeat is not answered for {} ms", (now - since) / 1_000_000);
+            if self.stage == Stage::Beats && now - since >= self.config.heartbeat {
+                bail!("no heartbeat response for {} ms", (now - since) / 1_000_000);
             }
-            return Ok((self.stage == Stage::Beats).then(|| since + self.manner.heartbeat));
+            return Ok((self.stage == Stage::Beats).then(|| since + self.config.heartbeat));
         }
         if self.stage == Stage::Beats && now >= self.next_rebalance {
             self.stage = Stage::Joins;
@@ -165,17 +165,17 @@ impl Role for Member {
         conn.send(&frame)?;
         let due = if self.stage == Stage::Beats { self.due } else { now };
         self.waits_since = Some(due);
-        Ok((self.stage == Stage::Beats).then(|| due + self.manner.heartbeat))
+        Ok((self.stage == Stage::Beats).then(|| due + self.config.heartbeat))
     }
 
     fn reply(&mut self, now: u64, reply: &[u8], world: &mut World) -> Result<()> {
         let body = messages::open_reply(reply, self.correlation)?;
-        let Some(due) = self.waits_since.take() else { bail!("a reply to nothing") };
+        let Some(due) = self.waits_since.take() else { bail!("a response without a request") };
         world.stats.calls += u64::from(world.recording);
         match self.stage {
             Stage::Joins => self.joined(now, body),
             Stage::Syncs => self.synced(now, body, world),
-            Stage::Beats => self.beaten(now, due, body, world),
+            Stage::Beats => self.on_heartbeat(now, due, body, world),
         }
     }
 
@@ -184,7 +184,7 @@ impl Role for Member {
         usize::from(self.waits_since.is_some() && self.stage == Stage::Beats)
     }
 
-    fn is_frugal(&self) -> bool {
+    fn uses_small_buffers(&self) -> bool {
         true
     }
 }
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_is_told_who_is_there() {
+    fn the_leader_receives_the_member_list() {
         let mut reply = Vec::new();
         reply.i32(0);
         reply.i16(0);
@@ -287,22 +287,22 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_that_is_answered_too_late_ends_the_run() {
-        let manner = Manner { heartbeat: 1_000, rebalance: None, session_ms: 6_000 };
-        let mut member = Member { stage: Stage::Beats, ..Member::new("g".to_owned(), manner, 0) };
-        let (mut world, answer) = (World::new(Vec::new()), [0; 6]);
-        member.beaten(1_999, 1_000, Reader::new(&answer), &mut world).unwrap();
-        assert!(member.beaten(3_000, 2_000, Reader::new(&answer), &mut world).is_err());
+    fn a_late_heartbeat_response_fails_the_run() {
+        let config = MemberConfig { heartbeat: 1_000, rebalance: None, session_ms: 6_000 };
+        let mut member = Member { stage: Stage::Beats, ..Member::new("g".to_owned(), config, 0) };
+        let (mut world, response) = (World::new(Vec::new()), [0; 6]);
+        member.on_heartbeat(1_999, 1_000, Reader::new(&response), &mut world).unwrap();
+        assert!(member.on_heartbeat(3_000, 2_000, Reader::new(&response), &mut world).is_err());
     }
 
     #[test]
-    fn a_member_whose_generation_is_over_before_it_has_its_assignment_joins_again() {
-        let manner = Manner { heartbeat: 1_000, rebalance: None, session_ms: 6_000 };
-        let mut member = Member { stage: Stage::Syncs, ..Member::new("g".to_owned(), manner, 0) };
-        let mut answer = Vec::new();
-        answer.i32(0);
-        answer.i16(REBALANCE_IN_PROGRESS);
-        member.synced(5, Reader::new(&answer), &mut World::new(Vec::new())).unwrap();
+    fn a_member_rejoins_if_its_generation_ends_before_its_assignment() {
+        let config = MemberConfig { heartbeat: 1_000, rebalance: None, session_ms: 6_000 };
+        let mut member = Member { stage: Stage::Syncs, ..Member::new("g".to_owned(), config, 0) };
+        let mut response = Vec::new();
+        response.i32(0);
+        response.i16(REBALANCE_IN_PROGRESS);
+        member.synced(5, Reader::new(&response), &mut World::new(Vec::new())).unwrap();
         assert!(member.stage == Stage::Joins);
     }
 }

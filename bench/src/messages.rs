@@ -83,14 +83,14 @@ pub(crate) fn set_correlation(frame: &mut [u8], id: i32) {
 pub(crate) fn open_reply(reply: &[u8], correlation: i32) -> Result<Reader<'_>> {
     let mut reader = Reader::new(reply);
     let got = reader.i32()?;
-    ensure!(got == correlation, "reply {got} where {correlation} is due");
+    ensure!(got == correlation, "correlation id {got} instead of {correlation}");
     reader.skip_tags()?;
     Ok(reader)
 }
 
 /// Fails on an error code other than zero.
 pub(crate) fn check_code(code: i16, what: &str) -> Result<()> {
-    ensure!(code == 0, "{what}: the server answers error code {code}");
+    ensure!(code == 0, "{what}: error code {code}");
     Ok(())
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn create_topic(name: &str, partitions: u32, configs: &[(&str, &str)]
 /// Reads the error code of a CreateTopics 7 reply.
 pub(crate) fn read_create_topic(mut reader: Reader<'_>) -> Result<i16> {
     reader.i32()?; // throttle, ms
-    ensure!(reader.compact_len()? == Some(1), "CreateTopics answers for another number of topics");
+    ensure!(reader.compact_len()? == Some(1), "CreateTopics returned the wrong number of topics");
     reader.compact_str()?;
     reader.uuid()?;
     reader.i16()
@@ -189,7 +189,7 @@ pub(crate) fn alter_config(resource: Resource<'_>, key: &str, value: Option<&str
 /// Reads the error code of an IncrementalAlterConfigs 1 reply.
 pub(crate) fn read_alter_config(mut reader: Reader<'_>) -> Result<i16> {
     reader.i32()?; // throttle, ms
-    ensure!(reader.compact_len()? == Some(1), "IncrementalAlterConfigs answers for another number of resources");
+    ensure!(reader.compact_len()? == Some(1), "IncrementalAlterConfigs returned the wrong number of resources");
     reader.i16()
 }
 
@@ -281,7 +281,7 @@ pub(crate) fn find_coordinator(of: Coordinated<'_>) -> Vec<u8> {
 /// Reads the error code of a FindCoordinator 4 reply for one key.
 pub(crate) fn read_find_coordinator(mut reader: Reader<'_>) -> Result<i16> {
     reader.i32()?; // throttle, ms
-    ensure!(reader.compact_len()? == Some(1), "FindCoordinator answers for another number of keys");
+    ensure!(reader.compact_len()? == Some(1), "FindCoordinator returned the wrong number of keys");
     reader.compact_str()?;
     reader.i32()?; // node
     reader.compact_bytes()?; // host
@@ -368,7 +368,7 @@ pub(crate) fn produce(
     transactional_id: Option<&str>,
     batches: &[(u32, &[u8])],
 ) -> ProduceFrame {
-    let mut placed = Vec::with_capacity(batches.len());
+    let mut per_partition = Vec::with_capacity(batches.len());
     let bytes = frame(api::PRODUCE, version, |out| {
         put_transactional_id(out, transactional_id);
         out.i16(acks);
@@ -379,14 +379,14 @@ pub(crate) fn produce(
         for &(partition, batch) in batches {
             out.i32(partition as i32);
             out.compact_len(batch.len());
-            placed.push((partition, out.len()..out.len() + batch.len()));
+            per_partition.push((partition, out.len()..out.len() + batch.len()));
             out.raw(batch);
             out.no_tags();
         }
         out.no_tags();
         out.no_tags();
     });
-    ProduceFrame { bytes, batches: placed }
+    ProduceFrame { bytes, batches: per_partition }
 }
 
 /// Reads a Produce reply; calls `seen` with each partition and its base offset.
@@ -397,7 +397,7 @@ pub(crate) fn read_produce(
 ) -> Result<()> {
     read_produce_codes(reader, version, |partition, code, base_offset, message| {
         if code != 0 {
-            bail!("Produce to partition {partition}: the server answers error code {code} {message}");
+            bail!("Produce to partition {partition}: error code {code} {message}");
         }
         seen(partition, base_offset)
     })

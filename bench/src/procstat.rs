@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_work_shows_up() {
+    fn own_cpu_time_is_measured() {
         let before = Sample::take(std::process::id()).unwrap();
         let until = Instant::now() + std::time::Duration::from_millis(60);
         while Instant::now() < until {}
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn siblings_share_a_name() {
+    fn threads_of_a_pool_share_a_name() {
         assert_eq!(family("kafka-network-thread-1"), family("kafka-network-thread-12"));
     }
 }

@@ -90,10 +90,10 @@ impl Producer {
 
     /// Intended send time of a request that may go out now.
     fn due(&self, now: u64, conn: &mut Conn) -> Result<Option<u64>> {
-        let room =
+        let has_capacity =
             if self.acked { self.waiting.len() < self.depth } else { conn.unsent() < UNSENT_LIMIT || conn.flush()? };
         let intended = self.pace.map_or(now, |pace| pace.next);
-        Ok((room && intended <= now).then_some(intended))
+        Ok((has_capacity && intended <= now).then_some(intended))
     }
 
     fn send(&mut self, intended: u64, conn: &mut Conn, world: &mut World) -> Result<()> {
@@ -104,8 +104,8 @@ impl Producer {
         if let Some(identity) = self.identity {
             // Sequence numbers wrap from the largest 32-bit integer to zero.
             let sequence = u64::from(self.rounds[at]) * u64::from(self.records_per_batch) % (1 << 31);
-            for (_, place) in &frame.batches {
-                batch::stamp(&mut frame.bytes[place.clone()], identity.id, identity.epoch, sequence as i32);
+            for (_, range) in &frame.batches {
+                batch::stamp(&mut frame.bytes[range.clone()], identity.id, identity.epoch, sequence as i32);
             }
         }
         conn.send(&frame.bytes)?;
@@ -133,7 +133,7 @@ impl Producer {
         let batches = &self.frames[at].batches;
         world.stats.produce_requests += 1;
         world.stats.produced_records += batches.len() as u64 * u64::from(self.records_per_batch);
-        world.stats.produced_bytes += batches.iter().map(|(_, place)| place.len() as u64).sum::<u64>();
+        world.stats.produced_bytes += batches.iter().map(|(_, range)| range.len() as u64).sum::<u64>();
     }
 }
 
@@ -151,14 +151,14 @@ impl Role for Producer {
     fn reply(&mut self, now: u64, reply: &[u8], world: &mut World) -> Result<()> {
         let correlation = self.correlation.wrapping_sub(self.waiting.len() as i32 - 1);
         let body = messages::open_reply(reply, correlation)?;
-        let (intended, at) = self.waiting.pop_front().ok_or_else(|| anyhow::anyhow!("a reply to nothing"))?;
-        let mut answered = 0;
+        let (intended, at) = self.waiting.pop_front().ok_or_else(|| anyhow::anyhow!("a response without a request"))?;
+        let mut acknowledged = 0;
         messages::read_produce(body, self.version, |partition, base| {
-            answered += 1;
+            acknowledged += 1;
             let ledger = world.ledgers.get_mut(partition as usize);
             ledger.ok_or_else(|| anyhow::anyhow!("no partition {partition}"))?.acknowledge(base)
         })?;
-        ensure!(answered == self.frames[at].batches.len(), "a reply for {answered} partitions");
+        ensure!(acknowledged == self.frames[at].batches.len(), "a response for {acknowledged} partitions");
         self.count(at, world);
         if world.recording {
             world.stats.produce_latency.add(now - intended);

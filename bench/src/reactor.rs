@@ -27,7 +27,7 @@ pub(crate) trait Role {
     }
 
     /// Whether the connection is one of so many that it should keep no buffer between replies.
-    fn is_frugal(&self) -> bool {
+    fn uses_small_buffers(&self) -> bool {
         false
     }
 }
@@ -65,7 +65,7 @@ impl Reactor {
 
     /// Adds a connection, which starts at its first turn in [`Self::run_until`].
     pub(crate) fn add(&mut self, conn: Conn, role: Box<dyn Role>) -> Result<()> {
-        let (at, conn) = (self.slots.len(), conn.frugal(role.is_frugal()));
+        let (at, conn) = (self.slots.len(), conn.small_buffers(role.uses_small_buffers()));
         epoll::add(&self.epoll, conn.stream(), epoll::EventData::new_u64(at as u64), epoll::EventFlags::IN)?;
         self.slots.push(Slot { conn, role, wants_write: false, armed: 0 });
         self.timers.push(Reverse((0, at)));
@@ -93,7 +93,7 @@ impl Reactor {
         while self.slots.iter().any(|slot| slot.role.in_flight() > 0 || slot.conn.unsent() > 0) {
             let now = world.now();
             if now >= end {
-                bail!("some replies are still missing {} s after the end", limit / 1_000_000_000);
+                bail!("some responses are still missing {} s after the end", limit / 1_000_000_000);
             }
             self.wait((end - now).min(10_000_000), world)?;
         }

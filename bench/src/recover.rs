@@ -20,14 +20,14 @@ use crate::procstat::{self, Sample, Usage};
 use crate::report::{self, Measured};
 
 /// How long the server may take.
-const PATIENCE: Duration = Duration::from_secs(110);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(110);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Where a log directory says from where on batches must be checked: without it, from the beginning.
 const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 
 /// Runs it.
 pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
-    let pid = target.pid.context("the server's process must be known")?;
+    let pid = target.pid.context("--pid is required")?;
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
     let topic = admin.find_topic(&args.topic, None)?;
@@ -48,14 +48,14 @@ pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
     }
     let me = std::process::id();
     let before = Sample::take(me)?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let child = command.spawn().with_context(|| format!("starting {command:?}"))?;
     let wait_for = |is_there: &mut dyn FnMut() -> bool| -> Result<f64> {
         while !is_there() {
-            ensure!(begun.elapsed() < PATIENCE, "the server serves nothing after {PATIENCE:?}");
-            std::thread::sleep(LOOK_EVERY);
+            ensure!(started.elapsed() < WAIT_TIMEOUT, "the server is not serving after {WAIT_TIMEOUT:?}");
+            std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(begun.elapsed().as_secs_f64() * 1e3)
+        Ok(started.elapsed().as_secs_f64() * 1e3)
     };
     let ready_ms = wait_for(&mut || admin::is_up(target.addr))?;
     let served = || Admin::connect(target.addr).and_then(|mut admin| admin.end_offsets(versions.fetch, &topic, &[]));
@@ -102,10 +102,10 @@ fn same_command(pid: u32) -> Result<Command> {
 fn kill(pid: u32) -> Result<()> {
     let pid = Pid::from_raw(i32::try_from(pid)?).context("no process id")?;
     kill_process(pid, Signal::KILL).context("the server can't be killed")?;
-    let begun = Instant::now();
+    let started = Instant::now();
     while test_kill_process(pid).is_ok() && !is_zombie(pid)? {
-        ensure!(begun.elapsed() < PATIENCE, "the server does not end");
-        std::thread::sleep(LOOK_EVERY);
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "the server did not exit");
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::admin::{Admin, Versions};
 use crate::batch;
 use crate::caller::{Caller, Silent};
-use crate::cli::{Call, Company, FetchArgs, GroupArgs, Load, Target, TopicArgs, Window};
+use crate::cli::{Call, FetchArgs, GroupArgs, Load, OtherClients, Target, TopicArgs, Window};
 use crate::conn::Conn;
 use crate::consumer::{Consumer, ConsumerSpec};
-use crate::member::{Manner, Member};
+use crate::member::{Member, MemberConfig};
 use crate::messages::{self, TOPIC_ID_VERSION, Topic};
 use crate::procstat::{self, Sample};
 use crate::producer::{Pace, Producer, ProducerSpec};
@@ -32,30 +32,30 @@ pub(crate) fn produce(
     window: &Window,
     topic_args: &TopicArgs,
     load: &Load,
-    company: Option<(&Company, &FetchArgs)>,
+    others: Option<(&OtherClients, &FetchArgs)>,
 ) -> Result<Value> {
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
     let name = topic_args.topic.clone().unwrap_or_else(|| own_name("load"));
     let settings: Vec<_> = topic_args.config.iter().map(|(key, value)| (&key[..], &value[..])).collect();
     let topic = admin.create_topic(&name, topic_args.partitions, &settings)?;
-    admin.wait_until_led(versions.fetch, &topic)?;
+    admin.wait_for_leader(versions.fetch, &topic)?;
 
     let spec = load.batch_spec();
     let records = batch::build(&spec, 1)?.records;
     let one_writer = load.connections <= topic_args.active();
-    let keep_times = one_writer && company.is_some_and(|(company, _)| company.fanout > 0);
+    let keep_times = one_writer && others.is_some_and(|(others, _)| others.fanout > 0);
     let ledgers = (0..topic.partitions).map(|_| Ledger::new(records, one_writer, keep_times)).collect();
     let mut run = Run::new(target, window, ledgers)?;
     add_producers(&mut run, &mut admin, versions, (&topic, topic_args.active()), load)?;
     let mut idle_topic = None;
-    if let Some((company, fetch)) = company {
-        add_company(&mut run, &mut admin, versions, &topic, company, fetch)?;
-        if company.idle > 0 {
+    if let Some((others, fetch)) = others {
+        add_other_clients(&mut run, &mut admin, versions, &topic, others, fetch)?;
+        if others.idle > 0 {
             idle_topic = Some(own_name("idle"));
-            let idle = admin.create_topic(idle_topic.as_deref().unwrap_or_default(), company.idle_partitions, &[])?;
-            admin.wait_until_led(versions.fetch, &idle)?;
-            add_idle(&mut run, versions, &idle, company, fetch)?;
+            let idle = admin.create_topic(idle_topic.as_deref().unwrap_or_default(), others.idle_partitions, &[])?;
+            admin.wait_for_leader(versions.fetch, &idle)?;
+            add_idle(&mut run, versions, &idle, others, fetch)?;
         }
     }
     let measured = run.measure()?;
@@ -103,7 +103,7 @@ pub(crate) fn call(
                 let topic = topic.as_ref().context("offsets are those of a topic")?;
                 Caller::new(admin.commit(&format!("kbench-{at}"), topic)?, depth).checked(messages::read_offset_commit)
             }
-            Call::Connection => Caller::anew(vec![messages::api_versions(), messages::metadata(&[name])]),
+            Call::Connection => Caller::reconnecting(vec![messages::api_versions(), messages::metadata(&[name])]),
         })?;
     }
     let measured = run.measure()?;
@@ -118,18 +118,19 @@ pub(crate) fn transact(target: &Target, window: &Window, load: &Load) -> Result<
     let name = own_name("transact");
     let spread = u32::try_from(load.spread.max(1))?;
     let topic = admin.create_topic(&name, load.connections * spread, &[])?;
-    admin.wait_until_led(versions.fetch, &topic)?;
+    admin.wait_for_leader(versions.fetch, &topic)?;
 
     let mut batch = batch::build(&load.batch_spec(), 1)?;
     batch::make_transactional(&mut batch.bytes);
     let mut run = Run::new(target, window, Vec::new())?;
     for at in 0..load.connections {
         let id = format!("{name}-{at}");
-        let placed: Vec<_> = (at * spread..(at + 1) * spread).map(|partition| (partition, &batch.bytes[..])).collect();
+        let per_partition: Vec<_> =
+            (at * spread..(at + 1) * spread).map(|partition| (partition, &batch.bytes[..])).collect();
         run.add(Transactor::new(TransactorSpec {
             version: versions.produce,
             identity: admin.producer_id(Some(&id))?,
-            frame: messages::produce(versions.produce, &topic, -1, Some(&id), &placed),
+            frame: messages::produce(versions.produce, &topic, -1, Some(&id), &per_partition),
             id,
             records_per_batch: batch.records,
         }))?;
@@ -143,8 +144,11 @@ pub(crate) fn transact(target: &Target, window: &Window, load: &Load) -> Result<
 pub(crate) fn groups(target: &Target, window: &Window, args: &GroupArgs) -> Result<Value> {
     let mut admin = Admin::connect(target.addr)?;
     let ms = |ms: u64| ms * 1_000_000;
-    let manner =
-        Manner { heartbeat: ms(args.heartbeat_ms), rebalance: args.rebalance_ms.map(ms), session_ms: args.session_ms };
+    let config = MemberConfig {
+        heartbeat: ms(args.heartbeat_ms),
+        rebalance: args.rebalance_ms.map(ms),
+        session_ms: args.session_ms,
+    };
     let mut run = Run::new(target, window, Vec::new())?;
     let own = own_name("group");
     for group in 0..args.groups {
@@ -153,7 +157,7 @@ pub(crate) fn groups(target: &Target, window: &Window, args: &GroupArgs) -> Resu
         for member in 0..args.members {
             // Heartbeats are spread evenly over the time between two of them.
             let (at, all) = (u64::from(group * args.members + member), u64::from(args.groups * args.members));
-            run.add(Member::new(name.clone(), manner, manner.heartbeat * at / all))?;
+            run.add(Member::new(name.clone(), config, config.heartbeat * at / all))?;
         }
     }
     let measured = run.measure()?;
@@ -205,8 +209,8 @@ impl<'a> Run<'a> {
         self.reactor.run_until(&mut self.world, warm, |_| false)?;
 
         let me = std::process::id();
-        let look = |pid: Option<u32>| pid.map(Sample::take).transpose();
-        let (own_before, before) = (Sample::take(me)?, look(self.target.pid)?);
+        let sample = |pid: Option<u32>| pid.map(Sample::take).transpose();
+        let (own_before, before) = (Sample::take(me)?, sample(self.target.pid)?);
         self.world.recording = true;
         let end = self.world.now() + (self.window.duration * SECOND) as u64;
         let cap = self.window.max_mib.map_or(u64::MAX, |mib| mib << 20);
@@ -215,7 +219,7 @@ impl<'a> Run<'a> {
             world.stats.produced_bytes >= cap || reads_cold && world.cold_left == 0
         })?;
         self.world.recording = false;
-        let (after, own_after) = (look(self.target.pid)?, Sample::take(me)?);
+        let (after, own_after) = (sample(self.target.pid)?, Sample::take(me)?);
 
         let measured = Measured {
             server: after.zip(before).map(|(after, before)| after.since(&before)),
@@ -254,11 +258,11 @@ fn add_producers(
         let frames: Vec<_> = partitions
             .chunks(load.spread.max(1))
             .map(|chunk| {
-                let placed: Vec<_> = chunk
+                let per_partition: Vec<_> = chunk
                     .iter()
                     .map(|&partition| (partition, &batches[partition as usize % batches.len()].bytes[..]))
                     .collect();
-                messages::produce(versions.produce, topic, load.acks, None, &placed)
+                messages::produce(versions.produce, topic, load.acks, None, &per_partition)
             })
             .collect();
         let identity = load.idempotent.then(|| admin.producer_id(None)).transpose()?;
@@ -282,38 +286,44 @@ fn add_producers(
     Ok(())
 }
 
-fn add_company(
+fn add_other_clients(
     run: &mut Run<'_>,
     admin: &mut Admin,
     versions: Versions,
     topic: &Topic,
-    company: &Company,
+    others: &OtherClients,
     fetch: &FetchArgs,
 ) -> Result<()> {
-    for _ in 0..company.fanout {
+    for _ in 0..others.fanout {
         let all = (0..topic.partitions).collect();
         run.add_consumer(ReaderKind::Tail, versions, topic, all, fetch, 0)?;
     }
-    if let Some(name) = &company.cold_topic {
+    if let Some(name) = &others.cold_topic {
         let cold = admin.find_topic(name, None)?;
         let from_window = (run.window.warmup * SECOND) as u64;
-        for at in 0..company.cold_readers {
-            let partitions = share(at, company.cold_readers, cold.partitions);
+        for at in 0..others.cold_readers {
+            let partitions = share(at, others.cold_readers, cold.partitions);
             run.add_consumer(ReaderKind::Cold, versions, &cold, partitions, fetch, from_window)?;
             run.world.cold_left += 1;
         }
     }
-    for _ in 0..company.silent {
+    for _ in 0..others.silent {
         run.add(Silent)?;
     }
     Ok(())
 }
 
 /// Adds idle consumers whose polls are spread evenly over the longest wait.
-fn add_idle(run: &mut Run<'_>, versions: Versions, topic: &Topic, company: &Company, fetch: &FetchArgs) -> Result<()> {
+fn add_idle(
+    run: &mut Run<'_>,
+    versions: Versions,
+    topic: &Topic,
+    others: &OtherClients,
+    fetch: &FetchArgs,
+) -> Result<()> {
     let wait_ns = fetch.max_wait_ms as u64 * 1_000_000;
-    for at in 0..company.idle {
-        let start_at = wait_ns * u64::from(at) / u64::from(company.idle);
+    for at in 0..others.idle {
+        let start_at = wait_ns * u64::from(at) / u64::from(others.idle);
         let all = (0..topic.partitions).collect();
         run.add_consumer(ReaderKind::Idle, versions, topic, all, fetch, start_at)?;
     }
@@ -370,8 +380,8 @@ mod tests {
         let line = format!("kbench {line} --addr {addr} --pid {pid} --duration 0.3 --warmup 0.1");
         match Cli::parse_from(line.split_whitespace()).command {
             Command::Produce { target, window, topic, load } => produce(&target, &window, &topic, &load, None),
-            Command::Mix { target, window, topic, load, fetch, company } => {
-                produce(&target, &window, &topic, &load, Some((&company, &fetch)))
+            Command::Mix { target, window, topic, load, fetch, others } => {
+                produce(&target, &window, &topic, &load, Some((&others, &fetch)))
             }
             Command::Fetch { target, window, fetch: args, topic, consumers } => {
                 fetch(&target, &window, &args, &topic, consumers)
@@ -385,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_of_every_kind_get_the_offsets_they_must() {
+    fn batches_of_every_kind_get_consecutive_offsets() {
         for line in [
             "produce --idempotent --spread 3 --codec lz4 --payload json",
             "produce --acks 0 --names",
@@ -418,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn small_requests_are_answered() {
+    fn small_requests_get_responses() {
         for line in [
             "call --api metadata --connections 3 --depth 4",
             "call --api api-versions",

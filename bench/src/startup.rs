@@ -13,11 +13,11 @@ use crate::admin;
 use crate::procstat::{self, Sample};
 
 /// Longest that a server may take to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts `command`, times it until the server at `addr` answers ApiVersions, and stops it.
 pub(crate) fn time_start(addr: SocketAddr, settle_s: f64, keep: bool, command: &[String]) -> Result<Value> {
-    ensure!(!admin::is_up(addr), "something answers at {addr} already");
+    ensure!(!admin::is_up(addr), "a server already listens at {addr}");
     let started = Instant::now();
     let mut child = Command::new(&command[0])
         .args(&command[1..])
@@ -29,9 +29,9 @@ pub(crate) fn time_start(addr: SocketAddr, settle_s: f64, keep: bool, command: &
     let pid = child.id();
     while !admin::is_up(addr) {
         if let Some(status) = child.try_wait()? {
-            bail!("the server ended while it started: {status}");
+            bail!("the server exited during startup: {status}");
         }
-        ensure!(started.elapsed() < PATIENCE, "the server does not answer");
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "the server does not respond");
         std::thread::sleep(Duration::from_millis(1));
     }
     let ready_ms = started.elapsed().as_secs_f64() * 1e3;

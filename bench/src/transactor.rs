@@ -70,7 +70,7 @@ impl Transactor {
                     written += 1;
                 }
                 CONCURRENT_TRANSACTIONS => early += 1,
-                _ => bail!("Produce to partition {partition}: the server answers error code {code} {message}"),
+                _ => bail!("Produce to partition {partition}: error code {code} {message}"),
             }
             Ok(())
         })?;
@@ -103,7 +103,7 @@ impl Transactor {
         world.stats.calls += 1;
         world.stats.call_latency.add(now - self.began);
         world.stats.produced_records += batches.len() as u64 * u64::from(self.spec.records_per_batch);
-        world.stats.produced_bytes += batches.iter().map(|(_, place)| place.len() as u64).sum::<u64>();
+        world.stats.produced_bytes += batches.iter().map(|(_, range)| range.len() as u64).sum::<u64>();
     }
 }
 
@@ -120,7 +120,7 @@ impl Role for Transactor {
             Step::Produce => {
                 let Identity { id, epoch } = self.spec.identity;
                 let ProduceFrame { bytes, batches } = &mut self.spec.frame;
-                batches.iter().for_each(|(_, place)| batch::stamp(&mut bytes[place.clone()], id, epoch, 0));
+                batches.iter().for_each(|(_, range)| batch::stamp(&mut bytes[range.clone()], id, epoch, 0));
                 messages::set_correlation(bytes, self.correlation);
                 conn.send(bytes)?;
                 if self.not_before == 0 {
@@ -138,7 +138,7 @@ impl Role for Transactor {
     }
 
     fn reply(&mut self, now: u64, reply: &[u8], world: &mut World) -> Result<()> {
-        ensure!(std::mem::take(&mut self.waits), "a reply to nothing");
+        ensure!(std::mem::take(&mut self.waits), "a response without a request");
         let body = messages::open_reply(reply, self.correlation)?;
         let is_done = match self.step {
             Step::Produce => self.produced(body)?,

@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
     /// Takes the next `len` bytes.
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8]> {
         if len > self.rest.len() {
-            bail!("message ends early: {len} bytes wanted, {} left", self.rest.len());
+            bail!("message ends early: {len} bytes needed, {} left", self.rest.len());
         }
         let (head, rest) = self.rest.split_at(len);
         self.rest = rest;

@@ -212,7 +212,7 @@ impl Ledger {
         }
         ensure!(!self.one_writer, "base offset {base} where {} is next", self.next);
         let new = base > self.next && base % self.step == 0 && self.early.insert(base);
-        ensure!(new, "base offset {base} is given twice, or splits a batch");
+        ensure!(new, "base offset {base} is repeated, or splits a batch");
         Ok(())
     }
 
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn several_writers_may_be_answered_out_of_order_but_not_twice() {
+    fn offsets_of_several_writers_may_be_out_of_order_but_not_repeated() {
         let mut ledger = Ledger::new(1, false, false);
         (0..3).for_each(|_| ledger.send(0));
         ledger.acknowledge(2).unwrap();

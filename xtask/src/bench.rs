@@ -111,7 +111,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         return clients::run(args);
     }
     let repository = cache::repository();
-    let kbench = build(&repository, "kbench")?;
+    let kbench = build("release", "kbench")?;
     let temp = tempfile::Builder::new().prefix("milena-bench-").tempdir()?;
     let root = args.dir.clone().unwrap_or_else(|| temp.path().to_owned());
     let mut running = Vec::new();
@@ -131,7 +131,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
                     let kind = Kind::Kafka(oracle::ensure_jars()?);
                     Running::Server(options(kind).start()?)
                 }
-                "milena" => Running::Server(options(milena(args, &repository)?).start()?),
+                "milena" => Running::Server(options(milena(args)?).start()?),
                 "optimized" => Running::Server(options(Kind::Milena(optimize::built()?)).start()?),
                 "floor" => floor(&kbench, &dir, args.server_cpu)?,
                 other => bail!("no server named {other}: floor, milena, optimized and kafka exist"),
@@ -158,15 +158,15 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The Milena binary from `--binary`, or else a release build.
-fn milena(args: &Args, repository: &Path) -> Result<Kind> {
+/// The Milena binary from `--binary`, or else the `dist` build.
+fn milena(args: &Args) -> Result<Kind> {
     let binary = args.binary.as_deref().map(std::path::absolute).transpose()?;
-    Ok(Kind::Milena(binary.map_or_else(|| build(repository, "milena"), Ok)?))
+    Ok(Kind::Milena(binary.map_or_else(|| build("dist", "milena"), Ok)?))
 }
 
 /// Starts kbench with these arguments against a running server. Its standard output is piped.
 pub(crate) fn load(kbench: &Path, arguments: &str, server: &Server) -> Result<Child> {
-    let pid = server.pid().context("the server runs")?.to_string();
+    let pid = server.pid().context("the server is running")?.to_string();
     let mut command = Command::new(kbench);
     command.args(arguments.split(' ')).args(["--addr", &server.addr().to_string(), "--pid", &pid]);
     command.stdout(Stdio::piped()).spawn().context("kbench cannot be run")
@@ -181,18 +181,17 @@ pub(crate) fn figures(load: Child) -> Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// Builds a package's binary with the release profile and returns its path.
-pub(crate) fn build(repository: &Path, package: &str) -> Result<PathBuf> {
-    Ok(release(repository, &["--package", package])?.join(package))
+/// Builds a package's binary with a profile and returns its path.
+pub(crate) fn build(profile: &str, package: &str) -> Result<PathBuf> {
+    Ok(build_with(profile, &["--package", package])?.join(package))
 }
 
-/// Runs a release build with these arguments and returns the output directory.
-fn release(repository: &Path, arguments: &[&str]) -> Result<PathBuf> {
-    let status = cargo(&["build", "--release"]).current_dir(repository).args(arguments).status()?;
-    if !status.success() {
+/// Runs a build with a profile and these arguments, and returns the output directory.
+fn build_with(profile: &str, arguments: &[&str]) -> Result<PathBuf> {
+    if !cargo(&["build", "--profile", profile]).args(arguments).status()?.success() {
         bail!("{} does not build", arguments.join(" "));
     }
-    Ok(target_dir().join("release"))
+    Ok(target_dir().join(profile))
 }
 
 fn floor(kbench: &Path, dir: &Path, cpu: usize) -> Result<Running> {

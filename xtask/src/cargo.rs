@@ -1,13 +1,34 @@
 //! Helpers for running Cargo.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
+use anyhow::Result;
 use milena_testkit::cache;
+
+use crate::tools;
+
+/// The `nice` value of a build that may use only idle CPU time.
+pub(crate) const LOWEST_PRIORITY: u8 = 19;
 
 /// A command for the Cargo that runs this program, with the repository as its working directory.
 pub(crate) fn cargo(args: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    in_repository(Command::new(program()), args)
+}
+
+/// As [`cargo`], with this `nice` value.
+pub(crate) fn cargo_at(priority: u8, args: &[&str]) -> Command {
+    let mut command = Command::new("nice");
+    command.args(["-n", &priority.to_string()]).arg(program());
+    in_repository(command, args)
+}
+
+fn program() -> OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+}
+
+fn in_repository(mut command: Command, args: &[&str]) -> Command {
     command.args(args).current_dir(cache::repository());
     command
 }
@@ -15,4 +36,9 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
 /// Cargo's target directory.
 pub(crate) fn target_dir() -> PathBuf {
     cache::repository().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// The target triple of this machine.
+pub(crate) fn host() -> Result<String> {
+    tools::output(Command::new("rustc").args(["--print", "host-tuple"]))
 }

@@ -20,6 +20,7 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
+use crate::test::Level;
 use crate::tools;
 
 /// Options of `cargo xtask compat`.
@@ -46,16 +47,18 @@ pub(crate) struct Missing {
     /// The client's name.
     pub(crate) name: &'static str,
     /// The installation error.
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 const NAMES: [&str; 5] = ["java", "python", "go", "node", "kcat"];
+/// The clients and applications of a quick test run: Kafka's own client, librdkafka, and an independent one.
+const QUICK: [&str; 3] = ["java", "python", "aiokafka"];
 /// Clients that support the `consumer` group protocol.
 const CONSUMER_PROTOCOL: [&str; 3] = ["java", "python", "go"];
 /// The session timeout of a member that is killed, ms.
 const SESSION_MS: &str = "6000";
 /// Short group intervals. The coordinator sets the heartbeat interval, and members learn of changes through heartbeats.
-const PATIENCE: [(&str, &str); 4] = [
+const SHORT_INTERVALS: [(&str, &str); 4] = [
     ("group.consumer.min.session.timeout.ms", SESSION_MS),
     ("group.consumer.min.heartbeat.interval.ms", "200"),
     ("group.consumer.heartbeat.interval.ms", "200"),
@@ -64,10 +67,10 @@ const PATIENCE: [(&str, &str); 4] = [
 
 /// Runs the clients. Fails if one fails, or if one that was requested by name is missing.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let names = args.clients.as_deref().map_or_else(|| every_name(), |list| list.split(',').collect());
-    let missing = both(&args.server.options()?, &names)?.missing;
+    let names = args.clients.as_deref().map_or_else(|| all_names(), |list| list.split(',').collect());
+    let missing = run_named(&args.server.options()?, &names)?.missing;
     for one in &missing {
-        println!("skipped {}: {}", one.name, one.why);
+        println!("skipped {}: {}", one.name, one.reason);
     }
     if args.clients.is_some() && !missing.is_empty() {
         bail!("{} of the clients are missing", missing.len());
@@ -77,36 +80,36 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 /// The result of a run.
 #[derive(Default)]
-pub(crate) struct Done {
+pub(crate) struct Summary {
     /// Number of phases that passed: the write and each read.
     pub(crate) phases: usize,
     /// Clients that were not tried.
     pub(crate) missing: Vec<Missing>,
 }
 
-/// Starts servers with these options and runs all available clients and applications.
-pub(crate) fn all(options: &Options) -> Result<Done> {
-    both(options, &every_name())
+/// Starts servers with these options and runs the available clients and applications of a test level.
+pub(crate) fn run_level(options: &Options, level: Level) -> Result<Summary> {
+    run_named(options, &if level == Level::Quick { QUICK.to_vec() } else { all_names() })
 }
 
-fn every_name() -> Vec<&'static str> {
+fn all_names() -> Vec<&'static str> {
     NAMES.into_iter().chain(apps::APPS.iter().map(|app| app.name)).collect()
 }
 
 /// Runs the clients of these names, then the applications.
-fn both(options: &Options, names: &[&str]) -> Result<Done> {
-    let every = every_name();
+fn run_named(options: &Options, names: &[&str]) -> Result<Summary> {
+    let every = all_names();
     if let Some(unknown) = names.iter().find(|name| !every.contains(name)) {
         bail!("no client named {unknown}");
     }
-    let mut done = Done::default();
+    let mut done = Summary::default();
     let clients: Vec<&str> = NAMES.into_iter().filter(|name| names.contains(name)).collect();
     if !clients.is_empty() {
-        let hasty = hasty(options.clone());
-        let mut server = hasty.clone().start()?;
-        done = suite(&mut server, &hasty, &clients).inspect_err(|_| {
+        let with_short_intervals = with_short_intervals(options.clone());
+        let mut server = with_short_intervals.clone().start()?;
+        done = suite(&mut server, &with_short_intervals, &clients).inspect_err(|_| {
             server.keep();
-            eprintln!("the server's folder is {}", server.dir().display());
+            eprintln!("the server's directory is {}", server.dir().display());
         })?;
     }
     let apps = apps::run(options, names)?;
@@ -115,21 +118,21 @@ fn both(options: &Options, names: &[&str]) -> Result<Done> {
     Ok(done)
 }
 
-fn hasty(options: Options) -> Options {
-    PATIENCE.iter().fold(options, |options, (key, value)| options.set(key, value))
+fn with_short_intervals(options: Options) -> Options {
+    SHORT_INTERVALS.iter().fold(options, |options, (key, value)| options.set(key, value))
 }
 
-fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Result<Done> {
+fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Result<Summary> {
     let (mut clients, mut missing) = (Vec::new(), Vec::new());
     for name in names {
         match install(name) {
             Ok(client) => clients.push(client),
-            Err(error) => missing.push(Missing { name, why: format!("{error:#}") }),
+            Err(error) => missing.push(Missing { name, reason: format!("{error:#}") }),
         }
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
     let base = (now - 3_600_000).to_string();
-    at_once(&clients, |client| phase(client, server, &["produce"], &base, &[]))?;
+    concurrently(&clients, |client| phase(client, server, &["produce"], &base, &[]))?;
     read_all(&clients, server, &base)?;
     shorten_sessions(server)?;
     take_turns(&clients, server, &base, "0")?;
@@ -143,7 +146,7 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     println!("killed and started again");
     read_all(&clients, server, &base)?;
     take_turns(&clients, server, &base, "2")?;
-    let mut phases = 7 * clients.len() + 3 * CONSUMER_PROTOCOL.len();
+    let mut phases = 7 * clients.len() + 3 * clients.iter().filter(|c| CONSUMER_PROTOCOL.contains(&c.name)).count();
     for client in &clients {
         let (usual, programs) = long_programs(client);
         for own in programs {
@@ -154,7 +157,7 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
             phases += recorded::check(client, server, options)?;
         }
     }
-    Ok(Done { phases, missing })
+    Ok(Summary { phases, missing })
 }
 
 /// The file names of a client's main program and of its long-running programs.
@@ -196,9 +199,9 @@ fn shorten_sessions(server: &Server) -> Result<()> {
     let configs = json!([{"name": "consumer.session.timeout.ms", "configOperation": 0, "value": SESSION_MS}]);
     for name in CONSUMER_PROTOCOL {
         let group = json!({"resourceType": 32, "resourceName": format!("{name}-group-consumer"), "configs": configs});
-        let answer = server.client()?.call("IncrementalAlterConfigs", 1, &json!({"resources": [group]}))?;
-        if answer["responses"][0]["errorCode"] != 0 {
-            bail!("the session timeout of {name}: {answer}");
+        let response = server.client()?.call("IncrementalAlterConfigs", 1, &json!({"resources": [group]}))?;
+        if response["responses"][0]["errorCode"] != 0 {
+            bail!("the session timeout of {name}: {response}");
         }
     }
     Ok(())
@@ -209,16 +212,18 @@ fn shorten_sessions(server: &Server) -> Result<()> {
 fn take_turns(clients: &[Client], server: &Server, base: &str, turn: &str) -> Result<()> {
     let take = |client: &Client, protocol| {
         if turn == "0" && client.shared {
-            hold_and_die(client, server, base, protocol)?;
+            join_and_kill(client, server, base, protocol)?;
         }
         phase(client, server, &["group"], base, &[turn, protocol])
     };
-    at_once(clients, |client| take(client, "classic"))?;
-    at_once(clients.iter().filter(|client| CONSUMER_PROTOCOL.contains(&client.name)), |client| take(client, "consumer"))
+    concurrently(clients, |client| take(client, "classic"))?;
+    concurrently(clients.iter().filter(|client| CONSUMER_PROTOCOL.contains(&client.name)), |client| {
+        take(client, "consumer")
+    })
 }
 
 /// Runs `each` for all clients concurrently, because they mostly wait.
-fn at_once<'c>(
+fn concurrently<'c>(
     clients: impl IntoIterator<Item = &'c Client>,
     each: impl Fn(&'c Client) -> Result<()> + Sync,
 ) -> Result<()> {
@@ -231,16 +236,16 @@ fn at_once<'c>(
 }
 
 /// Starts the only member of the client's group, and kills it once it has its partitions.
-fn hold_and_die(client: &Client, server: &Server, base: &str, protocol: &str) -> Result<()> {
+fn join_and_kill(client: &Client, server: &Server, base: &str, protocol: &str) -> Result<()> {
     let mut command = command(client, server, &["hold"], base);
     let mut child = command.arg(protocol).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    let mut said = String::new();
+    let mut printed = String::new();
     let stdout = child.stdout.take().context("its output is piped")?;
-    BufReader::new(stdout).read_line(&mut said)?;
+    BufReader::new(stdout).read_line(&mut printed)?;
     let _ = child.kill();
     let output = child.wait_with_output()?;
-    if said.trim_end() != "holding" {
-        bail!("{} hold: {said}{}", client.name, String::from_utf8_lossy(&output.stderr));
+    if printed.trim_end() != "holding" {
+        bail!("{} hold: {printed}{}", client.name, String::from_utf8_lossy(&output.stderr));
     }
     Ok(())
 }
@@ -248,14 +253,14 @@ fn hold_and_die(client: &Client, server: &Server, base: &str, protocol: &str) ->
 /// Every client reads what every client wrote.
 fn read_all(clients: &[Client], server: &Server, base: &str) -> Result<()> {
     let writers: Vec<_> = clients.iter().filter(|c| c.shared).map(|c| c.name).collect();
-    at_once(clients, |client| phase(client, server, &["verify"], base, &[&writers.join(",")]))
+    concurrently(clients, |client| phase(client, server, &["verify"], base, &[&writers.join(",")]))
 }
 
 fn phase(client: &Client, server: &Server, phase: &[&str], base: &str, more: &[&str]) -> Result<()> {
     let started = Instant::now();
     let output = command(client, server, phase, base).args(more).output().with_context(|| client.command[0].clone())?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    println!("{} ({:.1} s)", said.trim_end(), started.elapsed().as_secs_f64());
+    let printed = String::from_utf8_lossy(&output.stdout);
+    println!("{} ({:.1} s)", printed.trim_end(), started.elapsed().as_secs_f64());
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
         let tail: Vec<_> = errors.lines().rev().take(20).collect();
@@ -293,7 +298,7 @@ fn java(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
     let quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error".to_owned();
     let class_path = format!("{}/*", libs.display());
     let mut command = vec!["java".to_owned(), "-Xmx256m".to_owned(), quiet];
-    command.extend(["-XX:TieredStopAtLevel=1".to_owned(), "-cp".to_owned(), class_path, program]);
+    command.extend(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &class_path, &program].map(str::to_owned));
     Ok((command, dir))
 }
 

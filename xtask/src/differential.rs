@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use milena_testkit::differential::runner::{self, Judged};
+use milena_testkit::differential::runner::{self, CaseResult};
 use milena_testkit::differential::{cases, requests};
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
@@ -43,11 +43,11 @@ pub(crate) struct RecordArgs {
 
 /// Runs new cases against a server and prints them in the format of the files in `crates/testkit/data`.
 pub(crate) fn record(args: &RecordArgs) -> Result<()> {
-    let wanted = cases::of_file(&args.file)?;
+    let new_cases = cases::from_file(&args.file)?;
     let server = args.server.options()?.start()?;
-    runner::record(&server, wanted, |recorded| match recorded {
+    runner::record(&server, new_cases, |recorded| match recorded {
         Ok(case) => println!("{case}"),
-        Err(why) => eprintln!("{why}"),
+        Err(reason) => eprintln!("{reason}"),
     })
 }
 
@@ -61,22 +61,22 @@ pub(crate) fn requests(args: &RequestArgs) -> Result<()> {
         println!("{compared}");
     }
     println!("{} requests, {} differ", all.len(), bad.len());
-    if bad.is_empty() { Ok(()) } else { bail!("differences that are not known") }
+    if bad.is_empty() { Ok(()) } else { bail!("unexpected differences") }
 }
 
 /// Runs the cases and prints the differences. Fails on any that is not a known difference.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut server = args.server.options()?.start()?;
-    let cases = args.table.as_deref().map_or_else(cases::all, cases::of_file)?;
-    let all = runner::run(&server, cases, &args.only, |judged| {
-        if args.all || judged.is_bad() {
-            println!("{judged}");
+    let cases = args.table.as_deref().map_or_else(cases::all, cases::from_file)?;
+    let all = runner::run(&server, cases, &args.only, |result| {
+        if args.all || result.is_bad() {
+            println!("{result}");
         }
     })?;
     println!("{}", runner::summary(&all));
-    if all.iter().any(Judged::is_bad) {
+    if all.iter().any(CaseResult::is_bad) {
         server.keep();
-        bail!("differences that are not known; the server's folder is {}", server.dir().display());
+        bail!("unexpected differences; the server's directory is {}", server.dir().display());
     }
     Ok(())
 }

@@ -2,16 +2,16 @@
 //! its broker starts on Milena's directory and serves the data. The submodules test the reverse direction and compare
 //! compaction.
 
+mod aliases;
 mod broken;
 mod clients;
 mod compacted;
 mod damage;
 mod damaged;
 mod dump;
-mod faces;
 mod failing;
+mod handover;
 mod hanging;
-mod hops;
 mod killed;
 mod many;
 mod order;
@@ -19,10 +19,10 @@ mod tools;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{iter, thread};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::{Batch, Codec, Stored};
 use milena_testkit::client::RawClient;
 use milena_testkit::oracle;
@@ -30,74 +30,92 @@ pub(crate) use milena_testkit::rounds;
 use milena_testkit::server::{Kind, Options, Server};
 use serde_json::json;
 
+use crate::test::Level;
 use clients::Tools;
 
 const TOPIC: &str = "left-behind";
 const PARTITIONS: i32 = 3;
 /// Timeout for a responding broker to become the leader of its partitions.
-const LEADS_WITHIN: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of `cargo xtask files`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     server: crate::target::Target,
-    /// Only these comma-separated parts: left, dump, hops, compacted, tools, faces, faces-kafka, damaged, broken,
-    /// failing, killed, order, many
-    #[arg(long)]
-    only: Option<String>,
+    /// Only these comma-separated parts
+    #[arg(long, value_delimiter = ',', value_parser = PARTS.map(|part| part.name))]
+    only: Vec<String>,
 }
 
-/// A part of the step. Returns its number of comparisons.
-type Part = fn(&Options, &Path) -> Result<usize>;
+/// A group of checks with its own servers.
+pub(crate) struct Part {
+    pub(crate) name: &'static str,
+    /// The lowest level of `cargo xtask test` that includes the part.
+    pub(crate) level: Level,
+    pub(crate) needs_strace: bool,
+    /// Takes the server under test and the directory of Kafka's jars. Returns the number of checks.
+    run: fn(&Options, &Path) -> Result<usize>,
+}
 
-/// Parts that run at the same time.
-const PARTS_AT_ONCE: usize = 2;
+impl Part {
+    const fn new(name: &'static str, level: Level, run: fn(&Options, &Path) -> Result<usize>) -> Self {
+        Self { name, level, needs_strace: false, run }
+    }
 
-const PARTS: [(&str, Part); 13] = [
-    ("left", left),
-    ("dump", dumps),
-    ("hops", hops),
-    ("compacted", compacted::compare),
-    ("tools", tools::compare),
-    ("faces", faces::compare),
-    ("faces-kafka", faces::compare_on_kafka),
-    ("damaged", damaged::compare),
-    ("broken", |options, _| broken::starts(options)),
-    ("failing", |options, _| failing::disks(options)),
-    ("killed", |options, _| killed::storms(options)),
-    ("order", |options, _| order::of_calls(options)),
-    ("many", |options, _| many::starts(options)),
+    const fn with_strace(self) -> Self {
+        Self { needs_strace: true, ..self }
+    }
+}
+
+/// Number of parts that run at the same time.
+const CONCURRENT_PARTS: usize = 2;
+
+/// All parts, the longest first.
+pub(crate) const PARTS: [Part; 13] = [
+    Part::new("handover", Level::Full, handover),
+    Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
+    Part::new("damaged", Level::Full, damaged::compare),
+    Part::new("aliases", Level::Quick, aliases::compare),
+    Part::new("dump", Level::Full, dumps),
+    Part::new("tools", Level::Full, tools::compare),
+    Part::new("compacted", Level::Full, compacted::compare),
+    Part::new("many", Level::Full, |options, _| many::starts(options)),
+    Part::new("kafka-reads", Level::Quick, kafka_reads),
+    Part::new("killed", Level::Quick, |options, _| killed::run(options)),
+    Part::new("broken", Level::Quick, |options, _| broken::starts(options)),
+    Part::new("failing", Level::Quick, |options, _| failing::disks(options)).with_strace(),
+    Part::new("order", Level::Quick, |options, _| order::check(options)).with_strace(),
 ];
 
 /// Runs the checks and prints their number.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let libs = oracle::ensure_jars()?;
-    let checked = check(args.server.options()?, &libs, args.only.as_deref())?;
+    let is_selected = |part: &&Part| args.only.is_empty() || args.only.iter().any(|name| name == part.name);
+    let parts: Vec<_> = PARTS.iter().filter(is_selected).collect();
+    let checked = check(&args.server.options()?, &oracle::ensure_jars()?, &parts)?;
     println!("{checked} checks passed");
     Ok(())
 }
 
-/// Runs the parts named in `only`, or all, and returns the number of checks. Each part has its own servers, and mostly
-/// waits for them or keeps one CPU busy.
-pub(crate) fn check(options: Options, libs: &Path, only: Option<&str>) -> Result<usize> {
-    let wanted = |name| only.is_none_or(|only| only.split(',').any(|part| part == name));
-    let parts: Vec<(&str, Part)> = PARTS.into_iter().filter(|(name, _)| wanted(*name)).collect();
+/// Runs the parts and returns the number of checks. A part that fails does not keep the others from running.
+pub(crate) fn check(options: &Options, libs: &Path, parts: &[&Part]) -> Result<usize> {
+    ensure!(!parts.is_empty(), "no part is selected");
     let next = AtomicUsize::new(0);
-    let lane = || -> Result<usize> {
-        let mut checked = 0;
-        while let Some((name, part)) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let began = Instant::now();
-            let count = part(&options, libs).context(*name)?;
-            println!("          {name}: {count} checks, {:.1} s", began.elapsed().as_secs_f64());
-            checked += count;
-        }
-        Ok(checked)
+    let run_part = |part: &&Part| -> Result<usize> {
+        let started = Instant::now();
+        let count = (part.run)(options, libs).context(part.name)?;
+        ensure!(count > 0, "{}: nothing was checked", part.name);
+        println!("          {}: {count} checks, {:.1} s", part.name, started.elapsed().as_secs_f64());
+        Ok(count)
     };
-    thread::scope(|scope| {
-        let lanes = [(); PARTS_AT_ONCE].map(|()| scope.spawn(lane));
-        lanes.into_iter().map(|lane| lane.join().expect("a part's thread panicked")).sum()
-    })
+    let worker = || Vec::from_iter(iter::from_fn(|| parts.get(next.fetch_add(1, Ordering::Relaxed))).map(run_part));
+    let results: Vec<Result<usize>> = thread::scope(|scope| {
+        let workers = [(); CONCURRENT_PARTS].map(|()| scope.spawn(worker));
+        workers.into_iter().flat_map(|worker| worker.join().expect("a part's thread panicked")).collect()
+    });
+    let errors: Vec<_> = results.iter().filter_map(|result| Some(format!("{:#}", result.as_ref().err()?))).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(results.into_iter().flatten().sum())
 }
 
 /// Compares `milena log dump` with Kafka's tool.
@@ -106,19 +124,19 @@ fn dumps(options: &Options, libs: &Path) -> Result<usize> {
 }
 
 /// Directories that Kafka and Milena serve in turn.
-fn hops(options: &Options, libs: &Path) -> Result<usize> {
-    hops::pass_on(binary(options)?, libs)
+fn handover(options: &Options, libs: &Path) -> Result<usize> {
+    handover::run(binary(options)?, libs)
 }
 
 fn binary(options: &Options) -> Result<&Path> {
     match options.kind() {
         Kind::Milena(binary) => Ok(binary),
-        Kind::Kafka(_) => bail!("this part is about Milena's binary"),
+        Kind::Kafka(_) => bail!("this part needs Milena's binary"),
     }
 }
 
 /// Fills a directory and lets Apache Kafka read it, once after a clean shutdown and once after a kill.
-fn left(options: &Options, libs: &Path) -> Result<usize> {
+fn kafka_reads(options: &Options, libs: &Path) -> Result<usize> {
     let mut checked = 0;
     let mut tools = Tools::start(libs)?;
     for kill in [false, true] {
@@ -129,20 +147,20 @@ fn left(options: &Options, libs: &Path) -> Result<usize> {
         } else {
             server.stop()?
         };
-        checked += judge(&mut server, libs, &mut tools).inspect_err(|_| {
+        checked += check_with_kafka(&mut server, libs, &mut tools).inspect_err(|_| {
             server.keep();
-            eprintln!("the folder is {}", server.dir().display());
+            eprintln!("the directory is {}", server.dir().display());
         })?;
     }
     Ok(checked)
 }
 
-fn judge(server: &mut Server, libs: &Path, tools: &mut Tools) -> Result<usize> {
+fn check_with_kafka(server: &mut Server, libs: &Path, tools: &mut Tools) -> Result<usize> {
     let data = server.data_dir();
     let metadata = listed(&data.join("__cluster_metadata-0"))?;
     let snapshots = metadata.iter().filter(|f| has_suffix(f, "checkpoint")).count();
     if snapshots < 2 {
-        bail!("beside the bootstrap snapshot there should be another one");
+        bail!("there is no snapshot besides the bootstrap snapshot");
     }
     let mut checked = 0;
     for file in metadata.iter().filter(|f| has_suffix(f, "log") || has_suffix(f, "checkpoint")) {
@@ -191,15 +209,15 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 fn dump(tools: &mut Tools, file: &Path, more: &[&str]) -> Result<()> {
     let name = file.display().to_string();
     let args = ["--files", &name].iter().chain(more).map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
-    let ran = tools.run("DumpLogSegments", "", &args)?;
-    if ran.code != 0 {
-        bail!("Kafka's tool on {name} gives {}: {}{}", ran.code, ran.out, ran.err);
+    let run_output = tools.run("DumpLogSegments", "", &args)?;
+    if run_output.code != 0 {
+        bail!("Kafka's tool on {name} exited with {}: {}{}", run_output.code, run_output.out, run_output.err);
     }
-    sound(&ran.out).with_context(|| name.clone())
+    intact(&run_output.out).with_context(|| name.clone())
 }
 
 /// Checks that the dump tool reported no problem.
-fn sound(dumped: &str) -> Result<()> {
+fn intact(dumped: &str) -> Result<()> {
     let bad = ["isvalid: false", "isValid: false", "Error", "Exception", "Could not", "Skipping", "invalid bytes"];
     for line in dumped.lines() {
         if let Some(word) = bad.iter().find(|word| line.contains(**word)) {
@@ -254,18 +272,18 @@ fn produce(client: &mut RawClient, partition: i32, batch: &[u8]) -> Result<i64> 
     let records = milena_testkit::wire::base64(batch);
     let topic = json!({"name": TOPIC, "partitionData": [{"index": partition, "records": records}]});
     let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]});
-    let until = Instant::now() + LEADS_WITHIN;
+    let until = Instant::now() + LEADER_TIMEOUT;
     while Instant::now() < until {
         let reply = client.call("Produce", 9, &body)?;
-        let answer = &reply["responses"][0]["partitionResponses"][0];
-        match answer["errorCode"].as_i64() {
-            Some(0) => return answer["baseOffset"].as_i64().context("no offset"),
+        let response = &reply["responses"][0]["partitionResponses"][0];
+        match response["errorCode"].as_i64() {
+            Some(0) => return response["baseOffset"].as_i64().context("no offset"),
             // The metadata may show a topic a moment before the broker leads it.
             Some(3 | 6) => thread::sleep(Duration::from_millis(20)),
             _ => bail!("produce: {reply}"),
         }
     }
-    bail!("partition {partition} is never led")
+    bail!("partition {partition} has no leader")
 }
 
 /// Checks that the records, the producers and the config of [`fill`] are all present.
@@ -276,8 +294,8 @@ fn verify(client: &mut RawClient) -> Result<()> {
         if again != 10 * codecs as i64 {
             bail!("partition {partition}: the duplicate was taken as new, at offset {again}");
         }
-        let question = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
-        let topics = json!([{"topic": TOPIC, "partitions": question}]);
+        let entry = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
+        let topics = json!([{"topic": TOPIC, "partitions": entry}]);
         let body = json!({"maxWaitMs": 500, "minBytes": 1, "maxBytes": 1 << 20, "topics": topics});
         let reply = client.call("Fetch", 12, &body)?;
         let records = &reply["responses"][0]["partitions"][0]["records"];

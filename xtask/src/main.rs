@@ -4,6 +4,7 @@ mod bench;
 mod cargo;
 mod compat;
 mod differential;
+mod dist;
 mod files;
 mod memory;
 mod optimize;
@@ -35,11 +36,13 @@ enum Command {
     Compat(compat::Args),
     /// Runs the recorded cases against a server and compares its responses with Apache Kafka's
     Differential(differential::Args),
-    /// Lets Apache Kafka read the files that a server leaves
+    /// Builds the release archive and its checksum in target/archive
+    Dist,
+    /// Compares the files of Milena and Apache Kafka, and tests crashes and disk failures
     Files(files::Args),
     /// Measures Milena's memory per connection, partition, session, member and byte in flight
     Memory,
-    /// Builds target/optimized/milena: the release build, profile-guided by the benchmark loads
+    /// Builds target/optimized/milena: the dist build, profile-guided by the benchmark loads
     Optimize,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
@@ -49,7 +52,7 @@ enum Command {
     Requests(differential::RequestArgs),
     /// Measures Milena's CPU time per request with one reactor and with several
     Scaling(scaling::Args),
-    /// Runs every test: format, lints, unit tests, comparisons with Apache Kafka, real clients
+    /// Runs every kind of test: format, lints, unit tests, comparisons with Apache Kafka, real clients
     Test(test::Args),
 }
 
@@ -68,6 +71,7 @@ fn run() -> Result<()> {
         Command::Bench(args) => bench::run(&args),
         Command::Compat(args) => compat::run(&args),
         Command::Differential(args) => differential::run(&args),
+        Command::Dist => dist::run(),
         Command::Files(args) => files::run(&args),
         Command::Memory => memory::run(),
         Command::Optimize => optimize::run(),

@@ -4,13 +4,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 
 use crate::bench::{build, figures, load};
 
 /// A resource whose memory cost is measured.
-struct Thing {
+struct Resource {
     name: &'static str,
     /// The low and the high count.
     counts: [u64; 2],
@@ -18,20 +17,20 @@ struct Thing {
     load: fn(u64) -> String,
 }
 
-const THINGS: &[Thing] = &[
-    Thing {
+const RESOURCES: &[Resource] = &[
+    Resource {
         name: "a silent connection",
         counts: [100, 5000],
         load: |count| format!("mix --connections 1 --records 1 --record-bytes 100 --rate 200 --silent {count}"),
     },
-    Thing {
+    Resource {
         name: "a consumer that waits in a fetch session of 10 partitions",
         counts: [100, 1000],
         load: |count| {
             format!("mix --connections 1 --records 1 --record-bytes 100 --rate 200 --idle {count} --idle-partitions 10")
         },
     },
-    Thing {
+    Resource {
         name: "a partition",
         counts: [100, 9900],
         load: |count| {
@@ -40,12 +39,12 @@ const THINGS: &[Thing] = &[
             )
         },
     },
-    Thing {
+    Resource {
         name: "a group member with its connection",
         counts: [500, 5000],
         load: |count| format!("groups --groups {} --heartbeat-ms 1000 --warmup 12", count / 10),
     },
-    Thing {
+    Resource {
         name: "a KiB of records in flight",
         counts: [4 * 4 * 900, 4 * 64 * 900],
         load: |count| {
@@ -56,23 +55,23 @@ const THINGS: &[Thing] = &[
 
 /// Builds, measures everything and prints the table.
 pub(crate) fn run() -> Result<()> {
-    let repository = cache::repository();
-    let (kbench, milena) = (build(&repository, "kbench")?, build(&repository, "milena")?);
+    let (kbench, milena) = (build("release", "kbench")?, build("dist", "milena")?);
     println!("| what | few | MiB | many | MiB | bytes each |\n|---|--:|--:|--:|--:|--:|");
-    for thing in THINGS {
-        let [few, many] = thing.counts;
-        let (with_few, with_many) = (resident(thing, few, &kbench, &milena)?, resident(thing, many, &kbench, &milena)?);
+    for resource in RESOURCES {
+        let [few, many] = resource.counts;
+        let (with_few, with_many) =
+            (resident(resource, few, &kbench, &milena)?, resident(resource, many, &kbench, &milena)?);
         let each = (with_many - with_few) * 1_048_576.0 / (many - few) as f64;
-        println!("| {} | {few} | {with_few:.1} | {many} | {with_many:.1} | {each:.0} |", thing.name);
+        println!("| {} | {few} | {with_few:.1} | {many} | {with_many:.1} | {each:.0} |", resource.name);
     }
     Ok(())
 }
 
 /// Peak resident memory, in MiB, of a fresh server under this load.
-fn resident(thing: &Thing, count: u64, kbench: &Path, milena: &Path) -> Result<f64> {
+fn resident(resource: &Resource, count: u64, kbench: &Path, milena: &Path) -> Result<f64> {
     let options = Options::new(Kind::Milena(milena.to_owned())).production(0, &[]);
     let server = options.start()?;
-    let arguments = (thing.load)(count);
+    let arguments = (resource.load)(count);
     let run = figures(load(kbench, &arguments, &server)?).with_context(|| arguments.clone())?;
-    run["peak_rss_mib"].as_f64().with_context(|| format!("kbench {arguments} gives no figure: {run}"))
+    run["peak_rss_mib"].as_f64().with_context(|| format!("kbench {arguments} printed no result: {run}"))
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask optimize`: the release build with profile-guided optimization. An instrumented build counts branches
+//! `cargo xtask optimize`: the `dist` build with profile-guided optimization. An instrumented build counts branches
 //! under kbench's loads, and the final build places hot code together. A request that runs with cold CPU caches then
 //! has fewer instruction cache misses.
 
@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 
 use crate::bench::{build, figures, load};
-use crate::cargo::{cargo, target_dir};
+use crate::cargo::{cargo, host, target_dir};
+use crate::tools;
 
 /// The training loads, as kbench arguments. Code that none of them reaches is treated as cold.
 const LOADS: &[&str] = &[
@@ -39,7 +39,7 @@ const LOADS: &[&str] = &[
 /// Builds `target/optimized/milena`.
 pub(crate) fn run() -> Result<()> {
     let profdata = profdata()?;
-    let kbench = build(&cache::repository(), "kbench")?;
+    let kbench = build("release", "kbench")?;
     let folder = target_dir().join("optimized");
     let (counting, run) = (folder.join("counting"), folder.join("run"));
     // Only the instrumented build can be reused, because Cargo would not notice a changed profile.
@@ -59,7 +59,7 @@ pub(crate) fn run() -> Result<()> {
 
 /// The path of the binary that [`run`] built last.
 pub(crate) fn built() -> Result<PathBuf> {
-    ensure!(binary().exists(), "there is no optimized build: `cargo xtask optimize` makes it");
+    ensure!(binary().exists(), "there is no optimized build: run `cargo xtask optimize`");
     Ok(binary())
 }
 
@@ -78,35 +78,31 @@ fn train(binary: PathBuf, kbench: &Path) -> Result<()> {
         };
         figures(load(kbench, &format!("{arguments} {rest}"), &server)?).with_context(|| server.log_tail(20))?;
     }
-    ensure!(server.stop()?.success(), "the broker did not stop in good order:\n{}", server.log_tail(20));
+    ensure!(server.stop()?.success(), "the broker did not shut down cleanly:\n{}", server.log_tail(20));
     Ok(())
 }
 
-/// The release build with these flags in place of `RUSTFLAGS`, in a folder of its own. Naming the target keeps the flags away from build scripts.
+/// The `dist` build with these flags in place of `RUSTFLAGS`, in a directory of its own. Naming the target keeps the
+/// flags away from build scripts.
 fn build_with(folder: &Path, flags: &[&str]) -> Result<PathBuf> {
-    let host = says("rustc", &["--print", "host-tuple"])?;
-    let mut command = cargo(&["build", "--release", "--package", "milena", "--target", &host, "--target-dir"]);
+    let host = host()?;
+    let mut command = cargo(&["build", "--profile", "dist", "--package", "milena", "--target", &host, "--target-dir"]);
     command.arg(folder).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     ensure!(command.status()?.success(), "milena does not build with {}", flags.join(" "));
-    Ok(folder.join(host).join("release/milena"))
+    Ok(folder.join(host).join("dist/milena"))
 }
 
 /// Finds an llvm-profdata of rustc's LLVM version, in the toolchain or on the path. Other versions cannot read the
 /// counts.
 fn profdata() -> Result<PathBuf> {
-    let rustc = says("rustc", &["-vV"])?;
+    let rustc = tools::output(Command::new("rustc").arg("-vV"))?;
     let llvm = rustc.split("LLVM version: ").nth(1).and_then(|version| version.split('.').next());
-    let wanted = format!("LLVM version {}.", llvm.context("rustc names no LLVM")?);
-    let own = Path::new(&says("rustc", &["--print", "target-libdir"])?).with_file_name("bin/llvm-profdata");
-    let fits = |program: &PathBuf| says(program, &["--version"]).is_ok_and(|said| said.contains(&wanted));
+    let version_line = format!("LLVM version {}.", llvm.context("rustc reports no LLVM version")?);
+    let libdir = tools::output(Command::new("rustc").args(["--print", "target-libdir"]))?;
+    let own = Path::new(&libdir).with_file_name("bin/llvm-profdata");
+    let fits = |program: &PathBuf| {
+        tools::output(Command::new(program).arg("--version")).is_ok_and(|text| text.contains(&version_line))
+    };
     let found = [own, "llvm-profdata".into()].into_iter().find(fits);
-    found.with_context(|| format!("no llvm-profdata of {wanted}x: `rustup component add llvm-tools` has it"))
-}
-
-fn says(program: impl AsRef<Path>, arguments: &[&str]) -> Result<String> {
-    let name = program.as_ref().display();
-    let said =
-        Command::new(program.as_ref()).args(arguments).output().with_context(|| format!("{name} cannot be run"))?;
-    ensure!(said.status.success(), "{name}: {}", String::from_utf8_lossy(&said.stderr));
-    Ok(String::from_utf8(said.stdout)?.trim().to_owned())
+    found.with_context(|| format!("no llvm-profdata of {version_line}x: `rustup component add llvm-tools` has it"))
 }

@@ -6,7 +6,6 @@ use std::num::NonZero;
 use std::path::Path;
 
 use anyhow::Result;
-use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 
 use crate::bench::{build, figures, load};
@@ -37,8 +36,7 @@ pub(crate) struct Args {
 
 /// Builds, measures everything and prints the table.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let repository = cache::repository();
-    let (kbench, milena) = (build(&repository, "kbench")?, build(&repository, "milena")?);
+    let (kbench, milena) = (build("release", "kbench")?, build("dist", "milena")?);
     println!(
         "| load | µs/request, one reactor | {0} reactors | {0} servers | reactors / one | reactors / servers |",
         args.reactors

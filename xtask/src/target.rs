@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::{cache, oracle};
 
 /// The options that choose a server.
 #[derive(clap::Args)]
@@ -23,7 +23,7 @@ impl Target {
         let kind = match (self.server.as_str(), &self.binary) {
             ("kafka", _) => Kind::Kafka(oracle::ensure_jars()?),
             ("milena", Some(binary)) => Kind::Milena(std::path::absolute(binary)?),
-            ("milena", None) => Kind::Milena(crate::bench::build(&cache::repository(), "milena")?),
+            ("milena", None) => Kind::Milena(crate::bench::build("release", "milena")?),
             (other, _) => bail!("no server named {other}: milena and kafka exist"),
         };
         Ok(Options::new(kind))

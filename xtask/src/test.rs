@@ -1,37 +1,71 @@
-//! `cargo xtask test`: runs every test of the repository and prints one line per step. A step's dependencies are
-//! installed with the usual package managers. If one is unavailable, the step is skipped with the reason. With
-//! `CI=true` a skip is a failure.
+//! `cargo xtask test`: runs every kind of test and prints one line per step. `--full` adds the long comparisons, the
+//! remaining clients and the installation tests. A step's tools are installed with the usual package managers. If one
+//! is unavailable, the step is skipped with the reason. With `CI=true` a skip is a failure.
 
+mod install;
 mod instructions;
-mod steps;
+mod rust;
+mod scheduler;
+mod servers;
 mod syscalls;
 mod turns;
 
-use std::path::{Path, PathBuf};
-use std::thread;
+use std::fmt::Display;
+use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use milena_testkit::server::{Kind, Options};
 
 use crate::cargo::target_dir;
+use scheduler::Step;
 
 /// Options of `cargo xtask test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
+    /// Run all of every step, and the installation tests. `MILENA_ROUNDS` above 1 implies it
+    #[arg(long)]
+    full: bool,
     /// Run only these comma-separated steps
-    #[arg(long)]
-    only: Option<String>,
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
     /// Skip these comma-separated steps
-    #[arg(long)]
-    without: Option<String>,
+    #[arg(long, value_delimiter = ',')]
+    without: Vec<String>,
     /// The binary of Milena for the steps syscalls, cases, requests, hostile, compat and files, instead of the debug build
     #[arg(long)]
     binary: Option<PathBuf>,
 }
 
+/// How much a run tests. Each level includes the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    /// The default, which CI runs.
+    Quick,
+    /// `--full`.
+    Full,
+    /// `MILENA_ROUNDS` above 1.
+    Nightly,
+}
+
+/// The settings that all steps share.
+struct Settings {
+    level: Level,
+    /// The binary of Milena that the black-box steps test.
+    binary: PathBuf,
+}
+
+impl Settings {
+    /// The options that start the binary under test.
+    fn milena(&self) -> Result<Options> {
+        ensure!(self.binary.exists(), "{} was not built", self.binary.display());
+        Ok(Options::new(Kind::Milena(self.binary.clone())))
+    }
+}
+
 /// The result of a step.
 #[derive(Default)]
-pub(crate) struct Outcome {
+struct Outcome {
     /// Number of tests, cases or client phases that passed.
     passed: usize,
     /// One message per failure.
@@ -44,96 +78,161 @@ impl Outcome {
     fn passed(count: usize) -> Self {
         Self { passed: count, ..Self::default() }
     }
-}
 
-struct Step {
-    name: &'static str,
-    /// Takes the binary of Milena.
-    run: fn(&Path) -> Result<Outcome>,
-}
+    fn failed(message: String) -> Self {
+        Self { failures: vec![message], ..Self::default() }
+    }
 
-impl Step {
-    /// Runs the step and prints its result.
-    fn take(&self, binary: &Path) -> Outcome {
-        let started = Instant::now();
-        let outcome = (self.run)(binary)
-            .unwrap_or_else(|error| Outcome { failures: vec![format!("{error:#}")], ..Outcome::default() });
-        let seconds = started.elapsed().as_secs_f64();
-        let verdict = if outcome.failures.is_empty() { "ok" } else { "FAILED" };
-        let (passed, failed, skipped) = (outcome.passed, outcome.failures.len(), outcome.skipped.len());
-        let mut text = format!(
-            "{:<12} {verdict:<7} {seconds:>6.1} s  {passed} passed, {failed} failed, {skipped} skipped\n",
-            self.name
-        );
-        for failure in &outcome.failures {
-            text += &format!("  {}\n", failure.replace('\n', "\n  "));
-        }
-        print!("{text}");
-        outcome
+    fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failures.extend(other.failures);
+        self.skipped.extend(other.skipped);
     }
 }
 
-/// The steps in their order. Those of one row run at the same time: they mostly wait for servers of their own.
-const STEPS: &[&[Step]] = &[
-    &[Step { name: "fmt", run: |_| steps::fmt() }],
-    &[Step { name: "clippy", run: |_| steps::clippy() }],
-    &[Step { name: "build", run: |_| steps::build() }],
-    &[Step { name: "tests", run: |_| steps::tests() }],
-    &[Step { name: "syscalls", run: steps::syscalls }],
-    &[Step { name: "instructions", run: |_| steps::instructions() }],
-    &[Step { name: "cases", run: steps::cases }, Step { name: "oracle", run: |_| steps::oracle() }],
-    &[Step { name: "requests", run: steps::requests }, Step { name: "client", run: |_| steps::client() }],
-    &[Step { name: "answers", run: |_| steps::answers() }],
-    &[Step { name: "hostile", run: steps::hostile }],
-    &[Step { name: "compat", run: steps::compat }],
-    &[Step { name: "files", run: steps::files }],
-    &[Step { name: FUZZ, run: |_| steps::fuzz() }],
+/// The error of a step that cannot run on this machine, with the reason.
+#[derive(Debug)]
+struct Skip(String);
+
+impl Display for Skip {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for Skip {}
+
+/// Turns the error of a missing tool into a skip of the step.
+fn or_skip<T>(result: Result<T>) -> Result<T> {
+    result.map_err(|error| Skip(format!("{error:#}")).into())
+}
+
+const BUILD: &[&str] = &["build"];
+
+/// The steps, in the order in which they start. The longest come first, so that the run does not end with one of them.
+const STEPS: &[Step] = &[
+    Step::new("fmt", rust::fmt),
+    Step::new("build", rust::build).in_background(),
+    Step::new("release", rust::release).in_background(),
+    Step::new("oracle", servers::oracle),
+    Step::new("tests", rust::tests).after(BUILD),
+    Step::new("files", servers::files).after(BUILD),
+    Step::new("cases", servers::cases).after(BUILD),
+    Step::new("compat", servers::compat).after(BUILD),
+    Step::new("portable", rust::portable).after(BUILD),
+    Step::new("requests", servers::requests).after(BUILD),
+    Step::new("client", servers::client).after(BUILD),
+    Step::new("transcripts", servers::transcripts).after(BUILD),
+    Step::new("hostile", servers::hostile).after(BUILD),
+    Step::new("syscalls", syscalls::run).after(BUILD),
+    Step::new("clippy", rust::clippy).after(BUILD),
+    Step::new("instructions", instructions::run).after(&["release"]),
+    Step::new("dist", install::dist).after(&["release"]).in_background().from(Level::Full),
+    Step::new("install", install::from_git).after(&["dist"]).in_background().from(Level::Full),
+    Step::new("package", install::package).after(BUILD).in_background().from(Level::Full),
+    Step::new("fuzz", rust::fuzz).after(&["install", "package"]).in_background().from(Level::Nightly),
 ];
-/// The step that runs only with several rounds, as in a nightly run, or when requested by name.
-const FUZZ: &str = "fuzz";
 
-/// Runs the steps; fails if anything failed, or was skipped under CI.
+/// Runs the steps. Fails if a test failed, or if one was skipped under CI.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let listed = |list: &Option<String>, name| list.as_deref().is_some_and(|l| l.split(',').any(|n| n == name));
-    let mut named = args.only.iter().chain(&args.without).flat_map(|list| list.split(','));
-    if let Some(unknown) = named.find(|name| STEPS.iter().copied().flatten().all(|step| step.name != *name)) {
-        bail!("there is no step {unknown}");
-    }
-    let binary = std::path::absolute(args.binary.clone().unwrap_or_else(|| target_dir().join("debug/milena")))?;
-    let started = Instant::now();
-    let is_wanted = |step: &&Step| {
-        let by_itself = args.only.is_none() && (step.name != FUZZ || milena_testkit::rounds() > 1);
-        (listed(&args.only, step.name) || by_itself) && !listed(&args.without, step.name)
+    let level = match (milena_testkit::rounds() > 1, args.full) {
+        (true, _) => Level::Nightly,
+        (false, true) => Level::Full,
+        (false, false) => Level::Quick,
     };
-    let (mut passed, mut failed, mut skipped) = (0, 0, Vec::new());
-    for row in STEPS {
-        let taken: Vec<(&Step, Outcome)> = thread::scope(|scope| {
-            let running = row.iter().filter(is_wanted).map(|step| (step, scope.spawn(|| step.take(&binary))));
-            let running: Vec<_> = running.collect();
-            running.into_iter().map(|(step, thread)| (step, thread.join().expect("a step panicked"))).collect()
-        });
-        for (step, outcome) in taken {
-            passed += outcome.passed;
-            failed += outcome.failures.len();
-            skipped.extend(outcome.skipped.into_iter().map(|why| format!("{}: {why}", step.name)));
+    let binary = std::path::absolute(args.binary.clone().unwrap_or_else(|| target_dir().join("debug/milena")))?;
+    let settings = Settings { level, binary };
+    let steps = select(level, &args.only, &args.without)?;
+    let started = Instant::now();
+    let mut total = Outcome::default();
+    scheduler::run(&steps, |step| run_step(step, &settings)).into_iter().for_each(|outcome| total.add(outcome));
+    for reason in &total.skipped {
+        println!("skipped {reason}");
+    }
+    let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
+    let (skipped, note) = (total.skipped.len(), if is_ci { " (failures in CI)" } else { "" });
+    let failed = total.failures.len() + if is_ci { skipped } else { 0 };
+    println!("{:.0} s, {skipped} skipped{note}", started.elapsed().as_secs_f64());
+    println!("{} passed, {failed} failed", total.passed);
+    ensure!(failed == 0, "{failed} failed");
+    Ok(())
+}
+
+/// The steps named in `only`, or else those of the level, except for the ones in `without`.
+fn select(level: Level, only: &[String], without: &[String]) -> Result<Vec<&'static Step>> {
+    if let Some(unknown) = only.iter().chain(without).find(|name| STEPS.iter().all(|step| step.name != *name)) {
+        let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
+        bail!("unknown step {unknown}; the steps are {}", names.join(", "));
+    }
+    let is_in = |names: &[String], step: &Step| names.iter().any(|name| name == step.name);
+    let is_selected = |step: &&Step| if only.is_empty() { step.level <= level } else { is_in(only, step) };
+    let steps: Vec<_> = STEPS.iter().filter(is_selected).filter(|step| !is_in(without, step)).collect();
+    ensure!(!steps.is_empty(), "no step is selected");
+    Ok(steps)
+}
+
+/// Runs a step and prints its result.
+fn run_step(step: &Step, settings: &Settings) -> Outcome {
+    let started = Instant::now();
+    let result = std::panic::catch_unwind(|| (step.run)(settings)).unwrap_or_else(|_| bail!("the step panicked"));
+    let mut outcome = result.unwrap_or_else(|error| match error.downcast::<Skip>() {
+        Ok(Skip(reason)) => Outcome { skipped: vec![reason], ..Outcome::default() },
+        Err(error) => Outcome::failed(format!("{error:#}")),
+    });
+    if outcome.passed == 0 && outcome.failures.is_empty() && outcome.skipped.is_empty() {
+        outcome.failures.push("the step ran no test".to_owned());
+    }
+    let (name, seconds) = (step.name, started.elapsed().as_secs_f64());
+    let status = if outcome.failures.is_empty() { "ok" } else { "FAILED" };
+    let (passed, failed, skipped) = (outcome.passed, outcome.failures.len(), outcome.skipped.len());
+    let mut text =
+        format!("{name:<12} {status:<7} {seconds:>6.1} s  {passed} passed, {failed} failed, {skipped} skipped\n");
+    for failure in &outcome.failures {
+        text += &format!("  {}\n", failure.replace('\n', "\n  "));
+    }
+    print!("{text}");
+    outcome.skipped.iter_mut().for_each(|reason| *reason = format!("{name}: {reason}"));
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(level: Level, only: &[&str], without: &[&str]) -> Result<Vec<&'static str>> {
+        let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        Ok(select(level, &owned(only), &owned(without))?.iter().map(|step| step.name).collect())
+    }
+
+    #[test]
+    fn a_step_depends_only_on_earlier_steps() {
+        for (index, step) in STEPS.iter().enumerate() {
+            assert!(step.after.iter().all(|name| STEPS[..index].iter().any(|s| s.name == *name)), "{}", step.name);
         }
     }
-    for why in &skipped {
-        println!("skipped {why}");
+
+    #[test]
+    fn a_step_of_a_higher_level_runs_only_when_named() {
+        assert!(!names(Level::Quick, &[], &[]).unwrap().contains(&"dist"));
+        assert!(names(Level::Full, &[], &[]).unwrap().contains(&"dist"));
+        assert_eq!(names(Level::Quick, &["dist", "fmt"], &["fmt"]).unwrap(), ["dist"]);
     }
-    let ci = std::env::var("CI").is_ok_and(|v| v == "true");
-    if ci {
-        failed += skipped.len();
+
+    #[test]
+    fn an_unknown_step_and_an_empty_selection_are_errors() {
+        assert!(names(Level::Quick, &[], &["nothing"]).is_err());
+        assert!(names(Level::Quick, &["fmt"], &["fmt"]).is_err());
     }
-    println!(
-        "{:.0} s, {} skipped{}",
-        started.elapsed().as_secs_f64(),
-        skipped.len(),
-        if ci { " (failures here)" } else { "" }
-    );
-    println!("{passed} passed, {failed} failed");
-    if failed > 0 {
-        bail!("{failed} failed");
+
+    #[test]
+    fn a_step_that_runs_no_test_fails_unless_it_is_skipped() {
+        let settings = Settings { level: Level::Quick, binary: PathBuf::new() };
+        let counts = |run| {
+            let outcome = run_step(&Step::new("example", run), &settings);
+            (outcome.failures.len(), outcome.skipped.len())
+        };
+        assert_eq!(counts(|_| Ok(Outcome::default())), (1, 0));
+        assert_eq!(counts(|_| or_skip(Err(anyhow::anyhow!("no tool")))), (0, 1));
+        assert_eq!(counts(|_| panic!("a bug")), (1, 0));
     }
-    Ok(())
 }

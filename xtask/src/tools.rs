@@ -2,15 +2,16 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 
 /// Ensures that a program exists. As root on Debian, installs its package if it is missing.
 ///
 /// # Errors
-/// When it is missing and cannot be installed; the error says so in one line.
+/// When it is missing and cannot be installed.
 pub(crate) fn need(program: &str, package: &str) -> Result<()> {
-    need_what(program, package, exists)
+    install_if_missing(program, package, exists)
 }
 
 /// The same for a header of a C library.
@@ -18,19 +19,22 @@ pub(crate) fn need(program: &str, package: &str) -> Result<()> {
 /// # Errors
 /// As [`need`].
 pub(crate) fn need_header(header: &str, package: &str) -> Result<()> {
-    need_what(header, package, |header| Path::new("/usr/include").join(header).is_file())
+    install_if_missing(header, package, |header| Path::new("/usr/include").join(header).is_file())
 }
 
-fn need_what(what: &str, package: &str, exists_here: impl Fn(&str) -> bool) -> Result<()> {
-    if exists_here(what) {
+fn install_if_missing(name: &str, package: &str, is_installed: impl Fn(&str) -> bool) -> Result<()> {
+    // Steps run concurrently, and only one apt-get can run at a time.
+    static APT: Mutex<()> = Mutex::new(());
+    let _apt = APT.lock().unwrap_or_else(PoisonError::into_inner);
+    if is_installed(name) {
         return Ok(());
     }
     if !exists("apt-get") || !rustix::process::getuid().is_root() {
-        bail!("{what} is missing, and only root on Debian can have it installed (package {package})");
+        bail!("{name} is missing; install the package {package}");
     }
     run(Command::new("apt-get").args(["update", "-q"]))?;
     run(Command::new("apt-get").args(["install", "-y", "-q", "--no-install-recommends", package]))?;
-    if exists_here(what) { Ok(()) } else { bail!("package {package} does not bring {what}") }
+    if is_installed(name) { Ok(()) } else { bail!("the package {package} does not provide {name}") }
 }
 
 /// Whether a program is in the path.
@@ -41,10 +45,15 @@ pub(crate) fn exists(program: &str) -> bool {
 
 /// Runs a command to completion with its output captured. The error includes the output.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
+    output(command).map(drop)
+}
+
+/// As [`run`], and returns the trimmed standard output.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("{command:?} cannot be run"))?;
     if !output.status.success() {
         let text = [output.stdout, output.stderr].concat();
         bail!("{command:?} failed: {}", String::from_utf8_lossy(&text).trim());
     }
-    Ok(())
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

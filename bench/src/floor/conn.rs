@@ -164,7 +164,7 @@ impl Conn {
                     (sent, *len)
                 }
                 Piece::File { partition, position, len } => {
-                    let Some(source) = log.partition(*partition) else { bail!("a topic went away under a reader") };
+                    let Some(source) = log.partition(*partition) else { bail!("a topic was deleted during a fetch") };
                     let sent =
                         rustix::fs::sendfile(&self.stream, &source.file, Some(position), *len).or_else(when_full)?;
                     *len -= sent;

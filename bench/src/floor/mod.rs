@@ -5,8 +5,8 @@
 //! it does nothing a real server must do: no CRC check, no replication, no index on disk, no fsync,
 //! no recovery, no quota, no security, no metric. A server can't well use less CPU than this.
 
-mod answer;
 mod conn;
+mod handlers;
 mod log;
 
 use std::cmp::Reverse;
@@ -20,8 +20,8 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use rustix::event::{Timespec, epoll};
 
-use answer::{Broker, Intake};
 use conn::{Conn, Pool};
+use handlers::{Broker, Intake};
 use log::{Log, PartitionId, Pending};
 
 /// The listener's number among the epoll events.

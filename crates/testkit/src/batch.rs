@@ -97,7 +97,7 @@ impl Codec {
                 while let Some((length, after)) = rest.split_first_chunk::<4>() {
                     let (block, after) = after
                         .split_at_checked(u32::from_be_bytes(*length) as usize)
-                        .context("a snappy block is cut")?;
+                        .context("truncated snappy block")?;
                     out.extend(snap::raw::Decoder::new().decompress_vec(block)?);
                     rest = after;
                 }
@@ -459,7 +459,7 @@ impl<'a> Stored<'a> {
 fn read_varint(bytes: &mut &[u8]) -> Result<i64> {
     let mut raw: u64 = 0;
     for shift in (0..70).step_by(7) {
-        let (byte, rest) = bytes.split_first().context("a varint is cut")?;
+        let (byte, rest) = bytes.split_first().context("truncated varint")?;
         *bytes = rest;
         raw |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
         if *byte < 0x80 {
@@ -471,7 +471,7 @@ fn read_varint(bytes: &mut &[u8]) -> Result<i64> {
 
 fn read_text(bytes: &mut &[u8]) -> Result<Option<String>> {
     let Ok(length) = usize::try_from(read_varint(bytes)?) else { return Ok(None) };
-    let (text, rest) = bytes.split_at_checked(length).context("a record's bytes are cut")?;
+    let (text, rest) = bytes.split_at_checked(length).context("truncated record")?;
     *bytes = rest;
     Ok(Some(match std::str::from_utf8(text) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),

@@ -73,16 +73,16 @@ impl RawClient {
             Filled::Whole => {}
             Filled::Closed(0) => return Ok(Event::Closed),
             Filled::Late(0) => return Ok(Event::Silent),
-            other => bail!("a reply stopped in its length: {other:?}"),
+            other => bail!("a response ended inside its length prefix: {other:?}"),
         }
-        let length = usize::try_from(i32::from_be_bytes(length)).context("negative reply length")?;
+        let length = usize::try_from(i32::from_be_bytes(length)).context("negative response length")?;
         if length > MAX_REPLY {
-            bail!("a reply of {length} bytes");
+            bail!("a response of {length} bytes");
         }
         let mut frame = vec![0; length];
         match self.read_full(&mut frame, until.max(Instant::now() + Duration::from_secs(10)))? {
             Filled::Whole => Ok(Event::Frame(frame)),
-            other => bail!("a reply of {length} bytes stopped in its middle: {other:?}"),
+            other => bail!("a response of {length} bytes is truncated: {other:?}"),
         }
     }
 
@@ -94,7 +94,7 @@ impl RawClient {
         match self.next_event(self.patience)? {
             Event::Frame(frame) => Ok(frame),
             Event::Closed => bail!("the server closed the connection"),
-            Event::Silent => bail!("no reply within {:?}", self.patience),
+            Event::Silent => bail!("no response within {:?}", self.patience),
         }
     }
 
@@ -120,7 +120,7 @@ impl RawClient {
             bail!("{api} v{version}: correlation id {} instead of {correlation}", reply.correlation);
         }
         if reply.trailing != 0 {
-            bail!("{api} v{version}: {} bytes after the reply", reply.trailing);
+            bail!("{api} v{version}: {} bytes after the response", reply.trailing);
         }
         Ok(reply.body)
     }

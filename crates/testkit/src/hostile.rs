@@ -26,11 +26,11 @@ pub type Check = (&'static str, fn(&Server) -> Result<()>);
 
 /// All checks.
 pub const CHECKS: [Check; 7] = [
-    ("a storm of senseless requests", storm::storm),
-    ("large lengths without bytes", large_lengths),
+    ("random and corrupt requests", storm::storm),
+    ("large length prefixes without a body", large_lengths),
     ("two thousand stalled connections", stalled),
-    ("frames that trickle in and hold the memory of all", hold::trickle),
-    ("a client that keeps waking what looks after files", hold::busy_maintenance),
+    ("slow frames that exhaust the memory budget", hold::trickle),
+    ("a client that keeps the maintenance thread busy", hold::busy_maintenance),
     ("a fetch of thousands of partitions", wide_fetch),
     ("metadata of four thousand partitions", wide_metadata),
 ];
@@ -47,13 +47,13 @@ pub fn resident_mib(server: &Server) -> Result<u64> {
     Ok(kib / 1024)
 }
 
-/// Runs `harm` and checks that another client is served before and after, and that memory stays flat.
-fn within_bounds(server: &Server, harm: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `attack` and checks that another client is served before and after, and that memory stays flat.
+fn within_bounds(server: &Server, attack: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut bystander = server.client()?;
     bystander.call("Metadata", 1, &json!({"topics": []}))?;
     let before = resident_mib(server)?;
-    harm()?;
-    bystander.call("Metadata", 1, &json!({"topics": []})).context("another connection was harmed")?;
+    attack()?;
+    bystander.call("Metadata", 1, &json!({"topics": []})).context("another connection failed")?;
     let after = resident_mib(server)?;
     ensure!(after <= before + GROWTH_MIB, "resident memory went from {before} to {after} MiB");
     Ok(())
@@ -87,7 +87,7 @@ fn stalled(server: &Server) -> Result<()> {
         Ok(())
     })?;
     // The clients were only slow: completing the frame gets a response.
-    let last = held.last_mut().context("connections were made")?;
+    let last = held.last_mut().context("connections were opened")?;
     last.send_bytes(&frame[frame.len() - 3..])?;
     last.next_frame().map(drop)
 }
@@ -100,7 +100,7 @@ fn create(client: &mut RawClient, name: &str, partitions: i32) -> Result<()> {
 }
 
 /// Waits until the broker leads a partition.
-fn wait_led(client: &mut RawClient, topic: &str, partition: i32) -> Result<()> {
+fn wait_for_leader(client: &mut RawClient, topic: &str, partition: i32) -> Result<()> {
     let partitions = json!([{"partitionIndex": partition, "timestamp": -1}]);
     let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": partitions}]});
     for _ in 0..2000 {
@@ -109,7 +109,7 @@ fn wait_led(client: &mut RawClient, topic: &str, partition: i32) -> Result<()> {
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    bail!("{topic}-{partition} is never led")
+    bail!("{topic}-{partition} has no leader")
 }
 
 /// Fetches many partitions whose limits add up to gigabytes. The response must respect the request's overall limit.
@@ -117,7 +117,7 @@ fn wide_fetch(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.patience = Duration::from_secs(120);
     create(&mut client, "wide", 2000)?;
-    wait_led(&mut client, "wide", 1999)?;
+    wait_for_leader(&mut client, "wide", 1999)?;
     for partition in 0..20 {
         let record = batch::Record::text(0, 0, "k", &"x".repeat(900_000));
         let records = wire::base64(&batch::Batch::new(1_700_000_000_000, vec![record]).build());
@@ -133,8 +133,8 @@ fn wide_fetch(server: &Server) -> Result<()> {
     let body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 4 << 20, "topics": topics});
     within_bounds(server, || {
         let reply = client.call("Fetch", 12, &body)?;
-        let answered = reply["responses"][0]["partitions"].as_array().map_or(0, Vec::len);
-        ensure!(answered == 2000, "{answered} partitions were answered");
+        let returned = reply["responses"][0]["partitions"].as_array().map_or(0, Vec::len);
+        ensure!(returned == 2000, "{returned} partitions are in the response");
         let all = reply["responses"][0]["partitions"].as_array().into_iter().flatten();
         let bytes: usize = all.filter_map(|p| p["records"].as_str()).map(|r| r.len() * 3 / 4).sum();
         ensure!(bytes <= 6 << 20, "{bytes} bytes were sent for a limit of 4 MiB");
@@ -152,15 +152,15 @@ fn wide_metadata(server: &Server) -> Result<()> {
     for number in 0..4 {
         let name = format!("many-{number}");
         create(&mut client, &name, 1000)?;
-        wait_led(&mut client, &name, 999)?;
+        wait_for_leader(&mut client, &name, 999)?;
     }
     let request = wire::framed(&wire::request("Metadata", 9, 1, None, &json!({"topics": null}))?);
-    let mut asking = server.client()?;
-    asking.patience = client.patience;
+    let mut flooder = server.client()?;
+    flooder.patience = client.patience;
     within_bounds(server, || {
-        asking.send_bytes(&request.repeat(2000))?;
+        flooder.send_bytes(&request.repeat(2000))?;
         for _ in 0..10 {
-            asking.next_frame().context("metadata")?;
+            flooder.next_frame().context("metadata")?;
             client.call("ApiVersions", 3, &json!({}))?;
         }
         Ok(())

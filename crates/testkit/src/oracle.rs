@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::{Context, Result, bail};
 
@@ -48,6 +48,9 @@ pub fn ensure_connect_jars() -> Result<PathBuf> {
 
 /// Copies the dependencies of a project in `compat/` to `libs` with Maven, unless the jar `one` is already there.
 fn ensure(libs: PathBuf, project: &str, one: &str) -> Result<PathBuf> {
+    // Concurrent steps would download into the same temporary directory.
+    static MAVEN: Mutex<()> = Mutex::new(());
+    let _maven = MAVEN.lock().unwrap_or_else(PoisonError::into_inner);
     if libs.join(one).exists() {
         return Ok(libs);
     }
@@ -59,6 +62,7 @@ fn ensure(libs: PathBuf, project: &str, one: &str) -> Result<PathBuf> {
     let output = Command::new("mvn")
         .args(["-q", "-B", "-ntp", "-Dstyle.color=never", "-f"])
         .arg(&pom)
+        .env("MAVEN_OPTS", format!("{} {}", QUICK.join(" "), std::env::var("MAVEN_OPTS").unwrap_or_default()))
         .args(["dependency:copy-dependencies", "-DincludeScope=runtime"])
         .arg(format!("-DoutputDirectory={}", partial.display()))
         .output()

@@ -206,7 +206,7 @@ impl Server {
         let mut command = self.command();
         command.current_dir(&self.dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         self.child = Some(command.spawn().with_context(|| format!("{command:?}"))?);
-        self.wait_until_it_answers(Duration::from_secs(60))
+        self.wait_until_ready(Duration::from_secs(60))
     }
 
     /// Sends SIGTERM and waits for the process to exit.
@@ -322,24 +322,24 @@ impl Server {
         command
     }
 
-    fn wait_until_it_answers(&mut self, limit: Duration) -> Result<()> {
+    fn wait_until_ready(&mut self, limit: Duration) -> Result<()> {
         let until = Instant::now() + limit;
         while Instant::now() < until {
             if let Some(status) = self.child.as_mut().and_then(|c| c.try_wait().transpose()).transpose()? {
                 self.child = None;
                 bail!("{} ended with {status}:\n{}", self.kind().name(), self.log_tail(30));
             }
-            if self.answers() {
+            if self.is_ready() {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
         let tail = self.log_tail(30);
         let _ = self.kill();
-        bail!("{} does not answer within {limit:?}:\n{tail}", self.kind().name())
+        bail!("{} did not respond within {limit:?}:\n{tail}", self.kind().name())
     }
 
-    fn answers(&self) -> bool {
+    fn is_ready(&self) -> bool {
         let Ok(mut client) = self.client() else { return false };
         client.patience = Duration::from_secs(5);
         client.call("ApiVersions", 0, &json!({})).is_ok()

@@ -109,7 +109,7 @@ pub fn succeeded(request: &[u8], reply: &[u8]) -> Result<()> {
     let &[_, _, _, _, k0, k1, v0, v1] = request.first_chunk().context("no request")?;
     let (_, api) = apis()?.into_iter().find(|(key, _)| *key == i16::from_be_bytes([k0, k1])).context("no such API")?;
     let body = response(&api, i16::from_be_bytes([v0, v1]), reply)?.body;
-    ensure!(!has_error(&body), "{api} is refused: {body}");
+    ensure!(!has_error(&body), "{api} failed: {body}");
     Ok(())
 }
 

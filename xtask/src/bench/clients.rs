@@ -9,7 +9,7 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
-use super::{Args, milena, release};
+use super::{Args, build_with, milena};
 use crate::rounds::{median, range};
 use crate::tools;
 
@@ -59,16 +59,20 @@ const fn cell(
 
 /// Builds, starts Milena, measures in turn, prints the table.
 pub(super) fn run(args: &Args) -> Result<()> {
+    let find = |name| CELLS.iter().find(|cell| cell.name == name).with_context(|| format!("no cell named {name}"));
+    let cells: Vec<&Cell> = match &args.cells {
+        Some(names) => names.split(',').map(find).collect::<Result<_>>()?,
+        None => CELLS.iter().collect(),
+    };
     let repository = cache::repository();
     let programs = programs(&repository)?;
-    let options = Options::new(milena(args, &repository)?).cpu(args.server_cpu).production(0, &[]);
+    let options = Options::new(milena(args)?).cpu(args.server_cpu).production(0, &[]);
     let options = options.set("log.segment.delete.delay.ms", "100");
     let server = args.dir.as_deref().map_or(options.clone(), |dir| options.dir(dir)).start()?;
     let unit = |cell: &Cell| if cell.command == "pace" { "µs" } else { "ns/record" };
     println!("| what | unit | milena | librdkafka | java | milena / librdkafka | milena / java |");
     println!("|---|---|--:|--:|--:|--:|--:|");
-    let wanted = |cell: &&Cell| args.cells.as_deref().is_none_or(|list| list.split(',').any(|one| cell.name == one));
-    for cell in CELLS.iter().filter(wanted) {
+    for cell in cells {
         let rounds = rounds(cell, &programs, &server, args)?;
         let columns: Vec<_> = (0..programs.len()).map(|at| median(rounds.iter().map(|round| round[at]))).collect();
         let ratios: Vec<_> =
@@ -80,8 +84,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
 }
 
 fn programs(repository: &Path) -> Result<Vec<Program>> {
-    let example =
-        release(repository, &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
+    let example = build_with("dist", &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
     let sources = repository.join("bench/clients");
     let library = cache::dir().join("measure-librdkafka");
     tools::need("cc", "gcc")?;
@@ -142,24 +145,24 @@ fn measure(cell: &Cell, (name, program): &Program, topic: &str, server: &Server,
         command.arg(cell.size.to_string()).args(PRODUCER).args(cell.settings);
     }
     let output = command.output().context("taskset cannot be run")?;
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
         bail!("{name}, {}: {}", cell.name, String::from_utf8_lossy(&output.stderr));
     }
-    said.trim().parse().with_context(|| format!("{name}, {}: {said}", cell.name))
+    printed.trim().parse().with_context(|| format!("{name}, {}: {printed}", cell.name))
 }
 
 fn create(server: &Server, topic: &str) -> Result<()> {
     let topics = json!([{"name": topic, "numPartitions": 1, "replicationFactor": 1}]);
-    let answer = server.client()?.call("CreateTopics", 5, &json!({"topics": topics, "timeoutMs": 10000}))?;
-    succeeded(&answer["topics"][0])
+    let response = server.client()?.call("CreateTopics", 5, &json!({"topics": topics, "timeoutMs": 10000}))?;
+    succeeded(&response["topics"][0])
 }
 
 fn delete(server: &Server, topic: &str) -> Result<()> {
-    let answer = server.client()?.call("DeleteTopics", 4, &json!({"topicNames": [topic], "timeoutMs": 10000}))?;
-    succeeded(&answer["responses"][0])
+    let response = server.client()?.call("DeleteTopics", 4, &json!({"topicNames": [topic], "timeoutMs": 10000}))?;
+    succeeded(&response["responses"][0])
 }
 
-fn succeeded(answer: &serde_json::Value) -> Result<()> {
-    if answer["errorCode"] == 0 { Ok(()) } else { bail!("refused: {answer}") }
+fn succeeded(response: &serde_json::Value) -> Result<()> {
+    if response["errorCode"] == 0 { Ok(()) } else { bail!("refused: {response}") }
 }

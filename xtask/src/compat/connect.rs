@@ -14,7 +14,7 @@ use milena_testkit::{oracle, ports};
 use super::apps::java;
 use super::program::Program;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Total number of lines in the source file, initially and after each append.
 const LINES: [usize; 4] = [2000, 3000, 4000, 5000];
 
@@ -60,7 +60,7 @@ fn append(path: &Path, text: &str) -> Result<()> {
 
 /// Waits until a file has at least `count` lines.
 fn wait_for_lines(path: &Path, count: usize) -> Result<()> {
-    let (until, mut seen) = (Instant::now() + PATIENCE, 0);
+    let (until, mut seen) = (Instant::now() + WAIT_TIMEOUT, 0);
     while Instant::now() < until {
         seen = std::fs::read(path).unwrap_or_default().iter().filter(|byte| **byte == b'\n').count();
         if seen >= count {
@@ -204,28 +204,28 @@ impl Reader {
 
 /// Sends a JSON PUT to a worker and retries until it succeeds.
 fn put(port: u16, path: &str, body: &str) -> Result<()> {
-    let until = Instant::now() + PATIENCE;
-    let mut answer = String::new();
+    let until = Instant::now() + WAIT_TIMEOUT;
+    let mut response = String::new();
     while Instant::now() < until {
-        answer = put_once(port, path, body).unwrap_or_else(|error| error.to_string());
-        if answer.starts_with("HTTP/1.1 20") {
+        response = put_once(port, path, body).unwrap_or_else(|error| error.to_string());
+        if response.starts_with("HTTP/1.1 20") {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(200));
     }
-    bail!("PUT {path}: {answer}")
+    bail!("PUT {path}: {response}")
 }
 
 fn put_once(port: u16, path: &str, body: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     write!(
         stream,
         "PUT {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     )?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }

@@ -19,7 +19,7 @@ pub(super) fn python() -> Result<String> {
 }
 
 /// Checks that every record is read and committed despite membership changes.
-pub(super) fn come_and_go(python: &str, server: &mut Server) -> Result<()> {
+pub(super) fn change_membership(python: &str, server: &mut Server) -> Result<()> {
     let (dir, address) = (server.dir().to_owned(), server.addr().to_string());
     let script = cache::repository().join("compat/python/members.py");
     let start = |name: &str, arguments: &[&str]| {

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Timeout for a program's output or exit.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running program. It is killed when it is dropped.
 pub(super) struct Program {
@@ -34,36 +34,40 @@ impl Program {
         Ok(Self { name: name.to_owned(), child, lines, log })
     }
 
-    /// Waits for a line for which `wanted` returns `Some`.
-    pub(super) fn wait_for<T>(&mut self, what: &str, mut wanted: impl FnMut(&str) -> Option<T>) -> Result<T> {
-        let until = Instant::now() + PATIENCE;
+    /// Waits for a line for which `matcher` returns `Some`.
+    pub(super) fn wait_for<T>(&mut self, what: &str, mut matcher: impl FnMut(&str) -> Option<T>) -> Result<T> {
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
-                    if let Some(found) = wanted(&line) {
+                    if let Some(found) = matcher(&line) {
                         return Ok(found);
                     }
                 }
-                Err(RecvTimeoutError::Timeout) => bail!("{} does not say: {what}{}", self.name, self.errors()),
-                Err(RecvTimeoutError::Disconnected) => bail!("{} ends without: {what}{}", self.name, self.errors()),
+                Err(RecvTimeoutError::Timeout) => {
+                    bail!("{} did not print this in time: {what}{}", self.name, self.errors())
+                }
+                Err(RecvTimeoutError::Disconnected) => {
+                    bail!("{} exited before it printed this: {what}{}", self.name, self.errors())
+                }
             }
         }
     }
 
     /// Waits for a successful exit and returns the unread output lines.
     pub(super) fn finish(&mut self) -> Result<Vec<String>> {
-        let (until, mut rest) = (Instant::now() + PATIENCE, Vec::new());
+        let (until, mut rest) = (Instant::now() + WAIT_TIMEOUT, Vec::new());
         while let Ok(line) = self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
             rest.push(line);
         }
         let status = self.end(until)?;
-        if status { Ok(rest) } else { bail!("{} fails: {}{}", self.name, rest.join("\n"), self.errors()) }
+        if status { Ok(rest) } else { bail!("{} failed: {}{}", self.name, rest.join("\n"), self.errors()) }
     }
 
     /// Sends SIGKILL and returns the unread output lines.
     pub(super) fn kill(mut self) -> Result<Vec<String>> {
         if self.child.try_wait()?.is_some() {
-            bail!("{} has ended before it was to be killed{}", self.name, self.errors());
+            bail!("{} exited before the kill{}", self.name, self.errors());
         }
         self.child.kill()?;
         self.child.wait()?;
@@ -73,7 +77,7 @@ impl Program {
     /// Sends SIGTERM, waits for the exit and returns the unread output lines.
     pub(super) fn stop(mut self) -> Result<Vec<String>> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
-        self.end(Instant::now() + PATIENCE)?;
+        self.end(Instant::now() + WAIT_TIMEOUT)?;
         Ok(self.lines.iter().collect())
     }
 
@@ -85,7 +89,7 @@ impl Program {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        bail!("{} does not end{}", self.name, self.errors())
+        bail!("{} did not exit in time{}", self.name, self.errors())
     }
 
     /// The last lines of its standard error.

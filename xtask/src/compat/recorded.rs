@@ -17,8 +17,8 @@ const TRANSACTIONS: [&str; 2] = ["txn.new.java", "txn.old.java"];
 
 /// Runs all cases and returns their number.
 pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Result<usize> {
-    let answer = server.client()?.call("ApiVersions", 0, &json!({}))?;
-    let keys = answer["apiKeys"].as_array().context("no APIs")?;
+    let response = server.client()?.call("ApiVersions", 0, &json!({}))?;
+    let keys = response["apiKeys"].as_array().context("no APIs")?;
     let is_served = |api: i64| keys.iter().any(|key| key["apiKey"] == api);
     let is_tried = |id: &str| {
         let needs = NEEDS.iter().find(|(case, _)| *case == id);
@@ -27,14 +27,15 @@ pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Resu
     };
     let all: Vec<_> = cases::all()?.into_iter().filter(|case| is_tried(&case.id)).collect();
     let (older, others): (Vec<_>, Vec<_>) = all.iter().partition(|case| case.id == TRANSACTIONS[1]);
-    ask(client, server, &others)?;
-    ask(client, &options.clone().feature("transaction.version=1").start()?, &older)?;
+    ensure!(!older.is_empty() && !others.is_empty(), "no recorded case of the Java client is selected");
+    run_cases(client, server, &others)?;
+    run_cases(client, &options.clone().feature("transaction.version=1").start()?, &older)?;
     println!("java: {} recorded cases", all.len());
     Ok(all.len())
 }
 
 /// Runs the given cases against one server.
-fn ask(client: &Client, server: &Server, cases: &[&Case]) -> Result<()> {
+fn run_cases(client: &Client, server: &Server, cases: &[&Case]) -> Result<()> {
     let output = Command::new(&client.command[0])
         .args(client.command[1..].iter().map(|argument| argument.replace("Compat.java", "Cases.java")))
         .arg(server.addr().to_string())
@@ -42,12 +43,12 @@ fn ask(client: &Client, server: &Server, cases: &[&Case]) -> Result<()> {
         .current_dir(&client.dir)
         .output()
         .with_context(|| client.command[0].clone())?;
-    let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let (printed, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "Cases.java: {}\n{errors}", output.status);
     let mut wrong = Vec::new();
     for case in cases {
-        let line = said.lines().find_map(|line| line.strip_prefix(&case.id)?.strip_prefix('\t'));
-        let outcome: Value = serde_json::from_str(line.unwrap_or("\"no answer\""))?;
+        let line = printed.lines().find_map(|line| line.strip_prefix(&case.id)?.strip_prefix('\t'));
+        let outcome: Value = serde_json::from_str(line.unwrap_or("\"no output\""))?;
         if outcome != case.outcome {
             wrong.push(format!("{}: {}\n  expected {}\n  got      {outcome}", case.id, case.text, case.outcome));
         }

@@ -19,9 +19,9 @@ pub(super) fn count(class_path: &str, server: &mut Server) -> Result<()> {
         Program::start(name, java.args(["WordCount", command, &address]).arg(argument), &dir)
     };
     let feed = |half: &str| start("feed", "feed", Path::new(half))?.finish();
-    let said = feed("0")?;
-    let total = said.first().and_then(|line| line.strip_prefix("total ")?.parse::<u64>().ok());
-    let total = total.with_context(|| format!("{said:?}"))?;
+    let printed = feed("0")?;
+    let total = printed.first().and_then(|line| line.strip_prefix("total ")?.parse::<u64>().ok());
+    let total = total.with_context(|| format!("{printed:?}"))?;
     let committed = |percent: u64| {
         move |line: &str| {
             let committed: u64 = line.strip_prefix("committed ")?.parse().ok()?;
@@ -43,7 +43,7 @@ pub(super) fn count(class_path: &str, server: &mut Server) -> Result<()> {
     server.kill()?;
     server.start()?;
     other.finish()?;
-    let said = start("check", "check", Path::new(""))?.finish()?;
-    println!("{}", said.join("\n"));
+    let printed = start("check", "check", Path::new(""))?.finish()?;
+    println!("{}", printed.join("\n"));
     Ok(())
 }

@@ -54,8 +54,8 @@ pub(super) fn copy(class_path: &str, server: &mut Server) -> Result<()> {
     copier()?.finish()?;
     compile("Once.java", class_path, &dir)?;
     let mut java = java(&format!("{class_path}:{}", dir.display()));
-    let said = Program::start("once", java.args(["Once", &address, TOPIC, COPY]), &dir)?.finish()?;
-    println!("verifiable: {}", said.join("\n"));
+    let printed = Program::start("once", java.args(["Once", &address, TOPIC, COPY]), &dir)?.finish()?;
+    println!("verifiable: {}", printed.join("\n"));
     Ok(())
 }
 

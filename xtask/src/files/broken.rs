@@ -18,11 +18,11 @@ pub(super) fn starts(options: &Options) -> Result<usize> {
     let mut server = options.clone().set("metadata.log.max.record.bytes.between.snapshots", "2000").start()?;
     super::fill(&server)?;
     server.stop()?;
-    let sound = server.data_dir();
+    let intact = server.data_dir();
     let (mut tried, mut failures) = (0, Vec::new());
-    let before = contents(&sound)?;
-    for (file, at) in damageable(&sound)?.into_iter().zip(0..) {
-        let relative = file.strip_prefix(&sound)?;
+    let before = contents(&intact)?;
+    for (file, at) in damageable(&intact)?.into_iter().zip(0..) {
+        let relative = file.strip_prefix(&intact)?;
         let bytes = fs::read(&file)?;
         for number in (at * 2..).take((DAMAGES * super::rounds()) as usize) {
             let (what, damaged) = super::damage::damage(&bytes, number);
@@ -56,15 +56,15 @@ fn damageable(data: &Path) -> Result<Vec<PathBuf>> {
 
 /// A truncated metadata log is indistinguishable from an interrupted write, and a changed topic id is still a valid
 /// one.
-fn is_undetectable(file: &Path, sound: &[u8], damaged: &[u8]) -> bool {
+fn is_undetectable(file: &Path, intact: &[u8], damaged: &[u8]) -> bool {
     if file.ends_with("partition.metadata") && !file.starts_with("__cluster_metadata-0") {
         let text = String::from_utf8_lossy(damaged);
-        return text.len() == sound.len() && text.starts_with("version: 0\ntopic_id: ");
+        return text.len() == intact.len() && text.starts_with("version: 0\ntopic_id: ");
     }
-    let first = sound.iter().zip(damaged).position(|(a, b)| a != b).unwrap_or(damaged.len().min(sound.len()));
+    let first = intact.iter().zip(damaged).position(|(a, b)| a != b).unwrap_or(damaged.len().min(intact.len()));
     let is_same_behind =
-        damaged.len() >= sound.len() && damaged[sound.len() / 2..sound.len()] == sound[sound.len() / 2..];
-    super::has_suffix(file, "log") && first < sound.len() && !is_same_behind
+        damaged.len() >= intact.len() && damaged[intact.len() / 2..intact.len()] == intact[intact.len() / 2..];
+    super::has_suffix(file, "log") && first < intact.len() && !is_same_behind
 }
 
 /// Whether startup should cope with the file missing. It cannot for producer snapshots (a cleanly closed log then has
@@ -77,10 +77,10 @@ fn may_be_missing(file: &Path) -> bool {
 }
 
 /// Starts a server on these files, with one of them changed or removed.
-fn start(options: &Options, sound: &Contents, file: &Path, bytes: Option<&[u8]>) -> Result<()> {
+fn start(options: &Options, intact: &Contents, file: &Path, bytes: Option<&[u8]>) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("milena-broken-").tempdir()?;
     let data = dir.path().join("data");
-    let mut files = sound.clone();
+    let mut files = intact.clone();
     match bytes {
         Some(bytes) => files.insert(file.to_owned(), bytes.to_owned()),
         None => files.remove(file),
@@ -91,20 +91,20 @@ fn start(options: &Options, sound: &Contents, file: &Path, bytes: Option<&[u8]>)
         fs::write(path, bytes)?;
     }
     let outcome = match options.clone().dir(dir.path()).start() {
-        Ok(server) => super::verify(&mut server.client()?).context("it serves"),
-        Err(error) => refused(&format!("{error:#}"), file).and_then(|()| unchanged(file, &files, &contents(&data)?)),
+        Ok(server) => super::verify(&mut server.client()?).context("after a successful startup"),
+        Err(error) => rejected(&format!("{error:#}"), file).and_then(|()| unchanged(file, &files, &contents(&data)?)),
     };
     if outcome.is_err() {
-        eprintln!("the folder is {}", dir.keep().display());
+        eprintln!("the directory is {}", dir.keep().display());
     }
     outcome
 }
 
 /// Checks that startup failed with an error that names the file.
-fn refused(error: &str, file: &Path) -> Result<()> {
+fn rejected(error: &str, file: &Path) -> Result<()> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let is_told = error.contains("exit status: 1") && error.contains(&*name) && !error.contains("panicked");
-    if is_told { Ok(()) } else { bail!("the start fails without naming the file: {error}") }
+    let names_the_file = error.contains("exit status: 1") && error.contains(&*name) && !error.contains("panicked");
+    if names_the_file { Ok(()) } else { bail!("startup failed without naming the file: {error}") }
 }
 
 fn unchanged(file: &Path, before: &Contents, after: &Contents) -> Result<()> {
@@ -118,7 +118,7 @@ fn unchanged(file: &Path, before: &Contents, after: &Contents) -> Result<()> {
     };
     for path in before.keys().chain(after.keys()).filter(matters) {
         if before.get(path) != after.get(path) {
-            bail!("the failed start has changed {}", path.display());
+            bail!("the failed startup modified {}", path.display());
         }
     }
     Ok(())

@@ -5,12 +5,16 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::{cache, oracle};
 
 /// Compiles the programs, cached by a hash of their sources, and returns the class directory.
 fn classes(libs: &Path) -> Result<PathBuf> {
+    // Concurrent parts would compile into the same temporary directory.
+    static JAVAC: Mutex<()> = Mutex::new(());
+    let _javac = JAVAC.lock().unwrap_or_else(PoisonError::into_inner);
     let sources = ["Files.java", "Tools.java"].map(|name| cache::repository().join("compat/files").join(name));
     let mut hasher = DefaultHasher::new();
     for source in &sources {
@@ -23,9 +27,9 @@ fn classes(libs: &Path) -> Result<PathBuf> {
     let partial = classes.with_extension(std::process::id().to_string());
     let mut command = Command::new("javac");
     command.arg("-cp").arg(format!("{}/*", libs.display())).arg("-d").arg(&partial).args(&sources);
-    let ran = ran(&mut command)?;
-    if ran.code != 0 {
-        bail!("javac: {}{}", ran.out, ran.err);
+    let run_output = run_output(&mut command)?;
+    if run_output.code != 0 {
+        bail!("javac: {}{}", run_output.out, run_output.err);
     }
     // Another process may have won the race.
     if let Err(error) = fs::rename(&partial, &classes)
@@ -56,16 +60,16 @@ pub(super) fn files(libs: &Path, args: &[&str]) -> Result<String> {
 
 /// The exit code and output of a tool.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ran {
+pub(super) struct ToolOutput {
     pub(super) code: i32,
     pub(super) out: String,
     pub(super) err: String,
 }
 
 /// Runs a command to completion.
-pub(super) fn ran(command: &mut Command) -> Result<Ran> {
+pub(super) fn run_output(command: &mut Command) -> Result<ToolOutput> {
     let output = command.output().with_context(|| format!("{command:?} cannot be run"))?;
-    Ok(Ran {
+    Ok(ToolOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -73,14 +77,14 @@ pub(super) fn ran(command: &mut Command) -> Result<Ran> {
 }
 
 /// Tools that need their own JVM, because they exit it and print more during shutdown.
-const ALONE: [&str; 1] = ["VerifiableProducer"];
+const SEPARATE_JVM: [&str; 1] = ["VerifiableProducer"];
 
 /// One JVM that runs Apache Kafka's tools repeatedly.
 pub(super) struct Tools {
     libs: PathBuf,
     child: Child,
-    questions: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
 }
 
 impl Tools {
@@ -89,32 +93,32 @@ impl Tools {
         let mut command = java(libs, "Tools")?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().context("java cannot be run")?;
-        let questions = child.stdin.take().context("no standard input")?;
-        let answers = BufReader::new(child.stdout.take().context("no standard output")?);
-        Ok(Tools { libs: libs.to_owned(), child, questions, answers })
+        let stdin = child.stdin.take().context("no standard input")?;
+        let stdout = BufReader::new(child.stdout.take().context("no standard output")?);
+        Ok(Tools { libs: libs.to_owned(), child, stdin, stdout })
     }
 
     /// Runs a tool of the package `org.apache.kafka.tools`. `input` is the file for its standard input, or empty.
-    pub(super) fn run(&mut self, tool: &str, input: &str, args: &[String]) -> Result<Ran> {
-        if ALONE.contains(&tool) {
-            return ran(java(&self.libs, &format!("org.apache.kafka.tools.{tool}"))?.args(args));
+    pub(super) fn run(&mut self, tool: &str, input: &str, args: &[String]) -> Result<ToolOutput> {
+        if SEPARATE_JVM.contains(&tool) {
+            return run_output(java(&self.libs, &format!("org.apache.kafka.tools.{tool}"))?.args(args));
         }
-        writeln!(self.questions, "org.apache.kafka.tools.{tool}\t{input}\t{}", args.join("\t"))?;
-        self.questions.flush()?;
+        writeln!(self.stdin, "org.apache.kafka.tools.{tool}\t{input}\t{}", args.join("\t"))?;
+        self.stdin.flush()?;
         let code = self.number()?;
         let (out, err) = (self.number()?, self.number()?);
-        Ok(Ran { code, out: self.text(out)?, err: self.text(err)? })
+        Ok(ToolOutput { code, out: self.text(out)?, err: self.text(err)? })
     }
 
     fn number(&mut self) -> Result<i32> {
         let mut bytes = [0; 4];
-        self.answers.read_exact(&mut bytes)?;
+        self.stdout.read_exact(&mut bytes)?;
         Ok(i32::from_be_bytes(bytes))
     }
 
     fn text(&mut self, length: i32) -> Result<String> {
         let mut bytes = vec![0; usize::try_from(length)?];
-        self.answers.read_exact(&mut bytes)?;
+        self.stdout.read_exact(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 }

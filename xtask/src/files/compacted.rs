@@ -18,13 +18,13 @@ use super::clients::Tools;
 use input::{Input, TOPICS, Topic};
 
 /// Timeout for a cleaning pass.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The cleaner checkpoint file of both servers.
 const CLEANED_TO: &str = "cleaner-offset-checkpoint";
 
 /// Warnings that Kafka's tool prints for every compacted log, including Kafka's own. Offsets have gaps, and a batch
 /// that is retained only for its producer state has no record with its header's timestamp.
-const FOUND: [&str; 4] =
+const EXPECTED_WARNINGS: [&str; 4] =
     ["Non-consecutive offsets in", " is followed by ", "Found timestamp mismatch in", "log timestamp: -1"];
 
 /// Runs the comparisons and returns their number.
@@ -36,7 +36,7 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
         let round = Round { ours: dir.path().join("ours"), theirs: dir.path().join("theirs"), milena, kafka };
         checked += round.run(seed, libs).with_context(|| format!("seed {seed}")).inspect_err(|_| {
             let kept = dir.keep();
-            eprintln!("the folder is {}", kept.display());
+            eprintln!("the directory is {}", kept.display());
         })?;
     }
     Ok(checked)
@@ -89,9 +89,9 @@ impl Round<'_> {
             let configs = [set("cleanup.policy", "delete"), set("retention.ms", "-1")];
             let resource = |topic: &Topic| json!({"resourceType": 2, "resourceName": topic.name, "configs": configs});
             let resources: Vec<_> = TOPICS.iter().map(resource).collect();
-            let answer = server.client()?.call("IncrementalAlterConfigs", 1, &json!({"resources": resources}))?;
-            if answer["responses"].as_array().is_none_or(|all| all.iter().any(|one| one["errorCode"] != 0)) {
-                bail!("the policy is not changed: {answer}");
+            let response = server.client()?.call("IncrementalAlterConfigs", 1, &json!({"resources": resources}))?;
+            if response["responses"].as_array().is_none_or(|all| all.iter().any(|one| one["errorCode"] != 0)) {
+                bail!("the policy is not changed: {response}");
             }
             server.kill()?;
             for name in ["recovery-point-offset-checkpoint", CLEANED_TO] {
@@ -99,7 +99,7 @@ impl Round<'_> {
             }
             let mut server = without_cleaner(kind, &dir).start()?;
             for topic in TOPICS {
-                led(&mut server.client()?, topic.name)?;
+                wait_for_leader(&mut server.client()?, topic.name)?;
             }
             server.kill()?;
             for topic in TOPICS {
@@ -161,42 +161,42 @@ fn without_cleaner(kind: &Kind, dir: &Path) -> Options {
 fn stop(mut server: milena_testkit::server::Server) -> Result<()> {
     let status = server.stop()?;
     // A JVM exits with 143 after SIGTERM.
-    if status.success() || status.code() == Some(143) { Ok(()) } else { bail!("the stop gives {status}") }
+    if status.success() || status.code() == Some(143) { Ok(()) } else { bail!("the server shut down with {status}") }
 }
 
 /// Runs a server until all logs are clean up to their last segments.
 fn clean(kind: &Kind, dir: &Path) -> Result<()> {
-    let mut wanted = BTreeMap::new();
+    let mut targets = BTreeMap::new();
     for topic in TOPICS {
         let logs = super::listed(&partition(dir, topic.name))?;
         let last = logs.iter().rfind(|path| super::has_suffix(path, "log")).context("a log has a segment")?;
-        wanted.insert(format!("{} 0", topic.name), offset_of(last)?);
+        targets.insert(format!("{} 0", topic.name), offset_of(last)?);
     }
     let server = Options::new(kind.clone()).dir(dir).set("log.cleaner.backoff.ms", "100").start()?;
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let lines = fs::read_to_string(dir.join("data").join(CLEANED_TO)).unwrap_or_default();
         let cleaned_to = |log: &str| lines.lines().find_map(|line| line.strip_prefix(log)?.trim().parse::<i64>().ok());
-        if wanted.iter().all(|(log, offset)| cleaned_to(log) == Some(*offset)) {
+        if targets.iter().all(|(log, offset)| cleaned_to(log) == Some(*offset)) {
             return stop(server);
         }
-        if begun.elapsed() > PATIENCE {
-            bail!("{} has not cleaned all of {wanted:?}:\n{lines}\n{}", kind.name(), server.log_tail(30));
+        if started.elapsed() > WAIT_TIMEOUT {
+            bail!("{} has not cleaned all of {targets:?}:\n{lines}\n{}", kind.name(), server.log_tail(30));
         }
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 /// Waits until the broker leads the topic's partition, which means that its log is open.
-fn led(client: &mut RawClient, topic: &str) -> Result<()> {
-    let asked = json!([{"partitionIndex": 0, "timestamp": -1}]);
-    let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": asked}]});
-    let begun = Instant::now();
+fn wait_for_leader(client: &mut RawClient, topic: &str) -> Result<()> {
+    let requested = json!([{"partitionIndex": 0, "timestamp": -1}]);
+    let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": requested}]});
+    let started = Instant::now();
     loop {
-        let answer = client.call("ListOffsets", 7, &body)?;
-        match answer["topics"][0]["partitions"][0]["errorCode"].as_i64() {
+        let response = client.call("ListOffsets", 7, &body)?;
+        match response["topics"][0]["partitions"][0]["errorCode"].as_i64() {
             Some(0) => return Ok(()),
-            _ if begun.elapsed() > PATIENCE => bail!("{topic} is never led: {answer}"),
+            _ if started.elapsed() > WAIT_TIMEOUT => bail!("{topic} has no leader: {response}"),
             _ => std::thread::sleep(Duration::from_millis(20)),
         }
     }
@@ -220,12 +220,13 @@ fn read_by_kafka(libs: &Path, dir: &Path) -> Result<usize> {
             if text.is_empty() {
                 continue;
             }
-            let ran = tool.run("DumpLogSegments", "", &["--files".to_owned(), text.join(","), flag.to_owned()])?;
-            let is_usual = |line: &str| line.is_empty() || FOUND.iter().any(|found| line.contains(found));
-            if ran.code != 0 || !ran.err.lines().all(is_usual) {
-                bail!("Kafka's tool on {text:?}: {}", ran.err);
+            let run_output =
+                tool.run("DumpLogSegments", "", &["--files".to_owned(), text.join(","), flag.to_owned()])?;
+            let is_usual = |line: &str| line.is_empty() || EXPECTED_WARNINGS.iter().any(|found| line.contains(found));
+            if run_output.code != 0 || !run_output.err.lines().all(is_usual) {
+                bail!("Kafka's tool on {text:?}: {}", run_output.err);
             }
-            super::sound(&ran.out)?;
+            super::intact(&run_output.out)?;
             checked += names.len();
         }
     }
@@ -251,7 +252,7 @@ impl Content {
                 Some("log") => {
                     let bytes = fs::read(&file)?;
                     let batches = Stored::split(&bytes)?;
-                    let content_of = batches.iter().map(told).collect::<Result<_>>();
+                    let content_of = batches.iter().map(describe).collect::<Result<_>>();
                     content.segments.insert(name.clone(), content_of.with_context(|| name.clone())?);
                 }
                 Some("txnindex") => content.aborted.push(fs::read(&file)?),
@@ -271,7 +272,7 @@ impl Content {
 }
 
 /// A batch's header and its records.
-fn told(batch: &Stored<'_>) -> Result<Value> {
+fn describe(batch: &Stored<'_>) -> Result<Value> {
     let mut header = batch.fields(&[]);
     if header["crc"] == "wrong" {
         bail!("the checksum of {} is wrong", batch.brief());

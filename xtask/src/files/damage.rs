@@ -1,16 +1,16 @@
 //! Ways to corrupt a file, each selected by a number.
 
 /// Returns a description of the corruption and the corrupted bytes.
-pub(crate) fn damage(sound: &[u8], number: u64) -> (String, Vec<u8>) {
+pub(crate) fn damage(intact: &[u8], number: u64) -> (String, Vec<u8>) {
     // A private generator keeps the corruption for a number the same on every platform and version.
     let mut state = number.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(0x1234_5678);
-    let mut below = |most: usize| {
+    let mut below = |max: usize| {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        (state % most.max(1) as u64) as usize
+        (state % max.max(1) as u64) as usize
     };
-    let mut bytes = sound.to_vec();
+    let mut bytes = intact.to_vec();
     let text = match number % 6 {
         0 => {
             let keep = below(bytes.len() + 1);

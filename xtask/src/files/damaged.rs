@@ -2,7 +2,7 @@
 //! after a kill. The outcomes are rows of `data/damage.tsv`, which gives a reason for each difference.
 //! `UPDATE_DAMAGE=1` rewrites the table.
 
-mod look;
+mod inspect;
 mod rows;
 
 use std::collections::BTreeMap;
@@ -17,12 +17,12 @@ use milena_testkit::server::{Kind, Options};
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
-use look::{RECORDS, Sound};
+use inspect::{Intact, RECORDS};
 use rows::{After, Known, Row};
 
 const TABLE: &str = "xtask/data/damage.tsv";
 /// The table's outcome for a server that fails to start.
-const REFUSES: &str = "refuses";
+const START_FAILS: &str = "refuses";
 /// Batches per segment, and per topic.
 const BATCHES: i64 = 3;
 const ALL_BATCHES: i64 = 12;
@@ -38,11 +38,11 @@ const STRIDE: usize = 4;
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
-    let told = fs::read_to_string(cache::repository().join("docs/differences.md"))?;
+    let text = fs::read_to_string(cache::repository().join("docs/differences.md"))?;
     let bases = Bases { full: Base::fill(options, &known)?, lean: Base::fill(options, &[])? };
     let update = std::env::var_os("UPDATE_DAMAGE").is_some();
     let all = update || super::rounds() > 1;
-    let mut asked = 0;
+    let mut requested = 0;
     let mut wrong = Vec::new();
     for kind in [options.kind().clone(), Kind::Kafka(libs.to_owned())] {
         let is_kafka = matches!(kind, Kind::Kafka(_));
@@ -50,7 +50,7 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
         for (at, outcome) in outcomes {
             let row = &mut known[at];
             let expected = if is_kafka { &mut row.kafka } else { &mut row.milena };
-            asked += 1;
+            requested += 1;
             if update {
                 *expected = outcome;
             } else if *expected != outcome {
@@ -63,11 +63,11 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
         }
     }
     for row in known.iter().filter(|row| !update && row.kafka != row.milena) {
-        if row.reason.is_empty() || !told.contains(&row.reason) {
-            wrong.push(format!("{}\n  docs/differences.md does not say why", row.line()));
+        if row.reason.is_empty() || !text.contains(&row.reason) {
+            wrong.push(format!("{}\n  docs/differences.md lacks the reason", row.line()));
         }
     }
-    if wrong.is_empty() { Ok(asked) } else { bail!("{}", wrong.join("\n")) }
+    if wrong.is_empty() { Ok(requested) } else { bail!("{}", wrong.join("\n")) }
 }
 
 /// One directory for partition corruptions, and a smaller one, which loads faster, for all others.
@@ -79,13 +79,13 @@ struct Bases {
 impl Bases {
     /// The outcomes by row index. Partition rows share one server start, unless they would make it fail.
     fn outcomes(&self, kind: &Kind, known: &[Known], all: bool) -> Result<Vec<(usize, String)>> {
-        let refuses =
-            |known: &Known| (if matches!(kind, Kind::Kafka(_)) { &known.kafka } else { &known.milena }) == REFUSES;
+        let start_fails =
+            |known: &Known| (if matches!(kind, Kind::Kafka(_)) { &known.kafka } else { &known.milena }) == START_FAILS;
         let mut outcomes = Vec::new();
         for (after, _) in After::ALL {
             let of_this = known.iter().enumerate().filter(|(_, known)| known.row.after == after);
             let (together, alone): (Vec<_>, Vec<_>) =
-                of_this.partition(|(_, known)| known.row.is_of_a_partition() && !refuses(known));
+                of_this.partition(|(_, known)| known.row.is_of_a_partition() && !start_fails(known));
             let together: Vec<_> = together.into_iter().map(|(at, known)| (at, &known.row)).collect();
             self.full.together(kind, after, &together, &mut outcomes)?;
             for (number, (at, known)) in alone.into_iter().enumerate() {
@@ -102,8 +102,8 @@ impl Bases {
 struct Base {
     dir: tempfile::TempDir,
     /// By file and damage.
-    topics: BTreeMap<(String, String), Sound>,
-    untouched: Sound,
+    topics: BTreeMap<(String, String), Intact>,
+    untouched: Intact,
 }
 
 impl Base {
@@ -118,8 +118,8 @@ impl Base {
             let key = (known.row.file.clone(), known.row.damage.clone());
             if !topics.contains_key(&key) {
                 let name = format!("t{}", topics.len());
-                let sound = partition(&mut client, &name, now, key.0.ends_with("txnindex"))?;
-                topics.insert(key, sound);
+                let intact = partition(&mut client, &name, now, key.0.ends_with("txnindex"))?;
+                topics.insert(key, intact);
             }
         }
         let untouched = partition(&mut client, UNTOUCHED, now, false)?;
@@ -141,21 +141,22 @@ impl Base {
         let dir = tempfile::Builder::new().prefix("milena-damaged-").tempdir()?;
         let data = self.copy(dir.path(), after)?;
         for (_, row) in rows {
-            row.apply(&data, &self.sound(row).topic)?;
+            row.apply(&data, &self.intact(row).topic)?;
         }
         match Options::new(kind.clone()).dir(dir.path()).start() {
             Ok(server) => {
                 let mut client = server.client()?;
                 for (at, row) in rows {
-                    let look = look::at(&mut client, self.sound(row));
-                    outcomes.push((*at, look.unwrap_or_else(|error| format!("{error:#}"))));
+                    let inspect = inspect::at(&mut client, self.intact(row));
+                    outcomes.push((*at, inspect.unwrap_or_else(|error| format!("{error:#}"))));
                 }
             }
             Err(error) if rows.len() == 1 => {
                 let (at, row) = rows[0];
-                let (told, name) = (format!("{error:#}"), row.name().trim_start_matches("newest"));
-                let is_told = matches!(kind, Kind::Kafka(_)) || told.contains(name) && !told.contains("panicked");
-                outcomes.push((at, if is_told { REFUSES.to_owned() } else { told }));
+                let (text, name) = (format!("{error:#}"), row.name().trim_start_matches("newest"));
+                let names_the_file =
+                    matches!(kind, Kind::Kafka(_)) || text.contains(name) && !text.contains("panicked");
+                outcomes.push((at, if names_the_file { START_FAILS.to_owned() } else { text }));
             }
             Err(_) => {
                 let (first, second) = rows.split_at(rows.len() / 2);
@@ -166,7 +167,7 @@ impl Base {
         Ok(())
     }
 
-    fn sound(&self, row: &Row) -> &Sound {
+    fn intact(&self, row: &Row) -> &Intact {
         self.topics.get(&(row.file.clone(), row.damage.clone())).unwrap_or(&self.untouched)
     }
 
@@ -184,7 +185,7 @@ impl Base {
 }
 
 /// Creates a topic with four segments. If `transaction` is set, the last one ends with an aborted transaction.
-fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) -> Result<Sound> {
+fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) -> Result<Intact> {
     let configs = json!([{"name": "segment.ms", "value": HOUR.to_string()}]);
     let topic = json!({"name": name, "numPartitions": 1, "replicationFactor": 1, "configs": configs});
     client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
@@ -200,9 +201,9 @@ fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) ->
     if transaction {
         abort(client, name, now)?;
     }
-    Ok(Sound {
+    Ok(Intact {
         topic: name.to_owned(),
-        batches: look::all(client, name)?,
+        batches: inspect::all(client, name)?,
         last: batch(ALL_BATCHES - 1),
         new: Batch::of(1, now).build(),
     })
@@ -249,7 +250,7 @@ fn abort(client: &mut RawClient, topic: &str, now: i64) -> Result<()> {
     }
     for _ in 0..500 {
         // Wait until the marker is written.
-        let partition = look::fetch(client, topic, 0)?;
+        let partition = inspect::fetch(client, topic, 0)?;
         if partition["lastStableOffset"].as_i64() == Some((ALL_BATCHES + 1) * RECORDS + 1) {
             return Ok(());
         }

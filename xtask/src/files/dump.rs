@@ -12,14 +12,14 @@ use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 use serde_json::Value;
 
-use super::clients::{self, Ran, Tools};
+use super::clients::{self, ToolOutput, Tools};
 
 /// Corruptions tried per kind of file and round.
 const DAMAGES: u64 = 60;
 
 /// Runs the comparisons and returns their number.
 pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
-    let mut both = Both::start(milena, libs)?;
+    let mut both = DumpTools::start(milena, libs)?;
     let dir = tempfile::Builder::new().prefix("milena-dump-").tempdir()?;
     both.all_records(&dir.path().join("records"))?;
     let mut server = Options::new(Kind::Kafka(libs.to_owned()))
@@ -38,24 +38,24 @@ pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
         server.stop()?;
         both.directory(&server.data_dir()).context("after a stop")?;
         both.damaged(&server.data_dir(), dir.path())?;
-        both.mended(&server.data_dir())
+        both.rebuilt_indexes(&server.data_dir())
     })();
     if checked.is_err() {
         server.keep();
         let kept = dir.keep();
-        eprintln!("the folders are {} and {}", server.dir().display(), kept.display());
+        eprintln!("the directories are {} and {}", server.dir().display(), kept.display());
     }
     checked.map(|()| both.compared)
 }
 
 /// Runs Milena's and Kafka's dump tools.
-pub(super) struct Both<'m> {
+pub(super) struct DumpTools<'m> {
     milena: &'m Path,
     kafka: Tools,
     compared: usize,
 }
 
-impl<'m> Both<'m> {
+impl<'m> DumpTools<'m> {
     pub(super) fn start(milena: &'m Path, libs: &Path) -> Result<Self> {
         Ok(Self { milena, kafka: Tools::start(libs)?, compared: 0 })
     }
@@ -66,26 +66,26 @@ impl<'m> Both<'m> {
     }
 
     /// Runs both tools on the same files with the same flags, checks that they agree and returns Kafka's result.
-    fn same(&mut self, files: &[PathBuf], flags: &[&str]) -> Result<Ran> {
+    fn same(&mut self, files: &[PathBuf], flags: &[&str]) -> Result<ToolOutput> {
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         let mut args = vec!["--files".to_owned(), names.join(",")];
         args.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let theirs = self.kafka.run("DumpLogSegments", "", &args)?;
-        let ours = clients::ran(Command::new(self.milena).arg("kafka-dump-log").args(&args))?;
+        let ours = clients::run_output(Command::new(self.milena).arg("kafka-dump-log").args(&args))?;
         self.compared += 1;
-        judge(&theirs, &ours).with_context(|| format!("milena kafka-dump-log {}", args.join(" ")))?;
+        check_same_output(&theirs, &ours).with_context(|| format!("milena kafka-dump-log {}", args.join(" ")))?;
         Ok(theirs)
     }
 
     /// Checks that `milena log verify` fails if Kafka's tool found a problem.
-    fn verified(&mut self, file: &Path, dumped: &Ran) -> Result<()> {
+    fn verified(&mut self, file: &Path, dumped: &ToolOutput) -> Result<()> {
         let words = ["isvalid: false", "invalid bytes"];
         let found = dumped.code != 0 || !dumped.err.is_empty() || words.iter().any(|word| dumped.out.contains(word));
-        let ours = clients::ran(Command::new(self.milena).args(["log", "verify"]).arg(file))?;
+        let ours = clients::run_output(Command::new(self.milena).args(["log", "verify"]).arg(file))?;
         self.compared += 1;
         if found && ours.code != 1 {
             bail!(
-                "milena log verify {} gives {}: {}\n{}\nKafka: {}",
+                "milena log verify {} exited with {}: {}\n{}\nKafka: {}",
                 file.display(),
                 ours.code,
                 ours.out,
@@ -98,14 +98,14 @@ impl<'m> Both<'m> {
 
     /// Checks that a directory verifies after Kafka's clean shutdown, and again after its indexes are damaged and
     /// rebuilt.
-    fn mended(&mut self, data: &Path) -> Result<()> {
+    fn rebuilt_indexes(&mut self, data: &Path) -> Result<()> {
         let mut run = |args: &[&str], expected: i32| -> Result<()> {
-            let ran = clients::ran(Command::new(self.milena).arg("log").args(args).arg(data))?;
+            let run_output = clients::run_output(Command::new(self.milena).arg("log").args(args).arg(data))?;
             self.compared += 1;
-            if ran.code == expected {
+            if run_output.code == expected {
                 Ok(())
             } else {
-                bail!("milena log {args:?} gives {}: {}{}", ran.code, ran.out, ran.err)
+                bail!("milena log {args:?} exited with {}: {}{}", run_output.code, run_output.out, run_output.err)
             }
         };
         run(&["verify"], 0)?;
@@ -127,7 +127,7 @@ impl<'m> Both<'m> {
         for flags in [["--verify-index-only"], ["--index-sanity-check"]] {
             let found = self.same(&indexes, &flags)?;
             if !found.err.is_empty() {
-                bail!("Kafka finds in indexes that were made anew: {}", found.err);
+                bail!("Kafka reports problems in the rebuilt indexes: {}", found.err);
             }
         }
         Ok(())
@@ -214,14 +214,14 @@ impl<'m> Both<'m> {
             ("__cluster_metadata-0", "checkpoint", &["--cluster-metadata-decoder"]),
         ];
         for (number, (partition, suffix, flags)) in kinds.into_iter().enumerate() {
-            let place = dir.join(format!("{number}")).join(partition);
-            super::copy(&data.join(partition), &place)?;
+            let copy = dir.join(format!("{number}")).join(partition);
+            super::copy(&data.join(partition), &copy)?;
             // The largest file of a kind offers the most to corrupt.
-            let files = super::listed(&place)?.into_iter().filter(|file| super::has_suffix(file, suffix));
+            let files = super::listed(&copy)?.into_iter().filter(|file| super::has_suffix(file, suffix));
             let file = files.max_by_key(|file| file.metadata().map_or(0, |meta| meta.len())).context(suffix)?;
-            let sound = fs::read(&file)?;
+            let intact = fs::read(&file)?;
             for damage in 0..DAMAGES * super::rounds() {
-                let damaged = super::damage::damage(&sound, damage);
+                let damaged = super::damage::damage(&intact, damage);
                 // Snapshots are read-only.
                 fs::remove_file(&file)?;
                 fs::write(&file, &damaged.1)?;
@@ -236,7 +236,7 @@ impl<'m> Both<'m> {
 
 /// Checks that both tools printed the same. After a fatal read error, the error message and the number of records
 /// already printed from a compressed batch may differ.
-fn judge(theirs: &Ran, ours: &Ran) -> Result<()> {
+fn check_same_output(theirs: &ToolOutput, ours: &ToolOutput) -> Result<()> {
     if theirs.code != ours.code {
         bail!("exit code {} where Kafka's is {}\n{}\nKafka: {}", ours.code, theirs.code, ours.err, theirs.err);
     }
@@ -257,7 +257,7 @@ fn judge(theirs: &Ran, ours: &Ran) -> Result<()> {
     match ours.code {
         0 if err != expected => bail!("findings {err:#?}\nexpected {expected:#?}"),
         0 => Ok(()),
-        _ if ours.err.trim().is_empty() => bail!("a failure without a word: {}", theirs.err),
+        _ if ours.err.trim().is_empty() => bail!("failed without an error message: {}", theirs.err),
         _ => Ok(()),
     }
 }

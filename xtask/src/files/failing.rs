@@ -31,7 +31,7 @@ pub(super) fn disks(options: &Options) -> Result<usize> {
     for calls in CALLS {
         let dir = tempfile::Builder::new().prefix("milena-failing-").tempdir()?;
         if let Err(error) = fail(options, dir.path(), calls) {
-            return Err(error.context(format!("{calls} fail; the folder is {}", dir.keep().display())));
+            return Err(error.context(format!("{calls} fail; the directory is {}", dir.keep().display())));
         }
     }
     Ok(CALLS.len() * (3 + PARTITIONS as usize))
@@ -49,19 +49,19 @@ fn fail(options: &Options, dir: &Path, calls: &str) -> Result<()> {
     let is_on = |dir: &Path, partition: i32| dir.join(format!("{}-{partition}", super::TOPIC)).exists();
     let of =
         |dir: &Path| (0..PARTITIONS).find(|partition| is_on(dir, *partition)).context("a directory without partitions");
-    let (sound, broken) = (of(&first)?, of(&second)?);
+    let (intact, broken) = (of(&first)?, of(&second)?);
     let faults = inject(&server, &second.join(format!("{}-{broken}", super::TOPIC)), calls)?;
-    let answer = match calls {
+    let response = match calls {
         READS => fetch(&mut client, broken)?.0,
         SENDS => fetch_after_a_cut(&server, broken)?,
         _ => write(&mut client, broken)?,
     };
-    if answer != KAFKA_STORAGE_ERROR {
-        bail!("the failing disk is told of as {answer}");
+    if response != KAFKA_STORAGE_ERROR {
+        bail!("the failing disk returned error code {response}");
     }
-    let answer = write(&mut server.client()?, sound)?;
-    if answer != 0 {
-        bail!("a write to the sound disk is answered with {answer}");
+    let response = write(&mut server.client()?, intact)?;
+    if response != 0 {
+        bail!("a write to the healthy disk returned error code {response}");
     }
     detach(faults)?;
     server.stop()?;
@@ -69,7 +69,7 @@ fn fail(options: &Options, dir: &Path, calls: &str) -> Result<()> {
     let mut client = server.client()?;
     super::produce(&mut client, broken, &batch(calls)?)?;
     for partition in 0..PARTITIONS {
-        let acknowledged = if partition == sound || partition == broken { 2 } else { 1 };
+        let acknowledged = if partition == intact || partition == broken { 2 } else { 1 };
         let found = fetch(&mut client, partition)?.1;
         if found < acknowledged {
             bail!("partition {partition} has {found} of {acknowledged} batches");
@@ -86,7 +86,7 @@ fn batch(calls: &str) -> Result<Vec<u8>> {
 
 /// Makes these system calls of the server fail on a partition's files from now on.
 fn inject(server: &Server, partition: &Path, calls: &str) -> Result<Child> {
-    let pid = server.pid().context("the server runs")?.to_string();
+    let pid = server.pid().context("the server is running")?.to_string();
     let mut strace = Command::new("strace");
     strace.args(["-f", "-q", "-o", "/dev/null", "-p", &pid, "-e", &format!("inject={calls}:error=EIO")]);
     for file in super::listed(partition)? {
@@ -96,7 +96,7 @@ fn inject(server: &Server, partition: &Path, calls: &str) -> Result<Child> {
     for _ in 0..500 {
         if child.try_wait()?.is_some() {
             let output = child.wait_with_output()?;
-            bail!("strace ends: {}", String::from_utf8_lossy(&output.stderr));
+            bail!("strace exited: {}", String::from_utf8_lossy(&output.stderr));
         }
         if is_traced(&pid)? {
             return Ok(child);
@@ -134,19 +134,19 @@ fn write(client: &mut RawClient, partition: i32) -> Result<i64> {
 /// Returns the error code of a second fetch. The first is truncated, because the response length is already sent when
 /// the file read fails.
 fn fetch_after_a_cut(server: &Server, partition: i32) -> Result<i64> {
-    if let Ok(answer) = fetch(&mut server.client()?, partition) {
-        bail!("a read from the failing disk is answered with {answer:?}");
+    if let Ok(response) = fetch(&mut server.client()?, partition) {
+        bail!("a read from the failing disk returned {response:?}");
     }
     Ok(fetch(&mut server.client()?, partition)?.0)
 }
 
 /// Fetches a partition and returns the error code and the number of batches.
 fn fetch(client: &mut RawClient, partition: i32) -> Result<(i64, usize)> {
-    let question = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
-    let topics = json!([{"topic": super::TOPIC, "partitions": question}]);
+    let entry = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
+    let topics = json!([{"topic": super::TOPIC, "partitions": entry}]);
     let body = json!({"maxWaitMs": 500, "minBytes": 1, "maxBytes": 1 << 20, "topics": topics});
     let reply = client.call("Fetch", 12, &body)?;
-    let answer = &reply["responses"][0]["partitions"][0];
-    let records = milena_testkit::wire::from_base64(answer["records"].as_str().unwrap_or_default())?;
-    Ok((answer["errorCode"].as_i64().with_context(|| reply.to_string())?, Stored::split(&records)?.len()))
+    let response = &reply["responses"][0]["partitions"][0];
+    let records = milena_testkit::wire::from_base64(response["records"].as_str().unwrap_or_default())?;
+    Ok((response["errorCode"].as_i64().with_context(|| reply.to_string())?, Stored::split(&records)?.len()))
 }

@@ -15,7 +15,7 @@ const TOPIC: &str = "hung";
 const TRANSACTIONAL: i16 = 0x10;
 /// Age of the batches, which exceeds the transaction timeout.
 const AGE_MS: i64 = 3_600_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates both transactions: the open one in partition 0 with the transactional id `open`, and the hanging one in
 /// partition 1 with `hanging`.
@@ -45,25 +45,28 @@ fn until(
     body: &Value,
     done: impl Fn(&Value) -> bool,
 ) -> Result<Value> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let answer = client.call(api, version, body)?;
-        if done(&answer) {
-            return Ok(answer);
+        let response = client.call(api, version, body)?;
+        if done(&response) {
+            return Ok(response);
         }
         if Instant::now() > end {
-            bail!("{api}: {answer}");
+            bail!("{api}: {response}");
         }
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 fn producer(client: &mut RawClient, id: &str) -> Result<(i64, i16)> {
-    let fine = |answer: &Value| answer["errorCode"] == 0;
+    let fine = |response: &Value| response["errorCode"] == 0;
     until(client, "FindCoordinator", 3, &json!({"key": id, "keyType": 1}), fine)?;
     let body = json!({"transactionalId": id, "transactionTimeoutMs": 900_000, "producerId": -1, "producerEpoch": -1});
-    let answer = until(client, "InitProducerId", 4, &body, fine)?;
-    Ok((answer["producerId"].as_i64().unwrap_or(-1), i16::try_from(answer["producerEpoch"].as_i64().unwrap_or(-1))?))
+    let response = until(client, "InitProducerId", 4, &body, fine)?;
+    Ok((
+        response["producerId"].as_i64().unwrap_or(-1),
+        i16::try_from(response["producerEpoch"].as_i64().unwrap_or(-1))?,
+    ))
 }
 
 fn send(client: &mut RawClient, id: &str, (producer, epoch): (i64, i16), partition: i32) -> Result<()> {
@@ -78,7 +81,7 @@ fn send(client: &mut RawClient, id: &str, (producer, epoch): (i64, i16), partiti
     let partition = json!({"index": partition, "records": wire::base64(&batch.build())});
     let topic = json!({"name": TOPIC, "partitionData": [partition]});
     let body = json!({"transactionalId": id, "acks": -1, "timeoutMs": 10000, "topicData": [topic]});
-    let fine = |answer: &Value| answer["responses"][0]["partitionResponses"][0]["errorCode"] == 0;
+    let fine = |response: &Value| response["responses"][0]["partitionResponses"][0]["errorCode"] == 0;
     until(client, "Produce", 9, &body, fine).map(drop)
 }
 
@@ -87,9 +90,9 @@ fn verify(client: &mut RawClient, value: &str) -> Result<()> {
     let name = "transaction.partition.verification.enable";
     let config = json!({"name": name, "configOperation": 0, "value": value});
     let resource = json!({"resourceType": 4, "resourceName": "", "configs": [config]});
-    let answer = client.call("IncrementalAlterConfigs", 1, &json!({"resources": [resource]}))?;
-    ensure!(answer["responses"][0]["errorCode"] == 0, "{answer}");
+    let response = client.call("IncrementalAlterConfigs", 1, &json!({"resources": [resource]}))?;
+    ensure!(response["responses"][0]["errorCode"] == 0, "{response}");
     let resource = json!({"resourceType": 4, "resourceName": "1", "configurationKeys": [name]});
-    let is_set = |answer: &Value| answer["results"][0]["configs"][0]["value"] == value;
+    let is_set = |response: &Value| response["results"][0]["configs"][0]["value"] == value;
     until(client, "DescribeConfigs", 4, &json!({"resources": [resource]}), is_set).map(drop)
 }

@@ -22,25 +22,25 @@ use small::SmallDisk;
 /// How often the process is killed in one round.
 const KILLS: u64 = 4;
 /// Partitions of each kind.
-const EACH: usize = 2;
+const PARTITIONS_PER_KIND: usize = 2;
 /// The topic that is deleted and re-created.
-const FLEETING: &str = "fleeting";
+const RECREATED_TOPIC: &str = "fleeting";
 /// Timeout for every partition to have a leader after a start.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the kill tests and returns the number of checks.
-pub(super) fn storms(options: &Options) -> Result<usize> {
+pub(super) fn run(options: &Options) -> Result<usize> {
     let given = std::env::var("MILENA_SEED").ok().map(|seed| seed.parse()).transpose().context("MILENA_SEED")?;
     let seed = given.unwrap_or(super::now()?.cast_unsigned());
     let dir = tempfile::Builder::new().prefix("milena-killed-").tempdir()?;
     let checked = storm(options, dir.path(), None, seed)
-        .map_err(|error| error.context(format!("MILENA_SEED={seed}, the folder is {}", dir.keep().display())))?;
+        .map_err(|error| error.context(format!("MILENA_SEED={seed}, the directory is {}", dir.keep().display())))?;
     let Some(disk) = SmallDisk::mount()? else {
-        println!("          killed: no disk of its own can be mounted here, so that none is full");
+        println!("          killed: cannot mount a tmpfs here, so full disks are not tested");
         return Ok(checked);
     };
     let full = storm(options, &disk.path(), Some(&disk), seed)
-        .with_context(|| format!("MILENA_SEED={seed}, on a disk that is full at times"))?;
+        .with_context(|| format!("MILENA_SEED={seed}, with intermittently full disks"))?;
     Ok(checked + full)
 }
 
@@ -62,29 +62,29 @@ fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) ->
     let mut random = fastrand::Rng::with_seed(seed);
     let mut server = options.start()?;
     let mut partitions = create(&mut server.client()?, small.is_some())?;
-    let (mut checked, fleeting) = (0, AtomicU64::new(0));
+    let (mut checked, recreated) = (0, AtomicU64::new(0));
     for kill in 0..=KILLS * super::rounds() {
         if kill > 0 {
             server.start()?;
         }
         let mut client = server.client()?;
         for partition in &mut partitions {
-            led(&mut client, partition)?;
+            wait_for_leader(&mut client, partition)?;
             partition.check(&mut client).with_context(|| format!("{}, after kill {kill}", partition.topic()))?;
             checked += 1;
         }
         if kill == KILLS * super::rounds() {
             break;
         }
-        let wanted = 100 + random.u64(..1500);
-        one_life(&mut server, &mut partitions, &dirs, &fleeting, wanted, small)?;
+        let target = 100 + random.u64(..1500);
+        run_until_killed(&mut server, &mut partitions, &dirs, &recreated, target, small)?;
         verify(binary, &dirs).with_context(|| format!("kill {}", kill + 1))?;
     }
     server.stop()?;
     server.start()?;
     let mut client = server.client()?;
     for partition in &mut partitions {
-        led(&mut client, partition)?;
+        wait_for_leader(&mut client, partition)?;
         partition.check(&mut client).with_context(|| format!("{}, after a stop", partition.topic()))?;
     }
     Ok(checked + partitions.len())
@@ -96,8 +96,8 @@ fn verify(binary: &Path, dirs: &[PathBuf]) -> Result<()> {
     if verified.status.success() {
         return Ok(());
     }
-    let told = String::from_utf8_lossy(&verified.stdout);
-    let problems: Vec<_> = told.lines().filter(|line| !line.starts_with("note: ")).collect();
+    let report = String::from_utf8_lossy(&verified.stdout);
+    let problems: Vec<_> = report.lines().filter(|line| !line.starts_with("note: ")).collect();
     bail!("log verify: {}", problems.join("\n"))
 }
 
@@ -106,12 +106,12 @@ fn create(client: &mut RawClient, may_be_full: bool) -> Result<Vec<Partition>> {
     for kind in Kind::ALL {
         let configs: Vec<_> =
             kind.settings().iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-        let topic = json!({"name": kind.topic(), "numPartitions": EACH, "replicationFactor": 1, "configs": configs});
+        let topic = json!({"name": kind.topic(), "numPartitions": PARTITIONS_PER_KIND, "replicationFactor": 1, "configs": configs});
         let reply = client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
         if reply["topics"][0]["errorCode"] != 0 {
             bail!("{reply}");
         }
-        for index in 0..EACH {
+        for index in 0..PARTITIONS_PER_KIND {
             let init = json!({"transactionalId": null, "transactionTimeoutMs": 1000});
             let given = client.call("InitProducerId", 4, &init)?;
             partitions.push(Partition::new(kind, index, given["producerId"].as_i64().context("an id")?, may_be_full)?);
@@ -121,24 +121,24 @@ fn create(client: &mut RawClient, may_be_full: bool) -> Result<Vec<Partition>> {
 }
 
 /// Waits until the broker leads the partition.
-fn led(client: &mut RawClient, partition: &Partition) -> Result<()> {
-    let begun = Instant::now();
+fn wait_for_leader(client: &mut RawClient, partition: &Partition) -> Result<()> {
+    let started = Instant::now();
     while partition.offset(client, -1).is_err() {
-        if begun.elapsed() > PATIENCE {
-            partition.offset(client, -1).with_context(|| format!("{} is never led", partition.topic()))?;
+        if started.elapsed() > WAIT_TIMEOUT {
+            partition.offset(client, -1).with_context(|| format!("{} has no leader", partition.topic()))?;
         }
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(())
 }
 
-/// Runs all workloads until `wanted` batches are acknowledged, then kills the process.
-fn one_life(
+/// Runs all workloads until `target` batches are acknowledged, then kills the process.
+fn run_until_killed(
     server: &mut Server,
     partitions: &mut [Partition],
     dirs: &[PathBuf],
-    fleeting: &AtomicU64,
-    wanted: u64,
+    recreated: &AtomicU64,
+    target: u64,
     small: Option<&SmallDisk>,
 ) -> Result<()> {
     let acknowledged = AtomicU64::new(0);
@@ -154,12 +154,12 @@ fn one_life(
         }
         let (mut mover, mut reader, mut churner) = (client()?, client()?, client()?);
         let views = &views;
-        threads.push(scope.spawn(move || meddle(&mut mover, views, dirs, wanted)));
-        threads.push(scope.spawn(move || read(&mut reader, views, wanted)));
-        threads.push(scope.spawn(move || churn(&mut churner, fleeting, small.is_some())));
+        threads.push(scope.spawn(move || move_and_delete(&mut mover, views, dirs, target)));
+        threads.push(scope.spawn(move || read(&mut reader, views, target)));
+        threads.push(scope.spawn(move || churn(&mut churner, recreated, small.is_some())));
         let mut ended = false;
-        let mut random = fastrand::Rng::with_seed(wanted);
-        while acknowledged.load(Ordering::Relaxed) < wanted && !ended {
+        let mut random = fastrand::Rng::with_seed(target);
+        while acknowledged.load(Ordering::Relaxed) < target && !ended {
             match small {
                 Some(disk) => disk.fill_for_a_while(&mut random)?,
                 None => std::thread::sleep(Duration::from_millis(1)),
@@ -167,24 +167,26 @@ fn one_life(
             ended = threads.iter().any(|thread| thread.is_finished());
         }
         server.kill()?;
-        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| anyhow::anyhow!("a thread panics"))?)?;
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().map_err(|_| anyhow::anyhow!("a thread panicked"))?)?;
         if ended { bail!("a connection was closed before the kill") } else { Ok(()) }
     })
 }
 
 /// Returns the response, or `None` when the server is gone.
-fn ask(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Option<Value> {
+fn try_call(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Option<Value> {
     client.call(api, version, body).ok()
 }
 
 /// Moves replicas and deletes records.
-fn meddle(client: &mut RawClient, partitions: &[partition::View], dirs: &[PathBuf], seed: u64) -> Result<()> {
+fn move_and_delete(client: &mut RawClient, partitions: &[partition::View], dirs: &[PathBuf], seed: u64) -> Result<()> {
     let mut random = fastrand::Rng::with_seed(seed);
     loop {
         let partition = &partitions[random.usize(..partitions.len())];
         let topics = json!([{"name": partition.topic, "partitions": [partition.index]}]);
         let to = json!({"dirs": [{"path": dirs[random.usize(..dirs.len())], "topics": topics}]});
-        let Some(reply) = ask(client, "AlterReplicaLogDirs", 2, &to) else { return Ok(()) };
+        let Some(reply) = try_call(client, "AlterReplicaLogDirs", 2, &to) else { return Ok(()) };
         match reply["results"][0]["partitions"][0]["errorCode"].as_i64() {
             Some(0) => {}
             Some(code) if partition.is_full(code) => {}
@@ -197,12 +199,12 @@ fn meddle(client: &mut RawClient, partitions: &[partition::View], dirs: &[PathBu
             }
             let below = partition.seen.end.load(Ordering::SeqCst);
             let offset = below - random.i64(..=below.min(200));
-            partition.seen.asked.fetch_max(offset, Ordering::SeqCst);
-            let asked = json!([{"partitionIndex": partition.index, "offset": offset}]);
-            let body = json!({"topics": [{"name": partition.topic, "partitions": asked}], "timeoutMs": 10000});
-            let Some(reply) = ask(client, "DeleteRecords", 2, &body) else { return Ok(()) };
-            let answer = &reply["topics"][0]["partitions"][0];
-            let (low, code) = (answer["lowWatermark"].as_i64(), answer["errorCode"].as_i64());
+            partition.seen.requested.fetch_max(offset, Ordering::SeqCst);
+            let requested = json!([{"partitionIndex": partition.index, "offset": offset}]);
+            let body = json!({"topics": [{"name": partition.topic, "partitions": requested}], "timeoutMs": 10000});
+            let Some(reply) = try_call(client, "DeleteRecords", 2, &body) else { return Ok(()) };
+            let response = &reply["topics"][0]["partitions"][0];
+            let (low, code) = (response["lowWatermark"].as_i64(), response["errorCode"].as_i64());
             match (code, low) {
                 (Some(0), Some(low)) if low >= offset => {
                     partition.seen.deleted.fetch_max(low, Ordering::SeqCst);
@@ -229,32 +231,32 @@ fn read(client: &mut RawClient, partitions: &[partition::View], seed: u64) -> Re
 }
 
 /// Repeatedly creates a topic, writes records that identify this incarnation, and deletes it.
-fn churn(client: &mut RawClient, lives: &AtomicU64, may_be_full: bool) -> Result<()> {
+fn churn(client: &mut RawClient, incarnations: &AtomicU64, may_be_full: bool) -> Result<()> {
     loop {
-        let life = lives.fetch_add(1, Ordering::SeqCst);
-        let topic = json!({"name": FLEETING, "numPartitions": 1, "replicationFactor": 1, "configs": []});
+        let incarnation = incarnations.fetch_add(1, Ordering::SeqCst);
+        let topic = json!({"name": RECREATED_TOPIC, "numPartitions": 1, "replicationFactor": 1, "configs": []});
         let body = json!({"topics": [topic], "timeoutMs": 30000});
-        let Some(reply) = ask(client, "CreateTopics", 7, &body) else { return Ok(()) };
+        let Some(reply) = try_call(client, "CreateTopics", 7, &body) else { return Ok(()) };
         match reply["topics"][0]["errorCode"].as_i64() {
             // TOPIC_ALREADY_EXISTS (36) means that the previous incarnation survived its deletion.
             Some(0 | 36) => {}
             Some(partition::FULL) if may_be_full => {}
-            _ => bail!("a topic is made again: {reply}"),
+            _ => bail!("recreating the topic failed: {reply}"),
         }
         let mut taken = 0;
         for number in 0..3 {
-            let batch = partition::fleeting(life, number)?;
-            let Some(answer) = partition::produce(client, FLEETING, 0, &batch) else { return Ok(()) };
-            if answer["errorCode"] != 0 {
+            let batch = partition::recreated(incarnation, number)?;
+            let Some(response) = partition::produce(client, RECREATED_TOPIC, 0, &batch) else { return Ok(()) };
+            if response["errorCode"] != 0 {
                 continue;
             }
-            let offset = answer["baseOffset"].as_i64();
+            let offset = response["baseOffset"].as_i64();
             if reply["topics"][0]["errorCode"] == 0 && offset != Some(taken) {
                 bail!("record {taken} of a new topic has offset {offset:?}");
             }
             taken += 1;
         }
-        let body = json!({"topics": [{"name": FLEETING}], "timeoutMs": 30000});
-        let Some(_) = ask(client, "DeleteTopics", 6, &body) else { return Ok(()) };
+        let body = json!({"topics": [{"name": RECREATED_TOPIC}], "timeoutMs": 30000});
+        let Some(_) = try_call(client, "DeleteTopics", 6, &body) else { return Ok(()) };
     }
 }

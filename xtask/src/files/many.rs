@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::{Options, Server};
 
-use super::{LEADS_WITHIN, TOPIC, create, now, produce};
+use super::{LEADER_TIMEOUT, TOPIC, create, now, produce};
 
 const TOPICS: i32 = 50;
 /// Partitions per topic. Only one topic gets records.
@@ -22,15 +22,18 @@ pub(super) fn starts(options: &Options) -> Result<usize> {
     }
     append(&server, 0)?;
     server.stop()?;
-    let told = start(&mut server)?;
-    ensure!(told == "10000 partitions, stopped in order last time; 0 checked, 0 bytes cut", "{told}");
+    let summary = start(&mut server)?;
+    ensure!(summary == "10000 partitions, stopped in order last time; 0 checked, 0 bytes cut", "{summary}");
     append(&server, 1)?;
     server.kill()?;
-    let told = start(&mut server)?;
-    ensure!(told.starts_with("10000 partitions, not stopped in order") && told.ends_with(" 0 bytes cut"), "{told}");
+    let summary = start(&mut server)?;
+    ensure!(
+        summary.starts_with("10000 partitions, not stopped in order") && summary.ends_with(" 0 bytes cut"),
+        "{summary}"
+    );
     let recovered =
         server.log().lines().filter(|line| line.contains("/10000 completed") && line.contains(TOPIC)).count();
-    ensure!(recovered == PARTITIONS as usize, "{recovered} logs with records are told to be recovered");
+    ensure!(recovered == PARTITIONS as usize, "{recovered} non-empty logs are reported as recovered");
     append(&server, 2)?;
     Ok(3)
 }
@@ -40,7 +43,7 @@ fn append(server: &Server, expected: i64) -> Result<()> {
     let (mut client, batch) = (server.client()?, Batch::of(1, now()?).build());
     for partition in 0..PARTITIONS {
         let offset = produce(&mut client, partition, &batch)?;
-        ensure!(offset == expected, "partition {partition} goes on at {offset}, not at {expected}");
+        ensure!(offset == expected, "partition {partition} continues at {offset} instead of {expected}");
     }
     Ok(())
 }
@@ -49,7 +52,7 @@ fn append(server: &Server, expected: i64) -> Result<()> {
 fn start(server: &mut Server) -> Result<String> {
     let before = server.log().len();
     server.start()?;
-    let until = Instant::now() + LEADS_WITHIN;
+    let until = Instant::now() + LEADER_TIMEOUT;
     while Instant::now() < until {
         let log = server.log();
         if let Some(line) = log[before..].split_inclusive('\n').find(|line| line.ends_with(" bytes cut\n")) {
@@ -57,5 +60,5 @@ fn start(server: &mut Server) -> Result<String> {
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    bail!("the start does not tell of its partitions")
+    bail!("the server did not log its recovery summary")
 }

@@ -16,12 +16,12 @@ use crate::tools;
 /// Batches, each of which rolls a segment.
 const BATCHES: i64 = 20;
 /// Timeout for an effect to become visible.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The traced system calls.
 const CALLS: &str = "pwritev,pwrite64,fsync,fdatasync,syncfs,rename,ftruncate,unlink";
 
 /// Runs the check and returns the number of traced calls.
-pub(super) fn of_calls(options: &Options) -> Result<usize> {
+pub(super) fn check(options: &Options) -> Result<usize> {
     tools::need("strace", "strace")?;
     let dir = tempfile::Builder::new().prefix("milena-order-").tempdir()?;
     let trace = dir.path().join("trace");
@@ -56,9 +56,9 @@ fn work(binary: &Path, dir: &Path) -> Result<()> {
     let configs = json!([{"name": "segment.ms", "value": "1000"}, {"name": "retention.ms", "value": "-1"}]);
     let topic = json!({"name": super::TOPIC, "numPartitions": 1, "replicationFactor": 1, "configs": configs});
     client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
-    let begun = super::now()? - 1_000_000;
+    let started = super::now()? - 1_000_000;
     for number in 0..BATCHES {
-        super::produce(&mut client, 0, &Batch::of(2, begun + number * 2000).build())?;
+        super::produce(&mut client, 0, &Batch::of(2, started + number * 2000).build())?;
     }
     let partitions = json!([{"partitionIndex": 0, "offset": BATCHES}]);
     let topics = json!([{"name": super::TOPIC, "partitions": partitions}]);
@@ -68,11 +68,11 @@ fn work(binary: &Path, dir: &Path) -> Result<()> {
     let path = dir.join("data/recovery-point-offset-checkpoint");
     let line = format!("{} 0 ", super::TOPIC);
     while !fs::read_to_string(&path)?.lines().any(|it| it.strip_prefix(&line).is_some_and(|offset| offset != "0")) {
-        ensure!(began.elapsed() < PATIENCE, "{} names no recovery point", path.display());
+        ensure!(began.elapsed() < WAIT_TIMEOUT, "{} names no recovery point", path.display());
         std::thread::sleep(Duration::from_millis(20));
     }
     let status = server.stop()?;
-    ensure!(status.success(), "the stop gives {status}");
+    ensure!(status.success(), "the server shut down with {status}");
     Ok(())
 }
 
@@ -84,7 +84,7 @@ fn whole(trace: &Path) -> Result<String> {
         if text.trim_end().ends_with("+++ exited with 0 +++") {
             return Ok(text);
         }
-        ensure!(began.elapsed() < PATIENCE, "the trace does not end");
+        ensure!(began.elapsed() < WAIT_TIMEOUT, "the trace does not end");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -122,7 +122,7 @@ fn by_thread(text: &str) -> Result<BTreeMap<&str, Vec<Call<'_>>>> {
 fn in_order(calls: &[Call<'_>]) -> Result<()> {
     for (at, call) in calls.iter().enumerate() {
         if call.thread.starts_with("reactor") && (call.syncs() || call.name == "unlink") {
-            bail!("a thread that serves connections waits for the disk: {call:?}");
+            bail!("a reactor thread blocks on the disk: {call:?}");
         }
         // Producer snapshots are exempt: they can be rebuilt from an older snapshot and the log.
         if call.name != "rename" || !call.path.ends_with(".tmp") || call.path.ends_with(".snapshot.tmp") {
@@ -131,11 +131,11 @@ fn in_order(calls: &[Call<'_>]) -> Result<()> {
         let about = |it: &&Call<'_>| it.path == call.path;
         let before =
             calls[..at].iter().rev().find(about).with_context(|| format!("{call:?} of a file never written"))?;
-        ensure!(before.syncs(), "{call:?} comes before its file is synced, after {before:?}");
+        ensure!(before.syncs(), "{call:?} precedes the fsync of its file, after {before:?}");
         let directory = Path::new(call.path).parent().context("a directory")?;
         let synced =
             calls[at..].iter().any(|it| it.syncs() && (Path::new(it.path) == directory || it.name == "syncfs"));
-        ensure!(synced, "{call:?} is not made durable");
+        ensure!(synced, "{call:?} is not followed by an fsync of its directory");
     }
     Ok(())
 }

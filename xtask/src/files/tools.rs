@@ -10,7 +10,7 @@ use milena_testkit::server::{Kind, Options, Server};
 use regex_lite::Regex;
 use serde_json::json;
 
-use super::clients::{Ran, Tools};
+use super::clients::{ToolOutput, Tools};
 use super::hanging;
 
 /// The runs, one per line: the tool's class and its arguments. `{at}` is the bootstrap server option, which is appended
@@ -20,7 +20,7 @@ use super::hanging;
 const RUNS: &str = include_str!("../../data/tools.txt");
 
 /// Number of retries for a consumer that may have timed out before its records arrived.
-const AGAIN: u32 = 5;
+const MAX_RETRIES: u32 = 5;
 
 /// Matches the Java admin client's timeout messages, which differ by the stage that the call was in.
 static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
@@ -57,17 +57,17 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     [&ours, &kafka].into_iter().try_for_each(hanging::leave)?;
     for run in &runs {
         let both = || {
-            let ours = run.ask(&mut tools, &ours, dir.path())?;
-            Ok((ours, run.ask(&mut tools, &kafka, dir.path())?))
+            let ours = run.run_on(&mut tools, &ours, dir.path())?;
+            Ok((ours, run.run_on(&mut tools, &kafka, dir.path())?))
         };
         let (ours, mut theirs) = run.in_time(both, |ours, theirs| run.alike(theirs, ours))?;
         // Kafka's broker applies changes with a short delay.
         for _ in 0..50 {
-            if !run.only_asks() || run.alike(&theirs, &ours) {
+            if !run.is_read_only() || run.alike(&theirs, &ours) {
                 break;
             }
             std::thread::sleep(std::time::Duration::from_millis(100));
-            theirs = run.ask(&mut tools, &kafka, dir.path())?;
+            theirs = run.run_on(&mut tools, &kafka, dir.path())?;
         }
         if !run.alike(&theirs, &ours) {
             differing.push(format!("{} {}\n{}", run.tool, run.args, difference(&theirs, &ours)));
@@ -101,7 +101,7 @@ impl Run {
     }
 
     /// Whether the run is read-only.
-    pub(super) fn only_asks(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         self.tool == "GetOffsetShell"
             || ["--describe", "--list", "describe"].iter().any(|word| self.args.contains(word))
     }
@@ -110,11 +110,11 @@ impl Run {
     /// the two are not `alike` and one output is a prefix of the other.
     pub(super) fn in_time(
         &self,
-        mut both: impl FnMut() -> Result<(Ran, Ran)>,
-        alike: impl Fn(&Ran, &Ran) -> bool,
-    ) -> Result<(Ran, Ran)> {
+        mut both: impl FnMut() -> Result<(ToolOutput, ToolOutput)>,
+        alike: impl Fn(&ToolOutput, &ToolOutput) -> bool,
+    ) -> Result<(ToolOutput, ToolOutput)> {
         let is_timed = self.args.contains("--timeout-ms") && self.args.contains("--partition");
-        for _ in 0..AGAIN {
+        for _ in 0..MAX_RETRIES {
             let (one, other) = both()?;
             let may_be_late = one.out.starts_with(&other.out) || other.out.starts_with(&one.out);
             if !(is_timed && may_be_late) || alike(&one, &other) {
@@ -126,10 +126,12 @@ impl Run {
 
     /// The arguments for a server.
     pub(super) fn arguments(&self, server: &Server, dir: &Path) -> Vec<String> {
-        let says = ["{at}", "{server}", "{controller}"].iter().any(|place| self.args.contains(place));
-        let place = if says { "" } else { " {at}" };
+        let names_server =
+            ["{at}", "{server}", "{controller}"].iter().any(|placeholder| self.args.contains(placeholder));
+        let placeholder = if names_server { "" } else { " {at}" };
         let at = format!("--bootstrap-server {}", server.addr());
-        let args = format!("{}{place}", self.args).replace("{at}", &at).replace("{dir}", &dir.display().to_string());
+        let args =
+            format!("{}{placeholder}", self.args).replace("{at}", &at).replace("{dir}", &dir.display().to_string());
         let args = args.replace("{server}", &server.addr().to_string()).replace("{controller}", &controller(server));
         args.split_whitespace().map(str::to_owned).collect()
     }
@@ -143,21 +145,21 @@ impl Run {
     }
 
     /// Runs Kafka's tool against a server and normalises the output.
-    pub(super) fn ask(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<Ran> {
+    pub(super) fn run_on(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<ToolOutput> {
         let input = self.input.map_or(String::new(), |name| dir.join(name).display().to_string());
-        let ran = tools.run(self.tool, &input, &self.arguments(server, dir))?;
-        Ok(self.without_difference(ran, server))
+        let run_output = tools.run(self.tool, &input, &self.arguments(server, dir))?;
+        Ok(self.without_difference(run_output, server))
     }
 
     /// Removes server-specific values from the output.
-    pub(super) fn without_difference(&self, mut ran: Ran, server: &Server) -> Ran {
-        for text in [&mut ran.out, &mut ran.err] {
+    pub(super) fn without_difference(&self, mut run_output: ToolOutput, server: &Server) -> ToolOutput {
+        for text in [&mut run_output.out, &mut run_output.err] {
             *text = plain(text, server.dir(), server.addr().port(), self.flag == Some('~'));
         }
-        ran
+        run_output
     }
 
-    fn alike(&self, theirs: &Ran, ours: &Ran) -> bool {
+    fn alike(&self, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
         match self.flag {
             Some('?') => theirs.code == ours.code,
             Some('+') => served_ones(&theirs.out, &ours.out) == served_ones(&ours.out, &ours.out),
@@ -175,8 +177,8 @@ fn controller(server: &Server) -> String {
 
 /// The API keys that a server advertises.
 fn served(server: &Server) -> Result<Vec<i64>> {
-    let answer = server.client()?.call("ApiVersions", 0, &json!({}))?;
-    let keys = answer["apiKeys"].as_array().context("no APIs")?;
+    let response = server.client()?.call("ApiVersions", 0, &json!({}))?;
+    let keys = response["apiKeys"].as_array().context("no APIs")?;
     Ok(keys.iter().filter_map(|api| api["apiKey"].as_i64()).collect())
 }
 
@@ -236,7 +238,7 @@ fn plain_word(word: &str, numberless: bool) -> String {
     plain.join(":")
 }
 
-pub(super) fn difference(theirs: &Ran, ours: &Ran) -> String {
+pub(super) fn difference(theirs: &ToolOutput, ours: &ToolOutput) -> String {
     let mut text = String::new();
     if theirs.code != ours.code {
         text += &format!("  exit code {}, Kafka's {}\n", ours.code, theirs.code);
@@ -257,22 +259,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_compared_by_its_call_and_not_by_the_step_that_it_met() {
+    fn timeouts_of_the_same_call_are_equal_at_any_stage() {
         let call = "describeProducers(api=METADATA)";
         let tried = "deadlineMs=1798275787407, tries=912, nextAllowedTryMs=1798275787508) timed out at 1798275787408";
-        for said in [
+        for printed in [
             format!("Timed out waiting for a node assignment. Call: {call}"),
             format!("Timed out waiting to send the call. Call: {call}"),
             format!("Call(callName={call}, {tried} after 912 attempt(s)"),
         ] {
-            let line = format!("Failed on leader: {said}. Enable debug logging for additional detail.");
+            let line = format!("Failed on leader: {printed}. Enable debug logging for additional detail.");
             let expected = format!("Failed on leader: {call} timed out. Enable debug logging for additional detail.\n");
             assert_eq!(plain(&line, Path::new("/server"), 27578, false), expected);
         }
     }
 
     #[test]
-    fn the_digits_of_the_port_within_a_time_are_no_port() {
+    fn the_port_is_not_masked_inside_a_timestamp() {
         let text = "CreateTime:1798275787407 (id: 1, port: 27578)";
         assert_eq!(plain(text, Path::new("/server"), 27578, false), "CreateTime:TIME (id: 1, port: PORT)\n");
     }

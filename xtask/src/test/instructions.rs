@@ -5,17 +5,17 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use milena_testkit::server::{Options, Server};
+use milena_testkit::server::{Kind, Options, Server};
 
-use super::Outcome;
 use super::turns::{self, LONG, Turn};
-use crate::tools;
+use super::{Outcome, Settings, or_skip};
+use crate::{bench, tools};
 
 /// Number of measured turns.
 const TURNS: u64 = 200;
 
 /// The instruction limit per turn: 20% above the measured count, to allow for other compiler versions.
-fn most(turn: &str) -> u64 {
+fn limit(turn: &str) -> u64 {
     match turn {
         "ApiVersions" => 4_500,
         "a small Produce request" => 10_800,
@@ -37,8 +37,10 @@ struct Counted {
     stores: u64,
 }
 
-/// Counts the instructions of every turn.
-pub(super) fn check(options: Options) -> Result<Outcome> {
+/// Counts the instructions of every turn in the release build.
+pub(super) fn run(_: &Settings) -> Result<Outcome> {
+    or_skip(tools::need("valgrind", "valgrind"))?;
+    let options = Options::new(Kind::Milena(bench::build("release", "milena")?));
     let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
     let file = format!("--callgrind-out-file={}", dir.path().join("out").display());
     let server = turns::server(options.under(&["valgrind", "--tool=callgrind", "--cache-sim=yes", &file]))?;
@@ -46,13 +48,13 @@ pub(super) fn check(options: Options) -> Result<Outcome> {
     for (number, turn) in turns::all()?.iter().enumerate() {
         let dumped = dir.path().join(format!("out.{}", number + 1));
         let Counted { instructions, stores } = count(&server, turn, &dumped)?;
-        let (name, most) = (turn.name, most(turn.name));
-        println!("          {name}: {instructions}, {stores} of them stores");
-        if instructions > most {
-            outcome.failures.push(format!("{name}: {instructions} instructions a turn, not {most}"));
+        let (name, limit) = (turn.name, limit(turn.name));
+        println!("          {name}: {instructions} instructions, {stores} stores");
+        if instructions > limit {
+            outcome.failures.push(format!("{name}: {instructions} instructions per turn, the limit is {limit}"));
         } else if name.contains("100 kB") && stores > LONG as u64 / 32 {
             // The widest store has 32 bytes.
-            outcome.failures.push(format!("{name}: {stores} stores a turn: its records are copied"));
+            outcome.failures.push(format!("{name}: {stores} stores per turn, so the records are copied"));
         } else {
             outcome.passed += 1;
         }
@@ -65,7 +67,7 @@ fn count(server: &Server, turn: &Turn, dumped: &Path) -> Result<Counted> {
     control(server, "--zero")?;
     turn.repeat(&mut stream, TURNS)?;
     control(server, "--dump")?;
-    let text = std::fs::read_to_string(dumped).context("callgrind has dumped nothing")?;
+    let text = std::fs::read_to_string(dumped).context("callgrind wrote no dump")?;
     let line = |start: &str| text.lines().find_map(|line| line.strip_prefix(start)).map(str::split_whitespace);
     let events = line("events:").context("no events")?;
     let totals = line("totals:").context("no totals")?.map(|total| total.parse::<u64>().unwrap_or(0));
@@ -76,6 +78,6 @@ fn count(server: &Server, turn: &Turn, dumped: &Path) -> Result<Counted> {
 
 /// Sends callgrind a command and waits for it to complete.
 fn control(server: &Server, what: &str) -> Result<()> {
-    let pid = server.pid().context("the server runs")?.to_string();
+    let pid = server.pid().context("the server is running")?.to_string();
     tools::run(Command::new("callgrind_control").args([what, &pid]))
 }

@@ -7,17 +7,18 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_testkit::server::{Options, Server};
+use milena_testkit::server::Server;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::Outcome;
 use super::turns::{self, Turn};
+use super::{Outcome, Settings, or_skip};
+use crate::tools;
 
 /// Number of measured turns.
 const TURNS: u64 = 400;
 
 /// The system call limit per turn.
-fn most(turn: &str) -> u64 {
+fn limit(turn: &str) -> u64 {
     match turn {
         // Wait, receive, respond.
         "ApiVersions" => 3,
@@ -33,19 +34,21 @@ fn most(turn: &str) -> u64 {
 }
 
 /// Counts the calls of every turn.
-pub(super) fn check(options: Options) -> Result<Outcome> {
-    let server = turns::server(options)?;
+pub(super) fn run(settings: &Settings) -> Result<Outcome> {
+    or_skip(tools::need("strace", "strace"))?;
+    let server = turns::server(settings.milena()?)?;
     let mut outcome = Outcome::default();
     for turn in turns::all()? {
         let calls = count(&server, &turn)?;
         // Round each call's average, so that occasional calls of background threads do not count.
         let each: u64 = calls.values().map(|calls| (calls + TURNS / 2) / TURNS).sum();
-        let (name, most) = (turn.name, most(turn.name));
-        println!("          {name}: {each}");
-        if each <= most {
+        let (name, limit) = (turn.name, limit(turn.name));
+        println!("          {name}: {each} system calls");
+        if each <= limit {
             outcome.passed += 1;
         } else {
-            let text = format!("{name}: {each} system calls a turn, not {most}; in {TURNS} turns {calls:?}");
+            let text =
+                format!("{name}: {each} system calls per turn, the limit is {limit}; in {TURNS} turns {calls:?}");
             outcome.failures.push(text);
         }
     }
@@ -56,13 +59,13 @@ pub(super) fn check(options: Options) -> Result<Outcome> {
 fn count(server: &Server, turn: &Turn) -> Result<BTreeMap<String, u64>> {
     let mut stream = turn.warmed_up(server)?;
     let table = server.dir().join("strace.txt");
-    let pid = server.pid().context("the server runs")?.to_string();
+    let pid = server.pid().context("the server is running")?.to_string();
     let mut command = Command::new("strace");
     command.args(["-f", "-c", "-o"]).arg(&table).args(["-p", &pid]);
     let mut strace = command.stderr(Stdio::piped()).spawn().context("strace")?;
-    let mut said = BufReader::new(strace.stderr.take().context("it is piped")?);
+    let mut stderr = BufReader::new(strace.stderr.take().context("it is piped")?);
     let mut line = String::new();
-    said.read_line(&mut line)?;
+    stderr.read_line(&mut line)?;
     let attached = line.contains("attached");
     let turned = if attached { turn.repeat(&mut stream, TURNS) } else { Ok(()) };
     let _ = kill_process(Pid::from_child(&strace), Signal::INT);
@@ -79,7 +82,7 @@ fn calls(table: &Path) -> Result<BTreeMap<String, u64>> {
     let counted = rows.filter_map(|row| Some((row.last()?.to_string(), row.get(3)?.parse().ok()?)));
     let calls: BTreeMap<_, _> = counted.filter(|(name, _)| name != "total").collect();
     if calls.is_empty() {
-        bail!("strace has counted nothing:\n{text}");
+        bail!("strace counted no calls:\n{text}");
     }
     Ok(calls)
 }

@@ -19,24 +19,24 @@ pub(super) const LONG: usize = 100_000;
 pub(super) struct Turn {
     pub(super) name: &'static str,
     requests: Vec<u8>,
-    answers: usize,
+    responses: usize,
 }
 
 impl Turn {
     /// Sends the requests and reads the responses `times` times. Errors are cheap, so the last response must be a
     /// success.
     pub(super) fn repeat(&self, stream: &mut TcpStream, times: u64) -> Result<()> {
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         for _ in 0..times {
             stream.write_all(&self.requests)?;
-            for _ in 0..self.answers {
+            for _ in 0..self.responses {
                 let mut prefix = [0; 4];
                 stream.read_exact(&mut prefix)?;
-                answer.resize(u32::from_be_bytes(prefix) as usize, 0);
-                stream.read_exact(&mut answer)?;
+                response.resize(u32::from_be_bytes(prefix) as usize, 0);
+                stream.read_exact(&mut response)?;
             }
         }
-        wire::succeeded(&self.requests, &answer)
+        wire::succeeded(&self.requests, &response)
     }
 
     /// Opens a connection and runs the warm-up turns.
@@ -52,7 +52,7 @@ impl Turn {
 pub(super) fn all() -> Result<Vec<Turn>> {
     let (small, long) = (batch(1, 100), batch(1, LONG));
     let software = json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"});
-    let turn = |name, requests, answers| Turn { name, requests, answers };
+    let turn = |name, requests, responses| Turn { name, requests, responses };
     Ok(vec![
         turn("ApiVersions", request("ApiVersions", 4, &software)?, 1),
         turn("a small Produce request", produce(1, &small)?, 1),

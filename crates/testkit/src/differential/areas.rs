@@ -19,13 +19,13 @@ mod grp;
 mod grp_rebalance;
 mod idem;
 mod key;
+mod leader_epochs;
 mod limit;
-mod lo;
+mod list_offsets;
 mod members;
 mod meta;
 mod mig;
 mod off;
-mod ofle;
 mod prod;
 mod prod_entries;
 mod seed;
@@ -60,11 +60,11 @@ pub(super) fn run(cx: &mut Context<'_>, id: &str) -> Result<Option<Value>> {
         "idem" => idem::run(cx, &parts[1..]),
         "key" => key::run(cx, &parts[1..]),
         "limit" => limit::run(cx, &parts[1..]),
-        "lo" => lo::run(cx, &parts[1..]),
+        "lo" => list_offsets::run(cx, &parts[1..]),
         "meta" => meta::run(cx, &parts[1..]),
         "mig" => mig::run(cx, &parts[1..]),
         "off" => off::run(cx, &parts[1..]),
-        "ofle" => ofle::run(cx, &parts[1..]),
+        "ofle" => leader_epochs::run(cx, &parts[1..]),
         "prod" => prod::run(cx, &parts[1..]),
         "seed" => seed::run(cx, &parts[1..]),
         "session" => session::run(cx, &parts[1..]),

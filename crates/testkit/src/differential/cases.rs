@@ -59,7 +59,7 @@ pub fn all() -> Result<Vec<Case>> {
 ///
 /// # Errors
 /// When the file cannot be read.
-pub fn of_file(path: &Path) -> Result<Vec<Case>> {
+pub fn from_file(path: &Path) -> Result<Vec<Case>> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let named = |id: &str, words: &str| {
         let area = id.split('.').next();

@@ -37,7 +37,7 @@ pub(super) fn tries() -> impl Iterator<Item = ()> {
 
 /// Server properties that are the same for all cases.
 #[derive(Debug, Clone)]
-pub(super) struct Facts {
+pub(super) struct ServerInfo {
     /// API keys that the server advertises.
     pub(super) served: Vec<i64>,
     pub(super) cluster: String,
@@ -46,9 +46,9 @@ pub(super) struct Facts {
     pub(super) node: i64,
 }
 
-impl Facts {
+impl ServerInfo {
     /// Queries the server.
-    pub(super) fn ask(server: &Server) -> Result<Self> {
+    pub(super) fn query(server: &Server) -> Result<Self> {
         let mut client = server.client()?;
         let apis = client.call("ApiVersions", 0, &json!({}))?;
         let keys = apis["apiKeys"].as_array().context("no keys")?;
@@ -67,7 +67,7 @@ impl Facts {
 /// One case's view of the server.
 pub(super) struct Context<'a> {
     pub(super) server: &'a Server,
-    pub(super) facts: &'a Facts,
+    pub(super) info: &'a ServerInfo,
     pub(super) names: Names,
     client: Option<RawClient>,
     /// Number of topics that [`Self::catch_up`] has created.
@@ -77,18 +77,18 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     /// `number` is unique to the case, so two cases never share a topic name. The prefix has ten characters, like the
     /// one the outcomes were recorded with.
-    pub(super) fn new(server: &'a Server, facts: &'a Facts, number: usize) -> Self {
+    pub(super) fn new(server: &'a Server, info: &'a ServerInfo, number: usize) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64);
         let names = Names {
             prefix: format!("case{number:06}"),
             t0: now - 60_000,
-            cluster: facts.cluster.clone(),
-            host: facts.host.clone(),
-            port: facts.port,
-            node: facts.node,
+            cluster: info.cluster.clone(),
+            host: info.host.clone(),
+            port: info.port,
+            node: info.node,
             ..Names::default()
         };
-        Self { server, facts, names, client: None, later_topics: 0 }
+        Self { server, info, names, client: None, later_topics: 0 }
     }
 
     /// Prefixes a short topic, group or other name so that it is unique to the case.
@@ -126,24 +126,24 @@ impl<'a> Context<'a> {
     /// Sends a request and returns the raw response.
     pub(super) fn call(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let key = wire::schema(&format!("{api}Request"))?.api_key.context("not an API")?;
-        if !self.facts.served.contains(&i64::from(key)) {
+        if !self.info.served.contains(&i64::from(key)) {
             return Err(NotServed(api.to_owned()).into());
         }
-        let answer = self.client()?.call(api, version, &body);
-        if answer.is_err() {
+        let response = self.client()?.call(api, version, &body);
+        if response.is_err() {
             self.client = None;
         }
-        answer
+        response
     }
 
     /// Sends a request and returns the normalised response.
-    pub(super) fn ask(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
-        let answer = self.call(api, version, body)?;
-        Ok(self.names.normal(&answer))
+    pub(super) fn request(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
+        let response = self.call(api, version, body)?;
+        Ok(self.names.normal(&response))
     }
 
     /// Sends a request and returns the normalised response, or `"NO_REPLY"` on timeout.
-    pub(super) fn ask_or_silence(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
+    pub(super) fn request_or_silence(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let mut client = self.connect()?;
         let correlation = client.send(api, version, &body)?;
         match client.next_event(SILENCE * 2)? {
@@ -173,8 +173,8 @@ impl<'a> Context<'a> {
 
     /// Whether a new client is served.
     pub(super) fn alive(&self) -> bool {
-        let answer = self.connect().and_then(|mut c| c.call("ApiVersions", 0, &json!({})));
-        answer.is_ok()
+        let response = self.connect().and_then(|mut c| c.call("ApiVersions", 0, &json!({})));
+        response.is_ok()
     }
 
     /// Creates the case's topic with this short name and returns its full name.
@@ -188,18 +188,18 @@ impl<'a> Context<'a> {
             bail!("topic {name} was not created: {topic}");
         }
         self.learn_id(&name)?;
-        self.wait_led(&name, partitions)?;
+        self.wait_for_leader(&name, partitions)?;
         Ok(name)
     }
 
     /// Waits until the broker leads every partition. Metadata may report the leader slightly earlier.
-    pub(super) fn wait_led(&mut self, name: &str, partitions: i32) -> Result<()> {
-        let questions: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
-        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": questions}]});
+    pub(super) fn wait_for_leader(&mut self, name: &str, partitions: i32) -> Result<()> {
+        let entries: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
+        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": entries}]});
         for () in tries() {
             let reply = self.call("ListOffsets", 7, body.clone())?;
-            let answers = reply["topics"][0]["partitions"].as_array().map_or(&[][..], Vec::as_slice);
-            if answers.iter().all(|p| p["errorCode"] == 0) {
+            let is_ready = reply["topics"][0]["partitions"].as_array().map_or(&[][..], Vec::as_slice);
+            if is_ready.iter().all(|p| p["errorCode"] == 0) {
                 return Ok(());
             }
         }
@@ -219,7 +219,7 @@ impl<'a> Context<'a> {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        bail!("topic {name} does not show in the metadata")
+        bail!("topic {name} is missing from the metadata")
     }
 
     /// The topic's id, known from its creation.
@@ -261,7 +261,7 @@ impl<'a> Context<'a> {
                 return Ok(());
             }
         }
-        bail!("topic {name} stays")
+        bail!("topic {name} still exists")
     }
 
     /// Produces one batch by topic name with acks=all and returns the partition response without its index.
@@ -273,9 +273,9 @@ impl<'a> Context<'a> {
 
     /// Produces and expects success.
     pub(super) fn produce_ok(&mut self, topic: &str, partition: i32, batch: &Batch) -> Result<()> {
-        let answer = self.produce(topic, partition, &batch.build())?;
-        if answer["errorCode"] != 0 {
-            bail!("produce to {topic}-{partition}: {answer}");
+        let response = self.produce(topic, partition, &batch.build())?;
+        if response["errorCode"] != 0 {
+            bail!("produce to {topic}-{partition}: {response}");
         }
         Ok(())
     }
@@ -316,8 +316,8 @@ impl<'a> Context<'a> {
 
     /// The log end offset.
     pub(super) fn end(&mut self, topic: &str, partition: i32) -> Result<i64> {
-        let answer = self.list_offset(topic, partition, -1)?;
-        answer["offset"].as_i64().with_context(|| format!("{answer}"))
+        let response = self.list_offset(topic, partition, -1)?;
+        response["offset"].as_i64().with_context(|| format!("{response}"))
     }
 
     /// DeleteRecords up to an offset.
@@ -332,14 +332,14 @@ impl<'a> Context<'a> {
     /// Retries for up to ten seconds until the response is `good`. Returns the last response.
     pub(super) fn until(
         &mut self,
-        mut ask: impl FnMut(&mut Self) -> Result<Value>,
+        mut request: impl FnMut(&mut Self) -> Result<Value>,
         good: impl Fn(&Value) -> bool,
     ) -> Result<Value> {
         let until = Instant::now() + Duration::from_secs(10);
         loop {
-            let answer = ask(self)?;
-            if good(&answer) || Instant::now() > until {
-                return Ok(answer);
+            let response = request(self)?;
+            if good(&response) || Instant::now() > until {
+                return Ok(response);
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -361,16 +361,18 @@ impl<'a> Context<'a> {
     /// Waits until the coordinator of a transactional id is available.
     pub(super) fn transactional(&mut self, id: &str) -> Result<()> {
         /// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`.
-        const PASSING: [i64; 3] = [14, 15, 16];
+        const TRANSIENT_ERRORS: [i64; 3] = [14, 15, 16];
         let (find, describe) = (json!({"keyType": 1, "coordinatorKeys": [id]}), json!({"transactionalIds": [id]}));
         self.until(
             |cx| cx.call("FindCoordinator", 4, find.clone()),
             |found| found["coordinators"][0]["errorCode"] == 0,
         )?;
-        let answers = |told: &Value| {
-            told["transactionStates"][0]["errorCode"].as_i64().is_some_and(|code| !PASSING.contains(&code))
+        let is_ready = |described: &Value| {
+            described["transactionStates"][0]["errorCode"]
+                .as_i64()
+                .is_some_and(|code| !TRANSIENT_ERRORS.contains(&code))
         };
-        self.until(|cx| cx.call("DescribeTransactions", 0, describe.clone()), answers).map(drop)
+        self.until(|cx| cx.call("DescribeTransactions", 0, describe.clone()), is_ready).map(drop)
     }
 
     /// Ensures that an internal topic exists, as it would after the first use of a coordinator.
@@ -398,11 +400,11 @@ pub(super) fn fetch_body(topic: &Value, partitions: &Value) -> Value {
 }
 
 /// A Produce partition response without its index.
-pub(super) fn one_partition(answer: &mut Value) -> Value {
-    if let Some(object) = answer.as_object_mut() {
+pub(super) fn one_partition(response: &mut Value) -> Value {
+    if let Some(object) = response.as_object_mut() {
         object.shift_remove("index");
     }
-    answer.take()
+    response.take()
 }
 
 /// Parses a number in a case id: `neg5` is -5.

@@ -9,7 +9,7 @@ pub(super) struct Difference {
     /// The id of a case or request. A trailing `*` is a wildcard.
     pub(super) id: &'static str,
     /// Text that Milena's outcome, as compact JSON, must contain.
-    pub(super) promised: &'static str,
+    pub(super) expected_text: &'static str,
     /// Why the difference is kept.
     pub(super) reason: &'static str,
 }
@@ -17,7 +17,7 @@ pub(super) struct Difference {
 impl Difference {
     /// Whether this is the outcome that the table lists for Milena.
     pub(super) fn allows(&self, outcome: &Value) -> bool {
-        outcome.to_string().contains(self.promised)
+        outcome.to_string().contains(self.expected_text)
     }
 }
 
@@ -30,7 +30,7 @@ fn rows<const COLUMNS: usize>(table: &str) -> impl Iterator<Item = [&str; COLUMN
 }
 
 fn all() -> impl Iterator<Item = Difference> {
-    rows(TABLE).map(|[id, promised, reason]| Difference { id, promised, reason })
+    rows(TABLE).map(|[id, expected_text, reason]| Difference { id, expected_text, reason })
 }
 
 /// Looks up the known difference for a case.
@@ -52,15 +52,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_known_difference_is_told_to_readers() {
-        let told = std::fs::read_to_string(crate::cache::repository().join("docs/differences.md")).unwrap();
+    fn every_known_difference_is_documented() {
+        let documentation = std::fs::read_to_string(crate::cache::repository().join("docs/differences.md")).unwrap();
         for difference in all() {
-            assert!(told.contains(difference.reason), "docs/differences.md does not say: {}", difference.reason);
+            assert!(documentation.contains(difference.reason), "docs/differences.md lacks: {}", difference.reason);
         }
     }
 
     #[test]
-    fn a_star_stands_for_anything() {
+    fn a_trailing_star_matches_any_suffix() {
         assert!(matches("prod.*", "prod.ok") && matches("prod.ok", "prod.ok") && !matches("prod.ok", "prod.okay"));
     }
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::context::{Facts, SILENCE, tries};
+use super::context::{SILENCE, ServerInfo, tries};
 use super::differences::{self, Difference};
 use super::normalise::Names;
 use crate::batch::{Batch, Record};
@@ -27,7 +27,7 @@ use producers::Producers;
 const TABLE: &str = concat!(include_str!("../../data/requests.jsonl"), include_str!("../../data/transactions.jsonl"));
 const T0: i64 = 1_700_000_000_000;
 /// Timeout for the server's background work.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fields that hold timestamps.
 const TIMES: [&str; 2] = ["transactionStartTimeMs", "lastTimestamp"];
 
@@ -102,7 +102,7 @@ impl fmt::Display for Compared {
             Some(known) if self.theirs == self.ours => {
                 write!(f, "{} agrees, though it is listed as different: {}", self.id, known.reason)
             }
-            Some(known) => write!(f, "{}\n  promised {}\n  got      {}", self.id, known.promised, self.ours),
+            Some(known) => write!(f, "{}\n  listed   {}\n  got      {}", self.id, known.expected_text, self.ours),
             None => write!(f, "{}\n  expected {}\n  got      {}", self.id, self.theirs, self.ours),
         }
     }
@@ -111,11 +111,11 @@ impl fmt::Display for Compared {
 /// Sends both servers the same requests in the same order: all of them, or those whose id starts with one of `only`.
 ///
 /// # Errors
-/// When a server cannot be prepared, or the table is corrupt.
+/// When a server cannot be prepared, the table is corrupt, or a prefix selects no request.
 pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Compared>> {
     let mut sides = [Side::prepare(theirs)?, Side::prepare(ours)?];
     let mut all = Vec::new();
-    let mut ask = |id: String, request: &mut dyn FnMut(&mut Side) -> Result<Value>| -> Result<()> {
+    let mut send = |id: String, request: &mut dyn FnMut(&mut Side) -> Result<Value>| -> Result<()> {
         if only.is_empty() || only.iter().any(|o| id.starts_with(o.as_str())) {
             let [theirs, ours] = [request(&mut sides[0])?, request(&mut sides[1])?];
             all.push(Compared { known: differences::of(&id), id, theirs, ours });
@@ -127,25 +127,26 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
         let text = |key: &str| entry[key].as_str().with_context(|| format!("{key} in {line}"));
         let (id, api) = (text("id")?, text("api")?);
         for version in versions(api, entry["versions"].as_str())? {
-            ask(format!("{id}.v{version}"), &mut |side| {
+            send(format!("{id}.v{version}"), &mut |side| {
                 if entry["readsChanges"] == true {
                     side.create(&format!("before-{id}-{version}"), 1, &json!([]))?;
                 }
-                side.ask(api, version, &entry["body"])
+                side.send(api, version, &entry["body"])
             })?;
         }
     }
     // An unstable version, which neither server advertises.
     let unfinished = wire::request("InitProducerId", 6, 5, Some("x"), &json!({"transactionalId": "x"}))?;
-    ask("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), false))?;
+    send("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), false))?;
     for api in MALFORMED {
         let may_be_silent = matches!(api, "Produce" | "AddPartitionsToTxn");
         for version in versions(api, None)? {
             for (what, bytes) in malformed(api, version)? {
-                ask(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes, may_be_silent))?;
+                send(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes, may_be_silent))?;
             }
         }
     }
+    super::runner::ensure_selected(only, all.iter().map(|compared| &compared.id))?;
     Ok(all)
 }
 
@@ -187,9 +188,9 @@ struct Side<'a> {
 impl<'a> Side<'a> {
     /// Creates the topics that the table uses: `alpha` has six records in partition 0, `beta` is compacted.
     fn prepare(server: &'a Server) -> Result<Self> {
-        let facts = Facts::ask(server)?;
+        let info = ServerInfo::query(server)?;
         let names =
-            Names { cluster: facts.cluster, host: facts.host, port: facts.port, node: facts.node, ..Names::default() };
+            Names { cluster: info.cluster, host: info.host, port: info.port, node: info.node, ..Names::default() };
         let mut side = Self { server, names, producers: Producers::default(), client: server.client()? };
         let keep = json!([{"name": "retention.ms", "value": "-1"}]);
         side.create("alpha", 2, &keep)?;
@@ -214,7 +215,7 @@ impl<'a> Side<'a> {
                 return Ok(());
             }
         }
-        anyhow::bail!("no producer id is given out")
+        anyhow::bail!("InitProducerId keeps failing")
     }
 
     /// The offsets topic is created by the first coordinator lookup. `grp` is a group with a committed offset.
@@ -245,8 +246,8 @@ impl<'a> Side<'a> {
         let reply = self.client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
         anyhow::ensure!(reply["topics"][0]["errorCode"] == 0, "topic {name} was not created: {reply}");
         self.remember(&reply);
-        let questions: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
-        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": questions}]});
+        let entries: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
+        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": entries}]});
         for () in tries() {
             let offsets = self.client.call("ListOffsets", 7, &body)?;
             if offsets["topics"][0]["partitions"].as_array().into_iter().flatten().all(|p| p["errorCode"] == 0) {
@@ -257,19 +258,19 @@ impl<'a> Side<'a> {
     }
 
     /// Returns the normalised response to a request, or `"silent"` or `"closed"`.
-    fn ask(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
+    fn send(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
         let body = self.filled(version, body)?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let answer = self.ask_once(api, version, &body)?;
-            if !producers::is_busy(api, &answer) || Instant::now() > until {
-                return Ok(answer);
+            let response = self.request_once(api, version, &body)?;
+            if !producers::is_busy(api, &response) || Instant::now() > until {
+                return Ok(response);
             }
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    fn ask_once(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
+    fn request_once(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
         let correlation = match self.client.send(api, version, body) {
             Ok(correlation) => correlation,
             Err(_) => {
@@ -288,7 +289,7 @@ impl<'a> Side<'a> {
             }
             Event::Frame(frame) => {
                 let reply = wire::response(api, version, &frame)?;
-                anyhow::ensure!(reply.correlation == correlation, "another reply was expected");
+                anyhow::ensure!(reply.correlation == correlation, "unexpected correlation id");
                 self.remember(&reply.body);
                 self.producers.remember(api, body, &reply.body);
                 if api == "EndTxn" && reply.body["errorCode"] == 0 {
@@ -395,7 +396,7 @@ mod tests {
         match value {
             Value::Object(object) => object.iter().map(|(key, value)| (key.clone(), filled(value))).collect(),
             Value::Array(all) => all.iter().map(filled).collect(),
-            Value::String(text) if ["$pid:", "$epoch:"].iter().any(|place| text.starts_with(place)) => 1.into(),
+            Value::String(text) if ["$pid:", "$epoch:"].iter().any(|prefix| text.starts_with(prefix)) => 1.into(),
             Value::String(text) if text.starts_with("$id:") => "dGhpc2lzbm90YXRvcGljIQ".into(),
             Value::String(text) => text.replace("$batch:", "").replace('$', "").into(),
             other => other.clone(),

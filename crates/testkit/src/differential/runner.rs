@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::context::{Context, Facts, NotServed};
+use super::context::{Context, NotServed, ServerInfo};
 use super::differences::{self, Difference};
 use super::{areas, cases, steps};
 use crate::server::Server;
 
 /// How a case ended.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Verdict {
+pub enum Status {
     /// The outcome is the recorded one.
     Agrees,
     /// The outcome differs from the recorded one.
@@ -31,33 +31,33 @@ pub enum Verdict {
 
 /// A case and how it ended.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Judged {
+pub struct CaseResult {
     /// The case.
     pub case: cases::Case,
     /// How it ended.
-    pub verdict: Verdict,
+    pub status: Status,
     /// How long it took, in ms.
     pub millis: u128,
 }
 
-impl Judged {
+impl CaseResult {
     /// Whether this verdict fails the run.
     #[must_use]
     pub fn is_bad(&self) -> bool {
-        matches!(self.verdict, Verdict::Differs(_) | Verdict::Failed(_) | Verdict::Stale(_))
+        matches!(self.status, Status::Differs(_) | Status::Failed(_) | Status::Stale(_))
     }
 }
 
-impl fmt::Display for Judged {
+impl fmt::Display for CaseResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cases::Case { id, text, outcome, .. } = &self.case;
-        match &self.verdict {
-            Verdict::Agrees => write!(f, "agrees {id} ({} ms)", self.millis),
-            Verdict::Differs(value) => write!(f, "DIFFERS {id}: {text}\n  expected {outcome}\n  got      {value}"),
-            Verdict::Known(reason) => write!(f, "known {id}: {reason}"),
-            Verdict::Stale(reason) => write!(f, "AGREES {id}, though it is listed as different: {reason}"),
-            Verdict::Failed(error) => write!(f, "FAILED {id}: {text}\n  recorded {outcome}\n  {error}"),
-            Verdict::NotRun(reason) => write!(f, "not run {id}: {reason}"),
+        match &self.status {
+            Status::Agrees => write!(f, "agrees {id} ({} ms)", self.millis),
+            Status::Differs(value) => write!(f, "DIFFERS {id}: {text}\n  expected {outcome}\n  got      {value}"),
+            Status::Known(reason) => write!(f, "known {id}: {reason}"),
+            Status::Stale(reason) => write!(f, "AGREES {id}, though it is listed as different: {reason}"),
+            Status::Failed(error) => write!(f, "FAILED {id}: {text}\n  recorded {outcome}\n  {error}"),
+            Status::NotRun(reason) => write!(f, "not run {id}: {reason}"),
         }
     }
 }
@@ -65,14 +65,15 @@ impl fmt::Display for Judged {
 /// Runs the `cases` whose ids start with one of `only` (all if it is empty) and reports each as it ends.
 ///
 /// # Errors
-/// When the server is unreachable.
+/// When the server is unreachable, or when there is no case at all or none for one of the prefixes.
 pub fn run(
     server: &Server,
     cases: Vec<cases::Case>,
     only: &[String],
-    mut report: impl FnMut(&Judged),
-) -> Result<Vec<Judged>> {
-    let facts = Facts::ask(server)?;
+    mut report: impl FnMut(&CaseResult),
+) -> Result<Vec<CaseResult>> {
+    ensure_selected(only, cases.iter().map(|case| &case.id))?;
+    let info = ServerInfo::query(server)?;
     let is_oracle = server.kind().name() == "kafka";
     let mut all = Vec::new();
     for (number, case) in cases.into_iter().enumerate() {
@@ -80,17 +81,26 @@ pub fn run(
             continue;
         }
         let started = Instant::now();
-        let verdict = if is_oracle {
-            ask_oracle(server, &facts, number, &case)
+        let status = if is_oracle {
+            run_on_kafka(server, &info, number, &case)
         } else {
-            let outcome = outcome(server, &facts, number, &case);
-            judge(&case.id, outcome, &case.outcome, differences::of(&case.id))
+            let outcome = outcome(server, &info, number, &case);
+            classify(&case.id, outcome, &case.outcome, differences::of(&case.id))
         };
-        let judged = Judged { case, verdict, millis: started.elapsed().as_millis() };
-        report(&judged);
-        all.push(judged);
+        let result = CaseResult { case, status, millis: started.elapsed().as_millis() };
+        report(&result);
+        all.push(result);
     }
     Ok(all)
+}
+
+/// Checks that there are ids, and that each prefix selects one.
+pub(super) fn ensure_selected<'a>(prefixes: &[String], ids: impl Iterator<Item = &'a String> + Clone) -> Result<()> {
+    for prefix in prefixes {
+        ensure!(ids.clone().any(|id| id.starts_with(prefix)), "no id starts with {prefix}");
+    }
+    ensure!(ids.count() > 0, "no case is selected");
+    Ok(())
 }
 
 /// Records the outcomes of new cases from a server. Unimplemented and failed cases are reported as errors.
@@ -99,14 +109,14 @@ pub fn run(
 /// When the server is unreachable.
 pub fn record(
     server: &Server,
-    wanted: Vec<cases::Case>,
+    new_cases: Vec<cases::Case>,
     mut report: impl FnMut(Result<cases::Case, String>),
 ) -> Result<()> {
-    let facts = Facts::ask(server)?;
-    for (number, case) in wanted.into_iter().enumerate() {
-        report(match outcome(server, &facts, number, &case) {
+    let info = ServerInfo::query(server)?;
+    for (number, case) in new_cases.into_iter().enumerate() {
+        report(match outcome(server, &info, number, &case) {
             Ok(Some(outcome)) => Ok(cases::Case { outcome, ..case }),
-            Ok(None) => Err(format!("no code knows {}", case.id)),
+            Ok(None) => Err(format!("case {} is not implemented", case.id)),
             Err(error) => Err(format!("{}: {error:#}", case.id)),
         });
     }
@@ -114,61 +124,61 @@ pub fn record(
 }
 
 /// Runs a case and returns its outcome.
-fn outcome(server: &Server, facts: &Facts, number: usize, case: &cases::Case) -> Result<Option<Value>> {
-    let cx = &mut Context::new(server, facts, number);
+fn outcome(server: &Server, info: &ServerInfo, number: usize, case: &cases::Case) -> Result<Option<Value>> {
+    let cx = &mut Context::new(server, info, number);
     if case.data["steps"].is_array() { steps::run(cx, &case.data).map(Some) } else { areas::run(cx, &case.id) }
 }
 
 /// Checks that Apache Kafka gives the recorded outcome. Lists are sorted first, because it returns them in hash order.
-fn ask_oracle(server: &Server, facts: &Facts, number: usize, case: &cases::Case) -> Verdict {
-    let outcome = outcome(server, facts, number, case);
-    judge(&case.id, outcome.map(|value| value.map(in_one_order)), &in_one_order(case.outcome.clone()), None)
+fn run_on_kafka(server: &Server, info: &ServerInfo, number: usize, case: &cases::Case) -> Status {
+    let outcome = outcome(server, info, number, case);
+    classify(&case.id, outcome.map(|value| value.map(sort_lists)), &sort_lists(case.outcome.clone()), None)
 }
 
-fn judge(id: &str, outcome: Result<Option<Value>>, expected: &Value, known: Option<Difference>) -> Verdict {
-    let not_run = |why| differences::not_run(id).map_or(Verdict::Failed(why), Verdict::NotRun);
+fn classify(id: &str, outcome: Result<Option<Value>>, expected: &Value, known: Option<Difference>) -> Status {
+    let not_run = |reason| differences::not_run(id).map_or(Status::Failed(reason), Status::NotRun);
     let value = match outcome {
         Ok(Some(value)) => value,
-        Ok(None) => return not_run("no code knows it".to_owned()),
+        Ok(None) => return not_run("the case is not implemented".to_owned()),
         Err(error) if error.is::<NotServed>() => return not_run(error.to_string()),
-        Err(error) => return Verdict::Failed(format!("{error:#}")),
+        Err(error) => return Status::Failed(format!("{error:#}")),
     };
     match known {
-        None if value == *expected => Verdict::Agrees,
-        None => Verdict::Differs(value),
-        Some(known) if value == *expected => Verdict::Stale(known.reason),
-        Some(known) if known.allows(&value) => Verdict::Known(known.reason),
-        Some(known) => Verdict::Failed(format!("promised {}\n  got      {value}", known.promised)),
+        None if value == *expected => Status::Agrees,
+        None => Status::Differs(value),
+        Some(known) if value == *expected => Status::Stale(known.reason),
+        Some(known) if known.allows(&value) => Status::Known(known.reason),
+        Some(known) => Status::Failed(format!("listed   {}\n  got      {value}", known.expected_text)),
     }
 }
 
 /// Sorts lists of topics and partitions.
-fn in_one_order(value: Value) -> Value {
+fn sort_lists(value: Value) -> Value {
     match value {
         Value::Array(all) => {
-            let mut all: Vec<_> = all.into_iter().map(in_one_order).collect();
+            let mut all: Vec<_> = all.into_iter().map(sort_lists).collect();
             if all.iter().all(|one| ["name", "partitionIndex"].iter().any(|key| one.get(key).is_some())) {
                 all.sort_by_key(ToString::to_string);
             }
             all.into()
         }
-        Value::Object(object) => object.into_iter().map(|(key, value)| (key, in_one_order(value))).collect(),
+        Value::Object(object) => object.into_iter().map(|(key, value)| (key, sort_lists(value))).collect(),
         other => other,
     }
 }
 
 /// A one-line count of cases by verdict.
 #[must_use]
-pub fn summary(all: &[Judged]) -> String {
+pub fn summary(all: &[CaseResult]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for judged in all {
-        let name = match &judged.verdict {
-            Verdict::Agrees => "agree",
-            Verdict::Differs(_) => "differ",
-            Verdict::Known(_) => "known to differ",
-            Verdict::Stale(_) => "agree against the list",
-            Verdict::Failed(_) => "failed",
-            Verdict::NotRun(_) => "are listed as not run",
+    for result in all {
+        let name = match &result.status {
+            Status::Agrees => "agree",
+            Status::Differs(_) => "differ",
+            Status::Known(_) => "known to differ",
+            Status::Stale(_) => "agree but are listed as different",
+            Status::Failed(_) => "failed",
+            Status::NotRun(_) => "are listed as not run",
         };
         *counts.entry(name).or_default() += 1;
     }
@@ -181,13 +191,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_known_difference_passes_with_its_promised_outcome_alone() {
+    fn a_selection_without_cases_is_an_error() {
+        let ids = ["prod.ok".to_owned()];
+        assert!(ensure_selected(&["prod.".to_owned()], ids.iter()).is_ok());
+        assert!(ensure_selected(&["prod.".to_owned(), "fetch.".to_owned()], ids.iter()).is_err());
+        assert!(ensure_selected(&[], [].iter()).is_err());
+    }
+
+    #[test]
+    fn a_known_difference_passes_only_with_its_listed_outcome() {
         let id = "comp.gzip.cut6";
-        let verdict = |outcome| judge(id, outcome, &Value::Null, differences::of(id));
-        assert!(matches!(verdict(Ok(Some("INVALID_RECORD(87)".into()))), Verdict::Known(_)));
+        let status = |outcome| classify(id, outcome, &Value::Null, differences::of(id));
+        assert!(matches!(status(Ok(Some("INVALID_RECORD(87)".into()))), Status::Known(_)));
         let unserved = NotServed("Produce".to_owned()).into();
         for outcome in [Ok(Some("NONE(0)".into())), Ok(None), Err(unserved), Err(anyhow::anyhow!("closed"))] {
-            assert!(matches!(verdict(outcome), Verdict::Failed(_)));
+            assert!(matches!(status(outcome), Status::Failed(_)));
         }
     }
 }

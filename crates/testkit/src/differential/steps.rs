@@ -66,9 +66,9 @@ pub(super) fn run(cx: &mut Context<'_>, case: &Value) -> Result<Value> {
 
 impl Steps<'_, '_> {
     fn step(&mut self, step: &Value) -> Result<Value> {
-        let place = |list: &Value| Some((list[0].as_str()?.to_owned(), list[1].as_i64()?));
+        let topic_partition = |list: &Value| Some((list[0].as_str()?.to_owned(), list[1].as_i64()?));
         let (kind, of) = step.as_object().and_then(|step| step.iter().next()).context("no step")?;
-        let at = || place(of).context("no topic and partition");
+        let at = || topic_partition(of).context("no topic and partition");
         match kind.as_str() {
             "produce" => self.produce(step),
             "delete" => self.delete(step),
@@ -76,8 +76,8 @@ impl Steps<'_, '_> {
             "offsets" => self.offsets(&at()?.0, at()?.1, &of.as_array().context("a list")?[2..]),
             "producers" => {
                 let topics = json!([{"name": self.cx.name(&at()?.0), "partitionIndexes": [at()?.1]}]);
-                let mut answer = self.cx.ask("DescribeProducers", 0, json!({"topics": topics}))?;
-                let mut partition = answer["topics"][0]["partitions"][0].take();
+                let mut response = self.cx.request("DescribeProducers", 0, json!({"topics": topics}))?;
+                let mut partition = response["topics"][0]["partitions"][0].take();
                 if let Some(producers) = partition["activeProducers"].as_array_mut() {
                     producers.sort_by_key(|producer| producer["producerId"].to_string());
                 }
@@ -123,11 +123,11 @@ impl Steps<'_, '_> {
         topics.iter_mut().filter_map(Value::as_object_mut).for_each(|topic| drop(topic.shift_remove(unused)));
         let txid = step["txid"].as_str().map(|id| self.cx.name(id));
         let body = json!({"transactionalId": txid, "acks": acks, "timeoutMs": 10000, "topicData": topics});
-        if acks == 0 { self.unanswered(v as i16, &body) } else { self.answered(v as i16, &body) }
+        if acks == 0 { self.without_response(v as i16, &body) } else { self.with_response(v as i16, &body) }
     }
 
     /// Sends a Produce with acks=0 and returns how the server reacts.
-    fn unanswered(&mut self, v: i16, body: &Value) -> Result<Value> {
+    fn without_response(&mut self, v: i16, body: &Value) -> Result<Value> {
         let mut client = self.cx.connect()?;
         client.send("Produce", v, body)?;
         let next = client.send("ApiVersions", 0, &json!({}));
@@ -140,7 +140,7 @@ impl Steps<'_, '_> {
         .into())
     }
 
-    fn answered(&mut self, v: i16, body: &Value) -> Result<Value> {
+    fn with_response(&mut self, v: i16, body: &Value) -> Result<Value> {
         let mut client = self.cx.connect()?;
         let correlation = client.send("Produce", v, body)?;
         let reply = match client.next_event(SILENCE * 2)? {
@@ -149,7 +149,7 @@ impl Steps<'_, '_> {
             Event::Frame(frame) => wire::response("Produce", v, &frame)?,
         };
         if reply.correlation != correlation {
-            bail!("another request is answered");
+            bail!("unexpected correlation id");
         }
         let mut outcome = Map::new();
         for topic in reply.body["responses"].as_array().into_iter().flatten() {
@@ -164,9 +164,9 @@ impl Steps<'_, '_> {
     }
 
     /// Normalises a partition response and drops its index and empty fields.
-    fn partition(&mut self, answer: &Value) -> Value {
-        let mut brief = self.cx.names.normal(answer);
-        if let Some(time) = answer["logAppendTimeMs"].as_i64().filter(|time| *time != -1) {
+    fn partition(&mut self, response: &Value) -> Value {
+        let mut brief = self.cx.names.normal(response);
+        if let Some(time) = response["logAppendTimeMs"].as_i64().filter(|time| *time != -1) {
             brief["logAppendTimeMs"] = self.time(time);
             self.times.push(time);
         }
@@ -186,8 +186,8 @@ impl Steps<'_, '_> {
             topics.push(json!({"name": name, "partitions": partitions}));
         }
         let v = step["v"].as_i64().unwrap_or(2) as i16;
-        let mut answer = self.cx.ask("DeleteRecords", v, json!({"topics": topics, "timeoutMs": 10000}))?;
-        let mut topics = answer["topics"].take();
+        let mut response = self.cx.request("DeleteRecords", v, json!({"topics": topics, "timeoutMs": 10000}))?;
+        let mut topics = response["topics"].take();
         if let Some(topics) = topics.as_array_mut() {
             topics.sort_by_key(|topic| topic["name"].as_str().map(str::to_owned));
             let partitions = topics.iter_mut().filter_map(|topic| topic["partitions"].as_array_mut());
@@ -200,10 +200,10 @@ impl Steps<'_, '_> {
         let name = self.cx.name(topic);
         timestamps
             .iter()
-            .map(|asked| {
-                let answer = self.cx.list_offset(&name, partition as i32, spec::time(self.cx.t0(), asked)?)?;
-                let time = answer["timestamp"].as_i64().unwrap_or(-1);
-                Ok(json!([answer["errorCode"], answer["offset"], self.time(time), answer["leaderEpoch"]]))
+            .map(|requested| {
+                let response = self.cx.list_offset(&name, partition as i32, spec::time(self.cx.t0(), requested)?)?;
+                let time = response["timestamp"].as_i64().unwrap_or(-1);
+                Ok(json!([response["errorCode"], response["offset"], self.time(time), response["leaderEpoch"]]))
             })
             .collect()
     }
@@ -237,8 +237,8 @@ impl Steps<'_, '_> {
         let config = json!({"name": of[1], "configOperation": 0, "value": of[2]});
         let resource = json!({"resourceType": 2, "resourceName": name, "configs": [config]});
         let body = json!({"resources": [resource], "validateOnly": false});
-        let answer = self.cx.call("IncrementalAlterConfigs", 1, body)?;
-        let code = answer["responses"][0]["errorCode"].clone();
+        let response = self.cx.call("IncrementalAlterConfigs", 1, body)?;
+        let code = response["responses"][0]["errorCode"].clone();
         if code == 0 {
             self.followed(&name, &of[1], &of[2])?;
         }
@@ -249,7 +249,7 @@ impl Steps<'_, '_> {
     fn followed(&mut self, topic: &str, key: &Value, value: &Value) -> Result<()> {
         let resource = json!({"resourceType": 2, "resourceName": topic, "configurationKeys": [key]});
         let body = json!({"resources": [resource]});
-        let shown = |answer: &Value| answer["results"][0]["configs"][0]["value"] == *value;
+        let shown = |response: &Value| response["results"][0]["configs"][0]["value"] == *value;
         self.cx.until(|cx| cx.call("DescribeConfigs", 4, body.clone()), shown)?;
         self.cx.catch_up()
     }

@@ -6,26 +6,26 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::{LARGEST_FRAME, create, wait_led, within_bounds};
+use super::{LARGEST_FRAME, create, wait_for_leader, within_bounds};
 use crate::client::{Event, RawClient};
 use crate::server::Server;
 use crate::{batch, wire};
 
-/// Number of connections that start a maximum-size frame. Each sends `BEGUN` bytes of it at once.
+/// Number of connections that start a maximum-size frame. Each sends `INITIAL_BYTES` bytes of it at once.
 const TRICKLING: usize = 64;
-const BEGUN: usize = 512 << 10;
+const INITIAL_BYTES: usize = 512 << 10;
 /// Pause between two bytes of a trickle.
 const TRICKLE: Duration = Duration::from_millis(250);
 /// Request timeout of a well-behaved client.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of requests that a well-behaved client sends meanwhile.
-const GOOD: usize = 20;
+const NORMAL_REQUESTS: usize = 20;
 
 /// Many connections start a large frame, which exhausts the request memory, and then send an occasional byte. Both new
 /// and existing clients must still be served.
 pub(super) fn trickle(server: &Server) -> Result<()> {
-    let frame = [&LARGEST_FRAME.to_be_bytes()[..], &vec![0; BEGUN]].concat();
-    let begun: Result<Vec<RawClient>> = (0..TRICKLING)
+    let frame = [&LARGEST_FRAME.to_be_bytes()[..], &vec![0; INITIAL_BYTES]].concat();
+    let started: Result<Vec<RawClient>> = (0..TRICKLING)
         .map(|_| {
             let mut client = server.client()?;
             client.patience = TRICKLE;
@@ -34,17 +34,17 @@ pub(super) fn trickle(server: &Server) -> Result<()> {
         .collect();
     let served = AtomicBool::new(false);
     let mut there = server.client()?;
-    there.patience = PATIENCE;
+    there.patience = WAIT_TIMEOUT;
     within_bounds(server, || {
         std::thread::scope(|scope| {
             let tricklers: Vec<_> =
-                begun?.into_iter().map(|client| scope.spawn(|| hold(client, &frame, &served))).collect();
-            let good = be_good(server, &mut there);
+                started?.into_iter().map(|client| scope.spawn(|| hold(client, &frame, &served))).collect();
+            let good = behave_normally(server, &mut there);
             served.store(true, Ordering::Release);
             let ended =
                 tricklers.into_iter().map(|thread| thread.join().unwrap_or(false)).filter(|ended| *ended).count();
             good.context("while frames trickle")?;
-            ensure!(ended > 0, "no connection was ended that held memory: nothing was short");
+            ensure!(ended > 0, "no connection was closed, so the memory budget was never exhausted");
             Ok(())
         })
     })
@@ -64,11 +64,11 @@ fn hold(mut client: RawClient, frame: &[u8], served: &AtomicBool) -> bool {
     false
 }
 
-fn be_good(server: &Server, there: &mut RawClient) -> Result<()> {
-    for number in 0..GOOD {
+fn behave_normally(server: &Server, there: &mut RawClient) -> Result<()> {
+    for number in 0..NORMAL_REQUESTS {
         there.call("Metadata", 1, &json!({"topics": []})).with_context(|| format!("request {number}"))?;
         let mut new = server.client()?;
-        new.patience = PATIENCE;
+        new.patience = WAIT_TIMEOUT;
         new.call("ApiVersions", 3, &json!({})).with_context(|| format!("new connection {number}"))?;
     }
     Ok(())
@@ -78,9 +78,9 @@ fn be_good(server: &Server, there: &mut RawClient) -> Result<()> {
 /// work and remove the files of a deleted topic.
 pub(super) fn busy_maintenance(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    client.patience = PATIENCE;
+    client.patience = WAIT_TIMEOUT;
     create(&mut client, "shrinking", 1)?;
-    wait_led(&mut client, "shrinking", 0)?;
+    wait_for_leader(&mut client, "shrinking", 0)?;
     let records =
         wire::base64(&batch::Batch::new(1_700_000_000_000, vec![batch::Record::text(0, 0, "k", "v")]).build());
     let topic = json!({"name": "shrinking", "partitionData": [{"index": 0, "records": records}]});
@@ -89,14 +89,14 @@ pub(super) fn busy_maintenance(server: &Server) -> Result<()> {
     vanishing["configs"] = json!([{"name": "file.delete.delay.ms", "value": "0"}]);
     let created = client.call("CreateTopics", 7, &json!({"topics": [vanishing], "timeoutMs": 60000}))?;
     ensure!(created["topics"][0]["errorCode"] == 0, "{created}");
-    wait_led(&mut client, "vanishing", 0)?;
+    wait_for_leader(&mut client, "vanishing", 0)?;
     within_bounds(server, || {
         client.call("DeleteTopics", 4, &json!({"topicNames": ["vanishing"], "timeoutMs": 60000}))?;
         let partitions = json!([{"partitionIndex": 0, "offset": 1}]);
         let body = json!({"topics": [{"name": "shrinking", "partitions": partitions}], "timeoutMs": 60000});
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
         while has_files_of(server, "vanishing-")? {
-            ensure!(std::time::Instant::now() < deadline, "the files of a deleted topic stay");
+            ensure!(std::time::Instant::now() < deadline, "the files of a deleted topic still exist");
             client.call("DeleteRecords", 2, &body)?;
         }
         Ok(())

@@ -23,7 +23,7 @@ const THREADS: usize = 64;
 /// APIs whose responses wait for other clients or for a timeout.
 const WAITING: [&str; 3] = ["Fetch", "JoinGroup", "SyncGroup"];
 /// Bounds the number of values kept from responses for reuse in requests.
-const LEARNED: usize = 24;
+const MAX_LEARNED_VALUES: usize = 24;
 const T0: i64 = 1_700_000_000_000;
 
 /// An API and the version range to send.
@@ -46,7 +46,7 @@ pub(super) fn storm(server: &Server) -> Result<()> {
             senders.into_iter().map(|sender| sender.join().unwrap_or_else(|_| bail!("a sender has panicked")));
         ends.try_for_each(|end| end.with_context(|| format!("seed {seed}")))
     })?;
-    server.client()?.call("Metadata", 1, &json!({"topics": []})).context("another connection was harmed")?;
+    server.client()?.call("Metadata", 1, &json!({"topics": []})).context("another connection failed")?;
     let (after, threads) = (super::resident_mib(server)?, threads(server)?);
     ensure!(after <= before + GROWTH_MIB, "resident memory went from {before} to {after} MiB");
     ensure!(threads <= THREADS, "{threads} threads");
@@ -60,16 +60,16 @@ fn threads(server: &Server) -> Result<usize> {
 
 /// The advertised APIs, with the versions that are also in the schema.
 fn advertised(server: &Server) -> Result<Vec<Api>> {
-    let answer = server.client()?.call("ApiVersions", 0, &json!({}))?;
-    let keys = answer["apiKeys"].as_array().context("no APIs")?;
+    let response = server.client()?.call("ApiVersions", 0, &json!({}))?;
+    let keys = response["apiKeys"].as_array().context("no APIs")?;
     let names = wire::apis()?;
     let number = |api: &Value, name: &str| api[name].as_i64().and_then(|n| i16::try_from(n).ok()).context("a number");
     keys.iter()
         .map(|api| {
             let key = number(api, "apiKey")?;
             let name = names.iter().find(|(k, _)| *k == key).map(|(_, name)| name.clone()).context("no schema")?;
-            let least = *wire::schema(&format!("{name}Request"))?.versions().start();
-            Ok((name, number(api, "minVersion")?.max(least), number(api, "maxVersion")?))
+            let min = *wire::schema(&format!("{name}Request"))?.versions().start();
+            Ok((name, number(api, "minVersion")?.max(min), number(api, "maxVersion")?))
         })
         .collect()
 }
@@ -142,8 +142,8 @@ struct Sender<'s> {
 impl Sender<'_> {
     fn run(mut self) -> Result<()> {
         for number in 0..FRAMES * crate::rounds() {
-            let (api, least, most) = self.rng.choice(self.apis).context("no APIs")?.clone();
-            let version = self.rng.i16(least..=most);
+            let (api, min, max) = self.rng.choice(self.apis).context("no APIs")?.clone();
+            let version = self.rng.i16(min..=max);
             let body = wire::any(&format!("{api}Request"), version, &self.words, &mut self.rng)?;
             let request = wire::request(&api, version, number as i32, Some("storm"), &body)?;
             let mut client = match self.client.take() {
@@ -151,16 +151,16 @@ impl Sender<'_> {
                 None => self.server.client()?,
             };
             if self.rng.u8(..3) == 0 {
-                let spoiled = spoil(request, &mut self.rng);
+                let spoiled = corrupt(request, &mut self.rng);
                 // The server may have closed the connection because of the previous frame.
                 let is_open = client.send_frame(&spoiled).is_ok() && self.rng.bool();
                 let event = if is_open { client.next_event(Duration::from_millis(20))? } else { Event::Silent };
                 self.client = matches!(event, Event::Frame(_)).then_some(client);
             } else {
-                let answer = sent(&mut client, &api, version, number as i32, &request, &body);
-                let answer = answer.with_context(|| format!("{api} v{version} {}", shortened(&body)))?;
-                if let Some(answer) = answer {
-                    self.learn("", &answer);
+                let response = sent(&mut client, &api, version, number as i32, &request, &body);
+                let response = response.with_context(|| format!("{api} v{version} {}", shortened(&body)))?;
+                if let Some(response) = response {
+                    self.learn("", &response);
                     self.client = Some(client);
                 }
             }
@@ -186,11 +186,11 @@ impl Sender<'_> {
     }
 }
 
-/// Appends a new value. A full pool evicts the oldest value after the first `LEARNED`.
+/// Appends a new value. A full pool evicts the oldest value after the first `MAX_LEARNED_VALUES`.
 fn remember<T: PartialEq>(all: &mut Vec<T>, new: T) {
     if !all.contains(&new) {
-        if all.len() > 2 * LEARNED {
-            all.remove(LEARNED);
+        if all.len() > 2 * MAX_LEARNED_VALUES {
+            all.remove(MAX_LEARNED_VALUES);
         }
         all.push(new);
     }
@@ -214,12 +214,12 @@ fn sent(
         Event::Frame(frame) => frame,
         Event::Silent if waits => return Ok(None),
         Event::Closed if is_silent || names_unknown(api, body) => return Ok(None),
-        other => bail!("{other:?} instead of an answer"),
+        other => bail!("{other:?} instead of a response"),
     };
-    ensure!(!is_silent, "an answer to acks=0");
+    ensure!(!is_silent, "a response to acks=0");
     let reply = wire::response(api, version, &frame)?;
     ensure!(reply.correlation == correlation, "correlation id {} instead of {correlation}", reply.correlation);
-    ensure!(reply.trailing == 0, "{} bytes behind the answer", reply.trailing);
+    ensure!(reply.trailing == 0, "{} bytes after the response", reply.trailing);
     Ok(Some(reply.body))
 }
 
@@ -245,7 +245,7 @@ fn shortened(body: &Value) -> String {
 }
 
 /// Mutates a frame at random, but rarely its API key and version.
-fn spoil(mut frame: Vec<u8>, rng: &mut Rng) -> Vec<u8> {
+fn corrupt(mut frame: Vec<u8>, rng: &mut Rng) -> Vec<u8> {
     const ABSURD: [&[u8]; 6] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0xff, 0xff, 0xff, 0xff],

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::schema::{Field, Type, schema};
 
 /// Maximum number of array elements in a body, over all its arrays.
-const MOST_ELEMENTS: usize = 400;
+const MAX_ELEMENTS: usize = 400;
 
 /// The pools that field values are drawn from.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct Words {
 /// When there is no such message.
 pub fn any(name: &str, version: i16, words: &Words, rng: &mut Rng) -> Result<Value> {
     let schema = schema(name)?;
-    let mut left = MOST_ELEMENTS;
+    let mut left = MAX_ELEMENTS;
     Ok(object(&schema.fields, version, words, rng, &mut left))
 }
 
@@ -57,8 +57,8 @@ fn value(field: &Field, kind: &Type, version: i16, words: &Words, rng: &mut Rng,
         Type::Bytes | Type::Records => one_of(&words.bytes, rng).into(),
         Type::Struct => object(&field.fields, version, words, rng, left),
         Type::Array(element) => {
-            let wanted = if rng.u8(..40) == 0 { rng.usize(..MOST_ELEMENTS) } else { rng.usize(..4) };
-            let count = wanted.min(*left);
+            let length = if rng.u8(..40) == 0 { rng.usize(..MAX_ELEMENTS) } else { rng.usize(..4) };
+            let count = length.min(*left);
             *left -= count;
             (0..count).map(|_| value_of(field, element, version, words, rng, left)).collect()
         }
@@ -82,13 +82,13 @@ fn one_of(all: &[String], rng: &mut Rng) -> String {
 
 fn number(width: u32, signed: bool, words: &Words, rng: &mut Rng) -> i64 {
     let bits = 8 * width - u32::from(signed);
-    let most = if bits >= 63 { i64::MAX } else { (1 << bits) - 1 };
-    let least = if signed { -most - 1 } else { 0 };
+    let max = if bits >= 63 { i64::MAX } else { (1 << bits) - 1 };
+    let min = if signed { -max - 1 } else { 0 };
     match rng.u8(..12) {
-        0 => most,
-        1 => least,
-        2 => most - 1,
-        3 => rng.i64(least..=most),
-        _ => rng.choice(&words.numbers).copied().unwrap_or(0).clamp(least, most),
+        0 => max,
+        1 => min,
+        2 => max - 1,
+        3 => rng.i64(min..=max),
+        _ => rng.choice(&words.numbers).copied().unwrap_or(0).clamp(min, max),
     }
 }

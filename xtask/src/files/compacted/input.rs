@@ -22,10 +22,10 @@ pub(super) struct Topic {
 }
 
 pub(super) const TOPICS: [Topic; 5] = [
-    Topic { name: "few-keys", keys: 7, transactional: 0, codecs: &Codec::ALL, configs: &[GO_SOON] },
+    Topic { name: "few-keys", keys: 7, transactional: 0, codecs: &Codec::ALL, configs: &[SHORT_RETENTION] },
     Topic { name: "many-keys", keys: 300, transactional: 0, codecs: &Codec::ALL, configs: &[] },
     Topic { name: "plain", keys: 100, transactional: 1, codecs: &[Codec::None], configs: &[] },
-    Topic { name: "transactions", keys: 40, transactional: 3, codecs: &Codec::ALL, configs: &[GO_SOON] },
+    Topic { name: "transactions", keys: 40, transactional: 3, codecs: &Codec::ALL, configs: &[SHORT_RETENTION] },
     Topic {
         name: "repacked",
         keys: 15,
@@ -35,7 +35,7 @@ pub(super) const TOPICS: [Topic; 5] = [
     },
 ];
 /// The second cleaning removes tombstones and transaction markers.
-const GO_SOON: (&str, &str) = ("delete.retention.ms", "0");
+const SHORT_RETENTION: (&str, &str) = ("delete.retention.ms", "0");
 
 /// Configs shared by all topics.
 const CONFIGS: [(&str, &str); 5] = [
@@ -49,7 +49,7 @@ const STEPS: usize = 150;
 /// The attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 1 << 4;
 /// Retriable errors: CONCURRENT_TRANSACTIONS, and those returned while a leader or coordinator is not ready.
-const AGAIN: [i64; 6] = [3, 6, 14, 15, 16, 51];
+const RETRIABLE_ERRORS: [i64; 6] = [3, 6, 14, 15, 16, 51];
 
 struct Producer {
     /// `None` for a producer that is only idempotent.
@@ -250,9 +250,9 @@ fn call(
         let reply = client.call(api, version, body)?;
         match error(&reply).as_i64() {
             Some(0) => return Ok(reply),
-            Some(code) if AGAIN.contains(&code) => std::thread::sleep(Duration::from_millis(10)),
+            Some(code) if RETRIABLE_ERRORS.contains(&code) => std::thread::sleep(Duration::from_millis(10)),
             _ => bail!("{api}: {reply}"),
         }
     }
-    bail!("{api} is never possible")
+    bail!("{api} keeps failing")
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 /// Minimum size of a zero-filled file, in bytes.
-const LEAST: usize = 20;
+const MIN_SIZE: usize = 20;
 /// Prefix of a corruption that fills the file with the bytes of the named sibling file.
 const LIKE: &str = "like ";
 /// Stands for a partition's directory in the file column.
@@ -90,14 +90,14 @@ impl Row {
     /// Corrupts the file. A partition file is that of `topic`-0.
     pub(super) fn apply(&self, data: &Path, topic: &str) -> Result<()> {
         let path = self.path(data, topic)?;
-        let sound = fs::read(&path).unwrap_or_default();
+        let intact = fs::read(&path).unwrap_or_default();
         if path.exists() {
             fs::remove_file(&path)?;
         }
         let dir = path.parent().context("a directory")?;
         let bytes = match self.damage.strip_prefix(LIKE) {
             Some(other) => Some(fs::read(dir.join(other)).with_context(|| other.to_owned())?),
-            None => damaged(&self.damage, sound)?,
+            None => damaged(&self.damage, intact)?,
         };
         if let Some(bytes) = bytes {
             // The leftover of a previous process may be in a directory that does not exist yet.
@@ -126,7 +126,7 @@ fn damaged(damage: &str, mut bytes: Vec<u8>) -> Result<Option<Vec<u8>>> {
     match damage {
         "missing" => return Ok(None),
         "empty" => bytes.clear(),
-        "zeros" => bytes = vec![0; bytes.len().max(LEAST)],
+        "zeros" => bytes = vec![0; bytes.len().max(MIN_SIZE)],
         "half" => bytes.truncate(bytes.len() / 2),
         "tail" => bytes.extend([0x55; 100]),
         _ => match damage.split_once(' ').map(|(what, at)| (what, at.parse::<usize>())) {
@@ -137,7 +137,7 @@ fn damaged(damage: &str, mut bytes: Vec<u8>) -> Result<Option<Vec<u8>>> {
                     *byte ^= 1;
                 }
             }
-            _ => bail!("no damage is called {damage}"),
+            _ => bail!("unknown damage {damage}"),
         },
     }
     Ok(Some(bytes))

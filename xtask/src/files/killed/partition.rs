@@ -12,7 +12,7 @@ use milena_testkit::wire;
 use serde_json::{Value, json};
 
 /// In-flight requests per producer.
-const UNDER_WAY: i64 = 3;
+const MAX_IN_FLIGHT: i64 = 3;
 /// Records per batch.
 const RECORDS: i64 = 2;
 /// Batches per segment.
@@ -26,7 +26,7 @@ const OUT_OF_ORDER: i64 = 45;
 /// KAFKA_STORAGE_ERROR, returned when the disk is full.
 pub(super) const FULL: i64 = 56;
 /// Transient errors: the partition has no leader or does not exist.
-const PASSING: [i64; 3] = [3, 6, 9];
+const TRANSIENT_ERRORS: [i64; 3] = [3, 6, 9];
 
 /// The topic's cleanup policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,11 +40,11 @@ pub(super) enum Kind {
     /// Records are deleted by a client.
     Shrunk,
     /// Compaction and size-based retention.
-    Both,
+    DumpTools,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 5] = [Self::Kept, Self::Compacted, Self::Short, Self::Shrunk, Self::Both];
+    pub(super) const ALL: [Self; 5] = [Self::Kept, Self::Compacted, Self::Short, Self::Shrunk, Self::DumpTools];
 
     pub(super) fn topic(self) -> &'static str {
         ["kept", "compacted", "short", "shrunk", "both"][self as usize]
@@ -58,21 +58,21 @@ impl Kind {
             Self::Compacted => ("cleanup.policy", "compact"),
             Self::Short => ("retention.bytes", "20000"),
             Self::Shrunk => ("preallocate", "true"),
-            Self::Both => ("cleanup.policy", "compact,delete"),
+            Self::DumpTools => ("cleanup.policy", "compact,delete"),
         });
-        if self == Self::Both {
+        if self == Self::DumpTools {
             settings.push(("retention.bytes", "5000"));
         }
         settings
     }
 
     fn is_compacted(self) -> bool {
-        matches!(self, Self::Compacted | Self::Both)
+        matches!(self, Self::Compacted | Self::DumpTools)
     }
 
     /// Whether the log start offset advances.
     fn loses_its_beginning(self) -> bool {
-        matches!(self, Self::Short | Self::Shrunk | Self::Both)
+        matches!(self, Self::Short | Self::Shrunk | Self::DumpTools)
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Known {
     /// Records below this offset are acknowledged.
     pub(super) end: AtomicI64,
     /// The highest offset requested in DeleteRecords.
-    pub(super) asked: AtomicI64,
+    pub(super) requested: AtomicI64,
     /// The highest low watermark that DeleteRecords returned.
     pub(super) deleted: AtomicI64,
 }
@@ -105,7 +105,7 @@ pub(super) struct Partition {
     /// First record of the batch that is sent next.
     next: i64,
     /// Timestamp of the first record, in ms.
-    begun: i64,
+    started: i64,
 }
 
 impl Partition {
@@ -113,7 +113,7 @@ impl Partition {
         let view = View { kind, topic: kind.topic(), index, seen: Arc::default(), may_be_full };
         // Early enough that no timestamp is ever in the future, and recent enough that a restart does not expire the
         // producer.
-        Ok(Self { view, producer_id, next: 0, begun: super::super::now()? - 12 * 60 * 60 * 1000 })
+        Ok(Self { view, producer_id, next: 0, started: super::super::now()? - 12 * 60 * 60 * 1000 })
     }
 
     pub(super) fn view(&self) -> View {
@@ -126,14 +126,14 @@ impl Partition {
 
     /// The log start offset (-2) or log end offset (-1).
     pub(super) fn offset(&self, client: &mut RawClient, which: i64) -> Result<i64> {
-        let asked = json!([{"partitionIndex": self.view.index, "timestamp": which}]);
-        let body = json!({"replicaId": -1, "topics": [{"name": self.view.topic, "partitions": asked}]});
+        let requested = json!([{"partitionIndex": self.view.index, "timestamp": which}]);
+        let body = json!({"replicaId": -1, "topics": [{"name": self.view.topic, "partitions": requested}]});
         let reply = client.call("ListOffsets", 7, &body)?;
-        let answer = &reply["topics"][0]["partitions"][0];
-        if answer["errorCode"] != 0 {
+        let response = &reply["topics"][0]["partitions"][0];
+        if response["errorCode"] != 0 {
             bail!("{reply}");
         }
-        answer["offset"].as_i64().context("an offset")
+        response["offset"].as_i64().context("an offset")
     }
 
     fn batch(&self, first: i64) -> Result<Vec<u8>> {
@@ -143,7 +143,7 @@ impl Partition {
             Record::text(delta, 0, &format!("key-{}", number % KEYS), &text)
         };
         let batch_number = first / RECORDS;
-        let stamp = self.begun + batch_number / BATCHES * 2000;
+        let stamp = self.started + batch_number / BATCHES * 2000;
         let batch = Batch::new(stamp, (0..RECORDS).map(record).collect());
         let batch = batch.with(Codec::ALL[(batch_number % 7 % 5) as usize]);
         let base_sequence = i32::try_from(first)?;
@@ -156,21 +156,21 @@ impl Partition {
         loop {
             let from = self.next;
             let mut sent = Vec::new();
-            for number in 0..UNDER_WAY {
+            for number in 0..MAX_IN_FLIGHT {
                 let body = request(self.view.topic, self.view.index, &self.batch(from + number * RECORDS)?);
                 let Ok(id) = client.send("Produce", 9, &body) else { return Ok(()) };
                 sent.push(id);
             }
             for (id, number) in sent.into_iter().zip(0..) {
                 let Ok(reply) = client.receive("Produce", 9, id) else { return Ok(()) };
-                let answer = &reply["responses"][0]["partitionResponses"][0];
-                let (code, offset) = (answer["errorCode"].as_i64().context("a code")?, from + number * RECORDS);
+                let response = &reply["responses"][0]["partitionResponses"][0];
+                let (code, offset) = (response["errorCode"].as_i64().context("a code")?, from + number * RECORDS);
                 // Batches after one with a transient error are out of order. All of them are retried.
                 if self.view.passes(code) || (code == OUT_OF_ORDER && self.next < offset) {
                     continue;
                 }
-                if code != 0 || answer["baseOffset"].as_i64() != Some(offset) || self.next != offset {
-                    bail!("{} takes record {offset} like this: {reply}", self.topic());
+                if code != 0 || response["baseOffset"].as_i64() != Some(offset) || self.next != offset {
+                    bail!("{} returned an unexpected response for record {offset}: {reply}", self.topic());
                 }
                 self.next = offset + RECORDS;
                 seen.end.fetch_max(self.next, Ordering::SeqCst);
@@ -184,19 +184,19 @@ impl Partition {
         let seen = &self.view.seen;
         let end = seen.end.load(Ordering::SeqCst);
         let (first, last) = (self.offset(client, -2)?, self.offset(client, -1)?);
-        if !(end..=end + UNDER_WAY * RECORDS).contains(&last) {
-            bail!("it ends at {last}, {end} was acknowledged");
+        if !(end..=end + MAX_IN_FLIGHT * RECORDS).contains(&last) {
+            bail!("the log ends at {last}, but {end} was acknowledged");
         }
         let found = self.view.read(client)?.context("the server is gone")?;
         let latest = found.last_key_value().map_or(first, |(offset, _)| offset + 1);
-        let (asked, deleted) = (seen.asked.load(Ordering::SeqCst), seen.deleted.load(Ordering::SeqCst));
+        let (requested, deleted) = (seen.requested.load(Ordering::SeqCst), seen.deleted.load(Ordering::SeqCst));
         let start = match self.view.kind {
             Kind::Kept | Kind::Compacted => 0..=0,
-            Kind::Shrunk => deleted..=asked,
-            Kind::Short | Kind::Both => 0..=last,
+            Kind::Shrunk => deleted..=requested,
+            Kind::Short | Kind::DumpTools => 0..=last,
         };
         if !start.contains(&first) || latest != last {
-            bail!("it goes from {first} to {last}, its records to {latest}; {start:?} was asked for");
+            bail!("the log spans {first} to {last} and has records up to {latest}; the requested start is {start:?}");
         }
         // Retention may delete more during the read.
         let first = self.offset(client, -2)?.max(first);
@@ -217,7 +217,7 @@ impl Partition {
 impl View {
     /// Whether this error code is transient.
     pub(super) fn passes(&self, code: i64) -> bool {
-        PASSING.contains(&code) || self.is_full(code)
+        TRANSIENT_ERRORS.contains(&code) || self.is_full(code)
     }
 
     /// Whether the code means a full disk, and the test allows one.
@@ -229,12 +229,12 @@ impl View {
     pub(super) fn read(&self, client: &mut RawClient) -> Result<Option<BTreeMap<i64, String>>> {
         let (mut found, mut next) = (BTreeMap::new(), 0);
         loop {
-            let asked = json!([{"partition": self.index, "fetchOffset": next, "partitionMaxBytes": 30_000}]);
-            let topics = json!([{"topic": self.topic, "partitions": asked}]);
+            let requested = json!([{"partition": self.index, "fetchOffset": next, "partitionMaxBytes": 30_000}]);
+            let topics = json!([{"topic": self.topic, "partitions": requested}]);
             let body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 30_000, "topics": topics});
-            let Some(reply) = super::ask(client, "Fetch", 12, &body) else { return Ok(None) };
-            let answer = &reply["responses"][0]["partitions"][0];
-            match answer["errorCode"].as_i64() {
+            let Some(reply) = super::try_call(client, "Fetch", 12, &body) else { return Ok(None) };
+            let response = &reply["responses"][0]["partitions"][0];
+            match response["errorCode"].as_i64() {
                 Some(0) => {}
                 Some(OFFSET_OUT_OF_RANGE) if self.kind.loses_its_beginning() => {
                     let Some(start) = self.start(client)? else { return Ok(None) };
@@ -251,7 +251,7 @@ impl View {
                 }
                 _ => bail!("{}-{} is read from {next}: {reply}", self.topic, self.index),
             }
-            let bytes = wire::from_base64(answer["records"].as_str().unwrap_or_default())?;
+            let bytes = wire::from_base64(response["records"].as_str().unwrap_or_default())?;
             let batches = Stored::split(&bytes)?;
             let Some(last) = batches.last() else { return Ok(Some(found)) };
             for batch in &batches {
@@ -278,9 +278,9 @@ impl View {
     }
 
     fn start(&self, client: &mut RawClient) -> Result<Option<i64>> {
-        let asked = json!([{"partitionIndex": self.index, "timestamp": -2}]);
-        let body = json!({"replicaId": -1, "topics": [{"name": self.topic, "partitions": asked}]});
-        let Some(reply) = super::ask(client, "ListOffsets", 7, &body) else { return Ok(None) };
+        let requested = json!([{"partitionIndex": self.index, "timestamp": -2}]);
+        let body = json!({"replicaId": -1, "topics": [{"name": self.topic, "partitions": requested}]});
+        let Some(reply) = super::try_call(client, "ListOffsets", 7, &body) else { return Ok(None) };
         reply["topics"][0]["partitions"][0]["offset"].as_i64().context("an offset").map(Some)
     }
 }
@@ -292,11 +292,12 @@ fn request(topic: &str, index: usize, batch: &[u8]) -> Value {
 
 /// Returns the partition response, or `None` when the server is gone.
 pub(super) fn produce(client: &mut RawClient, topic: &str, index: usize, batch: &[u8]) -> Option<Value> {
-    let mut reply = super::ask(client, "Produce", 9, &request(topic, index, batch))?;
+    let mut reply = super::try_call(client, "Produce", 9, &request(topic, index, batch))?;
     Some(reply["responses"][0]["partitionResponses"][0].take())
 }
 
 /// A batch for the short-lived topic.
-pub(super) fn fleeting(life: u64, number: i64) -> Result<Vec<u8>> {
-    Ok(Batch::new(super::super::now()?, vec![Record::text(0, 0, &life.to_string(), &number.to_string())]).build())
+pub(super) fn recreated(incarnation: u64, number: i64) -> Result<Vec<u8>> {
+    Ok(Batch::new(super::super::now()?, vec![Record::text(0, 0, &incarnation.to_string(), &number.to_string())])
+        .build())
 }

@@ -28,10 +28,10 @@ impl SmallDisk {
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let Ok(mut keeper) = command.spawn() else { return Ok(None) };
-        let mut said = String::new();
-        BufReader::new(keeper.stdout.take().context("its output")?).read_line(&mut said)?;
+        let mut line_read = String::new();
+        BufReader::new(keeper.stdout.take().context("its output")?).read_line(&mut line_read)?;
         let disk = Self { keeper };
-        Ok((said == "mounted\n").then_some(disk))
+        Ok((line_read == "mounted\n").then_some(disk))
     }
 
     /// The path of the disk from outside the namespace.

@@ -31,7 +31,7 @@ fn topic(cx: &mut Context<'_>) -> Result<String> {
 
 fn own(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     let topic = topic(cx)?;
-    let mut all = cx.ask("DescribeLogDirs", v, json!({"topics": [{"topic": topic, "partitions": [0, 1]}]}))?;
+    let mut all = cx.request("DescribeLogDirs", v, json!({"topics": [{"topic": topic, "partitions": [0, 1]}]}))?;
     for dir in all["results"].as_array_mut().into_iter().flatten() {
         dir["logDir"] = "<dir>".into();
         for field in ["totalBytes", "usableBytes"] {
@@ -50,7 +50,7 @@ fn own(cx: &mut Context<'_>, v: i16) -> Result<Value> {
 
 fn unknown(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     let topics = json!([{"topic": cx.name("no"), "partitions": [0]}]);
-    let all = cx.ask("DescribeLogDirs", v, json!({"topics": topics}))?;
+    let all = cx.request("DescribeLogDirs", v, json!({"topics": topics}))?;
     let dirs = all["results"].as_array().map_or(&[][..], Vec::as_slice);
     let topics: Vec<_> = dirs.iter().filter_map(|dir| dir["topics"].as_array()).flatten().collect();
     let error = all.get("errorCode").cloned().unwrap_or_else(|| "<missing>".into());
@@ -60,5 +60,5 @@ fn unknown(cx: &mut Context<'_>, v: i16) -> Result<Value> {
 fn alter(cx: &mut Context<'_>, path: &str) -> Result<Value> {
     let topic = topic(cx)?;
     let dirs = json!([{"path": path, "topics": [{"name": topic, "partitions": [0]}]}]);
-    cx.ask("AlterReplicaLogDirs", 2, json!({"dirs": dirs}))
+    cx.request("AlterReplicaLogDirs", 2, json!({"dirs": dirs}))
 }

@@ -23,14 +23,14 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     if ["FindCoordinator", "OffsetFetch"].contains(api) {
         cx.coordinated()?;
     }
-    let mut answer = cx.ask(api, v, body(cx, api, v))?;
+    let mut response = cx.request(api, v, body(cx, api, v))?;
     let any = ANY.iter().find(|(name, _)| name == api).map_or(&[][..], |(_, any)| any);
     for field in any {
-        if let Some(value) = answer.get_mut(*field) {
+        if let Some(value) = response.get_mut(*field) {
             *value = "<any>".into();
         }
     }
-    Ok(Some(answer))
+    Ok(Some(response))
 }
 
 fn body(cx: &Context<'_>, api: &str, v: i16) -> Value {

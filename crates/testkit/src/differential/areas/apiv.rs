@@ -73,8 +73,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         }
         ["v5-cluster-mismatch"] => fifth(cx, "someothercluster", -1)?,
         ["v5-match"] => {
-            let cluster = cx.facts.cluster.clone();
-            fifth(cx, &cluster, cx.facts.node)?
+            let cluster = cx.info.cluster.clone();
+            fifth(cx, &cluster, cx.info.node)?
         }
         _ => return Ok(None),
     }))

@@ -28,7 +28,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 /// Produces to a new topic. Returns the response, the stored batches and their records.
 fn produced(cx: &mut Context<'_>, version: i16, sent: &[u8]) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
-    let mut reply = cx.ask("Produce", version, produce_body(&topic, 0, -1, sent))?;
+    let mut reply = cx.request("Produce", version, produce_body(&topic, 0, -1, sent))?;
     let reply = one_partition(&mut reply["responses"][0]["partitionResponses"][0]);
     let stored = cx.stored_fields(&topic, 0, sent)?;
     let bytes = cx.stored(&topic, 0)?;

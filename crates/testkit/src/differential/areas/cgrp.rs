@@ -18,11 +18,11 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         (["describe", "unknown", _], Some(v)) => {
             cx.coordinated()?;
             let none = cx.name("no");
-            cx.ask("ConsumerGroupDescribe", v, json!({"groupIds": ["", none]})).map(Some)
+            cx.request("ConsumerGroupDescribe", v, json!({"groupIds": ["", none]})).map(Some)
         }
         (["describe", _], Some(v)) => {
             let consumer = Consumer::joined(cx, 2)?;
-            cx.ask("ConsumerGroupDescribe", v, json!({"groupIds": [consumer.group]})).map(Some)
+            cx.request("ConsumerGroupDescribe", v, json!({"groupIds": [consumer.group]})).map(Some)
         }
         (["commit", "stale-epoch", _], Some(v)) => stale(cx, v).map(Some),
         (["partial", what], _) => partial(cx, what),
@@ -35,21 +35,21 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ([what], _) => epochs(cx, what),
         (["describe", "classic"], _) => {
             let member = Member::stable(cx, 5)?;
-            cx.ask("ConsumerGroupDescribe", 0, json!({"groupIds": [member.group]})).map(Some)
+            cx.request("ConsumerGroupDescribe", 0, json!({"groupIds": [member.group]})).map(Some)
         }
         (["commit", "ok"], _) => {
             let consumer = Consumer::joined(cx, 1)?;
             let body = consumer.commit(cx, consumer.epoch, &consumer.id)?;
-            let committed = off::ask_commit(cx, 9, &body)?;
+            let committed = off::send_commit(cx, 9, &body)?;
             Ok(Some(json!([committed, off::fetch(cx, 9, &consumer.topic)?])))
         }
         (["delete", "live"], _) => {
             let consumer = Consumer::joined(cx, 1)?;
-            cx.ask("DeleteGroups", 2, json!({"groupsNames": [consumer.group]})).map(Some)
+            cx.request("DeleteGroups", 2, json!({"groupsNames": [consumer.group]})).map(Some)
         }
         (["offset-delete", "subscribed"], _) => {
             let consumer = Consumer::joined(cx, 1)?;
-            off::ask_delete(cx, &consumer.group, &consumer.topic).map(Some)
+            off::send_delete(cx, &consumer.group, &consumer.topic).map(Some)
         }
         _ => Ok(None),
     }
@@ -128,7 +128,7 @@ impl Consumer {
             }
             self.body = json!({});
         }
-        anyhow::bail!("no assignment comes")
+        anyhow::bail!("the member got no assignment")
     }
 
     pub(super) fn commit(&self, cx: &Context<'_>, epoch: i64, id: &str) -> Result<Value> {
@@ -251,15 +251,15 @@ fn previous(cx: &mut Context<'_>, consumer: &mut Consumer) -> Result<Value> {
 fn among_classic(cx: &mut Context<'_>, what: &str, consumer: &Consumer) -> Result<Option<Value>> {
     Ok(Some(match what {
         "classic-joins-consumer-group" => {
-            let reply = cx.ask("JoinGroup", 5, Joining::consumer(5, 1).body(&consumer.group, ""))?;
+            let reply = cx.request("JoinGroup", 5, Joining::consumer(5, 1).body(&consumer.group, ""))?;
             json!({"errorCode": reply["errorCode"]})
         }
         "classic-calls-on-consumer-group" => {
             let own = json!({"groupId": consumer.group, "generationId": 1, "memberId": "nobody"});
             json!([
-                cx.ask("Heartbeat", 3, own.clone())?,
-                cx.ask("SyncGroup", 3, own)?,
-                cx.ask("LeaveGroup", 3, leave_body(3, &consumer.group, &["nobody"]))?,
+                cx.request("Heartbeat", 3, own.clone())?,
+                cx.request("SyncGroup", 3, own)?,
+                cx.request("LeaveGroup", 3, leave_body(3, &consumer.group, &["nobody"]))?,
             ])
         }
         _ => return Ok(None),

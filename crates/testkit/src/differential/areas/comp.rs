@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::comp_payload;
-use super::stored::{answer, records, reply_and_batches, reply_batches_and_records};
+use super::stored::{records, reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored};
 use crate::differential::context::{Context, fetch_body, produce_body, version};
 
@@ -66,7 +66,7 @@ fn big(cx: &mut Context<'_>, codec: Codec) -> Result<Value> {
     let value = "0123456789abcdef".repeat(64);
     let records = (0..200).map(|i| Record::text(i, i, &format!("k{i}"), &value)).collect();
     let topic = cx.create("t", 1, &[])?;
-    let reply = answer(cx, 9, &topic, &Batch::new(cx.t0(), records).with(codec).build())?;
+    let reply = response(cx, 9, &topic, &Batch::new(cx.t0(), records).with(codec).build())?;
     let bytes = cx.stored(&topic, 0)?;
     let stored = Stored::split(&bytes)?;
     let mut count = 0;
@@ -85,7 +85,7 @@ fn big_recompressed(cx: &mut Context<'_>, codec: Codec) -> Result<Value> {
     let topic = cx.create("t", 1, &[("compression.type", other)])?;
     let value = |i: i64| format!("{i}-").repeat(250);
     let batch = Batch::new(cx.t0(), (0..300).map(|i| Record::text(i, 0, &format!("k{i}"), &value(i))).collect());
-    let reply = answer(cx, 9, &topic, &batch.with(codec).build())?;
+    let reply = response(cx, 9, &topic, &batch.with(codec).build())?;
     let read = records(cx)?;
     let read = read.as_array().map_or(&[][..], Vec::as_slice);
     let same = (0..).zip(read).all(|(i, record)| record["v"] == value(i));
@@ -115,7 +115,7 @@ fn bomb(cx: &mut Context<'_>) -> Result<Value> {
     plain.extend(body);
     batch.plain = Some(plain);
     let topic = cx.create("t", 1, &[])?;
-    let reply = answer(cx, 9, &topic, &batch.build())?;
+    let reply = response(cx, 9, &topic, &batch.build())?;
     Ok(json!({"reply": cx.names.normal(&reply), "alive": cx.alive()}))
 }
 
@@ -130,11 +130,11 @@ fn zstd(cx: &mut Context<'_>, topic_codec: bool, what: &str) -> Result<Option<Va
     let Some(v) = what.strip_prefix("fetch-").and_then(version) else { return payload(cx, Codec::Zstd, what) };
     let topic = cx.create("t", 1, configs)?;
     if !topic_codec {
-        answer(cx, 9, &topic, &Batch::of(1, cx.t0()).build())?;
+        response(cx, 9, &topic, &Batch::of(1, cx.t0()).build())?;
     }
-    answer(cx, 9, &topic, &Batch::of(1, cx.t0()).with(codec).build())?;
+    response(cx, 9, &topic, &Batch::of(1, cx.t0()).with(codec).build())?;
     let body = fetch_body(&json!({"topic": topic}), &json!([{"partition": 0, "partitionMaxBytes": 1 << 20}]));
-    cx.ask("Fetch", v, body).map(Some)
+    cx.request("Fetch", v, body).map(Some)
 }
 
 fn two_partitions(cx: &mut Context<'_>) -> Result<Value> {
@@ -144,7 +144,7 @@ fn two_partitions(cx: &mut Context<'_>) -> Result<Value> {
     if let Some(partitions) = body["topicData"][0]["partitionData"].as_array_mut() {
         partitions.push(json!({"index": 1, "records": STANDARD.encode(good.build())}));
     }
-    let mut reply = cx.ask("Produce", 6, body)?;
+    let mut reply = cx.request("Produce", 6, body)?;
     if let Some(partitions) = reply["responses"][0]["partitionResponses"].as_array_mut() {
         partitions.sort_by_key(|p| p["index"].as_i64());
     }

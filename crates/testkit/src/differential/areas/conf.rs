@@ -41,7 +41,7 @@ fn describe(cx: &mut Context<'_>, v: i16, kind: i64, name: &str, keys: &Value, m
     for (key, value) in more.as_object().into_iter().flatten() {
         body[key] = value.clone();
     }
-    let mut result = cx.ask("DescribeConfigs", v, body)?["results"][0].take();
+    let mut result = cx.request("DescribeConfigs", v, body)?["results"][0].take();
     if let Some(configs) = result["configs"].as_array_mut() {
         configs.sort_by_key(|c| c["name"].as_str().map(str::to_owned));
     }
@@ -62,7 +62,7 @@ fn describe_case(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
             let Some(v) = version(v) else { return Ok(None) };
             let topic = cx.create("t", 1, &[("retention.ms", "777")])?;
             let resource = json!({"resourceType": TOPIC, "resourceName": topic, "configurationKeys": ["retention.ms"]});
-            cx.ask("DescribeConfigs", v, json!({"resources": [resource]}))?
+            cx.request("DescribeConfigs", v, json!({"resources": [resource]}))?
         }
         ["unknown", v] => {
             let Some(v) = version(v) else { return Ok(None) };
@@ -90,7 +90,7 @@ fn describe_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     if let Some(kind) = what.strip_prefix("type").and_then(number) {
         return describe(cx, 4, kind, "x", &Value::Null, &plain).map(Some);
     }
-    let broker = cx.facts.node.to_string();
+    let broker = cx.info.node.to_string();
     Ok(Some(match what {
         "three-keys" | "no-keys" | "key-twice" => {
             let topic = cx.create("t", 1, &[])?;
@@ -133,7 +133,7 @@ fn describe_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 /// AlterConfigs of one topic.
 fn alter_topic(cx: &mut Context<'_>, v: i16, topic: &str, configs: &Value) -> Result<Value> {
     let resource = json!({"resourceType": TOPIC, "resourceName": topic, "configs": configs});
-    cx.ask("AlterConfigs", v, json!({"resources": [resource]}))
+    cx.request("AlterConfigs", v, json!({"resources": [resource]}))
 }
 
 fn alter(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
@@ -167,7 +167,7 @@ fn alter(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
             let topic = cx.create("t", 1, &[])?;
             let configs = json!([{"name": "flush.ms", "value": "999"}]);
             let resource = json!({"resourceType": TOPIC, "resourceName": topic, "configs": configs});
-            cx.ask_or_silence("AlterConfigs", 2, json!({"resources": [resource, resource]}))?
+            cx.request_or_silence("AlterConfigs", 2, json!({"resources": [resource, resource]}))?
         }
         _ => return Ok(None),
     }))
@@ -187,7 +187,7 @@ fn op(key: &str, operation: i64, value: impl Into<Value>) -> Value {
 fn change(cx: &mut Context<'_>, kind: i64, name: &str, configs: &Value, validate: bool) -> Result<Value> {
     let resource = json!({"resourceType": kind, "resourceName": name, "configs": configs});
     let body = json!({"resources": [resource], "validateOnly": validate});
-    Ok(cx.ask("IncrementalAlterConfigs", 1, body)?["responses"][0].take())
+    Ok(cx.request("IncrementalAlterConfigs", 1, body)?["responses"][0].take())
 }
 
 fn incremental(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
@@ -199,7 +199,7 @@ fn incremental(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
             let Some(v) = version(v) else { return Ok(None) };
             let topic = cx.create("t", 1, &[("retention.ms", "777")])?;
             let resource = json!({"resourceType": TOPIC, "resourceName": topic, "configs": [op("flush.ms", 0, "5")]});
-            let reply = cx.ask("IncrementalAlterConfigs", v, json!({"resources": [resource]}))?;
+            let reply = cx.request("IncrementalAlterConfigs", v, json!({"resources": [resource]}))?;
             json!([reply, value(cx, &topic, "flush.ms")?, value(cx, &topic, "retention.ms")?])
         }
         [what @ ("unknown-key" | "bad-value" | "null-value" | "negative")] => {
@@ -253,7 +253,7 @@ fn incremental(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
 }
 
 fn broker(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
-    let own = cx.facts.node.to_string();
+    let own = cx.info.node.to_string();
     Ok(Some(match what {
         // A removed read-only config, which is treated like any unknown name.
         "broker-readonly" => change(cx, BROKER, &own, &json!([op("zookeeper.connect", 0, "x")]), false)?,
@@ -266,7 +266,7 @@ fn broker(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 fn list(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(match what {
         "v0" => {
-            let reply = cx.ask("ListConfigResources", 0, json!({}))?;
+            let reply = cx.request("ListConfigResources", 0, json!({}))?;
             json!({"errorCode": reply["errorCode"], "list": "any"})
         }
         "topic" => {
@@ -277,7 +277,7 @@ fn list(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let reply = cx.names.normal(&reply);
             json!({"errorCode": reply["errorCode"], "ours": ours})
         }
-        "bad-type" => cx.ask("ListConfigResources", 1, json!({"resourceTypes": [99]}))?,
+        "bad-type" => cx.request("ListConfigResources", 1, json!({"resourceTypes": [99]}))?,
         _ => return Ok(None),
     }))
 }

@@ -42,7 +42,7 @@ fn find(cx: &mut Context<'_>, v: i16, kind: i64, keys: &[&str]) -> Result<Value>
         _ => json!({"keyType": kind, "coordinatorKeys": keys}),
     };
     cx.until(
-        |cx| cx.ask("FindCoordinator", v, body.clone()),
+        |cx| cx.request("FindCoordinator", v, body.clone()),
         |found| !found.to_string().contains("COORDINATOR_NOT_AVAILABLE"),
     )
 }

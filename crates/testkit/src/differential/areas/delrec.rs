@@ -23,25 +23,25 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let (Some(first), Some(second)) = (number(first), number(second)) else { return Ok(None) };
             let topic = six(cx)?;
             let partitions = json!([{"partitionIndex": 0, "offset": first}, {"partitionIndex": 0, "offset": second}]);
-            let answer = ask(cx, 2, &topic, &partitions, 10_000)?;
-            Ok(Some(json!([answer, start(cx, &topic)?])))
+            let response = request(cx, 2, &topic, &partitions, 10_000)?;
+            Ok(Some(json!([response, start(cx, &topic)?])))
         }
         ["no-partitions"] => {
             let topic = six(cx)?;
-            ask(cx, 2, &topic, &json!([]), 10_000).map(Some)
+            request(cx, 2, &topic, &json!([]), 10_000).map(Some)
         }
         ["produce-after"] => produce_after(cx).map(Some),
         ["two-partitions"] => two_partitions(cx).map(Some),
         ["timeout0"] => {
             let topic = six(cx)?;
-            ask(cx, 2, &topic, &json!([{"partitionIndex": 0, "offset": 1}]), 0).map(Some)
+            request(cx, 2, &topic, &json!([{"partitionIndex": 0, "offset": 1}]), 0).map(Some)
         }
         [what] => match (version(what), what.strip_prefix("to").and_then(number)) {
             (Some(v), _) => in_version(cx, v).map(Some),
             (None, Some(offset)) => {
                 let topic = six(cx)?;
-                let answer = to(cx, &topic, offset)?;
-                Ok(Some(json!([answer, start(cx, &topic)?])))
+                let response = to(cx, &topic, offset)?;
+                Ok(Some(json!([response, start(cx, &topic)?])))
             }
             (None, None) => Ok(None),
         },
@@ -56,14 +56,14 @@ fn six(cx: &mut Context<'_>) -> Result<String> {
     Ok(topic)
 }
 
-fn ask(cx: &mut Context<'_>, v: i16, topic: &str, partitions: &Value, timeout_ms: i32) -> Result<Value> {
+fn request(cx: &mut Context<'_>, v: i16, topic: &str, partitions: &Value, timeout_ms: i32) -> Result<Value> {
     let topics = json!([{"name": topic, "partitions": partitions}]);
-    cx.ask("DeleteRecords", v, json!({"topics": topics, "timeoutMs": timeout_ms}))
+    cx.request("DeleteRecords", v, json!({"topics": topics, "timeoutMs": timeout_ms}))
 }
 
 /// Deletes records up to `offset` and returns the response's topics.
 fn to(cx: &mut Context<'_>, topic: &str, offset: i64) -> Result<Value> {
-    Ok(ask(cx, 2, topic, &json!([{"partitionIndex": 0, "offset": offset}]), 10_000)?["topics"].take())
+    Ok(request(cx, 2, topic, &json!([{"partitionIndex": 0, "offset": offset}]), 10_000)?["topics"].take())
 }
 
 fn start(cx: &mut Context<'_>, topic: &str) -> Result<Value> {
@@ -72,7 +72,7 @@ fn start(cx: &mut Context<'_>, topic: &str) -> Result<Value> {
 
 fn in_version(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     let topic = six(cx)?;
-    let answer = ask(cx, v, &topic, &json!([{"partitionIndex": 0, "offset": 4}]), 10_000)?;
+    let response = request(cx, v, &topic, &json!([{"partitionIndex": 0, "offset": 4}]), 10_000)?;
     let mut offsets = Vec::new();
     for timestamp in [-2, -1] {
         let mut found = cx.list_offset(&topic, 0, timestamp)?;
@@ -81,7 +81,7 @@ fn in_version(cx: &mut Context<'_>, v: i16) -> Result<Value> {
         }
         offsets.push(cx.names.normal(&found));
     }
-    Ok(json!([answer, offsets[0], offsets[1]]))
+    Ok(json!([response, offsets[0], offsets[1]]))
 }
 
 fn backwards(cx: &mut Context<'_>) -> Result<Value> {
@@ -93,8 +93,8 @@ fn backwards(cx: &mut Context<'_>) -> Result<Value> {
 fn unknown(cx: &mut Context<'_>) -> Result<Value> {
     let topic = six(cx)?;
     let none = cx.name("none");
-    let of_topic = ask(cx, 2, &none, &json!([{"partitionIndex": 0, "offset": 1}]), 10_000)?;
-    let of_partition = ask(cx, 2, &topic, &json!([{"partitionIndex": 3, "offset": 1}]), 10_000)?;
+    let of_topic = request(cx, 2, &none, &json!([{"partitionIndex": 0, "offset": 1}]), 10_000)?;
+    let of_partition = request(cx, 2, &topic, &json!([{"partitionIndex": 3, "offset": 1}]), 10_000)?;
     Ok(json!([of_topic, of_partition]))
 }
 
@@ -112,7 +112,7 @@ fn policy_changed(cx: &mut Context<'_>) -> Result<Value> {
     let config = json!({"name": "cleanup.policy", "configOperation": 0, "value": "delete"});
     let resource = json!({"resourceType": 2, "resourceName": topic, "configs": [config]});
     cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource]}))?;
-    let is_done = |answer: &Value| answer[0]["partitions"][0]["errorCode"] == error(0);
+    let is_done = |response: &Value| response[0]["partitions"][0]["errorCode"] == error(0);
     let after = cx.until(|cx| to(cx, &topic, 2), is_done)?;
     Ok(json!([before, after]))
 }
@@ -121,11 +121,11 @@ fn produce_after(cx: &mut Context<'_>) -> Result<Value> {
     let topic = six(cx)?;
     cx.delete_records(&topic, 0, 4)?;
     let batch = Batch::of(1, cx.t0()).build();
-    let mut answer = cx.produce(&topic, 0, &batch)?;
-    if let Some(answer) = answer.as_object_mut() {
-        answer.remove("index");
+    let mut response = cx.produce(&topic, 0, &batch)?;
+    if let Some(response) = response.as_object_mut() {
+        response.remove("index");
     }
-    Ok(cx.names.normal(&answer))
+    Ok(cx.names.normal(&response))
 }
 
 fn two_partitions(cx: &mut Context<'_>) -> Result<Value> {
@@ -134,8 +134,8 @@ fn two_partitions(cx: &mut Context<'_>) -> Result<Value> {
         cx.six(&topic, partition)?;
     }
     let partitions = json!([{"partitionIndex": 0, "offset": 1}, {"partitionIndex": 1, "offset": 99}]);
-    let answer = ask(cx, 2, &topic, &partitions, 10_000)?;
-    let answers = answer["topics"][0]["partitions"].as_array().with_context(|| format!("{answer}"))?;
-    let by_index = answers.iter().map(|answer| (answer["partitionIndex"].to_string(), answer.clone()));
+    let response = request(cx, 2, &topic, &partitions, 10_000)?;
+    let responses = response["topics"][0]["partitions"].as_array().with_context(|| format!("{response}"))?;
+    let by_index = responses.iter().map(|response| (response["partitionIndex"].to_string(), response.clone()));
     Ok(Value::Object(by_index.collect()))
 }

@@ -20,13 +20,13 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
                 return Ok(None);
             };
             let topic = six(cx)?;
-            ask(cx, v, &topic, json!([{"partition": 0, "currentLeaderEpoch": epoch}]), json!({})).map(Some)
+            send(cx, v, &topic, json!([{"partition": 0, "currentLeaderEpoch": epoch}]), json!({})).map(Some)
         }
         [what] => match what.strip_prefix("last-fetched-epoch").and_then(number) {
             Some(epoch) => {
                 let topic = six(cx)?;
                 let partition = json!([{"partition": 0, "fetchOffset": 3, "lastFetchedEpoch": epoch}]);
-                ask(cx, 12, &topic, partition, json!({})).map(Some)
+                send(cx, 12, &topic, partition, json!({})).map(Some)
             }
             None => single(cx, what),
         },
@@ -64,26 +64,26 @@ fn request(entry: &Value, partitions: Value, more: Value) -> Value {
     body
 }
 
-fn ask(cx: &mut Context<'_>, v: i16, topic: &str, partitions: Value, more: Value) -> Result<Value> {
+fn send(cx: &mut Context<'_>, v: i16, topic: &str, partitions: Value, more: Value) -> Result<Value> {
     let entry = entry(cx, v, topic)?;
-    cx.ask("Fetch", v, request(&entry, partitions, more))
+    cx.request("Fetch", v, request(&entry, partitions, more))
 }
 
 fn versioned(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Value> {
     match what {
         "whole" => {
             let topic = six(cx)?;
-            ask(cx, v, &topic, json!([{"partition": 0}]), json!({}))
+            send(cx, v, &topic, json!([{"partition": 0}]), json!({}))
         }
         "empty" => {
             let topic = cx.create("t", 1, &[])?;
-            ask(cx, v, &topic, json!([{"partition": 0}]), json!({}))
+            send(cx, v, &topic, json!([{"partition": 0}]), json!({}))
         }
         "two-topics" => two_topics(cx, v),
         _ => {
             let topic = six(cx)?;
             let replica = if v < 15 { json!({"replicaId": 5}) } else { json!({"replicaState": {"replicaId": 5}}) };
-            ask(cx, v, &topic, json!([{"partition": 0}]), replica)
+            send(cx, v, &topic, json!([{"partition": 0}]), replica)
         }
     }
 }
@@ -99,7 +99,7 @@ fn two_topics(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     if let Some(topics) = body["topics"].as_array_mut() {
         topics.push(second);
     }
-    cx.ask("Fetch", v, body)
+    cx.request("Fetch", v, body)
 }
 
 fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
@@ -108,13 +108,13 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let topic = cx.create("t", 1, &[])?;
             let mut out = Vec::new();
             for (v, partition) in [(12, 5), (13, 5), (12, -1)] {
-                out.push(ask(cx, v, &topic, json!([{"partition": partition}]), json!({}))?);
+                out.push(send(cx, v, &topic, json!([{"partition": partition}]), json!({}))?);
             }
             out.into()
         }
         "known-and-unknown-partition" => {
             let topic = six(cx)?;
-            ask(cx, 12, &topic, json!([{"partition": 0}, {"partition": 9}]), json!({}))?
+            send(cx, 12, &topic, json!([{"partition": 0}, {"partition": 9}]), json!({}))?
         }
         "old-id" => old_id(cx)?,
         "known-and-unknown-id" => {
@@ -125,7 +125,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             if let Some(topics) = body["topics"].as_array_mut() {
                 topics.push(unknown);
             }
-            cx.ask("Fetch", 13, body)?
+            cx.request("Fetch", 13, body)?
         }
         "topic-twice" => {
             let topic = cx.create("t", 2, &[])?;
@@ -134,9 +134,9 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             cx.produce_ok(&topic, 1, &batch)?;
             let entry = |p: i32| json!({"topic": topic, "partitions": limited(json!([{"partition": p}]))});
             let body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "topics": [entry(0), entry(1)]});
-            cx.ask("Fetch", 12, body)?
+            cx.request("Fetch", 12, body)?
         }
-        "no-topics" => cx.ask("Fetch", 12, json!({"maxWaitMs": 0, "minBytes": 0, "topics": []}))?,
+        "no-topics" => cx.request("Fetch", 12, json!({"maxWaitMs": 0, "minBytes": 0, "topics": []}))?,
         "maxbytes-neg" => with(cx, json!([{"partition": 0}]), json!({"maxBytes": -1}))?,
         "partmax-neg" => with(cx, json!([{"partition": 0, "partitionMaxBytes": -1}]), json!({}))?,
         "isolation1" => with(cx, json!([{"partition": 0}]), json!({"isolationLevel": 1}))?,
@@ -152,7 +152,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         }
         "metadata-topic" => {
             let body = request(&json!({"topic": "__cluster_metadata"}), json!([{"partition": 0}]), json!({}));
-            cx.ask("Fetch", 12, body)?
+            cx.request("Fetch", 12, body)?
         }
         _ => return Ok(None),
     }))
@@ -160,7 +160,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 
 fn with(cx: &mut Context<'_>, partitions: Value, more: Value) -> Result<Value> {
     let topic = six(cx)?;
-    ask(cx, 12, &topic, partitions, more)
+    send(cx, 12, &topic, partitions, more)
 }
 
 fn old_id(cx: &mut Context<'_>) -> Result<Value> {
@@ -172,9 +172,9 @@ fn old_id(cx: &mut Context<'_>) -> Result<Value> {
     cx.produce_ok(&new, 0, &batch)?;
     let current = cx.learn_id(&new)?;
     let by_id = |id: &str| request(&json!({"topicId": id}), json!([{"partition": 0}]), json!({}));
-    let first = cx.ask("Fetch", 13, by_id(&old))?;
-    let second = cx.ask("Fetch", 13, by_id(&current))?;
-    let third = cx.ask("Fetch", 12, request(&json!({"topic": new}), json!([{"partition": 0}]), json!({})))?;
+    let first = cx.request("Fetch", 13, by_id(&old))?;
+    let second = cx.request("Fetch", 13, by_id(&current))?;
+    let third = cx.request("Fetch", 12, request(&json!({"topic": new}), json!([{"partition": 0}]), json!({})))?;
     Ok(json!([first, second, third]))
 }
 
@@ -184,16 +184,16 @@ fn waiting(cx: &mut Context<'_>, what: &str) -> Result<Value> {
     let waited = |limit: u64| started.elapsed() >= Duration::from_millis(limit);
     match what {
         "minbytes0" => {
-            let mut reply = ask(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 2000, "minBytes": 0}))?;
+            let mut reply = send(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 2000, "minBytes": 0}))?;
             Ok(json!({"reply": reply["responses"].take(), "quick": !waited(1000)}))
         }
         "waits" => {
-            let mut reply = ask(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 700, "minBytes": 1}))?;
+            let mut reply = send(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 700, "minBytes": 1}))?;
             Ok(json!({"reply": reply["responses"].take(), "waited": waited(600)}))
         }
         "error-answers-at-once" => {
             let both = json!([{"partition": 0}, {"partition": 7}]);
-            let mut reply = ask(cx, 12, &topic, both, json!({"maxWaitMs": 1500, "minBytes": 1}))?;
+            let mut reply = send(cx, 12, &topic, both, json!({"maxWaitMs": 1500, "minBytes": 1}))?;
             Ok(json!({"reply": reply["responses"].take(), "quick": !waited(1000)}))
         }
         _ => {
@@ -218,7 +218,7 @@ fn watermarks(cx: &mut Context<'_>) -> Result<Value> {
     let mut out = Vec::new();
     for _ in 0..3 {
         cx.produce_ok(&topic, 0, &batch)?;
-        let reply = ask(cx, 12, &topic, json!([{"partition": 0}]), json!({}))?;
+        let reply = send(cx, 12, &topic, json!([{"partition": 0}]), json!({}))?;
         let partition = &reply["responses"][0]["partitions"][0];
         out.push(json!({
             "highWatermark": partition["highWatermark"], "lastStableOffset": partition["lastStableOffset"],

@@ -108,11 +108,11 @@ fn client_id(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "unicode" => with_client_id(12, "클라이언".as_bytes()),
         _ => return Ok(None),
     };
-    answered(cx, &frame, 1).map(Some)
+    response_to(cx, &frame, 1).map(Some)
 }
 
 /// Sends a Metadata frame and summarises the response.
-fn answered(cx: &mut Context<'_>, frame: &[u8], version: i16) -> Result<Value> {
+fn response_to(cx: &mut Context<'_>, frame: &[u8], version: i16) -> Result<Value> {
     let mut client = cx.connect()?;
     client.send_frame(frame)?;
     let reply = wire::response("Metadata", version, &client.next_frame()?)?;
@@ -133,7 +133,7 @@ fn tags(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         }
         _ => return Ok(None),
     };
-    answered(cx, &frame, 9).map(Some)
+    response_to(cx, &frame, 9).map(Some)
 }
 
 fn pipelined(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {

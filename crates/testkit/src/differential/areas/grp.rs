@@ -14,7 +14,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     Ok(Some(match &id[..id.len() - 1] {
         ["join", "first"] => {
             let mut member = Member::new(cx, Joining::consumer(v, 1))?;
-            member.ask_to_join()?;
+            member.send_join()?;
             let reply = member.joined()?;
             cx.names.normal(&reply)
         }
@@ -40,7 +40,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["leave", which @ ("unknown" | "unknown-group")] => {
             let member = Member::stable(cx, 5)?;
             let group = if *which == "unknown" { member.group } else { cx.name("no") };
-            cx.ask("LeaveGroup", v, leave_body(v, &group, &["nobody"]))?
+            cx.request("LeaveGroup", v, leave_body(v, &group, &["nobody"]))?
         }
         ["hb", "ok"] => {
             let reply = Member::stable(cx, 5)?.heartbeat(v)?;
@@ -58,11 +58,11 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["describe", "unknown"] => {
             cx.coordinated()?;
             let group = cx.name("no");
-            cx.ask("DescribeGroups", v, json!({"groups": [group]}))?
+            cx.request("DescribeGroups", v, json!({"groups": [group]}))?
         }
         ["describe", "stable"] => {
             let member = Member::stable(cx, 5)?;
-            cx.ask("DescribeGroups", v, json!({"groups": [member.group]}))?
+            cx.request("DescribeGroups", v, json!({"groups": [member.group]}))?
         }
         ["list"] => list(cx, v)?,
         ["delete", which @ ("empty" | "stable")] => delete(cx, v, *which == "empty")?,
@@ -96,7 +96,7 @@ fn delete(cx: &mut Context<'_>, v: i16, empty: bool) -> Result<Value> {
     if empty {
         member.leave(3)?;
     }
-    let deleted = cx.ask("DeleteGroups", v, json!({"groupsNames": [member.group]}))?;
+    let deleted = cx.request("DeleteGroups", v, json!({"groupsNames": [member.group]}))?;
     if !empty {
         return Ok(deleted);
     }
@@ -124,11 +124,11 @@ fn without_version(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         }
         ["leave", "empty-list"] => {
             let member = Member::stable(cx, 5)?;
-            cx.ask("LeaveGroup", 3, leave_body(3, &member.group, &[])).map(Some)
+            cx.request("LeaveGroup", 3, leave_body(3, &member.group, &[])).map(Some)
         }
         ["leave", "pending"] => {
             let mut member = Member::new(cx, Joining::consumer(5, 1))?;
-            member.ask_to_join()?;
+            member.send_join()?;
             member.joined()?;
             let reply = member.leave(3)?;
             Ok(Some(cx.names.normal(&reply)))
@@ -136,13 +136,13 @@ fn without_version(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["delete", "offsets-only"] => {
             let topic = off::committed(cx, 5)?;
             let group = cx.name("g");
-            let deleted = cx.ask("DeleteGroups", 2, json!({"groupsNames": [group]}))?;
+            let deleted = cx.request("DeleteGroups", 2, json!({"groupsNames": [group]}))?;
             Ok(Some(json!([deleted, off::offset(cx, &topic, 0)?])))
         }
         ["delete", "twice-in-request"] => {
             let mut member = Member::stable(cx, 5)?;
             member.leave(3)?;
-            cx.ask("DeleteGroups", 2, json!({"groupsNames": [member.group, member.group]})).map(Some)
+            cx.request("DeleteGroups", 2, json!({"groupsNames": [member.group, member.group]})).map(Some)
         }
         _ => grp_rebalance::run(cx, id),
     }
@@ -207,7 +207,7 @@ fn protocol_twice(cx: &mut Context<'_>) -> Result<Value> {
     let mut joining = Joining::consumer(3, 1);
     joining.protocols.push(joining.protocols[0].clone());
     let mut member = Member::new(cx, joining)?;
-    member.ask_to_join()?;
+    member.send_join()?;
     Ok(match member.client.next_event(SILENCE * 2)? {
         Event::Silent => "NO_REPLY".into(),
         Event::Closed => "CONNECTION_CLOSED".into(),
@@ -227,7 +227,7 @@ fn bad_group_ids(cx: &mut Context<'_>) -> Result<Value> {
     cx.coordinated()?;
     let mut codes = Vec::new();
     for group in [String::new(), format!("{}{}", cx.name("g"), "x".repeat(1000))] {
-        let reply = cx.ask("JoinGroup", 3, Joining::consumer(3, 1).body(&group, ""))?;
+        let reply = cx.request("JoinGroup", 3, Joining::consumer(3, 1).body(&group, ""))?;
         codes.push(reply["errorCode"].clone());
     }
     Ok(codes.into())
@@ -282,7 +282,7 @@ fn described(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "two" => {
             cx.coordinated()?;
             let (a, b) = (cx.name("a"), cx.name("b"));
-            cx.ask("DescribeGroups", 3, json!({"groups": [a, a, b]}))?
+            cx.request("DescribeGroups", 3, json!({"groups": [a, a, b]}))?
         }
         _ => return Ok(None),
     }))

@@ -28,20 +28,20 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 /// A second member sends JoinGroup, and the first heartbeats until it sees the rebalance.
 fn second(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<(Member, Value)> {
     let mut second = Member::new(cx, joining)?;
-    second.ask_with_id()?;
+    second.send_join_with_id()?;
     for () in tries() {
         let heard = first.heartbeat(3)?;
         if heard["errorCode"] == REBALANCE_IN_PROGRESS {
             return Ok((second, heard));
         }
     }
-    bail!("the first member is not told to join again")
+    bail!("the first member did not get REBALANCE_IN_PROGRESS")
 }
 
 /// Joins a second member. Returns it, the first member's heartbeat response and both JoinGroup responses.
 fn two(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<(Member, [Value; 3])> {
     let (mut second, heard) = second(cx, first, joining)?;
-    first.ask_to_join()?;
+    first.send_join()?;
     let joined = first.joined()?;
     let other = second.joined()?;
     Ok((second, [heard, joined, other]))
@@ -89,11 +89,11 @@ fn common_protocol(cx: &mut Context<'_>) -> Result<Value> {
 }
 
 fn evicts(cx: &mut Context<'_>) -> Result<Value> {
-    let hasty = |number| Joining { rebalance_ms: 2000, ..Joining::consumer(5, number) };
-    let mut first = Member::alone(cx, hasty(1))?;
+    let short_timeout = |number| Joining { rebalance_ms: 2000, ..Joining::consumer(5, number) };
+    let mut first = Member::alone(cx, short_timeout(1))?;
     first.assign(&["a1"])?;
     let since = Instant::now();
-    let (mut second, _) = second(cx, &mut first, hasty(2))?;
+    let (mut second, _) = second(cx, &mut first, short_timeout(2))?;
     let joined = second.joined()?;
     let waited = since.elapsed().as_millis();
     let old = first.heartbeat(3)?;

@@ -6,14 +6,14 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::seed::producer_id;
-use super::stored::{answer, records};
+use super::stored::{records, response};
 use crate::batch::{Batch, Codec, Record};
 use crate::client::Event;
 use crate::differential::context::{Context, number, produce_body, version};
 use crate::differential::normalise::error;
 
 /// A producer id that no test broker has assigned.
-const NEVER_GIVEN: i64 = 4_000_000_007;
+const UNASSIGNED_ID: i64 = 4_000_000_007;
 const TIMEOUT: i64 = 60_000;
 
 /// Epoch, first sequence and number of records of a batch.
@@ -51,7 +51,7 @@ fn init(
         let (id, epoch) = producer.unwrap_or((-1, -1));
         (body["producerId"], body["producerEpoch"]) = (id.into(), epoch.into());
     }
-    cx.ask("InitProducerId", v, body)
+    cx.request("InitProducerId", v, body)
 }
 
 /// The batches of the single-producer cases that check only the responses and the log end offset.
@@ -90,7 +90,7 @@ fn batch(cx: &Context<'_>, producer_id: i64, (epoch, base_sequence, count): Sent
 /// Produces to the topic `t` and returns the error and base offset.
 fn send(cx: &mut Context<'_>, batch: &Batch) -> Result<String> {
     let topic = cx.name("t");
-    let reply = answer(cx, 9, &topic, &batch.build())?;
+    let reply = response(cx, 9, &topic, &batch.build())?;
     Ok(format!("{} @{}", error(reply["errorCode"].as_i64().unwrap_or(-1)), reply["baseOffset"]))
 }
 
@@ -123,12 +123,12 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "describe-producers-empty" => {
             let topic = cx.create("t", 1, &[])?;
             let topics = json!([{"name": topic, "partitionIndexes": [0]}]);
-            cx.ask("DescribeProducers", 0, json!({"topics": topics}))?
+            cx.request("DescribeProducers", 0, json!({"topics": topics}))?
         }
         "describe-producers-unknown" => {
             let (known, unknown) = (cx.create("t", 1, &[])?, cx.name("none"));
             let topics = json!([{"name": unknown, "partitionIndexes": [0]}, {"name": known, "partitionIndexes": [7]}]);
-            cx.ask("DescribeProducers", 0, json!({"topics": topics}))?
+            cx.request("DescribeProducers", 0, json!({"topics": topics}))?
         }
         _ => {
             let topic = cx.create("t", 1, &[])?;
@@ -147,7 +147,7 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
             let second = [send_all(cx, producer, &[(0, 1, 1), (0, 0, 1)])?, send_all(cx, other, &[(0, 0, 1)])?];
             json!([first, second].concat())
         }
-        "unallocated-pid" => json!(send_all(cx, NEVER_GIVEN, &[(0, 0, 1), (0, 0, 1), (0, 1, 1)])?),
+        "unallocated-pid" => json!(send_all(cx, UNASSIGNED_ID, &[(0, 0, 1), (0, 0, 1), (0, 1, 1)])?),
         "pid-pid-mix-nonidempotent" => {
             let first = send(cx, &batch(cx, producer, (0, 0, 1)))?;
             send(cx, &Batch::of(1, cx.t0()))?;
@@ -192,7 +192,7 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
             let packed = batch(cx, producer, (0, 0, 2)).with(Codec::Gzip);
             let all = [packed.clone(), packed, batch(cx, producer, (0, 2, 1))];
             all.iter()
-                .map(|sent| Ok(answer(cx, 9, topic, &sent.build())?["baseOffset"].take()))
+                .map(|sent| Ok(response(cx, 9, topic, &sent.build())?["baseOffset"].take()))
                 .collect::<Result<_>>()?
         }
         "dup-other-content" => {
@@ -200,8 +200,8 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
                 records: vec![Record::text(0, 0, "k0", value)],
                 ..batch(cx, producer, (0, 0, 1))
             };
-            let first = answer(cx, 9, topic, &of(cx, "a").build())?["baseOffset"].take();
-            let second = answer(cx, 9, topic, &of(cx, "b").build())?["baseOffset"].take();
+            let first = response(cx, 9, topic, &of(cx, "a").build())?["baseOffset"].take();
+            let second = response(cx, 9, topic, &of(cx, "b").build())?["baseOffset"].take();
             json!([first, second, records(cx)?])
         }
         "dup-after-delete-records" => {
@@ -227,7 +227,7 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
 
 /// The partition response with all its fields.
 fn whole(cx: &mut Context<'_>, topic: &str, sent: &[u8]) -> Result<Value> {
-    let reply = answer(cx, 9, topic, sent)?;
+    let reply = response(cx, 9, topic, sent)?;
     Ok(cx.names.normal(&reply))
 }
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::stored::{answer, reply_and_batches};
+use super::stored::{reply_and_batches, response};
 use crate::batch::{Batch, Codec, Record};
 use crate::differential::context::{Context, tries, version};
 use crate::differential::normalise::error;
@@ -34,7 +34,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let topic = cx.create("t", 1, &[])?;
             let mut outcome = Vec::new();
             for size in [1_048_588, 1_048_589] {
-                let code = answer(cx, 9, &topic, &of_size(cx.t0(), size))?["errorCode"].as_i64();
+                let code = response(cx, 9, &topic, &of_size(cx.t0(), size))?["errorCode"].as_i64();
                 outcome.push(json!({"size": size, "error": error(code.unwrap_or(-1))}));
             }
             outcome.into()
@@ -43,7 +43,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["rebuilt-smaller"] => rebuilt(cx, Codec::None, "gzip")?,
         ["segment"] => {
             let topic = cx.create("t", 1, &[("segment.bytes", "1048576"), ("max.message.bytes", "4000000")])?;
-            let reply = answer(cx, 9, &topic, &of_size(cx.t0(), 1_048_577))?;
+            let reply = response(cx, 9, &topic, &of_size(cx.t0(), 1_048_577))?;
             json!([cx.names.normal(&reply), cx.end(&topic, 0)?])
         }
         ["alter-limit-live"] => altered(cx, &good.build())?,
@@ -71,14 +71,14 @@ fn of_size(base_timestamp: i64, size: usize) -> Vec<u8> {
 /// Produces a batch, lowers the limit below its size, and produces it again.
 fn altered(cx: &mut Context<'_>, sent: &[u8]) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
-    let code = |answer: &Value| error(answer["errorCode"].as_i64().unwrap_or(-1));
-    let before = code(&answer(cx, 9, &topic, sent)?);
+    let code = |response: &Value| error(response["errorCode"].as_i64().unwrap_or(-1));
+    let before = code(&response(cx, 9, &topic, sent)?);
     let config = json!({"name": "max.message.bytes", "configOperation": 0, "value": "50"});
     let resource = json!({"resourceType": 2, "resourceName": topic, "configs": [config]});
     cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource], "validateOnly": false}))?;
     let mut after = before.clone();
     for () in tries() {
-        after = code(&answer(cx, 9, &topic, sent)?);
+        after = code(&response(cx, 9, &topic, sent)?);
         if after != before {
             break;
         }

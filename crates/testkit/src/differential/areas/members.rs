@@ -75,7 +75,7 @@ impl Member {
     }
 
     /// Sends JoinGroup.
-    pub(super) fn ask_to_join(&mut self) -> Result<()> {
+    pub(super) fn send_join(&mut self) -> Result<()> {
         let body = self.joining.body(&self.group, &self.id);
         self.client.send_frame(&wire::request("JoinGroup", self.joining.version, 1, Some(CLIENT), &body)?)
     }
@@ -92,22 +92,22 @@ impl Member {
 
     /// Sends JoinGroup and returns the response. Retries with the assigned member id after MEMBER_ID_REQUIRED.
     pub(super) fn join(&mut self) -> Result<Value> {
-        self.ask_to_join()?;
+        self.send_join()?;
         let reply = self.joined()?;
         if reply["errorCode"] != MEMBER_ID_REQUIRED {
             return Ok(reply);
         }
-        self.ask_to_join()?;
+        self.send_join()?;
         self.joined()
     }
 
     /// Gets a member id from MEMBER_ID_REQUIRED, then sends JoinGroup with it.
-    pub(super) fn ask_with_id(&mut self) -> Result<()> {
-        self.ask_to_join()?;
+    pub(super) fn send_join_with_id(&mut self) -> Result<()> {
+        self.send_join()?;
         if self.joined()?["errorCode"] != MEMBER_ID_REQUIRED {
-            bail!("the member was to be given an id first");
+            bail!("expected MEMBER_ID_REQUIRED");
         }
-        self.ask_to_join()
+        self.send_join()
     }
 
     fn own(&self) -> Value {

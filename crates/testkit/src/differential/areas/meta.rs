@@ -11,7 +11,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["known", v] => {
             let Some(v) = version(v) else { return Ok(None) };
             let topic = cx.create("t", 2, &[])?;
-            cx.ask("Metadata", v, json!({"topics": [{"name": topic}]})).map(sorted).map(Some)
+            cx.request("Metadata", v, json!({"topics": [{"name": topic}]})).map(sorted).map(Some)
         }
         ["all", list, v] => {
             let Some(v) = version(v) else { return Ok(None) };
@@ -23,7 +23,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         }
         ["none", v] => {
             let Some(v) = version(v) else { return Ok(None) };
-            Ok(Some(cx.ask("Metadata", v, json!({"topics": []}))?["topics"].take()))
+            Ok(Some(cx.request("Metadata", v, json!({"topics": []}))?["topics"].take()))
         }
         ["unknown", v] => {
             let Some(v) = version(v) else { return Ok(None) };
@@ -67,7 +67,7 @@ fn topics(cx: &mut Context<'_>, v: i16, topics: Value) -> Result<Value> {
     if v >= 4 {
         body["allowAutoTopicCreation"] = false.into();
     }
-    let mut reply = cx.ask("Metadata", v, body)?["topics"].take();
+    let mut reply = cx.request("Metadata", v, body)?["topics"].take();
     if let Some(topics) = reply.as_array_mut() {
         topics.sort_by_key(|t| t["name"].as_str().map(str::to_owned));
     }
@@ -80,9 +80,9 @@ fn auto_create(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     if v >= 4 {
         body["allowAutoTopicCreation"] = true.into();
     }
-    let first = cx.ask("Metadata", v, body.clone())?["topics"].take();
+    let first = cx.request("Metadata", v, body.clone())?["topics"].take();
     cx.learn_id(&name)?;
-    let mut then = cx.ask("Metadata", v, body)?["topics"][0].take();
+    let mut then = cx.request("Metadata", v, body)?["topics"][0].take();
     if let Some(topic) = then.as_object_mut() {
         topic.shift_remove("topicId");
     }
@@ -121,46 +121,46 @@ fn fifty(cx: &mut Context<'_>) -> Result<Value> {
         let body = json!({"topics": [{"name": name}], "allowAutoTopicCreation": true});
         cx.until(|cx| cx.call("Metadata", 12, body.clone()), |found| found["topics"][0]["errorCode"] == 0)?;
         let batch = Batch::of(1, cx.t0()).build();
-        let answer = cx.until(|cx| cx.produce(&name, 0, &batch), |answer| answer["errorCode"] == 0)?;
-        taken += i32::from(answer["errorCode"] == 0);
+        let response = cx.until(|cx| cx.produce(&name, 0, &batch), |response| response["errorCode"] == 0)?;
+        taken += i32::from(response["errorCode"] == 0);
     }
     Ok(taken.into())
 }
 
 fn operations(cx: &mut Context<'_>, topic: bool, v: i16) -> Result<Value> {
     let name = cx.create("t", 1, &[])?;
-    let mut ask = |field: &str| {
+    let mut request = |field: &str| {
         let mut body = json!({"topics": [{"name": name}]});
         body[field] = true.into();
         cx.call("Metadata", v, body)
     };
     if !topic {
-        return Ok(ask("includeClusterAuthorizedOperations")?["clusterAuthorizedOperations"].take());
+        return Ok(request("includeClusterAuthorizedOperations")?["clusterAuthorizedOperations"].take());
     }
-    let asked = ask("includeTopicAuthorizedOperations")?["topics"][0]["topicAuthorizedOperations"].take();
-    let not = ask("allowAutoTopicCreation")?["topics"][0]["topicAuthorizedOperations"].take();
-    Ok(json!([asked, not]))
+    let requested = request("includeTopicAuthorizedOperations")?["topics"][0]["topicAuthorizedOperations"].take();
+    let not = request("allowAutoTopicCreation")?["topics"][0]["topicAuthorizedOperations"].take();
+    Ok(json!([requested, not]))
 }
 
 fn describe_partitions(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     Ok(Some(match what {
         "unknown" => {
             let name = cx.name("no");
-            cx.ask("DescribeTopicPartitions", 0, json!({"topics": [{"name": name}]}))?
+            cx.request("DescribeTopicPartitions", 0, json!({"topics": [{"name": name}]}))?
         }
-        "bad-name" => cx.ask("DescribeTopicPartitions", 0, json!({"topics": [{"name": "a b"}]}))?,
+        "bad-name" => cx.request("DescribeTopicPartitions", 0, json!({"topics": [{"name": "a b"}]}))?,
         "limit2" => {
             let topic = cx.create("t", 3, &[])?;
             let mut body = json!({"topics": [{"name": topic}], "responsePartitionLimit": 2});
             let raw = cx.call("DescribeTopicPartitions", 0, body.clone())?;
             body["cursor"] = raw["nextCursor"].clone();
             let first = cx.names.normal(&raw);
-            json!([first, cx.ask("DescribeTopicPartitions", 0, body)?])
+            json!([first, cx.request("DescribeTopicPartitions", 0, body)?])
         }
         "cursor-unknown" => {
             let name = cx.name("t");
             let cursor = json!({"topicName": name, "partitionIndex": -1});
-            cx.ask("DescribeTopicPartitions", 0, json!({"topics": [{"name": name}], "cursor": cursor}))?
+            cx.request("DescribeTopicPartitions", 0, json!({"topics": [{"name": name}], "cursor": cursor}))?
         }
         _ => return Ok(None),
     }))
@@ -169,10 +169,10 @@ fn describe_partitions(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>
 fn cluster(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let with = json!({"includeClusterAuthorizedOperations": true});
     Ok(Some(match what {
-        "v0" => cx.ask("DescribeCluster", 0, with)?,
-        "v1" => cx.ask("DescribeCluster", 1, with)?,
-        "controllers" => cx.ask("DescribeCluster", 1, json!({"endpointType": 2}))?,
-        "endpoint3" => cx.ask("DescribeCluster", 1, json!({"endpointType": 3}))?,
+        "v0" => cx.request("DescribeCluster", 0, with)?,
+        "v1" => cx.request("DescribeCluster", 1, with)?,
+        "controllers" => cx.request("DescribeCluster", 1, json!({"endpointType": 2}))?,
+        "endpoint3" => cx.request("DescribeCluster", 1, json!({"endpointType": 3}))?,
         _ => return Ok(None),
     }))
 }

@@ -165,8 +165,8 @@ fn upgrade(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "malformed" => {
             let member = Member::stable(cx, 5)?;
             cx.create("t", 1, &[])?;
-            let refused = consumer(cx)?.beat()?;
-            json!([cx.names.normal(&refused), describe(cx, 0, &member.group)?["groupState"]])
+            let rejected = consumer(cx)?.beat()?;
+            json!([cx.names.normal(&rejected), describe(cx, 0, &member.group)?["groupState"]])
         }
         "not-synced" => {
             cx.coordinated()?;
@@ -180,12 +180,12 @@ fn upgrade(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let topic = cx.create("t", 1, &[])?;
             let mut member = Member::alone(cx, reading(5, &[&topic]))?;
             let mut second = Member::new(cx, reading(5, &[&topic]))?;
-            second.ask_with_id()?;
+            second.send_join_with_id()?;
             awaits_members(cx, &member.group)?;
             let joined = consumer(cx)?.beat()?;
-            let told = second.joined()?;
+            let rejoined = second.joined()?;
             let beat = member.heartbeat(3)?;
-            json!([fields(cx, &joined, &["errorCode"]), code(cx, &told), told["generationId"], code(cx, &beat)])
+            json!([fields(cx, &joined, &["errorCode"]), code(cx, &rejoined), rejoined["generationId"], code(cx, &beat)])
         }
         "data-of-the-assignor" => {
             cx.coordinated()?;
@@ -193,22 +193,22 @@ fn upgrade(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let mut member = Member::alone(cx, reading(5, &[&topic]))?;
             let own = wire::base64(&assignment(&[(&topic, &[0])], b"mine"));
             member.sync(3, &json!([{"memberId": member.id, "assignment": own}]))?;
-            let refused = consumer(cx)?.beat()?;
-            cx.names.normal(&refused)
+            let rejected = consumer(cx)?.beat()?;
+            cx.names.normal(&rejected)
         }
         "other-type" => {
             cx.create("t", 1, &[])?;
             let joining = Joining { protocol_type: "connect", ..Joining::consumer(5, 1) };
             let _member = Member::alone(cx, joining)?;
-            let refused = consumer(cx)?.beat()?;
-            cx.names.normal(&refused)
+            let rejected = consumer(cx)?.beat()?;
+            cx.names.normal(&rejected)
         }
         "owned-twice" => {
             cx.coordinated()?;
             let topic = cx.create("t", 1, &[])?;
             let mut first = Member::alone(cx, reading(5, &[&topic]))?;
             let mut second = Member::new(cx, reading(5, &[&topic]))?;
-            second.ask_with_id()?;
+            second.send_join_with_id()?;
             awaits_members(cx, &first.group)?;
             first.join()?;
             second.joined()?;
@@ -262,7 +262,7 @@ fn join(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     if what == "unknown-id" {
         "nobody".clone_into(&mut member.id);
     }
-    member.ask_to_join()?;
+    member.send_join()?;
     let first = member.joined()?;
     let second = match first["errorCode"] == 79 {
         true => member.join()?,
@@ -397,8 +397,8 @@ fn described(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let (_consumer, member) = mixed(cx)?;
     Ok(Some(match what {
         "mixed" => shown(cx, &member.group)?,
-        "as-classic-v5" => cx.ask("DescribeGroups", 5, json!({"groups": [member.group]}))?,
-        "as-classic-v6" => cx.ask("DescribeGroups", 6, json!({"groups": [member.group]}))?,
+        "as-classic-v5" => cx.request("DescribeGroups", 5, json!({"groups": [member.group]}))?,
+        "as-classic-v6" => cx.request("DescribeGroups", 6, json!({"groups": [member.group]}))?,
         _ => return Ok(None),
     }))
 }

@@ -24,7 +24,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             for v in [7, 8, 9] {
                 let mut body = fetch_body(cx, &topic, Some(&[0]));
                 body["requireStable"] = true.into();
-                replies.push(ask_fetch(cx, v, &body)?);
+                replies.push(send_fetch(cx, v, &body)?);
             }
             Ok(Some(replies.into()))
         }
@@ -42,9 +42,9 @@ pub(super) fn commit_body(cx: &Context<'_>, topic: &str, offsets: &[(i32, i64)])
     json!({"groupId": cx.name("g"), "generationIdOrMemberEpoch": -1, "memberId": "", "topics": [topic]})
 }
 
-pub(super) fn ask_commit(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
+pub(super) fn send_commit(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
     let body = wire::fit("OffsetCommitRequest", v, body)?;
-    cx.ask("OffsetCommit", v, body)
+    cx.request("OffsetCommit", v, body)
 }
 
 /// Creates a topic with three partitions and commits an offset for partition 0.
@@ -57,7 +57,7 @@ pub(super) fn committed(cx: &mut Context<'_>, offset: i64) -> Result<String> {
 
 pub(super) fn put(cx: &mut Context<'_>, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {
     let body = commit_body(cx, topic, offsets);
-    let reply = ask_commit(cx, 8, &body)?;
+    let reply = send_commit(cx, 8, &body)?;
     if !reply["topics"][0]["partitions"][0]["errorCode"].as_str().is_some_and(|code| code.starts_with("NONE")) {
         bail!("not committed: {reply}");
     }
@@ -71,13 +71,13 @@ pub(super) fn offset(cx: &mut Context<'_>, topic: &str, partition: i32) -> Resul
 
 fn fetched(cx: &mut Context<'_>, topic: &str, partition: i32) -> Result<Value> {
     let body = fetch_body(cx, topic, Some(&[partition]));
-    Ok(ask_fetch(cx, 8, &body)?["groups"][0]["topics"][0]["partitions"][0].take())
+    Ok(send_fetch(cx, 8, &body)?["groups"][0]["topics"][0]["partitions"][0].take())
 }
 
 /// The OffsetFetch response for the case's group and partition 0.
 pub(super) fn fetch(cx: &mut Context<'_>, v: i16, topic: &str) -> Result<Value> {
     let body = fetch_body(cx, topic, Some(&[0]));
-    ask_fetch(cx, v, &body)
+    send_fetch(cx, v, &body)
 }
 
 /// An OffsetFetch body for some partitions of a topic, or for all topics, with the fields of all versions.
@@ -99,9 +99,9 @@ fn group_body(group: &str, topics: &Value) -> Value {
     json!({"groupId": group["groupId"], "topics": named, "groups": [group]})
 }
 
-fn ask_fetch(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
+fn send_fetch(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
     let body = wire::fit("OffsetFetchRequest", v, body)?;
-    cx.ask("OffsetFetch", v, body)
+    cx.request("OffsetFetch", v, body)
 }
 
 fn commit_in(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
@@ -109,12 +109,12 @@ fn commit_in(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> 
         "simple" => {
             let topic = cx.create("t", 1, &[])?;
             let body = commit_body(cx, &topic, &[(0, 5)]);
-            ask_commit(cx, v, &body).map(Some)
+            send_commit(cx, v, &body).map(Some)
         }
         "unknown-topic" => {
             let topic = cx.name("no");
             let body = commit_body(cx, &topic, &[(0, 5)]);
-            ask_commit(cx, v, &body).map(Some)
+            send_commit(cx, v, &body).map(Some)
         }
         "member-ok" | "member-bad-gen" => {
             let topic = cx.create("t", 3, &[])?;
@@ -151,24 +151,24 @@ fn fetch_in(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
         let other = cx.create("u", 1, &[])?;
         put(cx, &other, &[(0, 7)])?;
         let body = fetch_body(cx, &topic, None);
-        return ask_fetch(cx, v, &body).map(Some);
+        return send_fetch(cx, v, &body).map(Some);
     }
     let topic = committed(cx, 5)?;
-    let asked = fetch_body(cx, &topic, Some(&[0, 1]));
+    let requested = fetch_body(cx, &topic, Some(&[0, 1]));
     let one = |cx: &Context<'_>, topic: &str, partition| fetch_body(cx, topic, Some(&[partition]));
     Ok(Some(match what {
-        "one" => ask_fetch(cx, v, &asked)?,
+        "one" => send_fetch(cx, v, &requested)?,
         "unknown-group" => {
             let topics = one(cx, &topic, 0)["groups"][0]["topics"].take();
             let body = group_body(&cx.name("no"), &topics);
-            ask_fetch(cx, v, &body)?
+            send_fetch(cx, v, &body)?
         }
         "unknown-topic" => {
             let of_topic = one(cx, &cx.name("no"), 0);
             let of_partition = one(cx, &topic, 9);
-            json!([ask_fetch(cx, v, &of_topic)?, ask_fetch(cx, v, &of_partition)?])
+            json!([send_fetch(cx, v, &of_topic)?, send_fetch(cx, v, &of_partition)?])
         }
-        "empty-list" => ask_fetch(cx, v, &group_body(&cx.name("g"), &json!([])))?,
+        "empty-list" => send_fetch(cx, v, &group_body(&cx.name("g"), &json!([])))?,
         _ => return Ok(None),
     }))
 }
@@ -186,32 +186,32 @@ fn commit_once(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "metadata4096" | "metadata4097" => {
             let length: usize = what["metadata".len()..].parse()?;
             body["topics"][0]["partitions"][0]["committedMetadata"] = "m".repeat(length).into();
-            let reply = ask_commit(cx, 8, &body)?;
+            let reply = send_commit(cx, 8, &body)?;
             let kept = fetched(cx, &topic, 0)?["metadata"].as_str().map_or(0, str::len);
             json!([reply, kept])
         }
         "partition-twice" => {
             let body = commit_body(cx, &topic, &[(0, 1), (0, 2)]);
-            json!([ask_commit(cx, 8, &body)?, offset(cx, &topic, 0)?])
+            json!([send_commit(cx, 8, &body)?, offset(cx, &topic, 0)?])
         }
         "good-and-bad" => {
             let bad = commit_body(cx, &cx.name("no"), &[(0, 5)])["topics"][0].take();
             body["topics"].as_array_mut().context("topics")?.push(bad);
-            ask_commit(cx, 8, &body)?
+            send_commit(cx, 8, &body)?
         }
         "internal-topic" => {
             let body = commit_body(cx, "__consumer_offsets", &[(0, 5)]);
-            ask_commit(cx, 8, &body)?
+            send_commit(cx, 8, &body)?
         }
         "generation-empty-group" => {
             put(cx, &topic, &[(0, 5)])?;
             (body["memberId"], body["generationIdOrMemberEpoch"]) = ("nobody".into(), 1.into());
-            ask_commit(cx, 8, &body)?["topics"][0]["partitions"][0]["errorCode"].take()
+            send_commit(cx, 8, &body)?["topics"][0]["partitions"][0]["errorCode"].take()
         }
         "v10-old-id" => {
             cx.delete(&topic)?;
             cx.create("t", 1, &[])?;
-            ask_commit(cx, 10, &body)?
+            send_commit(cx, 10, &body)?
         }
         _ => return Ok(None),
     }))
@@ -220,9 +220,9 @@ fn commit_once(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 /// Commits an offset, fetches it, and returns both responses.
 fn then_fetched(cx: &mut Context<'_>, topic: &str, offset: i64) -> Result<Vec<Value>> {
     let body = commit_body(cx, topic, &[(0, offset)]);
-    let committed = ask_commit(cx, 8, &body)?;
+    let committed = send_commit(cx, 8, &body)?;
     let body = fetch_body(cx, topic, Some(&[0]));
-    Ok(vec![committed, ask_fetch(cx, 8, &body)?])
+    Ok(vec![committed, send_fetch(cx, 8, &body)?])
 }
 
 fn fetch_once(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
@@ -230,15 +230,15 @@ fn fetch_once(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "duplicates" => {
             let topic = committed(cx, 5)?;
             let body = fetch_body(cx, &topic, Some(&[0, 0]));
-            ask_fetch(cx, 7, &body)?
+            send_fetch(cx, 7, &body)?
         }
-        "no-groups" => cx.ask("OffsetFetch", 8, json!({"groups": []}))?,
+        "no-groups" => cx.request("OffsetFetch", 8, json!({"groups": []}))?,
         "empty-group-id" => {
             let topic = cx.create("t", 1, &[])?;
             let topics = fetch_body(cx, &topic, Some(&[0]))["groups"][0]["topics"].take();
             let mut replies = Vec::new();
             for v in [1, 7, 8] {
-                replies.push(ask_fetch(cx, v, &group_body("", &topics))?);
+                replies.push(send_fetch(cx, v, &group_body("", &topics))?);
             }
             replies.into()
         }
@@ -249,7 +249,7 @@ fn fetch_once(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             for (id, epoch) in [(&*member.id, member.generation), ("nobody", 5)] {
                 let mut body = fetch_body(cx, &topic, Some(&[0]));
                 (body["groups"][0]["memberId"], body["groups"][0]["memberEpoch"]) = (id.into(), epoch.into());
-                replies.push(ask_fetch(cx, 9, &body)?);
+                replies.push(send_fetch(cx, 9, &body)?);
             }
             replies.into()
         }
@@ -261,8 +261,8 @@ fn delete(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = committed(cx, 3)?;
     let group = cx.name("g");
     Ok(Some(match what {
-        "unknown-group" => ask_delete(cx, &cx.name("no"), &topic)?,
-        "unknown-topic" => ask_delete(cx, &group, &cx.name("no"))?,
+        "unknown-group" => send_delete(cx, &cx.name("no"), &topic)?,
+        "unknown-topic" => send_delete(cx, &group, &cx.name("no"))?,
         "subscribed" | "not-subscribed" => {
             let other = cx.create("u", 1, &[])?;
             put(cx, &other, &[(0, 3)])?;
@@ -270,15 +270,15 @@ fn delete(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             joining.protocols[0].1 = subscription(&topic);
             Member::alone(cx, joining)?.assign(&["a1"])?;
             let deleted = if what == "subscribed" { topic } else { other };
-            json!([ask_delete(cx, &group, &deleted)?, offset(cx, &deleted, 0)?])
+            json!([send_delete(cx, &group, &deleted)?, offset(cx, &deleted, 0)?])
         }
         _ => return Ok(None),
     }))
 }
 
-pub(super) fn ask_delete(cx: &mut Context<'_>, group: &str, topic: &str) -> Result<Value> {
+pub(super) fn send_delete(cx: &mut Context<'_>, group: &str, topic: &str) -> Result<Value> {
     let topics = json!([{"name": topic, "partitions": [{"partitionIndex": 0}]}]);
-    cx.ask("OffsetDelete", 0, json!({"groupId": group, "topics": topics}))
+    cx.request("OffsetDelete", 0, json!({"groupId": group, "topics": topics}))
 }
 
 /// A consumer's subscription, version 0: one topic and no user data.

@@ -41,8 +41,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         [minisr, acks] if minisr.starts_with("minisr") => {
             let Some(acks) = acks_of(acks) else { return Ok(None) };
             let batch = Batch::of(3, cx.t0()).build();
-            let least = &minisr["minisr".len()..];
-            reply_and_stored(cx, 12, acks, &[("min.insync.replicas", least)], &batch).map(Some)
+            let min = &minisr["minisr".len()..];
+            reply_and_stored(cx, 12, acks, &[("min.insync.replicas", min)], &batch).map(Some)
         }
         ["bad-name", what] => {
             let name = match *what {
@@ -109,15 +109,15 @@ fn reply_and_stored(cx: &mut Context<'_>, v: i16, acks: i16, configs: &[(&str, &
     Ok(json!({"reply": reply, "stored": cx.stored_fields(&topic, 0, batch)?}))
 }
 
-fn whole(cx: &mut Context<'_>, v: i16, refused: bool) -> Result<Value> {
-    let configs: &[(&str, &str)] = if refused { &[("cleanup.policy", "compact")] } else { &[] };
+fn whole(cx: &mut Context<'_>, v: i16, rejected: bool) -> Result<Value> {
+    let configs: &[(&str, &str)] = if rejected { &[("cleanup.policy", "compact")] } else { &[] };
     let topic = cx.create("t", 1, configs)?;
     let mut batch = Batch::of(3, cx.t0());
-    if refused {
+    if rejected {
         batch.records[1].key = None;
     }
     let body = body(cx, v, &topic, 0, -1, &batch.build())?;
-    cx.ask("Produce", v, body)
+    cx.request("Produce", v, body)
 }
 
 /// Versions that were removed; they are not in the schema.
@@ -153,7 +153,7 @@ fn bad_acks(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             if let Some(topics) = body["topicData"].as_array_mut() {
                 topics.push(second);
             }
-            let mut reply = cx.ask("Produce", 9, body)?;
+            let mut reply = cx.request("Produce", 9, body)?;
             if let Some(topics) = reply["responses"].as_array_mut() {
                 topics.sort_by_key(|t| t["name"].as_str().map(str::to_owned));
             }
@@ -200,13 +200,13 @@ fn versioned(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> 
             let reply = partition_reply(cx, v, &name, 0)?;
             json!([reply, cx.metadata(&name)?["errorCode"]])
         }
-        "no-topics" => cx.ask("Produce", v, json!({"acks": 1, "timeoutMs": 1000, "topicData": []}))?,
+        "no-topics" => cx.request("Produce", v, json!({"acks": 1, "timeoutMs": 1000, "topicData": []}))?,
         "empty-records" | "null-records" => {
             let topic = cx.create("t", 1, &[])?;
             let records = if what == "empty-records" { json!("") } else { Value::Null };
             let mut body = produce_body(&topic, 0, 1, &[]);
             body["topicData"][0]["partitionData"][0]["records"] = records;
-            match cx.ask_or_silence("Produce", v, body)? {
+            match cx.request_or_silence("Produce", v, body)? {
                 Value::String(text) => text.into(),
                 mut reply => one_partition(&mut reply["responses"][0]["partitionResponses"][0]),
             }
@@ -221,7 +221,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         let topic = cx.create("t", 1, &[])?;
         let mut body = produce_body(&topic, 0, -1, &good.build());
         body["timeoutMs"] = timeout.into();
-        return cx.ask("Produce", 12, body).map(Some);
+        return cx.request("Produce", 12, body).map(Some);
     }
     Ok(Some(match what {
         "v14" => {
@@ -231,12 +231,12 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         }
         "v13-unknown-id" => {
             let body = by_id(&[UNKNOWN_ID], &good);
-            cx.ask("Produce", 13, body)?
+            cx.request("Produce", 13, body)?
         }
         "v13-known-and-unknown-id" => {
             let topic = cx.create("t", 1, &[])?;
             let known = cx.id(&topic)?;
-            cx.ask("Produce", 13, by_id(&[&known, UNKNOWN_ID], &good))?
+            cx.request("Produce", 13, by_id(&[&known, UNKNOWN_ID], &good))?
         }
         "v13-old-id" => old_id(cx, &good)?,
         "cluster-metadata" => partition_reply(cx, 9, "__cluster_metadata", 0)?,
@@ -245,7 +245,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let reply = partition_reply(cx, 9, &topic, 2)?;
             json!([reply, cx.end(&topic, 0)?, cx.end(&topic, 1)?, cx.end(&topic, 2)?])
         }
-        "no-topics-acksall" => cx.ask("Produce", 9, json!({"acks": -1, "timeoutMs": 1000, "topicData": []}))?,
+        "no-topics-acksall" => cx.request("Produce", 9, json!({"acks": -1, "timeoutMs": 1000, "topicData": []}))?,
         "partition-twice" => partition_twice(cx)?,
         "two-topics" => two_topics(cx, &good)?,
         "good-and-bad" => good_and_bad(cx, &good)?,
@@ -253,7 +253,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let topic = cx.create("t", 1, &[])?;
             let mut body = produce_body(&topic, 0, 0, &[]);
             body["topicData"][0]["partitionData"][0]["records"] = Value::Null;
-            cx.ask_or_silence("Produce", 9, body)?
+            cx.request_or_silence("Produce", 9, body)?
         }
         "txn-id-plain-batch" => {
             let topic = cx.create("t", 1, &[])?;
@@ -279,9 +279,9 @@ fn old_id(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     cx.delete(&topic)?;
     cx.create("t", 1, &[])?;
     let new = cx.learn_id(&topic)?;
-    let refused = send(cx, 13, &by_id(&[&old], good))?;
+    let rejected = send(cx, 13, &by_id(&[&old], good))?;
     let taken = send(cx, 13, &by_id(&[&new], good))?;
-    Ok(json!([old == new, refused, taken, cx.end(&topic, 0)?]))
+    Ok(json!([old == new, rejected, taken, cx.end(&topic, 0)?]))
 }
 
 fn partition_twice(cx: &mut Context<'_>) -> Result<Value> {
@@ -293,7 +293,7 @@ fn partition_twice(cx: &mut Context<'_>) -> Result<Value> {
     if let Some(partitions) = body["topicData"][0]["partitionData"].as_array_mut() {
         partitions.push(again);
     }
-    let reply = cx.ask("Produce", 9, body)?;
+    let reply = cx.request("Produce", 9, body)?;
     let bytes = cx.stored(&topic, 0)?;
     let mut records = Vec::new();
     for stored in crate::batch::Stored::split(&bytes)? {
@@ -310,14 +310,14 @@ fn two_topics(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [
         {"name": a, "partitionData": [partition(0)]}, {"name": b, "partitionData": [partition(0), partition(1)]},
     ]});
-    let reply = cx.ask("Produce", 9, body)?;
+    let reply = cx.request("Produce", 9, body)?;
     let topics = reply["responses"].as_array().context("no responses")?;
     let mut all = Vec::new();
     for topic in topics {
-        for answer in topic["partitionResponses"].as_array().into_iter().flatten() {
-            let code = answer["errorCode"].as_str().unwrap_or_default();
-            let name = format!("{}-{}", topic["name"].as_str().unwrap_or_default(), answer["index"]);
-            all.push((name, format!("{code} {}", answer["baseOffset"]).into()));
+        for response in topic["partitionResponses"].as_array().into_iter().flatten() {
+            let code = response["errorCode"].as_str().unwrap_or_default();
+            let name = format!("{}-{}", topic["name"].as_str().unwrap_or_default(), response["index"]);
+            all.push((name, format!("{code} {}", response["baseOffset"]).into()));
         }
     }
     all.sort_by(|x: &(String, Value), y| x.0.cmp(&y.0));
@@ -331,12 +331,12 @@ fn good_and_bad(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [
         {"name": topic, "partitionData": [partition(0, good), partition(1, &bad), partition(2, good)]},
     ]});
-    let reply = cx.ask("Produce", 9, body)?;
+    let reply = cx.request("Produce", 9, body)?;
     let mut all: Vec<_> = reply["responses"][0]["partitionResponses"]
         .as_array()
         .into_iter()
         .flatten()
-        .map(|answer| (answer["index"].to_string(), answer.clone()))
+        .map(|response| (response["index"].to_string(), response.clone()))
         .collect();
     all.sort_by(|x, y| x.0.cmp(&y.0));
     Ok(json!([all.into_iter().collect::<Map<_, _>>(), cx.end(&topic, 0)?, cx.end(&topic, 1)?]))
@@ -368,7 +368,7 @@ fn beside(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     if let Some(partitions) = body["topicData"][0]["partitionData"].as_array_mut() {
         partitions.push(second);
     }
-    let reply = cx.ask("Produce", 12, body)?;
+    let reply = cx.request("Produce", 12, body)?;
     Ok(Some(json!([sorted(reply), cx.end(&topic, 0)?, cx.end(&topic, 1)?])))
 }
 

@@ -24,7 +24,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let Some(v) = version(v) else { return Ok(None) };
             let topic = cx.create("t", 1, &[])?;
             let topics = [entry(cx, v, &topic, &[])?];
-            cx.ask("Produce", v, body(-1, &topics)).map(Some)
+            cx.request("Produce", v, body(-1, &topics)).map(Some)
         }
         ["internal-as-admin-client", name] => internal(cx, name).map(Some),
         ["topic-twice", what, v] => {
@@ -34,7 +34,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["twice", what] => twice(cx, what),
         ["heads", what] => heads(cx, what),
         ["acks0", what] => silent(cx, what),
-        ["refused-after-delete", what] => refused_after_delete(cx, what),
+        ["refused-after-delete", what] => rejected_after_delete(cx, what),
         _ => Ok(None),
     }
 }
@@ -64,27 +64,27 @@ fn corrupt(cx: &Context<'_>) -> Vec<u8> {
 }
 
 /// Sends Produce and returns the response with its partitions sorted.
-fn ask(cx: &mut Context<'_>, v: i16, body: Value) -> Result<Value> {
-    let mut answer = cx.ask("Produce", v, body)?;
-    for topic in answer["responses"].as_array_mut().into_iter().flatten() {
+fn request(cx: &mut Context<'_>, v: i16, body: Value) -> Result<Value> {
+    let mut response = cx.request("Produce", v, body)?;
+    for topic in response["responses"].as_array_mut().into_iter().flatten() {
         if let Some(partitions) = topic["partitionResponses"].as_array_mut() {
             partitions.sort_by_key(|partition| partition["index"].as_i64());
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Produces to an internal topic with the client id of Kafka's own admin client.
 fn internal(cx: &mut Context<'_>, name: &str) -> Result<Value> {
     cx.internal(name)?;
-    cx.wait_led(name, 1)?;
+    cx.wait_for_leader(name, 1)?;
     let topics = [entry(cx, 9, name, &[(0, named(cx, "v").build())])?];
     let mut client = cx.connect()?;
     client.send_frame(&wire::request("Produce", 9, 1, Some("__admin_client"), &body(-1, &topics))?)?;
     let reply = wire::response("Produce", 9, &client.next_frame()?)?;
     reload_coordinator(cx)?;
-    let answer = &reply.body["responses"][0]["partitionResponses"][0];
-    Ok(json!({"error": error(answer["errorCode"].as_i64().unwrap_or(-1))}))
+    let response = &reply.body["responses"][0]["partitionResponses"][0];
+    Ok(json!({"error": error(response["errorCode"].as_i64().unwrap_or(-1))}))
 }
 
 /// After a client writes to its partition, Apache Kafka's coordinator finds unexpected offsets at its next write. It
@@ -97,7 +97,7 @@ fn reload_coordinator(cx: &mut Context<'_>) -> Result<()> {
     let commit = json!({
         "groupId": GROUP_OF_PARTITION_0, "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics,
     });
-    let committed = |answer: &Value| answer["topics"][0]["partitions"][0]["errorCode"] == 0;
+    let committed = |response: &Value| response["topics"][0]["partitions"][0]["errorCode"] == 0;
     cx.until(|cx| cx.call("OffsetCommit", 8, commit.clone()), committed).map(drop)
 }
 
@@ -111,8 +111,8 @@ fn topic_twice(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>
     };
     let batches = [(0, named(cx, "a").build()), (second, named(cx, "b").build())];
     let topics = [entry(cx, v, &topic, &batches[..1])?, entry(cx, v, &topic, &batches[1..])?];
-    let answer = ask(cx, v, body(-1, &topics))?;
-    Ok(Some(json!([answer, records(cx)?, cx.end(&topic, 1)?])))
+    let response = request(cx, v, body(-1, &topics))?;
+    Ok(Some(json!([response, records(cx)?, cx.end(&topic, 1)?])))
 }
 
 /// Two entries of one partition.
@@ -126,8 +126,8 @@ fn twice(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         _ => return Ok(None),
     };
     let topics = [entry(cx, 9, &topic, &entries)?];
-    let answer = ask(cx, 9, body(-1, &topics))?;
-    Ok(Some(json!([answer, records(cx)?])))
+    let response = request(cx, 9, body(-1, &topics))?;
+    Ok(Some(json!([response, records(cx)?])))
 }
 
 /// Batch headers that are validated before anything else.
@@ -156,8 +156,8 @@ fn heads(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         _ => return Ok(None),
     };
     let topics = [entry(cx, 12, &topic, &entries)?];
-    let answer = ask(cx, 12, body(acks, &topics))?;
-    Ok(Some(json!([answer, cx.end(&topic, 0)?, cx.end(&topic, 1)?])))
+    let response = request(cx, 12, body(acks, &topics))?;
+    Ok(Some(json!([response, cx.end(&topic, 0)?, cx.end(&topic, 1)?])))
 }
 
 /// How the server reacts to a request with acks=0.
@@ -185,7 +185,7 @@ fn silent(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 }
 
 /// An error response reports the log start offset after DeleteRecords.
-fn refused_after_delete(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
+fn rejected_after_delete(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = cx.create("t", 1, &[])?;
     cx.six(&topic, 0)?;
     cx.delete_records(&topic, 0, 4)?;
@@ -208,6 +208,6 @@ fn refused_after_delete(cx: &mut Context<'_>, what: &str) -> Result<Option<Value
         }
         _ => return Ok(None),
     };
-    let answer = cx.produce(&topic, 0, &sent)?;
-    Ok(Some(cx.names.normal(&answer)))
+    let response = cx.produce(&topic, 0, &sent)?;
+    Ok(Some(cx.names.normal(&response)))
 }

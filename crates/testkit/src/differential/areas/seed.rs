@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
-use super::stored::{answer, records, reply_and_batches, reply_batches_and_records};
+use super::stored::{records, reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored, crc};
 use crate::client::Event;
 use crate::differential::context::{Context, SILENCE, fetch_body, produce_body, tries};
@@ -17,7 +17,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         "ex2-first-batch-bytes" => first_batch(cx)?,
         "ex3-base-offset" => reply_and_batches(cx, 9, &[], &Batch { base_offset: 5, ..good }.build())?,
         "ex3-two-batches" => reply_and_batches(cx, 9, &[], &[good.build(), good.build()].concat())?,
-        "ex3-all-on-one-topic" => refused_and_silent(cx, &good)?,
+        "ex3-all-on-one-topic" => rejected_without_response(cx, &good)?,
         "ex4-crc-unchanged" => unchanged(cx, &good)?,
         "ex5-gzip-lz4" => {
             let sent = good.with(Codec::Gzip).build();
@@ -26,7 +26,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         "ex7-high-watermark" => high_watermark(cx, &good)?,
         "ex8-min-isr2-rf1" => {
             let topic = cx.create("t", 1, &[("min.insync.replicas", "2")])?;
-            json!({"offset": answer(cx, 9, &topic, &good.build())?["baseOffset"]})
+            json!({"offset": response(cx, 9, &topic, &good.build())?["baseOffset"]})
         }
         "size-varies-with-delta" => {
             let size = |delta: i64| {
@@ -38,10 +38,10 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         "no-hole-after-refusal" => {
             let topic = cx.create("t", 1, &[])?;
             let one = Batch::of(1, cx.t0());
-            answer(cx, 9, &topic, &one.build())?;
-            let refused = answer(cx, 9, &topic, &Batch { base_offset: 5, ..one.clone() }.build())?;
-            let next = answer(cx, 9, &topic, &one.build())?;
-            json!([error(refused["errorCode"].as_i64().unwrap_or(0)), next["baseOffset"]])
+            response(cx, 9, &topic, &one.build())?;
+            let rejected = response(cx, 9, &topic, &Batch { base_offset: 5, ..one.clone() }.build())?;
+            let next = response(cx, 9, &topic, &one.build())?;
+            json!([error(rejected["errorCode"].as_i64().unwrap_or(0)), next["baseOffset"]])
         }
         "gzip-level-not-recompressed" => {
             let sent = Batch::of(2, cx.t0()).with(Codec::Gzip).build();
@@ -76,7 +76,7 @@ pub(super) fn producer_id(cx: &mut Context<'_>) -> Result<i64> {
             return given["producerId"].as_i64().context("no producer id");
         }
     }
-    bail!("no producer id is given out")
+    bail!("InitProducerId keeps failing")
 }
 
 /// Three records and two more of one idempotent producer.
@@ -87,7 +87,7 @@ fn two_batches(cx: &mut Context<'_>) -> Result<Value> {
     for (from, count) in [(0, 3), (3, 2)] {
         let batch = Batch::new(cx.t0() + from, hello(from, count));
         let sent = Batch { producer_id, producer_epoch: 0, base_sequence: from as i32, ..batch }.build();
-        let base = answer(cx, 9, &topic, &sent)?["baseOffset"].as_i64().context("no offset")?;
+        let base = response(cx, 9, &topic, &sent)?["baseOffset"].as_i64().context("no offset")?;
         acked.extend(base..base + count);
     }
     let bytes = cx.stored(&topic, 0)?;
@@ -113,7 +113,7 @@ fn first_batch(cx: &mut Context<'_>) -> Result<Value> {
         record.timestamp_delta = delta;
     }
     let sent = Batch::new(cx.t0(), all).build();
-    answer(cx, 9, &topic, &sent)?;
+    response(cx, 9, &topic, &sent)?;
     let bytes = cx.stored(&topic, 0)?;
     let hex =
         |at: std::ops::Range<usize>| bytes[at].iter().fold(String::new(), |out, byte| out + &format!("{byte:02x}"));
@@ -125,7 +125,7 @@ fn first_batch(cx: &mut Context<'_>) -> Result<Value> {
 }
 
 /// Three rejected requests and one with acks=0.
-fn refused_and_silent(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
+fn rejected_without_response(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let one = Batch::of(1, cx.t0());
     let kept = Batch::new(cx.t0(), vec![Record::text(0, 0, "k0", "kept")]);
@@ -160,7 +160,7 @@ fn unchanged(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let sent = [good.build(), Batch::of(3, cx.t0() + 50).build()];
     let mut replies = Vec::new();
     for bytes in &sent {
-        let reply = answer(cx, 9, &topic, bytes)?;
+        let reply = response(cx, 9, &topic, bytes)?;
         replies.push(cx.names.normal(&reply));
     }
     let bytes = cx.stored(&topic, 0)?;
@@ -171,7 +171,7 @@ fn unchanged(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
 fn many_records(cx: &mut Context<'_>, codec: Codec) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let records = (0..2000).map(|i| Record::text(i, 0, &format!("k{i}"), "a value that repeats itself")).collect();
-    answer(cx, 9, &topic, &Batch::new(cx.t0(), records).with(codec).build())?;
+    response(cx, 9, &topic, &Batch::new(cx.t0(), records).with(codec).build())?;
     let bytes = cx.stored(&topic, 0)?;
     let stored = Stored::split(&bytes)?;
     let first = stored.first().context("nothing is stored")?;
@@ -183,7 +183,7 @@ fn many_records(cx: &mut Context<'_>, codec: Codec) -> Result<Value> {
 
 fn high_watermark(cx: &mut Context<'_>, good: &Batch) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
-    let reply = answer(cx, 9, &topic, &good.build())?;
+    let reply = response(cx, 9, &topic, &good.build())?;
     let body = fetch_body(&json!({"topic": topic}), &json!([{"partition": 0, "partitionMaxBytes": 1 << 20}]));
     let mut fetched = cx.call("Fetch", 12, body)?;
     let partition = fetched["responses"][0]["partitions"][0].take();

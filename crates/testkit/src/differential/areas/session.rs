@@ -34,7 +34,7 @@ impl Session {
     }
 
     /// An incremental fetch without changes.
-    fn go_on(&mut self, cx: &mut Context<'_>) -> Result<Value> {
+    fn incremental(&mut self, cx: &mut Context<'_>) -> Result<Value> {
         self.fetch(cx, json!([]), json!([]))
     }
 }
@@ -61,34 +61,34 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
                 "wrong-epoch" => wrong_epoch(cx, v)?,
                 "unknown-id" => {
                     let mut session = Session { version: v, id: 123_456_789, epoch: 3, wait_ms: 0 };
-                    session.go_on(cx)?
+                    session.incremental(cx)?
                 }
                 _ => return Ok(None),
             }
         }
         ["id-nonzero-epoch0"] => id_with_epoch_zero(cx)?,
-        ["full-empty"] => Session::new(12).go_on(cx)?,
-        ["incremental-no-session"] => Session { version: 12, id: 0, epoch: 1, wait_ms: 0 }.go_on(cx)?,
+        ["full-empty"] => Session::new(12).incremental(cx)?,
+        ["incremental-no-session"] => Session { version: 12, id: 0, epoch: 1, wait_ms: 0 }.incremental(cx)?,
         ["forget" | "forget-unknown" | "forget-all" | "forget-named" | "add-partition"] => membership(cx, id[0])?,
         ["id-to-name"] => {
             let name = cx.create("t", 1, &[])?;
             let mut session = Session::new(13);
             session.fetch(cx, topic(cx, 13, &name, &[(0, 0)])?, json!([]))?;
             session.version = 12;
-            session.go_on(cx)?
+            session.incremental(cx)?
         }
         ["empty-waits"] => {
             let (_, mut session) = open(cx, 1)?;
             session.wait_ms = 700;
             let started = Instant::now();
-            let reply = session.go_on(cx)?;
+            let reply = session.incremental(cx)?;
             json!({"reply": reply, "waited": started.elapsed() >= Duration::from_millis(600)})
         }
         ["error-repeated"] => {
             let name = cx.create("t", 1, &[])?;
             let mut session = Session::new(12);
             let first = session.fetch(cx, topic(cx, 12, &name, &[(9, 0)])?, json!([]))?;
-            json!([first, session.go_on(cx)?])
+            json!([first, session.incremental(cx)?])
         }
         ["hw-change-only"] => {
             let name = cx.create("t", 1, &[])?;
@@ -96,23 +96,23 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let mut session = Session::new(12);
             session.fetch(cx, topic(cx, 12, &name, &[(0, 6)])?, json!([]))?;
             cx.delete_records(&name, 0, 2)?;
-            json!([session.go_on(cx)?, session.go_on(cx)?])
+            json!([session.incremental(cx)?, session.incremental(cx)?])
         }
         ["deleted-topic-id"] => {
             let (name, mut session) = open(cx, 1)?;
             cx.delete(&name)?;
-            session.go_on(cx)?
+            session.incremental(cx)?
         }
         ["recreated-topic-id"] => {
             let (name, mut session) = open(cx, 1)?;
             cx.delete(&name)?;
             cx.create("t", 1, &[])?;
-            session.go_on(cx)?
+            session.incremental(cx)?
         }
         ["another-connection"] => {
             let (_, mut session) = open(cx, 1)?;
             cx.reconnect();
-            session.go_on(cx)?
+            session.incremental(cx)?
         }
         _ => return Ok(None),
     }))
@@ -122,8 +122,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 fn open(cx: &mut Context<'_>, partitions: i32) -> Result<(String, Session)> {
     let name = cx.create("t", partitions, &[])?;
     let mut session = Session::new(13);
-    let asked: Vec<_> = (0..partitions).map(|p| (p, 0)).collect();
-    let reply = session.fetch(cx, topic(cx, 13, &name, &asked)?, json!([]))?;
+    let requested: Vec<_> = (0..partitions).map(|p| (p, 0)).collect();
+    let reply = session.fetch(cx, topic(cx, 13, &name, &requested)?, json!([]))?;
     if session.id == 0 {
         bail!("no session: {reply}");
     }
@@ -137,7 +137,7 @@ fn full_then_empty(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     let full = session.fetch(cx, topic(cx, v, &name, &[(0, 0)])?, json!([]))?;
     // The consumer has the six records and now fetches from offset 6.
     let moved = session.fetch(cx, topic(cx, v, &name, &[(0, 6)])?, json!([]))?;
-    Ok(json!([full, moved, session.go_on(cx)?]))
+    Ok(json!([full, moved, session.incremental(cx)?]))
 }
 
 fn incremental_data(cx: &mut Context<'_>, v: i16) -> Result<Value> {
@@ -146,7 +146,7 @@ fn incremental_data(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     let full = session.fetch(cx, topic(cx, v, &name, &[(0, 0), (1, 0)])?, json!([]))?;
     let batch = Batch::of(1, cx.t0());
     cx.produce_ok(&name, 1, &batch)?;
-    let changed = session.go_on(cx)?;
+    let changed = session.incremental(cx)?;
     let after = session.fetch(cx, topic(cx, v, &name, &[(1, 1)])?, json!([]))?;
     Ok(json!([full, changed, after]))
 }
@@ -158,9 +158,9 @@ fn wrong_epoch(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     session.fetch(cx, topic(cx, v, &name, &[(0, 0)])?, json!([]))?;
     let id = session.id;
     session.epoch = 7;
-    let wrong = session.go_on(cx)?;
+    let wrong = session.incremental(cx)?;
     (session.id, session.epoch) = (id, 1);
-    Ok(json!([wrong, session.go_on(cx)?]))
+    Ok(json!([wrong, session.incremental(cx)?]))
 }
 
 fn id_with_epoch_zero(cx: &mut Context<'_>) -> Result<Value> {
@@ -170,7 +170,7 @@ fn id_with_epoch_zero(cx: &mut Context<'_>) -> Result<Value> {
     session.fetch(cx, topic(cx, 13, &name, &[(0, 0)])?, json!([]))?;
     let new = session.id;
     let mut again = Session { version: 13, id: old, epoch: 1, wait_ms: 0 };
-    Ok(json!({"newId": new != old && new != 0, "old": again.go_on(cx)?}))
+    Ok(json!({"newId": new != old && new != 0, "old": again.incremental(cx)?}))
 }
 
 fn membership(cx: &mut Context<'_>, what: &str) -> Result<Value> {
@@ -185,7 +185,7 @@ fn membership(cx: &mut Context<'_>, what: &str) -> Result<Value> {
             let first = session.fetch(cx, json!([]), forgotten(0))?;
             cx.produce_ok(&name, 0, &batch)?;
             cx.produce_ok(&name, 1, &batch)?;
-            Ok(json!([first, session.go_on(cx)?]))
+            Ok(json!([first, session.incremental(cx)?]))
         }
         "forget-unknown" => {
             session.fetch(cx, both, json!([]))?;
@@ -198,13 +198,13 @@ fn membership(cx: &mut Context<'_>, what: &str) -> Result<Value> {
             let named = if what == "forget-named" { first } else { json!([]) };
             let emptied = session.fetch(cx, named, forgotten(0))?;
             session.id = id;
-            Ok(json!([emptied, session.go_on(cx)?]))
+            Ok(json!([emptied, session.incremental(cx)?]))
         }
         _ => {
             session.fetch(cx, topic(cx, 12, &name, &[(0, 0)])?, json!([]))?;
             cx.produce_ok(&name, 1, &batch)?;
             let added = session.fetch(cx, topic(cx, 12, &name, &[(1, 0)])?, json!([]))?;
-            Ok(json!([added, session.go_on(cx)?]))
+            Ok(json!([added, session.incremental(cx)?]))
         }
     }
 }

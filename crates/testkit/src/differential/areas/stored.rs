@@ -7,7 +7,7 @@ use crate::batch::Stored;
 use crate::differential::context::{Context, one_partition, produce_body};
 
 /// Produces to partition 0 of `topic`, by id from version 13 on. Returns the raw partition response without its index.
-pub(super) fn answer(cx: &mut Context<'_>, version: i16, topic: &str, sent: &[u8]) -> Result<Value> {
+pub(super) fn response(cx: &mut Context<'_>, version: i16, topic: &str, sent: &[u8]) -> Result<Value> {
     let mut body = produce_body(topic, 0, -1, sent);
     if version >= 13 {
         let id = cx.id(topic)?;
@@ -27,7 +27,7 @@ pub(super) fn reply_and_batches(
     sent: &[u8],
 ) -> Result<Value> {
     let topic = cx.create("t", 1, configs)?;
-    let reply = answer(cx, version, &topic, sent)?;
+    let reply = response(cx, version, &topic, sent)?;
     let reply = cx.names.normal(&reply);
     Ok(json!({"reply": reply, "stored": cx.stored_fields(&topic, 0, sent)?}))
 }

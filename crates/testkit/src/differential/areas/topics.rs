@@ -51,14 +51,14 @@ fn create(cx: &mut Context<'_>, v: i16, topics: Value, validate: bool) -> Result
     let body = json!({"topics": topics, "timeoutMs": 30000, "validateOnly": validate});
     let mut reply = cx.call("CreateTopics", v, body)?["topics"].take();
     let mut listed = Vec::new();
-    for answer in reply.as_array_mut().into_iter().flatten() {
-        let name = answer["name"].as_str().unwrap_or_default().to_owned();
-        if answer["errorCode"] == 0
-            && let Some(id) = answer["topicId"].as_str()
+    for response in reply.as_array_mut().into_iter().flatten() {
+        let name = response["name"].as_str().unwrap_or_default().to_owned();
+        if response["errorCode"] == 0
+            && let Some(id) = response["topicId"].as_str()
         {
             cx.names.topics.insert(id.to_owned(), name);
         }
-        if let Some(object) = answer.as_object_mut() {
+        if let Some(object) = response.as_object_mut() {
             // A tagged field that is present only if the configs could not be read.
             object.shift_remove("topicConfigErrorCode");
             if let Some(configs) = object.get_mut("configs") {
@@ -66,7 +66,7 @@ fn create(cx: &mut Context<'_>, v: i16, topics: Value, validate: bool) -> Result
                 *configs = if some { "some" } else { "none" }.into();
             }
         }
-        listed.push(cx.names.normal(answer));
+        listed.push(cx.names.normal(response));
     }
     listed.sort_by_key(|t| t["name"].as_str().map(str::to_owned));
     Ok(listed.into())
@@ -121,7 +121,7 @@ fn create_within(cx: &mut Context<'_>, name: &str, timeout_ms: i64) -> Result<Va
     let until = Instant::now() + Duration::from_secs(30);
     loop {
         let body = json!({"topics": [topic(name, 1, 1)], "timeoutMs": timeout_ms});
-        let mut reply = cx.ask("CreateTopics", 5, body)?["topics"][0].take();
+        let mut reply = cx.request("CreateTopics", 5, body)?["topics"][0].take();
         if !races || reply["errorCode"] != "REQUEST_TIMED_OUT(7)" || Instant::now() > until {
             remove(&mut reply, &["configs", "topicConfigErrorCode"]);
             return Ok(reply);
@@ -188,7 +188,7 @@ fn config(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 }
 
 fn assigned(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
-    let node = cx.facts.node;
+    let node = cx.info.node;
     let partition = |index: i64, brokers: &[i64]| json!({"partitionIndex": index, "brokerIds": brokers});
     let (assignments, partitions, replication) = match what {
         "gap" => (vec![partition(0, &[node]), partition(2, &[node])], -1, -1),
@@ -230,12 +230,12 @@ fn delete_versioned(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<V
     Ok(Some(match what {
         "ok" => {
             let topic = cx.create("t", 1, &[])?;
-            let reply = cx.ask("DeleteTopics", v, body(&topic))?;
+            let reply = cx.request("DeleteTopics", v, body(&topic))?;
             json!([reply, gone(cx, &topic)?])
         }
         "unknown" => {
             let name = cx.name("no");
-            cx.ask("DeleteTopics", v, body(&name))?
+            cx.request("DeleteTopics", v, body(&name))?
         }
         _ => return Ok(None),
     }))
@@ -251,22 +251,22 @@ fn delete_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "id" => {
             let topic = cx.create("t", 1, &[])?;
             let id = cx.id(&topic)?;
-            let reply = cx.ask("DeleteTopics", 6, by(json!([{"topicId": id}])))?;
+            let reply = cx.request("DeleteTopics", 6, by(json!([{"topicId": id}])))?;
             json!([reply, gone(cx, &topic)?])
         }
-        "id-unknown" => cx.ask("DeleteTopics", 6, by(json!([{"topicId": UNKNOWN_ID}])))?,
-        "neither" => cx.ask("DeleteTopics", 6, by(json!([{}])))?,
+        "id-unknown" => cx.request("DeleteTopics", 6, by(json!([{"topicId": UNKNOWN_ID}])))?,
+        "neither" => cx.request("DeleteTopics", 6, by(json!([{}])))?,
         "twice-in-request" => {
             let topic = cx.create("t", 1, &[])?;
-            cx.ask("DeleteTopics", 6, by(json!([{"name": topic}, {"name": topic}])))?
+            cx.request("DeleteTopics", 6, by(json!([{"name": topic}, {"name": topic}])))?
         }
         "twice" => {
             let topic = cx.create("t", 1, &[])?;
             cx.delete(&topic)?;
-            cx.ask("DeleteTopics", 5, json!({"topicNames": [topic], "timeoutMs": 30000}))?
+            cx.request("DeleteTopics", 5, json!({"topicNames": [topic], "timeoutMs": 30000}))?
         }
         "bad-name" => {
-            let mut reply = cx.ask("DeleteTopics", 5, json!({"topicNames": ["", "a b"], "timeoutMs": 30000}))?;
+            let mut reply = cx.request("DeleteTopics", 5, json!({"topicNames": ["", "a b"], "timeoutMs": 30000}))?;
             if let Some(all) = reply["responses"].as_array_mut() {
                 all.sort_by_key(|t| t["name"].as_str().map(str::to_owned));
             }
@@ -294,26 +294,26 @@ fn delete_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 }
 
 fn partitions(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
-    let ask = |cx: &mut Context<'_>, v: i16, topics: Value| {
-        cx.ask("CreatePartitions", v, json!({"topics": topics, "timeoutMs": 30000}))
+    let request = |cx: &mut Context<'_>, v: i16, topics: Value| {
+        cx.request("CreatePartitions", v, json!({"topics": topics, "timeoutMs": 30000}))
     };
     Ok(Some(match what {
         ["ok", v] => {
             let Some(v) = version(v) else { return Ok(None) };
             let topic = cx.create("t", 1, &[])?;
-            ask(cx, v, json!([{"name": topic, "count": 3, "assignments": null}]))?
+            request(cx, v, json!([{"name": topic, "count": 3, "assignments": null}]))?
         }
         ["unknown"] => {
             let name = cx.name("no");
-            ask(cx, 3, json!([{"name": name, "count": 3, "assignments": null}]))?
+            request(cx, 3, json!([{"name": name, "count": 3, "assignments": null}]))?
         }
         ["twice"] => {
             let topic = cx.create("t", 1, &[])?;
             let one = json!({"name": topic, "count": 3, "assignments": null});
-            ask(cx, 3, json!([one, one]))?
+            request(cx, 3, json!([one, one]))?
         }
         ["assign", what] => {
-            let node = cx.facts.node;
+            let node = cx.info.node;
             let brokers: Vec<Vec<i64>> = match *what {
                 "too-few" => vec![vec![node]],
                 "too-many" => vec![vec![node]; 3],
@@ -323,12 +323,12 @@ fn partitions(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
             };
             let topic = cx.create("t", 1, &[])?;
             let assignments: Vec<_> = brokers.iter().map(|b| json!({"brokerIds": b})).collect();
-            ask(cx, 3, json!([{"name": topic, "count": 3, "assignments": assignments}]))?
+            request(cx, 3, json!([{"name": topic, "count": 3, "assignments": assignments}]))?
         }
         [to] => {
             let Some(count) = to.strip_prefix("to").and_then(number) else { return Ok(None) };
             let topic = cx.create("t", 2, &[])?;
-            ask_and_delete(cx, &topic, count)?
+            call_and_delete(cx, &topic, count)?
         }
         _ => return Ok(None),
     }))
@@ -336,9 +336,9 @@ fn partitions(cx: &mut Context<'_>, what: &[&str]) -> Result<Option<Value>> {
 
 /// Grows the topic from two to `count` partitions. A count above 1000 is only validated, so that the other cases stay
 /// fast.
-fn ask_and_delete(cx: &mut Context<'_>, topic: &str, count: i64) -> Result<Value> {
+fn call_and_delete(cx: &mut Context<'_>, topic: &str, count: i64) -> Result<Value> {
     let topics = json!([{"name": topic, "count": count, "assignments": null}]);
     let validate = count > 1000;
     let body = json!({"topics": topics, "timeoutMs": 30000, "validateOnly": validate});
-    cx.ask("CreatePartitions", 3, body)
+    cx.request("CreatePartitions", 3, body)
 }

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::seed::producer_id;
-use super::stored::{answer, reply_and_batches, reply_batches_and_records};
+use super::stored::{reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored};
 use crate::differential::context::{Context, version};
 
@@ -23,8 +23,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let Some(v) = version(v) else { return Ok(None) };
             let topic = cx.create("t", 1, &[])?;
             let sent = one(now(cx) + 61 * MINUTE, Codec::None).build();
-            let answer = answer(cx, v, &topic, &sent)?;
-            Ok(Some(cx.names.normal(&answer)))
+            let response = response(cx, v, &topic, &sent)?;
+            Ok(Some(cx.names.normal(&response)))
         }
         [what, codec] => {
             let Some(codec) = Codec::parse(codec) else { return Ok(None) };
@@ -63,8 +63,8 @@ fn append_time(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         "negative" => one(-1, Codec::None),
         _ => match (Codec::parse(what), version(what)) {
             (Some(codec), _) => Batch::of(3, t0).with(codec),
-            (None, Some(asked)) => {
-                v = asked;
+            (None, Some(requested)) => {
+                v = requested;
                 Batch::of(2, t0)
             }
             _ => return Ok(None),
@@ -72,7 +72,7 @@ fn append_time(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     };
     let topic = cx.create("t", 1, &configs)?;
     let sent = batch.build();
-    let mut reply = answer(cx, v, &topic, &sent)?;
+    let mut reply = response(cx, v, &topic, &sent)?;
     let time = reply["logAppendTimeMs"].as_i64().unwrap_or(-1);
     if let Some(object) = reply.as_object_mut() {
         object.shift_remove("logAppendTimeMs");
@@ -100,7 +100,7 @@ fn duplicate(cx: &mut Context<'_>) -> Result<Value> {
     let sent = batch.build();
     let (mut outcome, mut times) = (Vec::new(), Vec::new());
     for _ in 0..2 {
-        let mut reply = answer(cx, 9, &topic, &sent)?;
+        let mut reply = response(cx, 9, &topic, &sent)?;
         let time = reply["logAppendTimeMs"].as_i64().unwrap_or(-1);
         if (now(cx) - time).abs() < 10 * MINUTE {
             reply["logAppendTimeMs"] = "<now>".into();

@@ -38,8 +38,8 @@ fn init(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
         }
         "with-own-epoch" => {
             let Producer { id, epoch } = Producer::new(cx)?;
-            let asked = [(id, epoch), (id, epoch), (id, epoch + 5), (id + 1000, epoch)];
-            let given: Result<Vec<_>> = asked.into_iter().map(|own| client::init(cx, v, Some(own))).collect();
+            let requested = [(id, epoch), (id, epoch), (id, epoch + 5), (id + 1000, epoch)];
+            let given: Result<Vec<_>> = requested.into_iter().map(|own| client::init(cx, v, Some(own))).collect();
             Ok(Some(json!(given?)))
         }
         _ => Ok(None),
@@ -66,8 +66,8 @@ fn add(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
     let (own, x) = ((id, epoch), cx.name("x"));
     Ok(Some(match what {
         "ok" => {
-            let answer = client::add(cx, v, &x, own, &[(&topic, &[0, 1])])?;
-            json!([answer, client::describe(cx)?["transactionState"]])
+            let response = client::add(cx, v, &x, own, &[(&topic, &[0, 1])])?;
+            json!([response, client::describe(cx)?["transactionState"]])
         }
         "bad-epoch" => {
             let other = |epoch| (id, epoch);
@@ -85,8 +85,8 @@ fn add(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
         }
         "fenced-code" => {
             Producer::new(cx)?;
-            let answer = client::add(cx, v, &x, own, &[(&topic, &[0])])?;
-            answer["resultsByTopicV3AndBelow"][0]["resultsByPartition"][0]["partitionErrorCode"].clone()
+            let response = client::add(cx, v, &x, own, &[(&topic, &[0])])?;
+            response["resultsByTopicV3AndBelow"][0]["resultsByPartition"][0]["partitionErrorCode"].clone()
         }
         _ => return Ok(None),
     }))
@@ -121,8 +121,8 @@ fn expired(cx: &mut Context<'_>, topic: &str) -> Result<Value> {
     producer.send(cx, &OLD, topic, 0, &["a"])?;
     let described = client::wait_complete(cx)?;
     let x = cx.name("x");
-    let answer = client::add(cx, 3, &x, (producer.id, producer.epoch), &[(topic, &[0])])?;
-    let code = &answer["resultsByTopicV3AndBelow"][0]["resultsByPartition"][0]["partitionErrorCode"];
+    let response = client::add(cx, 3, &x, (producer.id, producer.epoch), &[(topic, &[0])])?;
+    let code = &response["resultsByTopicV3AndBelow"][0]["resultsByPartition"][0]["partitionErrorCode"];
     let epochs = described["producerEpoch"].as_i64().unwrap_or(-1) - i64::from(producer.epoch);
     Ok(json!([described["transactionState"], code, epochs]))
 }
@@ -151,6 +151,6 @@ fn end(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
 }
 
 /// An error's name.
-fn named(answer: &Value) -> String {
-    error(code(answer))
+fn named(response: &Value) -> String {
+    error(code(response))
 }

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
-use super::PATIENCE;
+use super::WAIT_TIMEOUT;
 use crate::client::RawClient;
 
 /// APIs that may need a retry: while a transaction is completing, the response depends on timing.
-const PATIENT: [&str; 5] = ["InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffsetCommit"];
+const RETRIED_APIS: [&str; 5] =
+    ["InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffsetCommit"];
 /// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`, `CONCURRENT_TRANSACTIONS`.
-const AGAIN: [i64; 4] = [14, 15, 16, 51];
+const RETRIABLE_ERRORS: [i64; 4] = [14, 15, 16, 51];
 
 /// The last returned producer id and epoch, by transactional id.
 #[derive(Debug, Default)]
@@ -20,13 +21,15 @@ pub(super) struct Producers(HashMap<String, (i64, i64)>);
 
 impl Producers {
     /// Records the producer id and epoch in a response.
-    pub(super) fn remember(&mut self, api: &str, asked: &Value, answer: &Value) {
-        let (Some(id), Some(producer), Some(epoch)) =
-            (asked["transactionalId"].as_str(), answer["producerId"].as_i64(), answer["producerEpoch"].as_i64())
-        else {
+    pub(super) fn remember(&mut self, api: &str, requested: &Value, response: &Value) {
+        let (Some(id), Some(producer), Some(epoch)) = (
+            requested["transactionalId"].as_str(),
+            response["producerId"].as_i64(),
+            response["producerEpoch"].as_i64(),
+        ) else {
             return;
         };
-        if ["InitProducerId", "EndTxn"].contains(&api) && answer["errorCode"] == 0 && producer >= 0 {
+        if ["InitProducerId", "EndTxn"].contains(&api) && response["errorCode"] == 0 && producer >= 0 {
             self.0.insert(id.to_owned(), (producer, epoch));
         }
     }
@@ -45,13 +48,13 @@ impl Producers {
 }
 
 /// Whether the request should be retried.
-pub(super) fn is_busy(api: &str, answer: &Value) -> bool {
-    PATIENT.contains(&api) && has_code(answer, &AGAIN)
+pub(super) fn is_busy(api: &str, response: &Value) -> bool {
+    RETRIED_APIS.contains(&api) && has_code(response, &RETRIABLE_ERRORS)
 }
 
 /// Whether a normalised response contains one of these error codes.
-fn has_code(answer: &Value, codes: &[i64]) -> bool {
-    match answer {
+fn has_code(response: &Value, codes: &[i64]) -> bool {
+    match response {
         Value::Object(object) => object.iter().any(|(key, value)| match value {
             Value::Number(code) => {
                 key.ends_with("ErrorCode") && code.as_i64().is_some_and(|code| codes.contains(&code))
@@ -66,13 +69,13 @@ fn has_code(answer: &Value, codes: &[i64]) -> bool {
 
 /// The first coordinator lookup creates the transaction state topic. Its partitions are then loaded one by one.
 pub(super) fn wait_for_coordinator(client: &mut RawClient) -> Result<()> {
-    let until = Instant::now() + 3 * PATIENCE;
+    let until = Instant::now() + 3 * WAIT_TIMEOUT;
     // Enough ids to cover every partition.
     let ids: Vec<String> = (0..500).map(|number| format!("wait-{number}")).collect();
     while Instant::now() < until {
         let found = client.call("FindCoordinator", 4, &json!({"keyType": 1, "coordinatorKeys": [ids[0]]}))?;
         let described = client.call("DescribeTransactions", 0, &json!({"transactionalIds": ids}))?;
-        if found["coordinators"][0]["errorCode"] == 0 && !has_code(&json!(codes(&described)), &AGAIN) {
+        if found["coordinators"][0]["errorCode"] == 0 && !has_code(&json!(codes(&described)), &RETRIABLE_ERRORS) {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -88,7 +91,7 @@ fn codes(described: &Value) -> Vec<Value> {
 
 /// Waits until the transaction completes. Markers are written after the EndTxn response.
 pub(super) fn wait_complete(client: &mut RawClient, id: &Value) -> Result<()> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         let described = client.call("DescribeTransactions", 0, &json!({"transactionalIds": [id]}))?;
         let state = described["transactionStates"][0]["transactionState"].as_str().unwrap_or_default();

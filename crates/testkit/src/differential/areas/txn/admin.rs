@@ -20,15 +20,15 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             producer.send(cx, protocol, &topic, 0, &["a"])?;
             producer.finish(cx, protocol, true)?;
             let body = json!({"topics": [{"name": topic, "partitionIndexes": [0]}]});
-            let mut answer = cx.call("DescribeProducers", 0, body)?;
-            let partition = answer["topics"][0]["partitions"][0].take();
+            let mut response = cx.call("DescribeProducers", 0, body)?;
+            let partition = response["topics"][0]["partitions"][0].take();
             Ok(Some(flow::normal(cx, partition)))
         }
         ["list", "state", state] => list_state(cx, state).map(Some),
         ["list", "by-pid"] => {
             let producer = Producer::new(cx)?;
             let body = json!({"stateFilters": [], "producerIdFilters": [producer.id]});
-            cx.ask("ListTransactions", 1, body).map(Some)
+            cx.request("ListTransactions", 1, body).map(Some)
         }
         ["list", "pattern", which] => list_pattern(cx, which),
         _ => Ok(None),
@@ -62,7 +62,7 @@ fn write(cx: &mut Context<'_>, v: i16, topic: &str, (id, epoch): (i64, i16)) -> 
     if v >= 2 {
         marker["transactionVersion"] = 2.into();
     }
-    cx.ask("WriteTxnMarkers", v, json!({"markers": [marker]}))
+    cx.request("WriteTxnMarkers", v, json!({"markers": [marker]}))
 }
 
 fn markers(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
@@ -73,7 +73,7 @@ fn markers(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
         producer = Producer::new(cx)?;
     }
     let at = |epoch| (producer.id, epoch);
-    let asked: &[i16] = match what {
+    let requested: &[i16] = match what {
         "no-open" => &[1],
         "same-epoch" => &[0, 1],
         "repeat" => &[1, 1],
@@ -84,7 +84,7 @@ fn markers(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
         producer.send(cx, &OLD, &topic, 0, &["a"])?;
     }
     let mut outcome = Vec::new();
-    for raised in asked {
+    for raised in requested {
         outcome.push(write(cx, v, &topic, at(producer.epoch + raised))?);
     }
     outcome.push(cx.end(&topic, 0)?.into());
@@ -94,8 +94,8 @@ fn markers(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> {
 fn describe(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = cx.create("t", 1, &[])?;
     if what == "empty-id" {
-        let mut answer = cx.call("DescribeTransactions", 0, json!({"transactionalIds": [""]}))?;
-        let described = answer["transactionStates"][0].take();
+        let mut response = cx.call("DescribeTransactions", 0, json!({"transactionalIds": [""]}))?;
+        let described = response["transactionStates"][0].take();
         return Ok(Some(flow::normal(cx, described)));
     }
     let producer = Producer::new(cx)?;
@@ -116,10 +116,10 @@ fn list_state(cx: &mut Context<'_>, state: &str) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let producer = Producer::new(cx)?;
     producer.send(cx, &NEW, &topic, 0, &["a"])?;
-    let answer = cx.ask("ListTransactions", 1, json!({"stateFilters": [state], "producerIdFilters": []}))?;
-    let listed = answer["transactionStates"].as_array().cloned().unwrap_or_default();
+    let response = cx.request("ListTransactions", 1, json!({"stateFilters": [state], "producerIdFilters": []}))?;
+    let listed = response["transactionStates"].as_array().cloned().unwrap_or_default();
     let ours = listed.iter().any(|one| one["transactionalId"] == "R-x");
-    Ok(json!({"errorCode": answer["errorCode"], "unknown": answer["unknownStateFilters"], "ours": ours}))
+    Ok(json!({"errorCode": response["errorCode"], "unknown": response["unknownStateFilters"], "ours": ours}))
 }
 
 fn list_pattern(cx: &mut Context<'_>, which: &str) -> Result<Option<Value>> {
@@ -131,5 +131,5 @@ fn list_pattern(cx: &mut Context<'_>, which: &str) -> Result<Option<Value>> {
         _ => return Ok(None),
     };
     let body = json!({"stateFilters": [], "producerIdFilters": [producer.id], "transactionalIdPattern": pattern});
-    cx.ask("ListTransactions", 2, body).map(Some)
+    cx.request("ListTransactions", 2, body).map(Some)
 }

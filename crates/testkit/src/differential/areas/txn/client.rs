@@ -12,7 +12,7 @@ use crate::differential::context::{Context, one_partition, produce_body};
 const TRANSACTIONAL: i16 = 0x10;
 const TIMEOUT_MS: i64 = 60_000;
 /// Timeout for the server's background work.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The API versions that a client uses.
 pub(super) struct Protocol {
@@ -32,21 +32,21 @@ pub(super) struct Producer {
     pub(super) epoch: i16,
 }
 
-pub(super) fn code(answer: &Value) -> i64 {
-    answer["errorCode"].as_i64().unwrap_or(-1)
+pub(super) fn code(response: &Value) -> i64 {
+    response["errorCode"].as_i64().unwrap_or(-1)
 }
 
 /// Retries while the coordinator is unavailable or busy.
-fn patiently(cx: &mut Context<'_>, api: &str, v: i16, body: &Value) -> Result<Value> {
-    let until = Instant::now() + PATIENCE;
+fn with_retries(cx: &mut Context<'_>, api: &str, v: i16, body: &Value) -> Result<Value> {
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let answer = cx.call(api, v, body.clone())?;
+        let response = cx.call(api, v, body.clone())?;
         // `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`, `CONCURRENT_TRANSACTIONS`.
-        if ![14, 15, 16, 51].contains(&code(&answer)) {
-            return Ok(answer);
+        if ![14, 15, 16, 51].contains(&code(&response)) {
+            return Ok(response);
         }
         if Instant::now() > until {
-            bail!("{api}: {answer}");
+            bail!("{api}: {response}");
         }
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -63,16 +63,16 @@ fn init_body(cx: &Context<'_>, v: i16, timeout_ms: i64, own: Option<(i64, i16)>)
 
 /// Waits until a transaction coordinator is available.
 pub(super) fn ready(cx: &mut Context<'_>) -> Result<()> {
-    patiently(cx, "FindCoordinator", 3, &json!({"key": cx.name("x"), "keyType": 1}))?;
+    with_retries(cx, "FindCoordinator", 3, &json!({"key": cx.name("x"), "keyType": 1}))?;
     let other = json!({"transactionalId": cx.name("ready"), "transactionTimeoutMs": TIMEOUT_MS});
-    let answer = patiently(cx, "InitProducerId", 1, &other)?;
-    if code(&answer) == 0 { Ok(()) } else { bail!("InitProducerId: {answer}") }
+    let response = with_retries(cx, "InitProducerId", 1, &other)?;
+    if code(&response) == 0 { Ok(()) } else { bail!("InitProducerId: {response}") }
 }
 
 /// Sends InitProducerId and returns the normalised response.
 pub(super) fn init(cx: &mut Context<'_>, v: i16, own: Option<(i64, i16)>) -> Result<Value> {
     let body = init_body(cx, v, TIMEOUT_MS, own);
-    cx.ask("InitProducerId", v, body)
+    cx.request("InitProducerId", v, body)
 }
 
 impl Producer {
@@ -84,16 +84,16 @@ impl Producer {
     pub(super) fn with_timeout(cx: &mut Context<'_>, timeout_ms: i64) -> Result<Self> {
         ready(cx)?;
         let body = init_body(cx, 4, timeout_ms, None);
-        Self::from(&patiently(cx, "InitProducerId", 4, &body)?)
+        Self::from(&with_retries(cx, "InitProducerId", 4, &body)?)
     }
 
     /// The producer in an InitProducerId or EndTxn response.
-    pub(super) fn from(answer: &Value) -> Result<Self> {
-        if code(answer) != 0 {
-            bail!("no producer: {answer}");
+    pub(super) fn from(response: &Value) -> Result<Self> {
+        if code(response) != 0 {
+            bail!("no producer: {response}");
         }
-        let id = answer["producerId"].as_i64().context("no producer id")?;
-        Ok(Self { id, epoch: answer["producerEpoch"].as_i64().context("no epoch")?.try_into()? })
+        let id = response["producerId"].as_i64().context("no producer id")?;
+        Ok(Self { id, epoch: response["producerEpoch"].as_i64().context("no epoch")?.try_into()? })
     }
 
     /// A transactional batch of this producer.
@@ -134,19 +134,19 @@ impl Producer {
         values: &[&str],
     ) -> Result<()> {
         let batch = self.batch(cx, 0, values);
-        let answer = self.send_batch(cx, protocol, topic, partition, &batch)?;
-        if code(&answer) == 0 { Ok(()) } else { bail!("produce: {answer}") }
+        let response = self.send_batch(cx, protocol, topic, partition, &batch)?;
+        if code(&response) == 0 { Ok(()) } else { bail!("produce: {response}") }
     }
 
     /// Ends the transaction and waits for its markers. Returns the producer id and epoch to use next.
     pub(super) fn finish(self, cx: &mut Context<'_>, protocol: &Protocol, committed: bool) -> Result<Self> {
         let body = end_body(&cx.name("x"), (self.id, self.epoch), committed);
-        let answer = cx.call("EndTxn", protocol.end, body)?;
-        if code(&answer) != 0 {
-            bail!("EndTxn: {answer}");
+        let response = cx.call("EndTxn", protocol.end, body)?;
+        if code(&response) != 0 {
+            bail!("EndTxn: {response}");
         }
         wait_complete(cx)?;
-        if protocol.adds { Ok(self) } else { Self::from(&answer) }
+        if protocol.adds { Ok(self) } else { Self::from(&response) }
     }
 }
 
@@ -166,13 +166,13 @@ pub(super) fn produce_as(
 ) -> Result<Value> {
     let mut body = produce_body(topic, partition, -1, &batch.build());
     body["transactionalId"] = id.into();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         let mut reply = cx.call("Produce", v, body.clone())?;
-        let answer = one_partition(&mut reply["responses"][0]["partitionResponses"][0]);
+        let response = one_partition(&mut reply["responses"][0]["partitionResponses"][0]);
         // CONCURRENT_TRANSACTIONS (51): the previous transaction is still completing.
-        if code(&answer) != 51 || Instant::now() > until {
-            return Ok(answer);
+        if code(&response) != 51 || Instant::now() > until {
+            return Ok(response);
         }
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -198,8 +198,8 @@ pub(super) fn add(
         });
         json!({"transactions": [one]})
     };
-    let answer = cx.ask("AddPartitionsToTxn", v, body)?;
-    Ok(with_names(answer))
+    let response = cx.request("AddPartitionsToTxn", v, body)?;
+    Ok(with_names(response))
 }
 
 /// Sends a verify-only AddPartitionsToTxn and returns the normalised response.
@@ -208,12 +208,12 @@ pub(super) fn verify(cx: &mut Context<'_>, id: &str, (producer, epoch): (i64, i1
         "transactionalId": id, "producerId": producer, "producerEpoch": epoch, "verifyOnly": true,
         "topics": [{"name": topic, "partitions": [0]}],
     });
-    let answer = cx.ask("AddPartitionsToTxn", 4, json!({"transactions": [one]}))?;
-    Ok(with_names(answer))
+    let response = cx.request("AddPartitionsToTxn", 4, json!({"transactions": [one]}))?;
+    Ok(with_names(response))
 }
 
 /// Replaces partition error codes with their names.
-fn with_names(mut answer: Value) -> Value {
+fn with_names(mut response: Value) -> Value {
     fn walk(value: &mut Value) {
         match value {
             Value::Object(object) => {
@@ -228,8 +228,8 @@ fn with_names(mut answer: Value) -> Value {
             _ => {}
         }
     }
-    walk(&mut answer);
-    answer
+    walk(&mut response);
+    response
 }
 
 pub(super) fn end_body(id: &str, (producer, epoch): (i64, i16), committed: bool) -> Value {
@@ -238,7 +238,7 @@ pub(super) fn end_body(id: &str, (producer, epoch): (i64, i16), committed: bool)
 
 /// Sends EndTxn and returns the normalised response.
 pub(super) fn end(cx: &mut Context<'_>, v: i16, id: &str, own: (i64, i16), committed: bool) -> Result<Value> {
-    cx.ask("EndTxn", v, end_body(id, own, committed))
+    cx.request("EndTxn", v, end_body(id, own, committed))
 }
 
 /// Sends DescribeTransactions and returns the transaction's raw state.
@@ -249,7 +249,7 @@ pub(super) fn describe(cx: &mut Context<'_>) -> Result<Value> {
 
 /// Waits until the transaction is complete and returns its raw state.
 pub(super) fn wait_complete(cx: &mut Context<'_>) -> Result<Value> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         let described = describe(cx)?;
         if described["transactionState"].as_str().is_some_and(|state| state.starts_with("Complete")) {

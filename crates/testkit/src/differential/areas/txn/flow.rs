@@ -30,14 +30,14 @@ pub(super) fn run(cx: &mut Context<'_>, protocol: &Protocol, what: &str) -> Resu
         }
         "end-without-data" => {
             let producer = Producer::new(cx)?;
-            let answer = end(cx, protocol, producer, true)?;
-            json!([answer, client::describe(cx)?["transactionState"]])
+            let response = end(cx, protocol, producer, true)?;
+            json!([response, client::describe(cx)?["transactionState"]])
         }
         "abort-without-data" => {
             let producer = Producer::new(cx)?;
-            let answer = end(cx, protocol, producer, false)?;
+            let response = end(cx, protocol, producer, false)?;
             let state = client::wait_complete(cx)?["transactionState"].clone();
-            json!([answer, answer["producerEpoch"], state])
+            json!([response, response["producerEpoch"], state])
         }
         "end-twice" => {
             let producer = Producer::new(cx)?;
@@ -78,9 +78,9 @@ fn open(cx: &mut Context<'_>, protocol: &Protocol, t: &str) -> Result<Value> {
     cx.produce_ok(t, 0, &plain)?;
     let producer = Producer::new(cx)?;
     let batch = producer.batch(cx, 0, &["a", "b"]);
-    let answer = producer.send_batch(cx, protocol, t, 0, &batch)?;
+    let response = producer.send_batch(cx, protocol, t, 0, &batch)?;
     cx.produce_ok(t, 0, &plain)?;
-    let produced = cx.names.normal(&answer);
+    let produced = cx.names.normal(&response);
     let (committed, uncommitted) = (view(cx, t, 1, 0)?, view(cx, t, 0, 0)?);
     Ok(json!({
         "produce": produced, "committed": committed, "uncommitted": uncommitted,
@@ -132,8 +132,8 @@ pub(super) fn view(cx: &mut Context<'_>, t: &str, isolation: i8, offset: i64) ->
     let partition = json!([{"partition": 0, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}]);
     let mut body = fetch_body(&json!({"topic": t}), &partition);
     body["isolationLevel"] = isolation.into();
-    let mut answer = cx.call("Fetch", 12, body)?;
-    let partition = answer["responses"][0]["partitions"][0].take();
+    let mut response = cx.call("Fetch", 12, body)?;
+    let partition = response["responses"][0]["partitions"][0].take();
     let bytes = STANDARD.decode(partition["records"].as_str().unwrap_or_default())?;
     // Batches are compared by their summaries, not by their bytes.
     let batches: Vec<_> = Stored::split(&bytes)?.iter().map(Stored::brief).collect();
@@ -147,9 +147,9 @@ pub(super) fn view(cx: &mut Context<'_>, t: &str, isolation: i8, offset: i64) ->
 fn latest(cx: &mut Context<'_>, t: &str, isolation: i8) -> Result<Value> {
     let topics = json!([{"name": t, "partitions": [{"partitionIndex": 0, "timestamp": -1}]}]);
     let body = json!({"replicaId": -1, "isolationLevel": isolation, "topics": topics});
-    let mut answer = cx.ask("ListOffsets", 7, body)?;
-    let mut partition = answer["topics"][0]["partitions"][0].take();
-    partition.as_object_mut().context("no answer")?.shift_remove("partitionIndex");
+    let mut response = cx.request("ListOffsets", 7, body)?;
+    let mut partition = response["topics"][0]["partitions"][0].take();
+    partition.as_object_mut().context("no response")?.shift_remove("partitionIndex");
     Ok(partition)
 }
 

@@ -24,8 +24,8 @@ fn versioned(cx: &mut Context<'_>, what: &str, v: i16) -> Result<Option<Value>> 
     Ok(Some(match what {
         "commit" => commit(cx, &topic, producer, v)?,
         "add" => {
-            let answer = add(cx, v, &x, producer)?;
-            json!([answer, client::describe(cx)?["transactionState"]])
+            let response = add(cx, v, &x, producer)?;
+            json!([response, client::describe(cx)?["transactionState"]])
         }
         "add-bad-epoch" => add(cx, v, &x, Producer { epoch: producer.epoch + 1, ..producer })?,
         "require-stable" => stable(cx, &topic, producer, v)?,
@@ -60,7 +60,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             let by_name = txn_commit(cx, 5, &unknown, producer, json!({}))?;
             let mut body = body(cx, 6, &topic, producer)?;
             body["topics"][0]["topicId"] = "dW5rbm93biB0b3BpYyBpZA".into();
-            json!([by_name, cx.ask("TxnOffsetCommit", 6, body)?])
+            json!([by_name, cx.request("TxnOffsetCommit", 6, body)?])
         }
         _ => return Ok(None),
     }))
@@ -70,8 +70,8 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 fn group_is_ready(cx: &mut Context<'_>) -> Result<()> {
     cx.call("FindCoordinator", 3, json!({"key": cx.name("g"), "keyType": 0}))?;
     for _ in 0..500 {
-        let answer = fetch(cx, 8, &[0], false)?;
-        if answer["groups"][0]["errorCode"] == "NONE(0)" {
+        let response = fetch(cx, 8, &[0], false)?;
+        if response["groups"][0]["errorCode"] == "NONE(0)" {
             return Ok(());
         }
         std::thread::sleep(std::time::Duration::from_millis(20));
@@ -84,7 +84,7 @@ fn add(cx: &mut Context<'_>, v: i16, id: &str, producer: Producer) -> Result<Val
     let body = json!({
         "transactionalId": id, "producerId": producer.id, "producerEpoch": producer.epoch, "groupId": cx.name("g"),
     });
-    cx.ask("AddOffsetsToTxn", v, body)
+    cx.request("AddOffsetsToTxn", v, body)
 }
 
 fn body(cx: &Context<'_>, v: i16, topic: &str, producer: Producer) -> Result<Value> {
@@ -110,7 +110,7 @@ fn txn_commit(cx: &mut Context<'_>, v: i16, topic: &str, producer: Producer, mor
     for (key, value) in more.as_object().into_iter().flatten() {
         body[key.as_str()] = value.clone();
     }
-    cx.ask("TxnOffsetCommit", v, body)
+    cx.request("TxnOffsetCommit", v, body)
 }
 
 /// Commits as a member with the current generation, with a wrong generation, and as an unknown member.
@@ -129,16 +129,16 @@ fn plain_commit(cx: &mut Context<'_>, topic: &str, partition: i32, offset: i64) 
     let partitions = json!([{"partitionIndex": partition, "committedOffset": offset, "committedMetadata": "md"}]);
     let body = json!({"groupId": cx.name("g"), "generationIdOrMemberEpoch": -1, "memberId": "",
         "topics": [{"name": topic, "partitions": partitions}]});
-    let answer = cx.call("OffsetCommit", 8, body)?;
-    let code = code(&answer["topics"][0]["partitions"][0]);
-    if code == 0 { Ok(()) } else { anyhow::bail!("OffsetCommit: {answer}") }
+    let response = cx.call("OffsetCommit", 8, body)?;
+    let code = code(&response["topics"][0]["partitions"][0]);
+    if code == 0 { Ok(()) } else { anyhow::bail!("OffsetCommit: {response}") }
 }
 
 /// Sends OffsetFetch and returns the normalised response.
 fn fetch(cx: &mut Context<'_>, v: i16, partitions: &[i32], stable: bool) -> Result<Value> {
     let topics = json!([{"name": cx.name("t"), "partitionIndexes": partitions}]);
     let group = json!({"groupId": cx.name("g"), "topics": topics});
-    cx.ask("OffsetFetch", v, json!({"groups": [group], "requireStable": stable}))
+    cx.request("OffsetFetch", v, json!({"groups": [group], "requireStable": stable}))
 }
 
 fn committed(cx: &mut Context<'_>) -> Result<Value> {

@@ -15,8 +15,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let topic = cx.create("t", 1, &[])?;
             let producer = Producer::new(cx)?;
             let batch = Batch { crc: Some(1), ..producer.batch(cx, 0, &["a"]) };
-            let answer = client::produce(cx, v, &topic, 0, &batch)?;
-            Ok(Some(cx.names.normal(&answer)))
+            let response = client::produce(cx, v, &topic, 0, &batch)?;
+            Ok(Some(cx.names.normal(&response)))
         }),
         ["recompressed"] => recompressed(cx).map(Some),
         [what] => single(cx, what),
@@ -28,10 +28,10 @@ fn not_added(cx: &mut Context<'_>, v: i16) -> Result<Value> {
     let topic = cx.create("t", 1, &[])?;
     let producer = Producer::new(cx)?;
     let batch = producer.batch(cx, 0, &["a"]);
-    let answer = client::produce(cx, v, &topic, 0, &batch)?;
-    let answer = cx.names.normal(&answer);
+    let response = client::produce(cx, v, &topic, 0, &batch)?;
+    let response = cx.names.normal(&response);
     let end = cx.end(&topic, 0)?;
-    Ok(json!([answer, end, client::describe(cx)?["transactionState"]]))
+    Ok(json!([response, end, client::describe(cx)?["transactionState"]]))
 }
 
 fn recompressed(cx: &mut Context<'_>) -> Result<Value> {
@@ -56,7 +56,7 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let t = topic.as_str();
     let producer = Producer::new(cx)?;
     let batch = producer.batch(cx, 0, &["a", "b"]);
-    let answer = match what {
+    let response = match what {
         "no-txn-id" => {
             let old = client::produce_as(cx, 9, None, t, 0, &batch)?;
             let new = client::produce_as(cx, 12, None, t, 0, &batch)?;
@@ -99,5 +99,5 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
         }
         _ => return Ok(None),
     };
-    Ok(Some(cx.names.normal(&answer)))
+    Ok(Some(cx.names.normal(&response)))
 }

@@ -30,15 +30,15 @@ pub(super) fn abort(cx: &mut Context<'_>, protocol: &Protocol, t: &str) -> Resul
 pub(super) fn interleaved(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     let (first, other) = (Producer::new(cx)?, cx.name("y"));
     let init = json!({"transactionalId": other, "transactionTimeoutMs": 60_000, "producerId": -1, "producerEpoch": -1});
-    let second = cx.until(|cx| cx.call("InitProducerId", 4, init.clone()), |answer| code(answer) == 0)?;
+    let second = cx.until(|cx| cx.call("InitProducerId", 4, init.clone()), |response| code(response) == 0)?;
     let second = Producer::from(&second)?;
     first.send(cx, &NEW, t, 0, &["x1"])?;
     let batch = second.batch(cx, 0, &["y1"]);
-    let answer = client::produce_as(cx, NEW.produce, Some(&other), t, 0, &batch)?;
-    ensure!(code(&answer) == 0, "{answer}");
+    let response = client::produce_as(cx, NEW.produce, Some(&other), t, 0, &batch)?;
+    ensure!(code(&response) == 0, "{response}");
     let batch = first.batch(cx, 1, &["x2"]);
-    let answer = client::produce(cx, NEW.produce, t, 0, &batch)?;
-    ensure!(code(&answer) == 0, "{answer}");
+    let response = client::produce(cx, NEW.produce, t, 0, &batch)?;
+    ensure!(code(&response) == 0, "{response}");
     first.finish(cx, &NEW, false)?;
     let mid = view(cx, t, 1, 0)?;
     cx.call("EndTxn", NEW.end, client::end_body(&other, (second.id, second.epoch), true))?;
@@ -51,18 +51,18 @@ fn seen(cx: &mut Context<'_>, t: &str, isolation: i8) -> Result<Value> {
     let partition = json!([{"partition": 0, "partitionMaxBytes": 1 << 20}]);
     let mut body = fetch_body(&json!({"topic": t}), &partition);
     body["isolationLevel"] = isolation.into();
-    let mut answer = cx.call("Fetch", 12, body)?;
-    let partition = answer["responses"][0]["partitions"][0].take();
+    let mut response = cx.call("Fetch", 12, body)?;
+    let partition = response["responses"][0]["partitions"][0].take();
     let bytes = STANDARD.decode(partition["records"].as_str().unwrap_or_default())?;
     let aborted = partition["abortedTransactions"].as_array().cloned().unwrap_or_default();
     // Producers whose aborted transaction has ended.
     let (mut ended, mut seen) = (BTreeSet::new(), Vec::new());
     for batch in Stored::split(&bytes)? {
         let last_offset = batch.base_offset() + i64::from(batch.last_offset_delta());
-        let mut begun =
+        let mut started =
             aborted.iter().filter(|one| one["firstOffset"].as_i64().is_some_and(|first| first <= last_offset));
         let producer = batch.fields(&[])["producerId"].as_i64();
-        let is_aborted = begun.any(|one| one["producerId"].as_i64() == producer) && !ended.contains(&producer);
+        let is_aborted = started.any(|one| one["producerId"].as_i64() == producer) && !ended.contains(&producer);
         let records = batch.records()?;
         if batch.attributes() & CONTROL != 0 {
             if records.iter().any(|record| record["k"] == ABORT) {

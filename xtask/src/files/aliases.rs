@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use milena_testkit::server::{Kind, Options};
 
-use super::clients::{Ran, Tools, ran};
+use super::clients::{ToolOutput, Tools, run_output};
 use super::tools::{Run, difference};
 use super::{binary, hanging};
 
@@ -22,10 +22,10 @@ const RUNS: &str = include_str!("../../data/faces.txt");
 const RUNS_OF_KAFKA: &str = include_str!("../../data/faces_kafka.txt");
 
 /// Number of retries while Kafka's broker catches up with a change.
-const LOOKS: u32 = 50;
+const MAX_RETRIES: u32 = 50;
 
 /// The tools in Milena's binary, by Kafka's class name.
-const FACES: [(&str, &str); 20] = [
+const ALIASES: [(&str, &str); 20] = [
     ("BrokerApiVersionsCommand", "kafka-broker-api-versions"),
     ("ClusterTool", "kafka-cluster"),
     ("ConfigCommand", "kafka-configs"),
@@ -100,24 +100,24 @@ fn compare_on(
     [&one, &other].into_iter().try_for_each(hanging::leave)?;
     let (mut compared, mut differing) = (0, Vec::new());
     for run in runs.filter_map(|line| Run::parse(line.trim_start_matches('='), &[])) {
-        let face = FACES.iter().find(|(class, _)| *class == run.tool);
-        let name = face.map_or(run.tool, |(_, name)| name);
-        let mut ask = || -> Result<(Ran, Ran)> {
-            let theirs = run.ask(&mut tools, &one, dir.path())?;
-            let Some((_, name)) = face else { return Ok((theirs, run.ask(&mut tools, &other, dir.path())?)) };
+        let alias = ALIASES.iter().find(|(class, _)| *class == run.tool);
+        let name = alias.map_or(run.tool, |(_, name)| name);
+        let mut run_on = || -> Result<(ToolOutput, ToolOutput)> {
+            let theirs = run.run_on(&mut tools, &one, dir.path())?;
+            let Some((_, name)) = alias else { return Ok((theirs, run.run_on(&mut tools, &other, dir.path())?)) };
             let mut command = Command::new(binary);
             command.arg(name).args(run.arguments(&other, dir.path())).stdin(run.input(dir.path())?);
-            Ok((theirs, run.without_difference(ran(&mut command)?, &other)))
+            Ok((theirs, run.without_difference(run_output(&mut command)?, &other)))
         };
-        let (mut theirs, mut ours) = run.in_time(&mut ask, |theirs, ours| alike(run.flag, theirs, ours))?;
+        let (mut theirs, mut ours) = run.in_time(&mut run_on, |theirs, ours| alike(run.flag, theirs, ours))?;
         // Kafka's broker applies changes with a short delay.
-        let looks = if matches!(options.kind(), Kind::Kafka(_)) && run.only_asks() { LOOKS } else { 0 };
-        for _ in 0..looks {
+        let retries = if matches!(options.kind(), Kind::Kafka(_)) && run.is_read_only() { MAX_RETRIES } else { 0 };
+        for _ in 0..retries {
             if alike(run.flag, &theirs, &ours) {
                 break;
             }
             std::thread::sleep(Duration::from_millis(100));
-            (theirs, ours) = ask()?;
+            (theirs, ours) = run_on()?;
         }
         compared += 1;
         if !alike(run.flag, &theirs, &ours) {
@@ -129,7 +129,7 @@ fn compare_on(
 
 /// Whether the output lines, in any order, and the exit code match. Only the first line of standard error is compared,
 /// because usage text and stack traces follow it.
-fn alike(flag: Option<char>, theirs: &Ran, ours: &Ran) -> bool {
+fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
     let sorted = |text: &str| {
         // Split JSON arrays of objects into lines, because their order varies too.
         let text = text.replace(r#"{"partition""#, "\n{\"partition\"").replace("}]", "},\n]");
@@ -147,8 +147,8 @@ fn alike(flag: Option<char>, theirs: &Ran, ours: &Ran) -> bool {
         lines
     };
     // Ignore output of the tool runner itself, and error log lines, which the runner suppresses for Kafka's tools.
-    let said = |line: &&str| !["", "null", "Tools$Ended"].contains(line) && !line.starts_with("ERROR ");
-    let first = |text: &str| text.lines().find(said).map(str::to_owned);
+    let is_message = |line: &&str| !["", "null", "Tools$Ended"].contains(line) && !line.starts_with("ERROR ");
+    let first = |text: &str| text.lines().find(is_message).map(str::to_owned);
     let same_lines = sorted(&theirs.out) == sorted(&ours.out) && first(&theirs.err) == first(&ours.err);
     theirs.code == ours.code && (flag == Some('?') || same_lines)
 }

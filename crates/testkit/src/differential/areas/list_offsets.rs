@@ -37,17 +37,17 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         ["unknown-topic", v] => {
             let Some(v) = version(v) else { return Ok(None) };
             let name = cx.name("none");
-            cx.ask("ListOffsets", v, body(&name, &json!([{"partitionIndex": 0, "timestamp": -1}]), -1, 0))?
+            cx.request("ListOffsets", v, body(&name, &json!([{"partitionIndex": 0, "timestamp": -1}]), -1, 0))?
         }
         ["unknown-partition"] => {
             let topic = cx.create("t", 1, &[])?;
-            let question = json!([{"partitionIndex": 5, "timestamp": -1}]);
-            let mut answers = Vec::new();
+            let entry = json!([{"partitionIndex": 5, "timestamp": -1}]);
+            let mut responses = Vec::new();
             for v in [1, 11] {
-                let mut reply = cx.ask("ListOffsets", v, body(&topic, &question, -1, 0))?;
-                answers.push(without_index(&mut reply["topics"][0]["partitions"][0]));
+                let mut reply = cx.request("ListOffsets", v, body(&topic, &entry, -1, 0))?;
+                responses.push(without_index(&mut reply["topics"][0]["partitions"][0]));
             }
-            answers.into()
+            responses.into()
         }
         ["several"] => several(cx)?,
         [what] => return single(cx, what),
@@ -65,7 +65,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 /// The cases with a one-part id: one lookup on a topic with six records.
 fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let parameter = |name: &str| what.strip_prefix(name).and_then(number);
-    let (question, replica, isolation, whole) = if what == "large-ts" {
+    let (entry, replica, isolation, whole) = if what == "large-ts" {
         (json!({"timestamp": cx.t0() + 1_000_000}), -1, 0, false)
     } else if what == "negative-unknown" {
         (json!({"timestamp": -100}), -1, 0, false)
@@ -81,11 +81,11 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topic = cx.create("t", 1, &[])?;
     cx.six(&topic, 0)?;
     if !whole {
-        return one(cx, 11, &topic, question, replica, isolation).map(Some);
+        return one(cx, 11, &topic, entry, replica, isolation).map(Some);
     }
-    let mut question = question;
-    question["partitionIndex"] = 0.into();
-    let mut reply = cx.ask("ListOffsets", 11, body(&topic, &json!([question]), replica, isolation))?;
+    let mut entry = entry;
+    entry["partitionIndex"] = 0.into();
+    let mut reply = cx.request("ListOffsets", 11, body(&topic, &json!([entry]), replica, isolation))?;
     Ok(Some(reply["topics"].take()))
 }
 
@@ -97,18 +97,18 @@ fn body(topic: &str, partitions: &Value, replica: i64, isolation: i64) -> Value 
     body
 }
 
-fn without_index(answer: &mut Value) -> Value {
-    if let Some(object) = answer.as_object_mut() {
+fn without_index(response: &mut Value) -> Value {
+    if let Some(object) = response.as_object_mut() {
         object.shift_remove("partitionIndex");
     }
-    answer.take()
+    response.take()
 }
 
 /// Sends one lookup for partition 0 and returns the partition response without its index.
-fn one(cx: &mut Context<'_>, v: i16, topic: &str, question: Value, replica: i64, isolation: i64) -> Result<Value> {
-    let mut question = question;
-    question["partitionIndex"] = 0.into();
-    let mut reply = cx.ask("ListOffsets", v, body(topic, &json!([question]), replica, isolation))?;
+fn one(cx: &mut Context<'_>, v: i16, topic: &str, entry: Value, replica: i64, isolation: i64) -> Result<Value> {
+    let mut entry = entry;
+    entry["partitionIndex"] = 0.into();
+    let mut reply = cx.request("ListOffsets", v, body(topic, &json!([entry]), replica, isolation))?;
     Ok(without_index(&mut reply["topics"][0]["partitions"][0]))
 }
 
@@ -167,10 +167,10 @@ fn several(cx: &mut Context<'_>) -> Result<Value> {
     cx.produce_ok(&topic, 0, &batch)?;
     cx.produce_ok(&topic, 2, &batch)?;
     let late = cx.t0() + 1_000_000;
-    let questions = json!([
+    let entries = json!([
         {"partitionIndex": 0, "timestamp": -2}, {"partitionIndex": 1, "timestamp": late}, {"partitionIndex": 2, "timestamp": -1},
     ]);
-    cx.ask("ListOffsets", 11, body(&topic, &questions, -1, 0))
+    cx.request("ListOffsets", 11, body(&topic, &entries, -1, 0))
 }
 
 /// Six records in one segment each, looked up by timestamps that go past the last one.

@@ -109,11 +109,11 @@ pub(super) struct Broker {
 impl Broker {
     /// Handles one request, which stands at `at` in the buffer of connection `number`.
     pub(super) fn handle(&mut self, conn: &mut Conn, number: usize, at: Range<usize>) -> Result<()> {
-        ensure!(conn.fetch.is_none(), "the floor takes nothing behind a waiting fetch");
+        ensure!(conn.fetch.is_none(), "the floor accepts no request behind a delayed fetch");
         // Taken out while it's read, so that the reply can go onto the same connection.
         let buffer = std::mem::take(&mut conn.buffer);
         let from = conn.out.len();
-        let result = self.answer(&buffer[..at.end], at.start, conn, number);
+        let result = self.respond(&buffer[..at.end], at.start, conn, number);
         conn.buffer = buffer;
         if conn.out.len() > from {
             conn.queue_bytes(from);
@@ -122,7 +122,7 @@ impl Broker {
     }
 
     /// Answers the request that fills `buffer` from `start` on.
-    fn answer(&mut self, buffer: &[u8], start: usize, conn: &mut Conn, number: usize) -> Result<()> {
+    fn respond(&mut self, buffer: &[u8], start: usize, conn: &mut Conn, number: usize) -> Result<()> {
         let mut request = Request::open(&buffer[start..])?;
         let out = &mut conn.out;
         match request.key {
@@ -143,7 +143,7 @@ impl Broker {
             api::CREATE_TOPICS => create_topics(request, out, &mut self.log)?,
             api::DELETE_TOPICS => delete_topics(request, out, &mut self.log)?,
             api::INIT_PRODUCER_ID => self.intake.init_producer_id(out),
-            key => bail!("the floor does not speak API {key}"),
+            key => bail!("the floor does not support API {key}"),
         }
         seal(out, at, 0);
         Ok(())
@@ -286,12 +286,13 @@ struct Part {
 
 fn plan_fetch(request: &mut Request<'_>, log: &mut Log) -> Result<Vec<Part>> {
     let mut plan = Vec::new();
-    let mut room = None;
+    let mut bytes_left = None;
     for_each_position(request, log, |log, id, offset, (max, partition_max)| {
-        let room = room.get_or_insert(max);
+        let bytes_left = bytes_left.get_or_insert(max);
         let partition = log.partition(id).context("unknown partition")?;
-        let (position, len) = if *room > 0 { partition.slice(offset, partition_max.min(*room)) } else { (0, 0) };
-        *room = room.saturating_sub(len);
+        let (position, len) =
+            if *bytes_left > 0 { partition.slice(offset, partition_max.min(*bytes_left)) } else { (0, 0) };
+        *bytes_left = bytes_left.saturating_sub(len);
         plan.push(Part { id, position, len: len as usize });
         Ok(())
     })?;
@@ -397,7 +398,7 @@ fn metadata_topic(name: &str, out: &mut Vec<u8>, log: &Log) {
 fn create_topics(mut request: Request<'_>, out: &mut Vec<u8>, log: &mut Log) -> Result<()> {
     let count = request.body.compact_len()?;
     if count != Some(1) {
-        bail!("the floor creates one topic a request");
+        bail!("the floor creates one topic per request");
     }
     let name = request.body.compact_str()?;
     let partitions = request.body.i32()?.max(1) as usize;

@@ -8,7 +8,7 @@ use milena_testkit::client::RawClient;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
-use crate::files::LEADS_WITHIN;
+use crate::files::LEADER_TIMEOUT;
 
 /// Records per batch.
 pub(super) const RECORDS: i64 = 3;
@@ -16,7 +16,7 @@ pub(super) const RECORDS: i64 = 3;
 const READS: usize = 60;
 
 /// A partition as it was before the damage.
-pub(super) struct Sound {
+pub(super) struct Intact {
     pub(super) topic: String,
     /// Base offset, number of offsets, and bytes of each batch.
     pub(super) batches: Vec<(i64, i64, Vec<u8>)>,
@@ -28,19 +28,19 @@ pub(super) struct Sound {
 
 /// The summary: the log start and end offsets, which ranges are readable and which fail, the offset returned for a
 /// retry of the last batch, and the offset of a new batch.
-pub(super) fn at(client: &mut RawClient, sound: &Sound) -> Result<String> {
-    let topic = &sound.topic;
-    led(client, topic)?;
+pub(super) fn at(client: &mut RawClient, intact: &Intact) -> Result<String> {
+    let topic = &intact.topic;
+    wait_for_leader(client, topic)?;
     let (start, end) = (offset(client, topic, -2)?, offset(client, topic, -1)?);
-    let read = read(client, sound)?;
-    let again = produce(client, topic, &sound.last)?;
-    let new = produce(client, topic, &sound.new)?;
+    let read = read(client, intact)?;
+    let again = produce(client, topic, &intact.last)?;
+    let new = produce(client, topic, &intact.new)?;
     Ok(format!("{start} to {end}, reads {read}, again {again}, new {new}"))
 }
 
 /// Waits until the broker leads the partition, if it ever does. It starts responding slightly earlier.
-fn led(client: &mut RawClient, topic: &str) -> Result<()> {
-    let until = Instant::now() + LEADS_WITHIN;
+fn wait_for_leader(client: &mut RawClient, topic: &str) -> Result<()> {
+    let until = Instant::now() + LEADER_TIMEOUT;
     while offset(client, topic, -1)? == "error 6" && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -55,11 +55,11 @@ fn offset(client: &mut RawClient, topic: &str, timestamp: i64) -> Result<String>
     Ok(or_error(&reply["topics"][0]["partitions"][0], "offset"))
 }
 
-fn or_error(answer: &Value, field: &str) -> String {
-    match answer["errorCode"].as_i64() {
-        Some(0) => answer[field].to_string(),
+fn or_error(response: &Value, field: &str) -> String {
+    match response["errorCode"].as_i64() {
+        Some(0) => response[field].to_string(),
         Some(code) => format!("error {code}"),
-        None => answer.to_string(),
+        None => response.to_string(),
     }
 }
 
@@ -81,8 +81,8 @@ pub(super) fn fetch(client: &mut RawClient, topic: &str, offset: i64) -> Result<
 pub(super) fn all(client: &mut RawClient, topic: &str) -> Result<Vec<(i64, i64, Vec<u8>)>> {
     let (mut batches, mut next) = (Vec::new(), 0);
     loop {
-        let answer = fetch(client, topic, next)?;
-        let bytes = wire::from_base64(answer["records"].as_str().unwrap_or_default())?;
+        let response = fetch(client, topic, next)?;
+        let bytes = wire::from_base64(response["records"].as_str().unwrap_or_default())?;
         let read = Stored::split(&bytes)?;
         if read.is_empty() {
             return Ok(batches);
@@ -96,21 +96,21 @@ pub(super) fn all(client: &mut RawClient, topic: &str) -> Result<Vec<(i64, i64, 
 }
 
 /// Reads the whole partition and skips unreadable ranges.
-fn read(client: &mut RawClient, sound: &Sound) -> Result<String> {
+fn read(client: &mut RawClient, intact: &Intact) -> Result<String> {
     let (mut seen, mut next, mut aborted) = (Vec::new(), 0, 0);
-    let end = sound.batches.last().map_or(0, |(base, count, _)| base + count);
+    let end = intact.batches.last().map_or(0, |(base, count, _)| base + count);
     for _ in 0..READS {
         if next >= end {
             break;
         }
-        let answer = fetch(client, &sound.topic, next)?;
-        aborted = aborted.max(answer["abortedTransactions"].as_array().map_or(0, Vec::len));
-        let bytes = wire::from_base64(answer["records"].as_str().unwrap_or_default())?;
-        let code = answer["errorCode"].as_i64().context("a code")?;
+        let response = fetch(client, &intact.topic, next)?;
+        aborted = aborted.max(response["abortedTransactions"].as_array().map_or(0, Vec::len));
+        let bytes = wire::from_base64(response["records"].as_str().unwrap_or_default())?;
+        let code = response["errorCode"].as_i64().context("a code")?;
         let from = next;
         next = match (code, bytes.is_empty()) {
             (1, _) => break,
-            (0, false) => sorted_out(&bytes, sound, next, &mut seen),
+            (0, false) => sorted_out(&bytes, intact, next, &mut seen),
             _ => next + RECORDS,
         };
         if code != 0 || bytes.is_empty() {
@@ -118,19 +118,19 @@ fn read(client: &mut RawClient, sound: &Sound) -> Result<String> {
             seen.push((from, next, what));
         }
     }
-    let told = merged(seen);
-    Ok(if aborted > 0 { format!("{told}; {aborted} aborted") } else { told })
+    let summary = merged(seen);
+    Ok(if aborted > 0 { format!("{summary}; {aborted} aborted") } else { summary })
 }
 
 /// Compares the fetched bytes with the expected batches. Returns the next fetch offset.
-fn sorted_out(bytes: &[u8], sound: &Sound, from: i64, seen: &mut Vec<(i64, i64, String)>) -> i64 {
+fn sorted_out(bytes: &[u8], intact: &Intact, from: i64, seen: &mut Vec<(i64, i64, String)>) -> i64 {
     let (mut rest, mut next) = (bytes, from);
     while let Some((head, _)) = rest.split_first_chunk::<12>() {
         let [mut base, mut length] = [[0; 8]; 2];
         base.copy_from_slice(&head[..8]);
         length[4..].copy_from_slice(&head[8..]);
         let (base, length) = (i64::from_be_bytes(base), i64::from_be_bytes(length) as usize + 12);
-        let expected = sound.batches.iter().find(|(at, ..)| *at == base);
+        let expected = intact.batches.iter().find(|(at, ..)| *at == base);
         match (expected, rest.get(..length)) {
             (Some((at, count, batch)), Some(piece)) => {
                 let what = if batch == piece { "" } else { "altered" };

@@ -10,31 +10,33 @@ use milena_testkit::batch::Batch;
 use milena_testkit::server::{Kind, Options, Server};
 
 use super::clients;
-use super::dump::Both;
+use super::dump::DumpTools;
 
 /// Number of server runs per round.
 const HOPS: u64 = 4;
-const RULE: &str = "---\n";
+const SEPARATOR: &str = "---\n";
 /// Bytes of a producer snapshot before its entries, and of each of them.
 const SNAPSHOT_HEADER: usize = 10;
 const SNAPSHOT_ENTRY: usize = 46;
 const DIRECTORIES: [&str; 2] = ["data", "data-b"];
 
 /// Runs the handovers twice, so that each server is stopped in one pass and killed in the other.
-pub(super) fn pass_on(milena: &Path, libs: &Path) -> Result<usize> {
-    let mut both = Both::start(milena, libs)?;
+pub(super) fn run(milena: &Path, libs: &Path) -> Result<usize> {
+    let mut both = DumpTools::start(milena, libs)?;
     let mut checked = 0;
     for first_is_killed in [false, true] {
         let dir = tempfile::Builder::new().prefix("milena-hops-").tempdir()?;
         let mut relay =
-            Relay { milena, libs, dir: dir.path().to_owned(), expected: String::new(), offset: 0, checked: 0 };
+            Handover { milena, libs, dir: dir.path().to_owned(), expected: String::new(), offset: 0, checked: 0 };
         let mut killed = first_is_killed;
         for number in 0..HOPS * super::rounds() {
             let hop = relay.hop(number, killed, &mut both);
             if let Err(error) = hop {
                 let kept = dir.keep();
                 let end = if killed { "killed" } else { "stopped" };
-                return Err(error.context(format!("hop {number}, to be {end}; the folder is {}", kept.display())));
+                return Err(
+                    error.context(format!("run {number}, which is to be {end}; the directory is {}", kept.display()))
+                );
             }
             killed = !killed;
         }
@@ -43,7 +45,7 @@ pub(super) fn pass_on(milena: &Path, libs: &Path) -> Result<usize> {
     Ok(checked + both.compared())
 }
 
-struct Relay<'r> {
+struct Handover<'r> {
     milena: &'r Path,
     libs: &'r Path,
     dir: PathBuf,
@@ -54,14 +56,14 @@ struct Relay<'r> {
     checked: usize,
 }
 
-impl Relay<'_> {
+impl Handover<'_> {
     /// Starts one server, checks the previous server's data, adds to it, and stops or kills the server.
-    fn hop(&mut self, number: u64, kill: bool, both: &mut Both<'_>) -> Result<()> {
+    fn hop(&mut self, number: u64, kill: bool, both: &mut DumpTools<'_>) -> Result<()> {
         let is_kafka = number.is_multiple_of(2);
         let mut server = self.server(is_kafka)?;
         self.producer(&server, number)?;
-        let said = self.ask_and_change(&server, number, is_kafka)?;
-        let (found, expected) = said.split_once(RULE).context("no rule")?;
+        let printed = self.read_and_modify(&server, number, is_kafka)?;
+        let (found, expected) = printed.split_once(SEPARATOR).context("no rule")?;
         if number > 0 {
             differ(self.expected.lines().collect(), found.lines().collect())?;
             self.checked += self.expected.lines().count();
@@ -74,13 +76,19 @@ impl Relay<'_> {
         }
         self.open_transaction_is_in_snapshots()?;
         for data in self.data() {
-            let ran = clients::ran(Command::new(self.milena).args(["log", "verify"]).arg(&data))?;
-            if ran.code != 0 {
-                bail!("milena log verify {} gives {}: {}{}", data.display(), ran.code, ran.out, ran.err);
+            let run_output = clients::run_output(Command::new(self.milena).args(["log", "verify"]).arg(&data))?;
+            if run_output.code != 0 {
+                bail!(
+                    "milena log verify {} exited with {}: {}{}",
+                    data.display(),
+                    run_output.code,
+                    run_output.out,
+                    run_output.err
+                );
             }
             self.checked += 1;
             if number == HOPS - 1 {
-                both.directory(&data).context("what Milena wrote")?;
+                both.directory(&data).context("Milena's files")?;
             }
         }
         Ok(())
@@ -109,8 +117,8 @@ impl Relay<'_> {
             .start()
     }
 
-    /// Returns the current state, then `RULE`, then the state after more writes.
-    fn ask_and_change(&self, server: &Server, number: u64, is_kafka: bool) -> Result<String> {
+    /// Returns the current state, then `SEPARATOR`, then the state after more writes.
+    fn read_and_modify(&self, server: &Server, number: u64, is_kafka: bool) -> Result<String> {
         let mut commands = if number == 0 { vec![] } else { vec!["read", "committed", "groups"] };
         commands.push("rule");
         if number == 0 {
@@ -124,9 +132,9 @@ impl Relay<'_> {
         let base = (super::now()? - 3_600_000).to_string();
         let below = 30 * (number + 1);
         let (bootstrap, round) = (server.addr().to_string(), number.to_string());
-        let said = clients::files(self.libs, &[&commands.join(","), &bootstrap, &base, &round, &below.to_string()])?;
+        let printed = clients::files(self.libs, &[&commands.join(","), &bootstrap, &base, &round, &below.to_string()])?;
         self.start_offset_is_written(&format!("deleted 0 {below}"))?;
-        Ok(said)
+        Ok(printed)
     }
 
     /// Checks that the producer with the open transaction is in its partition's newest snapshot, which the next server
@@ -141,7 +149,7 @@ impl Relay<'_> {
         // The first offset of the open transaction is an entry's last field, negative without one.
         let is_open = |entry: &[u8]| entry[SNAPSHOT_ENTRY - 8] < 0x80;
         if entries.clone().filter(|entry| is_open(entry)).count() != 1 {
-            bail!("{} is to have one open transaction among {} producers", newest.display(), entries.len());
+            bail!("{} must have one open transaction among {} producers", newest.display(), entries.len());
         }
         self.checked += 1;
         Ok(())
@@ -158,7 +166,7 @@ impl Relay<'_> {
             }
             std::thread::sleep(std::time::Duration::from_millis(50));
         }
-        bail!("no log-start-offset-checkpoint says {line}")
+        bail!("no log-start-offset-checkpoint contains {line}")
     }
 
     /// Checks a producer that outlives the servers: its previous batch is detected as a duplicate, and the next
@@ -192,5 +200,5 @@ fn differ(expected: Vec<&str>, found: Vec<&str>) -> Result<()> {
     if lost.is_empty() && new.is_empty() {
         return Ok(());
     }
-    bail!("the server before said:\n{}\nthis one says:\n{}", lost.join("\n"), new.join("\n"))
+    bail!("the previous server returned:\n{}\nthis server returns:\n{}", lost.join("\n"), new.join("\n"))
 }

@@ -28,9 +28,9 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     if id == ["after-delete"] {
         cx.delete_records(&topic, 0, 4)?;
     }
-    let mut question = body;
-    question["partition"] = partition.into();
-    let mut request = json!({"topics": [{"topic": topic, "partitions": [question]}]});
+    let mut entry = body;
+    entry["partition"] = partition.into();
+    let mut request = json!({"topics": [{"topic": topic, "partitions": [entry]}]});
     if v >= 3 {
         request["replicaId"] = match id {
             ["replica0"] => 0,
@@ -39,5 +39,5 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         }
         .into();
     }
-    cx.ask("OffsetForLeaderEpoch", v, request).map(Some)
+    cx.request("OffsetForLeaderEpoch", v, request).map(Some)
 }

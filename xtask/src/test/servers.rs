@@ -1,0 +1,133 @@
+//! The steps that test running servers: Milena, Apache Kafka, or both.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use milena_testkit::differential::cases::{self, Case};
+use milena_testkit::differential::{requests, runner};
+use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::{hostile, oracle};
+
+use super::rust::{cargo_test, count_tests, full_disks_unavailable};
+use super::{Level, Outcome, Settings, or_skip};
+use crate::{compat, files, tools};
+
+/// A quick run replays one in this many recorded cases of each area against Apache Kafka.
+const QUICK_CASE_STRIDE: usize = 12;
+/// The APIs whose transcripts a quick run replays against Apache Kafka. Each needs a new Kafka broker.
+const QUICK_TRANSCRIPTS: &str = "Produce,Fetch";
+/// The modules of the client's tests that a quick run sends to Apache Kafka.
+const QUICK_CLIENT_TESTS: [&str; 2] = ["cluster::", "consumer::"];
+
+/// The directory of Kafka's jars. The step is skipped if they are unavailable.
+fn kafka_libs() -> Result<PathBuf> {
+    let libs = tools::need("java", "openjdk-17-jdk-headless")
+        .and_then(|()| tools::need("mvn", "maven"))
+        .and_then(|()| oracle::ensure_jars());
+    or_skip(libs.context("Apache Kafka is unavailable"))
+}
+
+fn kafka() -> Result<Options> {
+    Ok(Options::new(Kind::Kafka(kafka_libs()?)))
+}
+
+/// The recorded cases against Milena.
+pub(super) fn cases(settings: &Settings) -> Result<Outcome> {
+    replay(settings.milena()?, cases::all()?)
+}
+
+/// The recorded cases against Apache Kafka, which checks that they still reproduce the recordings.
+pub(super) fn oracle(settings: &Settings) -> Result<Outcome> {
+    let mut all = cases::all()?;
+    if settings.level == Level::Quick {
+        let areas = all.chunk_by(|a, b| a.area() == b.area());
+        all = areas.flat_map(|area| area.iter().step_by(QUICK_CASE_STRIDE)).cloned().collect();
+    }
+    replay(kafka()?, all)
+}
+
+fn replay(options: Options, cases: Vec<Case>) -> Result<Outcome> {
+    let mut server = options.start()?;
+    let results = runner::run(&server, cases, &[], |_| {})?;
+    println!("          {}: {}", server.kind().name(), runner::summary(&results));
+    let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
+    let ran = results.iter().filter(|result| !matches!(result.status, runner::Status::NotRun(_))).count();
+    Ok(keep_if_failed(&mut server, Outcome { passed: ran - failures.len(), failures, skipped: Vec::new() }))
+}
+
+/// Keeps the server's directory for inspection if the outcome has a failure.
+fn keep_if_failed(server: &mut Server, mut outcome: Outcome) -> Outcome {
+    if !outcome.failures.is_empty() {
+        server.keep();
+        outcome.failures.push(format!("the server's directory is {}", server.dir().display()));
+    }
+    outcome
+}
+
+/// The table of requests against both servers.
+pub(super) fn requests(settings: &Settings) -> Result<Outcome> {
+    let compared = requests::compare(&kafka()?.start()?, &settings.milena()?.start()?, &[])?;
+    let failures = compared.iter().filter(|c| c.is_bad()).map(ToString::to_string).collect::<Vec<_>>();
+    Ok(Outcome { passed: compared.len() - failures.len(), failures, skipped: Vec::new() })
+}
+
+/// Replays the broker's transcripts against Apache Kafka byte for byte, and has Kafka read batches that Milena
+/// compressed.
+pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
+    let libs = kafka_libs()?;
+    let mut command = cargo_test(&["--tests", "--no-fail-fast", "--", "--ignored"]);
+    if settings.level == Level::Quick {
+        command.env("MILENA_APIS", QUICK_TRANSCRIPTS);
+    }
+    let tests = ["apache_kafka_has_the_same_transcripts", "kafka_reads_our_batches_in_every_codec_and_level"];
+    count_tests(command.env("MILENA_KAFKA_LIBS", &libs), &tests)
+}
+
+/// Runs the client's tests against Apache Kafka. The `tests` step runs them against Milena.
+pub(super) fn client(settings: &Settings) -> Result<Outcome> {
+    let server = kafka()?.start()?;
+    let filters: &[&str] = if settings.level == Level::Quick { &QUICK_CLIENT_TESTS } else { &[] };
+    let mut command = cargo_test(&["--test", "client", "--no-fail-fast", "--"]);
+    count_tests(command.env("MILENA_TEST_BOOTSTRAP", server.addr().to_string()), filters)
+}
+
+/// Malicious clients.
+pub(super) fn hostile(settings: &Settings) -> Result<Outcome> {
+    // Connections arrive fast enough to overflow a backlog of 50.
+    let options = settings.milena()?.set("socket.listen.backlog.size", "4096");
+    let options = hostile::LIMITS.into_iter().fold(options, |options, (key, value)| options.set(key, value));
+    let mut server = options.start()?;
+    let mut outcome = Outcome::default();
+    for (name, check) in hostile::CHECKS {
+        let started = Instant::now();
+        let result = check(&server);
+        println!("          {name}: {:.1} s", started.elapsed().as_secs_f64());
+        match result {
+            Ok(()) => outcome.passed += 1,
+            Err(error) => outcome.failures.push(format!("{name}: {error:#}")),
+        }
+    }
+    if server.log().contains("panicked") {
+        outcome.failures.push(format!("the server panicked: {}", server.log_tail(5)));
+    }
+    Ok(keep_if_failed(&mut server, outcome))
+}
+
+/// Real clients and applications.
+pub(super) fn compat(settings: &Settings) -> Result<Outcome> {
+    let summary = compat::run_level(&settings.milena()?, settings.level)?;
+    let skipped = summary.missing.into_iter().map(|client| format!("{}: {}", client.name, client.reason)).collect();
+    Ok(Outcome { passed: summary.phases, failures: Vec::new(), skipped })
+}
+
+/// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.
+pub(super) fn files(settings: &Settings) -> Result<Outcome> {
+    let libs = kafka_libs()?;
+    let mut parts: Vec<_> = files::PARTS.iter().filter(|part| part.level <= settings.level).collect();
+    let mut skipped = Vec::from_iter(full_disks_unavailable());
+    if let Err(error) = tools::need("strace", "strace") {
+        skipped.extend(parts.extract_if(.., |part| part.needs_strace).map(|part| format!("{}: {error:#}", part.name)));
+    }
+    Ok(Outcome { passed: files::check(&settings.milena()?, &libs, &parts)?, failures: Vec::new(), skipped })
+}
