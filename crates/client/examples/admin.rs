@@ -7,7 +7,7 @@ use std::time::Duration;
 use milena_client::admin::NewTopic;
 use milena_client::{Client, Error};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
@@ -20,6 +20,6 @@ async fn main() -> Result<(), Error> {
             Err(error) => println!("{name}: {error}"),
         }
     }
-    client.close(PATIENCE).await;
+    client.close(TIMEOUT).await;
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena_client::{Client, Error, OffsetReset};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
@@ -14,14 +14,14 @@ async fn main() -> Result<(), Error> {
     let client = Client::builder().bootstrap_servers(&servers).build()?;
     let mut consumer = client.consumer().group_id("shipping").offset_reset(OffsetReset::Earliest).build()?;
     consumer.subscribe(["orders"])?;
-    while let Some(records) = consumer.poll(PATIENCE).await? {
+    while let Some(records) = consumer.poll(TIMEOUT).await? {
         for record in &records {
             let value = String::from_utf8_lossy(record.value.unwrap_or_default());
             println!("{} at {}: {value}", records.topic_partition(), record.offset);
         }
     }
     // Closing commits the offsets of the received records.
-    consumer.close(PATIENCE).await?;
-    client.close(PATIENCE).await;
+    consumer.close(TIMEOUT).await?;
+    client.close(TIMEOUT).await;
     Ok(())
 }

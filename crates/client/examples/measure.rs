@@ -93,23 +93,23 @@ async fn consume(bootstrap: &str, topic: &str, count: usize, warm_up: usize, set
 async fn pace(producer: &Producer, topic: &str, rate: u32, seconds: u32, size: usize) -> Outcome<f64> {
     let count = (rate * seconds) as usize;
     let values = Values::new();
-    let mut under_way: VecDeque<(Instant, Delivery)> = VecDeque::new();
+    let mut in_flight: VecDeque<(Instant, Delivery)> = VecDeque::new();
     let mut latencies = Vec::with_capacity(count);
-    let begun = Instant::now();
+    let started = Instant::now();
     for number in 0..count {
-        let due = begun + Duration::from_secs(1) / rate * number as u32;
+        let due = started + Duration::from_secs(1) / rate * number as u32;
         // Like `rd_kafka_poll`: waits for acknowledgements or the deadline, then handles all that have arrived.
         while Instant::now() < due {
             tokio::select! {
                 biased;
-                heard = hear(&mut under_way, &mut latencies) => heard?,
+                collected = collect_latencies(&mut in_flight, &mut latencies) => collected?,
                 () = sleep_until(due) => {}
             }
         }
-        under_way.push_back((Instant::now(), producer.send(&Record::to(topic).value(values.get(number, size))).await?));
+        in_flight.push_back((Instant::now(), producer.send(&Record::to(topic).value(values.get(number, size))).await?));
     }
-    while !under_way.is_empty() {
-        hear(&mut under_way, &mut latencies).await?;
+    while !in_flight.is_empty() {
+        collect_latencies(&mut in_flight, &mut latencies).await?;
     }
     let later = &mut latencies[count / 2..];
     later.sort_unstable();
@@ -118,17 +118,20 @@ async fn pace(producer: &Producer, topic: &str, rate: u32, seconds: u32, size: u
 
 /// Waits for at least one acknowledgement and handles all that have arrived. They arrive in order, because the records
 /// go to one partition.
-async fn hear(under_way: &mut VecDeque<(Instant, Delivery)>, latencies: &mut Vec<Duration>) -> Outcome<()> {
+async fn collect_latencies(
+    in_flight: &mut VecDeque<(Instant, Delivery)>,
+    latencies: &mut Vec<Duration>,
+) -> Outcome<()> {
     poll_fn(|cx| {
-        let mut heard = Poll::Pending;
-        while let Some((sent, delivery)) = under_way.front_mut()
+        let mut collected = Poll::Pending;
+        while let Some((sent, delivery)) = in_flight.front_mut()
             && Pin::new(delivery).poll(cx)?.is_ready()
         {
             latencies.push(sent.elapsed());
-            under_way.pop_front();
-            heard = Poll::Ready(Ok(()));
+            in_flight.pop_front();
+            collected = Poll::Ready(Ok(()));
         }
-        heard
+        collected
     })
     .await
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena_client::{Client, Error, Record};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
@@ -22,7 +22,7 @@ async fn main() -> Result<(), Error> {
         let written = delivery.await?;
         println!("partition {}, offset {:?}", written.partition, written.offset);
     }
-    producer.close(PATIENCE).await;
-    client.close(PATIENCE).await;
+    producer.close(TIMEOUT).await;
+    client.close(TIMEOUT).await;
     Ok(())
 }

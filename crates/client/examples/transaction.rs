@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena_client::{Client, Error, OffsetReset, Record};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
@@ -17,7 +17,7 @@ async fn main() -> Result<(), Error> {
     let consumer = client.consumer().group_id("billing").offset_reset(OffsetReset::Earliest);
     let mut consumer = consumer.properties(settings)?.build()?;
     consumer.subscribe(["orders"])?;
-    while let Some(records) = consumer.poll(PATIENCE).await? {
+    while let Some(records) = consumer.poll(TIMEOUT).await? {
         let transaction = producer.begin().await?;
         for record in &records {
             transaction.send(&Record::to("invoices").value(record.value.unwrap_or_default())).await?;
@@ -26,8 +26,8 @@ async fn main() -> Result<(), Error> {
         transaction.commit().await?;
         println!("{} copied from {}", records.len(), records.topic_partition());
     }
-    consumer.close(PATIENCE).await?;
-    producer.close(PATIENCE).await;
-    client.close(PATIENCE).await;
+    consumer.close(TIMEOUT).await?;
+    producer.close(TIMEOUT).await;
+    client.close(TIMEOUT).await;
     Ok(())
 }

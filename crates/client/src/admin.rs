@@ -79,18 +79,18 @@ impl Admin {
 
     /// The ids of the live brokers, sorted.
     async fn brokers(&self) -> Result<Vec<i32>, Error> {
-        let cluster = self.patiently("Metadata", || self.client.cluster()).await?;
+        let cluster = self.with_retries("Metadata", || self.client.cluster()).await?;
         let mut brokers: Vec<i32> = cluster.brokers().map(|broker| broker.id).collect();
         brokers.sort_unstable();
         Ok(brokers)
     }
 
     /// Lists something on every broker. Starts over when a broker leaves the cluster, because the others take over its work.
-    async fn of_all_brokers<T, F>(&self, list: impl Fn(i32) -> F) -> Result<Vec<T>, Error>
+    async fn call_all_brokers<T, F>(&self, list: impl Fn(i32) -> F) -> Result<Vec<T>, Error>
     where
         F: Future<Output = Result<Vec<T>, Error>>,
     {
-        let until = Instant::now() + self.client.config().api_timeout;
+        let deadline = Instant::now() + self.client.config().api_timeout;
         let mut failures = 0;
         loop {
             let lists: Vec<F> = self.brokers().await?.into_iter().map(&list).collect();
@@ -99,7 +99,7 @@ impl Admin {
             let wait = self.client.retry_delay(failures);
             match listed {
                 Err(error)
-                    if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) && Instant::now() + wait < until =>
+                    if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) && Instant::now() + wait < deadline =>
                 {
                     sleep(wait).await
                 }
@@ -108,13 +108,13 @@ impl Admin {
         }
     }
 
-    /// Retries `ask` until it succeeds, fails with a non-retriable error or times out.
-    async fn patiently<T, F: Future<Output = Result<T, Error>>>(
+    /// Retries `attempt` until it succeeds, fails with a non-retriable error or times out.
+    async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        what: &str,
-        ask: impl FnMut() -> F,
+        operation: &str,
+        attempt: impl FnMut() -> F,
     ) -> Result<T, Error> {
-        self.client.patiently(what, self.client.config().api_timeout, ask).await
+        self.client.with_retries(operation, self.client.config().api_timeout, attempt).await
     }
 }
 

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_wait_saturates() {
+    fn the_longest_backoff_saturates() {
         let backoff = Backoff { first: Duration::MAX, max: Duration::ZERO };
         assert!(
             (1..100).all(|failures| backoff.after(failures, &mut Rng::with_seed(failures.into())) > Duration::MAX / 2)
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_double_up_to_the_maximum_give_or_take_a_fifth() {
+    fn the_backoff_doubles_up_to_the_maximum_with_20_percent_jitter() {
         let backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_millis(1000) };
         for (failures, middle) in [(1, 100.0), (2, 200.0), (4, 800.0), (5, 1000.0), (u32::MAX, 1000.0)] {
             let wait = backoff.after(failures, &mut Rng::with_seed(failures.into())).as_secs_f64() * 1000.0;

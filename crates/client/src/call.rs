@@ -137,40 +137,40 @@ impl<'a, R: Request> Call<'a, R> {
         read: impl FnMut(Reply<R>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let span = tracing::debug_span!("call", api = R::KEY.name(), target = ?self.target);
-        self.tried(downgrade, read).instrument(span).await
+        self.run_with_retries(downgrade, read).instrument(span).await
     }
 
-    async fn tried<T>(
+    async fn run_with_retries<T>(
         self,
         downgrade: Downgrade<R, impl Borrow<R>>,
         mut read: impl FnMut(Reply<R>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let until = Instant::now() + self.within;
+        let deadline = Instant::now() + self.within;
         let mut failures = 0;
         let mut last = None;
         loop {
-            let tried = timeout_at(until, self.attempt(downgrade)).await;
-            let Ok(result) = tried.map(|reply| reply.and_then(&mut read)) else {
+            let attempt = timeout_at(deadline, self.attempt(downgrade)).await;
+            let Ok(result) = attempt.map(|reply| reply.and_then(&mut read)) else {
                 let error = Error::timeout(R::KEY.name(), self.within, last);
-                self.client.note_error(self.target, &error);
+                self.client.handle_error(self.target, &error);
                 return Err(error);
             };
             let error = match result {
                 Err(error) if error.is_retriable() => error,
                 other => return other,
             };
-            self.client.note_error(self.target, &error);
+            self.client.handle_error(self.target, &error);
             if self.once {
                 return Err(error);
             }
             failures += 1;
-            let wait = self.client.retry_delay(failures);
-            tracing::debug!(api = R::KEY.name(), %error, failures, "trying again");
-            if Instant::now() + wait >= until {
+            let backoff = self.client.retry_delay(failures);
+            tracing::debug!(api = R::KEY.name(), %error, failures, "retrying");
+            if Instant::now() + backoff >= deadline {
                 return Err(Error::timeout(R::KEY.name(), self.within, Some(error)));
             }
             last = Some(error);
-            sleep(wait).await;
+            sleep(backoff).await;
         }
     }
 
@@ -197,25 +197,25 @@ impl<'a, R: Request> Call<'a, R> {
 }
 
 impl Client {
-    /// Retries `ask` until it succeeds, fails with a non-retriable error or times out.
-    pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
+    /// Retries `operation` until it succeeds, fails with a non-retriable error or times out.
+    pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,
         within: Duration,
-        mut ask: impl FnMut() -> F,
+        mut operation: impl FnMut() -> F,
     ) -> Result<T, Error> {
-        let until = Instant::now() + within;
+        let deadline = Instant::now() + within;
         for failures in 1.. {
-            let error = match ask().await {
+            let error = match operation().await {
                 Err(error) if error.is_retriable() => error,
                 other => return other,
             };
-            let wait = self.retry_delay(failures);
-            if Instant::now() + wait >= until {
+            let backoff = self.retry_delay(failures);
+            if Instant::now() + backoff >= deadline {
                 return Err(Error::timeout(what, within, Some(error)));
             }
-            sleep(wait).await;
+            sleep(backoff).await;
         }
-        unreachable!("the loop ends by returning")
+        unreachable!("the loop only exits by returning")
     }
 }

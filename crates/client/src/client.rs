@@ -11,6 +11,7 @@ use milena_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use milena_protocol::{ErrorCode, Request};
 use tokio::time::Instant;
 
+use crate::abort_on_drop::AbortOnDrop;
 use crate::call::{Call, Target};
 use crate::config::{ClientBuilder, ClientConfig};
 use crate::connection::Connection;
@@ -21,7 +22,6 @@ use crate::environment::Environment;
 use crate::error::{Error, check};
 use crate::metadata::{Broker, LeaderHint, Metadata, Topic};
 use crate::producer::ProducerBuilder;
-use crate::unless_dropped::UnlessDropped;
 
 /// First version of Metadata in which the client controls automatic topic creation.
 const METADATA_FROM: i16 = 4;
@@ -43,13 +43,13 @@ struct Inner {
     connections: Connections,
     metadata: ArcSwap<Metadata>,
     /// Held during a metadata refresh, so that concurrent callers wait for its result.
-    learning: tokio::sync::Mutex<()>,
+    refresh_lock: tokio::sync::Mutex<()>,
     coordinators: Coordinators,
 }
 
 /// The topics to include in a Metadata request.
 #[derive(Debug, Clone)]
-enum Asked {
+enum TopicSelection {
     None,
     All,
     Named { names: Vec<Arc<str>>, create: bool },
@@ -68,7 +68,7 @@ impl Client {
             config,
             environment,
             metadata: ArcSwap::default(),
-            learning: tokio::sync::Mutex::default(),
+            refresh_lock: tokio::sync::Mutex::default(),
             coordinators: Coordinators::default(),
         }))
     }
@@ -102,7 +102,7 @@ impl Client {
         if is_fresh(&known, oldest) {
             return Ok(known);
         }
-        self.learn(Asked::None, move |metadata| is_fresh(metadata, oldest)).await
+        self.refresh(TopicSelection::None, move |metadata| is_fresh(metadata, oldest)).await
     }
 
     /// Fetches fresh metadata for the cluster and all its topics.
@@ -110,7 +110,7 @@ impl Client {
     /// # Errors
     /// When no broker responds.
     pub async fn all_topics(&self) -> Result<Arc<Metadata>, Error> {
-        self.learn(Asked::All, |_| false).await
+        self.refresh(TopicSelection::All, |_| false).await
     }
 
     /// Returns a topic's metadata, refreshed if it is older than `metadata.max.age.ms` or known to be stale. With
@@ -121,24 +121,24 @@ impl Client {
     /// retried.
     pub async fn topic(&self, name: &str, create: bool) -> Result<Arc<Topic>, Error> {
         let oldest = self.oldest();
-        let wanted: Arc<str> = name.into();
+        let topic_name: Arc<str> = name.into();
         let fresh = {
-            let wanted = Arc::clone(&wanted);
-            move |metadata: &Metadata| metadata.topic(&wanted).is_some_and(|topic| topic.is_fresh(oldest))
+            let topic_name = Arc::clone(&topic_name);
+            move |metadata: &Metadata| metadata.topic(&topic_name).is_some_and(|topic| topic.is_fresh(oldest))
         };
         if !fresh(&self.known()) {
-            let mut names = vec![Arc::clone(&wanted)];
+            let mut names = vec![Arc::clone(&topic_name)];
             // If any topic is stale, refresh the topics in use with the same request.
             let stale = self.known().topics().any(|topic| !topic.is_fresh(oldest));
             if stale {
                 names.extend(self.known().used_topics().into_iter().filter(|other| &**other != name));
             }
-            let learnt = self.learn(Asked::Named { names, create: false }, fresh.clone()).await;
+            let refreshed = self.refresh(TopicSelection::Named { names, create: false }, fresh.clone()).await;
             let is_missing = |error: &Error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-            match learnt {
+            match refreshed {
                 // Create only this topic: the others may be missing because they were deleted.
                 Err(error) if create && is_missing(&error) => {
-                    self.learn(Asked::Named { names: vec![wanted], create }, fresh).await?;
+                    self.refresh(TopicSelection::Named { names: vec![topic_name], create }, fresh).await?;
                 }
                 other => drop(other?),
             }
@@ -179,10 +179,10 @@ impl Client {
         Ok(Some(self.broker(id.ok_or(missing)?).await?.ok_or(missing)?))
     }
 
-    /// Closes the connections of all clones of this handle and waits for their tasks. Waits up to `patience` for
+    /// Closes the connections of all clones of this handle and waits for their tasks. Waits up to `grace_period` for
     /// in-flight responses, then aborts the remaining tasks.
-    pub async fn close(&self, patience: Duration) {
-        self.0.connections.close(patience).await;
+    pub async fn close(&self, grace_period: Duration) {
+        self.0.connections.close(grace_period).await;
     }
 
     pub(crate) fn config(&self) -> &ClientConfig {
@@ -199,8 +199,8 @@ impl Client {
     }
 
     /// Invalidates the cached metadata, coordinator or connections that may have caused `error` at `target`.
-    pub(crate) fn note_error(&self, target: Target<'_>, error: &Error) {
-        let lost = error.is_of_connection();
+    pub(crate) fn handle_error(&self, target: Target<'_>, error: &Error) {
+        let lost = error.is_connection_error();
         let code = error.code();
         if code == Some(ErrorCode::REBOOTSTRAP_REQUIRED) {
             return self.rebootstrap();
@@ -251,8 +251,8 @@ impl Client {
     }
 
     /// Creates a separate connection pool, whose requests do not queue behind those of other users of the client.
-    pub(crate) fn own_connections(&self) -> Connections {
-        self.0.connections.another()
+    pub(crate) fn dedicated_connections(&self) -> Connections {
+        self.0.connections.new_pool()
     }
 
     /// Fails if the client is closed.
@@ -291,56 +291,61 @@ impl Client {
         Ok(broker)
     }
 
-    /// Refreshes metadata, unless a concurrent refresh has already satisfied `is_known`. Runs in a task, because other
+    /// Refreshes metadata, unless a concurrent refresh has already satisfied `is_satisfied`. Runs in a task, because other
     /// callers wait for the refresh and must not depend on this future being polled. Dropping this future aborts the
     /// task.
-    async fn learn(
+    async fn refresh(
         &self,
-        asked: Asked,
-        is_known: impl Fn(&Metadata) -> bool + Send + 'static,
+        selection: TopicSelection,
+        is_satisfied: impl Fn(&Metadata) -> bool + Send + 'static,
     ) -> Result<Arc<Metadata>, Error> {
         let client = self.clone();
-        UnlessDropped::spawn(async move { client.learn_in_turn(&asked, is_known).await }).await
+        AbortOnDrop::spawn(async move { client.refresh_locked(&selection, is_satisfied).await }).await
     }
 
-    async fn learn_in_turn(&self, asked: &Asked, is_known: impl Fn(&Metadata) -> bool) -> Result<Arc<Metadata>, Error> {
-        let _learning = self.0.learning.lock().await;
+    async fn refresh_locked(
+        &self,
+        selection: &TopicSelection,
+        is_satisfied: impl Fn(&Metadata) -> bool,
+    ) -> Result<Arc<Metadata>, Error> {
+        let _guard = self.0.refresh_lock.lock().await;
         let known = self.known();
-        if is_known(&known) {
+        if is_satisfied(&known) {
             return Ok(known);
         }
-        if self.0.config.controllers && matches!(asked, Asked::None) {
-            return self.learn_controllers().await;
+        if self.0.config.controllers && matches!(selection, TopicSelection::None) {
+            return self.refresh_controllers().await;
         }
-        let reply = self.query_any(METADATA_FROM, |_| metadata_request(asked)).await?;
+        let reply = self.query_any(METADATA_FROM, |_| metadata_request(selection)).await?;
         let response = reply.decode()?;
-        check(response.error_code, None).inspect_err(|error| self.note_error(Target::Any, error))?;
+        check(response.error_code, None).inspect_err(|error| self.handle_error(Target::Any, error))?;
         let (keep_since, now) = (self.oldest(), Instant::now());
-        let all = matches!(asked, Asked::All);
+        let all = matches!(selection, TopicSelection::All);
         // Leader hints may have arrived during the request.
-        let mut learnt = known;
+        let mut refreshed = known;
         self.0.metadata.rcu(|known| {
-            learnt = Arc::new(known.with((&response, reply.version()), all, keep_since, now));
-            Arc::clone(&learnt)
+            refreshed = Arc::new(known.with((&response, reply.version()), all, keep_since, now));
+            Arc::clone(&refreshed)
         });
-        tracing::debug!(brokers = response.brokers.len(), topics = response.topics.len(), "learnt metadata");
+        tracing::debug!(brokers = response.brokers.len(), topics = response.topics.len(), "refreshed metadata");
         // The caller wants only the first topic.
-        if let Asked::Named { names, .. } = asked {
-            let told = response.topics.iter().find(|topic| topic.name.as_deref() == names.first().map(|name| &**name));
-            check(told.map_or(0, |topic| topic.error_code), None)?;
+        if let TopicSelection::Named { names, .. } = selection {
+            let reported =
+                response.topics.iter().find(|topic| topic.name.as_deref() == names.first().map(|name| &**name));
+            check(reported.map_or(0, |topic| topic.error_code), None)?;
         }
-        Ok(learnt)
+        Ok(refreshed)
     }
 
     /// Fetches the cluster's metadata from a controller.
-    async fn learn_controllers(&self) -> Result<Arc<Metadata>, Error> {
+    async fn refresh_controllers(&self) -> Result<Arc<Metadata>, Error> {
         let request = |_| DescribeClusterRequest { endpoint_type: self.endpoint_type(), ..Default::default() };
         let reply = self.query_any(DESCRIBE_CONTROLLERS_FROM, request).await?;
         let response = reply.decode()?;
         check(response.error_code, response.error_message.as_deref())?;
-        let learnt = Arc::new(Metadata::of_controllers(&response, Instant::now()));
-        self.0.metadata.store(Arc::clone(&learnt));
-        Ok(learnt)
+        let refreshed = Arc::new(Metadata::from_controllers(&response, Instant::now()));
+        self.0.metadata.store(Arc::clone(&refreshed));
+        Ok(refreshed)
     }
 
     /// The DescribeCluster endpoint type: brokers or controllers.
@@ -353,11 +358,11 @@ fn is_fresh(metadata: &Metadata, oldest: Option<Instant>) -> bool {
     metadata.fetched.is_some_and(|fetched| oldest.is_none_or(|oldest| fetched >= oldest))
 }
 
-fn metadata_request(asked: &Asked) -> MetadataRequest<'_> {
-    let (topics, create) = match asked {
-        Asked::None => (Some(Vec::new()), false),
-        Asked::All => (None, false),
-        Asked::Named { names, create } => {
+fn metadata_request(selection: &TopicSelection) -> MetadataRequest<'_> {
+    let (topics, create) = match selection {
+        TopicSelection::None => (Some(Vec::new()), false),
+        TopicSelection::All => (None, false),
+        TopicSelection::Named { names, create } => {
             let topic = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
             (Some(names.iter().map(|name| topic((&**name).into())).collect()), *create)
         }

@@ -194,7 +194,7 @@ impl ClientBuilder {
         let servers = self.servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         self.config.bootstrap = servers.map(address).collect::<Result<_, _>>()?;
         if self.config.bootstrap.is_empty() {
-            return Err(Error::config("bootstrap.servers", "no address to begin with"));
+            return Err(Error::config("bootstrap.servers", "must contain at least one address"));
         }
         Ok(Client::new(self.config, environment))
     }
@@ -225,7 +225,9 @@ impl ClientConfig {
             "send.buffer.bytes" => self.send_buffer = buffer(key, value)?,
             "receive.buffer.bytes" => self.receive_buffer = buffer(key, value)?,
             "security.protocol" if value.eq_ignore_ascii_case("PLAINTEXT") => {}
-            "security.protocol" => return Err(Error::config(key, format!("`{value}` is not spoken, PLAINTEXT is"))),
+            "security.protocol" => {
+                return Err(Error::config(key, format!("`{value}` is not supported; use PLAINTEXT")));
+            }
             _ => return Ok(false),
         }
         Ok(true)
@@ -251,7 +253,7 @@ fn address(text: &str) -> Result<(String, u16), Error> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     match port {
         Some(port) if !bare.is_empty() => Ok((bare.to_owned(), port)),
-        _ => Err(Error::config("bootstrap.servers", format!("`{text}` is no host:port"))),
+        _ => Err(Error::config("bootstrap.servers", format!("`{text}` is not a valid host:port"))),
     }
 }
 
@@ -270,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties_of_others_are_left_alone_and_bad_values_refused() {
+    fn foreign_properties_are_ignored_and_invalid_values_rejected() {
         let properties = [("bootstrap.servers", "a:1, b"), ("acks", "all"), ("retry.backoff.ms", "7")];
         let builder = ClientBuilder::default().properties(properties).unwrap();
         assert_eq!(builder.servers, "a:1, b");

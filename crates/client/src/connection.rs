@@ -1,7 +1,7 @@
 //! One connection to a broker. These types wrap those of `milena-rpc`, to return the client's errors and to keep that
 //! crate out of the public API.
 
-mod kept;
+mod lazy;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +21,7 @@ use crate::config::ClientConfig;
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::metrics::connection_metrics;
-pub(crate) use kept::KeptConnection;
+pub(crate) use lazy::LazyConnection;
 
 /// The API versions and features that a broker reported during the handshake.
 #[derive(Debug, Clone, Default)]

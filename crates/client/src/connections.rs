@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use tokio::sync::Semaphore;
+use tokio::sync::SetOnce;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::abort_on_drop::AbortOnDrop;
 use crate::config::ClientConfig;
 use crate::connection::Connection;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::unless_dropped::UnlessDropped;
 
 /// The remote end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -35,10 +35,10 @@ struct Shared {
     environment: Arc<Environment>,
     slots: Mutex<FxHashMap<Node, Arc<Slot>>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    /// The connection tasks of this pool and of all pools that [`Connections::another`] made from it.
+    /// The connection tasks of this pool and of all pools that [`Connections::new_pool`] made from it.
     all_tasks: Arc<Mutex<Vec<(Node, AbortHandle)>>>,
-    /// Has no permits, and closes with the pool. A `watch` channel would wake its waiters in random order.
-    open: Semaphore,
+    /// Not a `watch` channel, which wakes its waiters in random order.
+    closed: SetOnce<()>,
 }
 
 /// A node's connection. The task that connects holds `attempts`, so that other callers wait instead of opening more
@@ -61,34 +61,38 @@ struct Attempts {
 
 impl Connections {
     pub(crate) fn new(config: Arc<ClientConfig>, environment: Arc<Environment>) -> Self {
-        Self::sharing(config, environment, Arc::default())
+        Self::with_task_registry(config, environment, Arc::default())
     }
 
-    fn sharing(
+    fn with_task_registry(
         config: Arc<ClientConfig>,
         environment: Arc<Environment>,
         all_tasks: Arc<Mutex<Vec<(Node, AbortHandle)>>>,
     ) -> Self {
-        let (slots, tasks, open) = (Mutex::default(), Mutex::default(), Semaphore::new(0));
-        Self(Arc::new(Shared { config, environment, slots, tasks, all_tasks, open }))
+        let (slots, tasks, closed) = (Mutex::default(), Mutex::default(), SetOnce::new());
+        Self(Arc::new(Shared { config, environment, slots, tasks, all_tasks, closed }))
     }
 
     /// Creates an empty pool with the same settings.
-    pub(crate) fn another(&self) -> Self {
-        Self::sharing(Arc::clone(&self.0.config), Arc::clone(&self.0.environment), Arc::clone(&self.0.all_tasks))
+    pub(crate) fn new_pool(&self) -> Self {
+        Self::with_task_registry(
+            Arc::clone(&self.0.config),
+            Arc::clone(&self.0.environment),
+            Arc::clone(&self.0.all_tasks),
+        )
     }
 
     /// Stops handing out the connections to the selected nodes. Requests that already use them continue.
-    pub(crate) fn release(&self, which: impl Fn(Node) -> bool) {
-        for (_, slot) in self.0.slots.lock().iter().filter(|(node, _)| which(**node)) {
+    pub(crate) fn release(&self, selected: impl Fn(Node) -> bool) {
+        for (_, slot) in self.0.slots.lock().iter().filter(|(node, _)| selected(**node)) {
             *slot.open.lock() = None;
         }
     }
 
     /// Closes the connections to some nodes in every pool of the client. Their requests fail with a retriable error.
-    pub(crate) fn disconnect(&self, which: impl Fn(Node) -> bool) {
-        self.release(&which);
-        for (_, task) in self.0.all_tasks.lock().iter().filter(|(node, _)| which(*node)) {
+    pub(crate) fn disconnect(&self, selected: impl Fn(Node) -> bool) {
+        self.release(&selected);
+        for (_, task) in self.0.all_tasks.lock().iter().filter(|(node, _)| selected(*node)) {
             task.abort();
         }
     }
@@ -107,7 +111,7 @@ impl Connections {
             return Ok(connection);
         }
         let (shared, host) = (Arc::clone(&self.0), host.to_owned());
-        UnlessDropped::spawn(async move { shared.connect_unless_closed(node, &slot, &host, port).await }).await
+        AbortOnDrop::spawn(async move { shared.connect_unless_closed(node, &slot, &host, port).await }).await
     }
 
     /// Whether the node is in reconnect backoff after a recent failure.
@@ -121,14 +125,15 @@ impl Connections {
         self.0.check_open()
     }
 
-    /// Releases all connections and waits for their tasks. Aborts tasks that still run after `patience`.
-    pub(crate) async fn close(&self, patience: Duration) {
-        self.0.open.close();
-        let until = Instant::now() + patience;
+    /// Releases all connections and waits for their tasks. Aborts tasks that still run after `grace_period`.
+    pub(crate) async fn close(&self, grace_period: Duration) {
+        // Closing twice is allowed.
+        let _ = self.0.closed.set(());
+        let deadline = Instant::now() + grace_period;
         self.0.slots.lock().clear();
         let tasks = std::mem::take(&mut *self.0.tasks.lock());
         for mut task in tasks {
-            if timeout_at(until, &mut task).await.is_err() {
+            if timeout_at(deadline, &mut task).await.is_err() {
                 task.abort();
                 // The task has finished or was aborted, so the result does not matter.
                 let _ = task.await;
@@ -141,7 +146,7 @@ impl Shared {
     async fn connect_unless_closed(&self, node: Node, slot: &Slot, host: &str, port: u16) -> Result<Connection, Error> {
         tokio::select! {
             biased;
-            _ = self.open.acquire() => Err(Error::Closed),
+            _ = self.closed.wait() => Err(Error::Closed),
             connected = self.connect(node, slot, host, port) => connected,
         }
     }
@@ -165,7 +170,7 @@ impl Shared {
         match Connection::open(&self.environment, host, port, &self.config, setup_timeout).await {
             Ok((connection, task)) => {
                 *attempts = Attempts::default();
-                self.keep(node, task)?;
+                self.register_task(node, task)?;
                 *slot.open.lock() = Some(connection.clone());
                 Ok(connection)
             }
@@ -179,7 +184,7 @@ impl Shared {
         }
     }
 
-    fn keep(&self, node: Node, task: JoinHandle<()>) -> Result<(), Error> {
+    fn register_task(&self, node: Node, task: JoinHandle<()>) -> Result<(), Error> {
         let mut all_tasks = self.all_tasks.lock();
         all_tasks.retain(|(_, task)| !task.is_finished());
         all_tasks.push((node, task.abort_handle()));
@@ -190,15 +195,15 @@ impl Shared {
     }
 
     fn check_open(&self) -> Result<(), Error> {
-        if self.open.is_closed() { Err(Error::Closed) } else { Ok(()) }
+        if self.closed.initialized() { Err(Error::Closed) } else { Ok(()) }
     }
 }
 
 impl Slot {
     fn get(&self, host: &str, port: u16) -> Option<Connection> {
         let mut open = self.open.lock();
-        let good = |connection: &&mut Connection| !connection.is_closed() && connection.is_to(host, port);
-        if let Some(connection) = open.as_mut().filter(good) {
+        let is_usable = |connection: &&mut Connection| !connection.is_closed() && connection.is_to(host, port);
+        if let Some(connection) = open.as_mut().filter(is_usable) {
             return Some(connection.clone());
         }
         *open = None;

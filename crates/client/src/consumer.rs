@@ -42,7 +42,7 @@ use crate::topic_partition::TopicPartition;
 use config::ConsumerConfig;
 use fetcher::Fetcher;
 use offsets::GroupOffsets;
-use partitions::{NOWHERE, Position, Reset, Slot, State};
+use partitions::{NO_POSITION, Position, Reset, Slot, State};
 use subscription::Subscribed;
 
 /// The target of [`Consumer::seek`].
@@ -140,13 +140,13 @@ impl Consumer {
         let slot = self.slot(partition)?;
         let (state, position) = match to {
             SeekTo::Offset(offset) if offset < 0 => {
-                return Err(Error::config("offset", format!("{offset} is no offset of a record")));
+                return Err(Error::config("offset", format!("{offset} is not a valid offset")));
             }
             SeekTo::Offset(offset) => (State::Ready, Position { offset, leader_epoch: None }),
-            SeekTo::Committed => (State::New, NOWHERE),
-            SeekTo::Beginning => (State::Reset(Reset::Earliest), NOWHERE),
-            SeekTo::End => (State::Reset(Reset::Latest), NOWHERE),
-            SeekTo::Time(time) => (State::Reset(Reset::Time(time.max(0))), NOWHERE),
+            SeekTo::Committed => (State::New, NO_POSITION),
+            SeekTo::Beginning => (State::Reset(Reset::Earliest), NO_POSITION),
+            SeekTo::End => (State::Reset(Reset::Latest), NO_POSITION),
+            SeekTo::Time(time) => (State::Reset(Reset::Time(time.max(0))), NO_POSITION),
         };
         self.fetcher.partitions.seek(slot, state, position);
         Ok(())
@@ -190,8 +190,8 @@ impl Consumer {
     ///
     /// # Errors
     /// As [`recv`](Self::recv).
-    pub async fn poll(&mut self, patience: Duration) -> Result<Option<ConsumerRecords>, Error> {
-        timeout(patience, self.recv()).await.ok().transpose()
+    pub async fn poll(&mut self, max_wait: Duration) -> Result<Option<ConsumerRecords>, Error> {
+        timeout(max_wait, self.recv()).await.ok().transpose()
     }
 
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<ConsumerRecords, Error>> {
@@ -214,7 +214,7 @@ impl Consumer {
         let slot = self.slot(partition)?;
         let within = self.client.config().api_timeout;
         let position = timeout(within, poll_fn(|cx| self.fetcher.poll_position(slot, cx))).await;
-        let late = |_| Error::timeout(format!("the position of {partition}"), within, None);
+        let late = |_| Error::timeout(format!("looking up the position of {partition}"), within, None);
         Ok(position.map_err(late)??.offset)
     }
 
@@ -246,12 +246,12 @@ impl Consumer {
     }
 
     /// Commits the positions if auto-commit is on, leaves the group, and closes the fetch sessions and the consumer's
-    /// connections, all within `patience`.
+    /// connections, all within `grace_period`.
     ///
     /// # Errors
     /// When the final commit fails.
-    pub async fn close(mut self, patience: Duration) -> Result<(), Error> {
-        let until = Instant::now() + patience;
+    pub async fn close(mut self, grace_period: Duration) -> Result<(), Error> {
+        let until = Instant::now() + grace_period;
         let left = self.leave(until).await;
         let committed = match &self.group {
             Some(group) => left.and(group.close(&self.fetcher.partitions, until).await),

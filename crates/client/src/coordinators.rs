@@ -22,14 +22,14 @@ pub enum CoordinatorKind {
 }
 
 /// First version of FindCoordinator that takes several keys.
-pub(crate) const SEVERAL: i16 = 4;
+pub(crate) const BATCHED_LOOKUP_FROM: i16 = 4;
 
 /// The coordinator cache.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinators(Mutex<FxHashMap<(CoordinatorKind, String), Arc<Broker>>>);
 
 /// The cache's capacity. A full cache is cleared, and coordinators are looked up again on demand.
-const MAX_REMEMBERED: usize = 10_000;
+const MAX_CACHED: usize = 10_000;
 
 impl Coordinators {
     pub(crate) fn get(&self, kind: CoordinatorKind, key: &str) -> Option<Arc<Broker>> {
@@ -38,7 +38,7 @@ impl Coordinators {
 
     pub(crate) fn put(&self, kind: CoordinatorKind, key: &str, broker: Arc<Broker>) {
         let mut found = self.0.lock();
-        if found.len() >= MAX_REMEMBERED {
+        if found.len() >= MAX_CACHED {
             found.clear();
         }
         found.insert((kind, key.to_owned()), broker);
@@ -60,7 +60,7 @@ pub(crate) fn request<'a>(kind: CoordinatorKind, key: &'a str, version: i16) -> 
         CoordinatorKind::Transaction => 1,
         CoordinatorKind::Share => 2,
     };
-    if version < SEVERAL {
+    if version < BATCHED_LOOKUP_FROM {
         FindCoordinatorRequest { key: key.into(), key_type, ..Default::default() }
     } else {
         FindCoordinatorRequest { key_type, coordinator_keys: vec![key.into()], ..Default::default() }
@@ -69,7 +69,7 @@ pub(crate) fn request<'a>(kind: CoordinatorKind, key: &'a str, version: i16) -> 
 
 /// Extracts the coordinator from a response.
 pub(crate) fn found(response: &FindCoordinatorResponse<'_>, version: i16) -> Result<Broker, Error> {
-    if version < SEVERAL {
+    if version < BATCHED_LOOKUP_FROM {
         check(response.error_code, response.error_message.as_deref())?;
         return Ok(Broker::new(response.node_id, &response.host, response.port, None));
     }

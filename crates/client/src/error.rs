@@ -40,7 +40,7 @@ pub enum Error {
         source: Arc<io::Error>,
     },
     /// An operation timed out.
-    #[error("{what} was not done within {} ms{}", after.as_millis(), because(last.as_deref()))]
+    #[error("{what} timed out after {} ms{}", after.as_millis(), last_error_suffix(last.as_deref()))]
     Timeout {
         /// The operation.
         what: String,
@@ -50,7 +50,7 @@ pub enum Error {
         last: Option<Box<Error>>,
     },
     /// The server supports no version of an API that the client can use.
-    #[error("{api} is needed in versions {} to {}, and the server has {}", wanted.start(), wanted.end(), versions(served))]
+    #[error("{api} is required in versions {} to {}, but the server supports {}", wanted.start(), wanted.end(), versions(served))]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
@@ -60,7 +60,7 @@ pub enum Error {
         served: Option<RangeInclusive<i16>>,
     },
     /// A response cannot be decoded.
-    #[error("the server's {what} can't be read: {source}")]
+    #[error("cannot decode the server's {what}: {source}")]
     Malformed {
         /// The name of the expected message.
         what: &'static str,
@@ -68,7 +68,7 @@ pub enum Error {
         source: DecodeError,
     },
     /// The request cannot be encoded in the version that the server supports.
-    #[error("the request can't be written: {0}")]
+    #[error("cannot encode the request: {0}")]
     Request(#[from] EncodeError),
     /// The server returned an error code.
     #[error("{}{}", code.name(), message.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
@@ -79,7 +79,7 @@ pub enum Error {
         message: Option<Arc<str>>,
     },
     /// A record exceeds a configured size limit.
-    #[error("a record of {size} bytes, where {key} allows {limit}")]
+    #[error("a record of {size} bytes exceeds {key} ({limit})")]
     RecordTooLarge {
         /// The size in bytes of a batch with only this record.
         size: usize,
@@ -97,7 +97,7 @@ pub enum Error {
         of: usize,
     },
     /// A batch cannot be encoded.
-    #[error("the batch can't be written: {0}")]
+    #[error("cannot encode the batch: {0}")]
     Batch(#[from] BuildError),
     /// A transaction cannot be committed, or the producer cannot run any more transactions.
     #[error("{}: {cause}", if *fatal { "the producer must be replaced" } else { "the transaction must be aborted" })]
@@ -119,7 +119,7 @@ pub enum Error {
         cause: Box<Error>,
     },
     /// Fetched records are corrupt.
-    #[error("the records can't be read: {0}")]
+    #[error("corrupt records: {0}")]
     Corrupt(#[from] Corruption),
     /// There is no committed offset to start from, and `auto.offset.reset` is `none`.
     #[error("no offset is committed, and auto.offset.reset is none")]
@@ -152,8 +152,8 @@ pub enum Corruption {
     Records(#[from] RecordError),
 }
 
-fn because(last: Option<&Error>) -> String {
-    last.map(|error| format!("; at last: {error}")).unwrap_or_default()
+fn last_error_suffix(last: Option<&Error>) -> String {
+    last.map(|error| format!("; last error: {error}")).unwrap_or_default()
 }
 
 fn versions(served: &Option<RangeInclusive<i16>>) -> String {
@@ -181,7 +181,7 @@ impl Error {
     }
 
     /// Whether this is a connection failure or timeout rather than a problem with the request.
-    pub(crate) fn is_of_connection(&self) -> bool {
+    pub(crate) fn is_connection_error(&self) -> bool {
         matches!(self, Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout { .. })
     }
 
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_may_be_tried_again_when_its_code_says_so() {
+    fn a_broker_error_is_retriable_if_its_code_is() {
         assert!(Error::from(ErrorCode::NOT_LEADER_OR_FOLLOWER).is_retriable());
         assert!(!Error::from(ErrorCode::MESSAGE_TOO_LARGE).is_retriable());
         assert!(!Error::Closed.is_retriable());
@@ -249,10 +249,10 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_says_what_went_wrong_before() {
+    fn a_timeout_includes_the_last_error() {
         let refused = Error::Connect { address: "127.0.0.1:1".into(), source: io::Error::other("refused").into() };
         let error = Error::timeout("Metadata", Duration::from_millis(50), Some(refused));
-        let text = "Metadata was not done within 50 ms; at last: no connection to 127.0.0.1:1: refused";
+        let text = "Metadata timed out after 50 ms; last error: no connection to 127.0.0.1:1: refused";
         assert_eq!(error.to_string(), text);
     }
 }

@@ -20,7 +20,7 @@ fn at(partition: i32) -> TopicPartition {
 }
 
 async fn within<T>(seconds: u32, work: impl Future<Output = T>) -> T {
-    timeout(seconds * SECOND, work).await.expect("it ends in time")
+    timeout(seconds * SECOND, work).await.expect("it completes in time")
 }
 
 /// Sends a record and returns its offset.
@@ -258,7 +258,7 @@ async fn calls_to_coordinator_controller_and_all_brokers_survive_a_failed_broker
 #[tokio::test(start_paused = true)]
 async fn a_call_to_all_brokers_backs_off_while_one_is_unavailable() {
     let cluster = Cluster::new(&[1]);
-    cluster.state().refused_lists = 3;
+    cluster.state().rejected_lists = 3;
     let start = Instant::now();
     assert_eq!(cluster.client(&[]).admin().list_groups(&[], &[]).await.unwrap().len(), 1);
     assert!(start.elapsed() > SECOND / 2, "100, 200 and 400 ms with jitter");
@@ -316,8 +316,8 @@ async fn the_client_rebootstraps_when_no_known_broker_responds_unless_that_is_of
         let client = cluster.client(&settings);
         client.cluster().await.unwrap();
         replace_brokers(&cluster, health);
-        let learnt = within(4, client.all_topics()).await;
-        assert_eq!(learnt.is_ok_and(|metadata| metadata.broker(4).is_some()), recovers, "{strategy}, {health:?}");
+        let refreshed = within(4, client.all_topics()).await;
+        assert_eq!(refreshed.is_ok_and(|metadata| metadata.broker(4).is_some()), recovers, "{strategy}, {health:?}");
     }
 }
 

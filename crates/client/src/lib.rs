@@ -44,6 +44,8 @@
 //! record that it has not sent by then is not sent. Dropping a [`Delivery`] or the future of [`Transaction::commit`]
 //! cancels nothing.
 
+/// Tasks that are aborted on drop.
+mod abort_on_drop;
 /// Administration of a cluster.
 pub mod admin;
 /// Exponential backoff.
@@ -82,8 +84,6 @@ mod settings;
 mod test_peer;
 /// A topic name and partition index.
 mod topic_partition;
-/// Tasks that are aborted on drop.
-mod unless_dropped;
 
 pub use admin::{Admin, CommittedOffset};
 pub use call::{Call, Target};

@@ -88,8 +88,8 @@ impl Topic {
     /// A topic without partitions.
     #[cfg(test)]
     pub(crate) fn of(name: &str, id: Uuid) -> Self {
-        let told = MetadataResponseTopic { topic_id: id, ..Default::default() };
-        topic(name, &told, None, Instant::now())
+        let reported = MetadataResponseTopic { topic_id: id, ..Default::default() };
+        topic(name, &reported, None, Instant::now())
     }
 
     /// The broker that leads a partition.
@@ -196,7 +196,7 @@ impl Metadata {
     }
 
     /// Builds metadata from a DescribeCluster response that lists controllers.
-    pub(crate) fn of_controllers(response: &DescribeClusterResponse<'_>, now: Instant) -> Self {
+    pub(crate) fn from_controllers(response: &DescribeClusterResponse<'_>, now: Instant) -> Self {
         let controllers = response.brokers.iter().map(|controller| {
             let id = controller.broker_id;
             (id, Arc::new(Broker::new(id, &controller.host, controller.port, None)))
@@ -227,15 +227,15 @@ impl Metadata {
             let in_use = topic.used.load(Ordering::Relaxed);
             !all && (in_use || keep_since.is_none_or(|since| topic.fetched >= since))
         });
-        for told in &response.topics {
-            let Some(name) = told.name.as_deref() else { continue };
-            if told.error_code == 0 {
-                let mut topic = topic(name, told, self.topics.get(name).map(|topic| &**topic), now);
+        for reported in &response.topics {
+            let Some(name) = reported.name.as_deref() else { continue };
+            if reported.error_code == 0 {
+                let mut topic = topic(name, reported, self.topics.get(name).map(|topic| &**topic), now);
                 if version < RELIABLE_EPOCHS {
                     topic.partitions.iter_mut().for_each(|partition| partition.leader_epoch = -1);
                 }
                 topics.insert(Arc::clone(&topic.name), Arc::new(topic));
-            } else if told.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
+            } else if reported.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
                 topics.remove(name);
             }
         }
@@ -249,11 +249,11 @@ impl Metadata {
     }
 }
 
-fn topic(name: &str, told: &MetadataResponseTopic<'_>, before: Option<&Topic>, now: Instant) -> Topic {
+fn topic(name: &str, reported: &MetadataResponseTopic<'_>, before: Option<&Topic>, now: Instant) -> Topic {
     // Without an id, a lower epoch after an error may be that of a topic that was deleted and created again.
     let before =
-        before.filter(|before| before.id == told.topic_id && (before.id != Uuid::ZERO || !before.is_expired()));
-    let mut partitions: Vec<_> = told.partitions.iter().map(partition).collect();
+        before.filter(|before| before.id == reported.topic_id && (before.id != Uuid::ZERO || !before.is_expired()));
+    let mut partitions: Vec<_> = reported.partitions.iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
     for partition in &mut partitions {
         // Stale metadata from a lagging broker must not replace a newer leader epoch.
@@ -269,8 +269,8 @@ fn topic(name: &str, told: &MetadataResponseTopic<'_>, before: Option<&Topic>, n
     partitions.truncate(known);
     Topic {
         name: before.map_or_else(|| name.into(), |before| Arc::clone(&before.name)),
-        id: told.topic_id,
-        is_internal: told.is_internal,
+        id: reported.topic_id,
+        is_internal: reported.is_internal,
         partitions,
         fetched: now,
         used: AtomicBool::new(false),
@@ -278,14 +278,14 @@ fn topic(name: &str, told: &MetadataResponseTopic<'_>, before: Option<&Topic>, n
     }
 }
 
-fn partition(told: &MetadataResponsePartition<'_>) -> Partition {
+fn partition(reported: &MetadataResponsePartition<'_>) -> Partition {
     Partition {
-        index: told.partition_index,
-        leader: (told.leader_id >= 0).then_some(told.leader_id),
-        leader_epoch: told.leader_epoch,
-        replicas: told.replica_nodes.to_vec(),
-        isr: told.isr_nodes.to_vec(),
-        offline: told.offline_replicas.to_vec(),
+        index: reported.partition_index,
+        leader: (reported.leader_id >= 0).then_some(reported.leader_id),
+        leader_epoch: reported.leader_epoch,
+        replicas: reported.replica_nodes.to_vec(),
+        isr: reported.isr_nodes.to_vec(),
+        offline: reported.offline_replicas.to_vec(),
     }
 }
 
@@ -293,7 +293,7 @@ fn partition(told: &MetadataResponsePartition<'_>) -> Partition {
 mod tests {
     use super::*;
 
-    fn told(leader: i32, epoch: i32) -> MetadataResponse<'static> {
+    fn reported(leader: i32, epoch: i32) -> MetadataResponse<'static> {
         let partition = |index| MetadataResponsePartition {
             partition_index: index,
             leader_id: leader,
@@ -311,24 +311,24 @@ mod tests {
     #[test]
     fn an_older_leader_epoch_does_not_replace_a_newer_one() {
         let now = Instant::now();
-        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, now);
-        let metadata = metadata.with((&told(2, 4), RELIABLE_EPOCHS), false, None, now);
+        let metadata = Metadata::default().with((&reported(1, 5), RELIABLE_EPOCHS), false, None, now);
+        let metadata = metadata.with((&reported(2, 4), RELIABLE_EPOCHS), false, None, now);
         assert_eq!(metadata.topic("t").unwrap().leader(0), Some(1));
-        let metadata = metadata.with((&told(-1, 6), RELIABLE_EPOCHS), false, None, now);
+        let metadata = metadata.with((&reported(-1, 6), RELIABLE_EPOCHS), false, None, now);
         assert_eq!(metadata.topic("t").unwrap().leader(0), None);
     }
 
     #[test]
     fn an_expired_topic_without_an_id_accepts_a_lower_leader_epoch() {
-        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
+        let metadata = Metadata::default().with((&reported(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
         metadata.topic("t").unwrap().expire();
-        let metadata = metadata.with((&told(2, 0), RELIABLE_EPOCHS), false, None, Instant::now());
+        let metadata = metadata.with((&reported(2, 0), RELIABLE_EPOCHS), false, None, Instant::now());
         assert_eq!(metadata.topic("t").unwrap().leader(0), Some(2));
     }
 
     #[test]
     fn partitions_are_in_order_and_end_before_a_gap() {
-        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
+        let metadata = Metadata::default().with((&reported(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
         let topic = metadata.topic("t").unwrap();
         assert_eq!(topic.partitions.iter().map(|p| p.index).collect::<Vec<_>>(), [0, 1]);
         assert_eq!((topic.leader(-1), topic.leader(2)), (None, None));
@@ -336,18 +336,18 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_gone_is_forgotten() {
-        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
-        let mut gone = told(1, 5);
+        let metadata = Metadata::default().with((&reported(1, 5), RELIABLE_EPOCHS), false, None, Instant::now());
+        let mut gone = reported(1, 5);
         gone.topics[0].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
         assert!(metadata.with((&gone, RELIABLE_EPOCHS), false, None, Instant::now()).topic("t").is_none());
     }
 
     #[test]
     fn an_old_topic_is_forgotten_unless_it_is_in_use() {
-        let (learnt, later) = (Instant::now(), Instant::now() + std::time::Duration::from_secs(1));
-        let metadata = Metadata::default().with((&told(1, 5), RELIABLE_EPOCHS), false, None, learnt);
+        let (refreshed, later) = (Instant::now(), Instant::now() + std::time::Duration::from_secs(1));
+        let metadata = Metadata::default().with((&reported(1, 5), RELIABLE_EPOCHS), false, None, refreshed);
         let none = MetadataResponse::default();
-        assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(learnt), later).topics().count(), 1);
+        assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(refreshed), later).topics().count(), 1);
         assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(later), later).topics().count(), 0);
         assert!(metadata.topic("t").is_some());
         assert_eq!(metadata.with((&none, RELIABLE_EPOCHS), false, Some(later), later).topics().count(), 1);

@@ -106,7 +106,7 @@ pub(crate) fn ms(time: Duration) -> f64 {
 
 /// A recorder for tests. It captures the current thread's metrics while its guard lives.
 #[cfg(test)]
-pub(crate) mod seen {
+pub(crate) mod recorded {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
@@ -118,12 +118,12 @@ pub(crate) mod seen {
 
     /// The recorded values, by metric name.
     #[derive(Debug, Default)]
-    pub(crate) struct Seen(Mutex<BTreeMap<String, Arc<Values>>>);
+    pub(crate) struct RecordedMetrics(Mutex<BTreeMap<String, Arc<Values>>>);
 
     #[derive(Debug, Default)]
     struct Values(Mutex<Vec<f64>>);
 
-    impl Seen {
+    impl RecordedMetrics {
         /// All values recorded for a metric, in order.
         pub(crate) fn values(&self, name: &str) -> Vec<f64> {
             self.0.lock().get(name).map(|values| values.0.lock().clone()).unwrap_or_default()
@@ -169,7 +169,7 @@ pub(crate) mod seen {
         }
     }
 
-    impl Recorder for Seen {
+    impl Recorder for RecordedMetrics {
         fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
         fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
         fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}

@@ -34,7 +34,7 @@ use tracing::Instrument;
 use crate::client::Client;
 use crate::error::Error;
 use crate::metrics::ProducerMetrics;
-use accumulator::{Accumulator, Refusal};
+use accumulator::{Accumulator, AppendError};
 use config::ProducerConfig;
 use sender::Sender;
 use transaction::Transactions;
@@ -102,7 +102,10 @@ impl Producer {
     /// later errors.
     pub async fn send(&self, record: &Record<'_>) -> Result<Delivery, Error> {
         if self.0.transactions.is_some() {
-            return Err(Error::config("transactional.id", "records of this producer are sent in a transaction"));
+            return Err(Error::config(
+                "transactional.id",
+                "a transactional producer can send only inside a transaction",
+            ));
         }
         self.send_any(record).await
     }
@@ -134,7 +137,7 @@ impl Producer {
     }
 
     fn transactions(&self) -> Result<&Transactions, Error> {
-        let none = || Error::config("transactional.id", "is needed for transactions");
+        let none = || Error::config("transactional.id", "is required for transactions");
         self.0.transactions.as_deref().ok_or_else(none)
     }
 
@@ -157,30 +160,30 @@ impl Producer {
         let timestamp = record.timestamp.unwrap_or_else(|| self.0.client.environment().now_ms());
         match self.0.accumulator.append(record, timestamp) {
             Ok(delivery) => Ok(delivery),
-            Err(Refusal::Failed(error)) => Err(error),
-            Err(_) => self.send_slowly(record, timestamp).await,
+            Err(AppendError::Failed(error)) => Err(error),
+            Err(_) => self.send_blocking(record, timestamp).await,
         }
     }
 
-    async fn send_slowly(&self, record: &Record<'_>, timestamp: i64) -> Result<Delivery, Error> {
+    async fn send_blocking(&self, record: &Record<'_>, timestamp: i64) -> Result<Delivery, Error> {
         let max_block = self.0.config.max_block;
-        let until = Instant::now() + max_block;
+        let deadline = Instant::now() + max_block;
         let mut last = None;
         let mut failures = 0;
         loop {
-            let room = self.0.accumulator.room();
-            let what = match self.0.accumulator.append(record, timestamp) {
+            let memory_available = self.0.accumulator.memory_available();
+            let operation = match self.0.accumulator.append(record, timestamp) {
                 Ok(delivery) => return Ok(delivery),
-                Err(Refusal::Failed(error)) => return Err(error),
-                Err(Refusal::NoRoom) => {
-                    if timeout_at(until, room).await.is_ok() {
+                Err(AppendError::Failed(error)) => return Err(error),
+                Err(AppendError::BufferFull) => {
+                    if timeout_at(deadline, memory_available).await.is_ok() {
                         continue;
                     }
                     self.0.accumulator.metrics.buffer_exhausted_total.increment(1);
-                    "room in buffer.memory".to_owned()
+                    "waiting for buffer.memory".to_owned()
                 }
-                Err(Refusal::Unknown) => {
-                    match timeout_at(until, self.learn(record, failures)).await {
+                Err(AppendError::Unknown) => {
+                    match timeout_at(deadline, self.fetch_metadata(record, failures)).await {
                         Ok(Ok(())) => continue,
                         Ok(Err(error)) if error.is_retriable() => {
                             failures += 1;
@@ -190,16 +193,16 @@ impl Producer {
                         Ok(Err(error)) => return Err(error),
                         Err(_) => {}
                     }
-                    format!("metadata of topic {}", record.topic)
+                    format!("fetching metadata of topic {}", record.topic)
                 }
             };
-            return Err(Error::timeout(what, max_block, last));
+            return Err(Error::timeout(operation, max_block, last));
         }
     }
 
     /// Fetches the metadata of the record's topic. Expires it if it lacks the partition, so that the next attempt
     /// refreshes it.
-    async fn learn(&self, record: &Record<'_>, failures: u32) -> Result<(), Error> {
+    async fn fetch_metadata(&self, record: &Record<'_>, failures: u32) -> Result<(), Error> {
         let client = &self.0.client;
         if failures > 0 {
             sleep(client.retry_delay(failures)).await;
@@ -231,13 +234,13 @@ impl Producer {
     }
 
     /// Rejects further records from all clones, sends the buffered ones and waits for their results. Records still
-    /// pending after `patience` fail with [`Error::Closed`]. The producer's task has ended when this returns.
-    pub async fn close(&self, patience: Duration) {
-        let until = Instant::now() + patience;
+    /// pending after `grace_period` fail with [`Error::Closed`]. The producer's task has ended when this returns.
+    pub async fn close(&self, grace_period: Duration) {
+        let deadline = Instant::now() + grace_period;
         self.0.accumulator.end(Error::Closed);
         let task = self.0.task.lock().take();
         let Some(mut task) = task else { return };
-        if timeout_at(until, &mut task).await.is_err() {
+        if timeout_at(deadline, &mut task).await.is_err() {
             task.abort();
             // The task has finished or was aborted, so the result does not matter.
             let _ = task.await;

@@ -46,7 +46,7 @@ macro_rules! set_by_name {
         #[doc = concat!("[`Error::Config`] for a value that the property can't have, and for one that is not a ", $what, "'s.")]
         pub fn set(mut self, key: &str, value: &str) -> Result<Self, Error> {
             let known = self.property(key, value)?;
-            if known { Ok(self) } else { Err(Error::config(key, concat!("is no setting of a ", $what))) }
+            if known { Ok(self) } else { Err(Error::config(key, concat!("is not a setting of a ", $what))) }
         }
 
         #[doc = concat!("Sets those of the properties that are a ", $what, "'s; others, such as ", $others, ", are left alone.")]
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_value_is_refused_with_its_key() {
+    fn the_error_for_an_invalid_value_names_its_key() {
         assert_eq!(millis("linger.ms", " 5 ").unwrap(), Duration::from_millis(5));
         let error = number("batch.size", "-1", 0..=9).unwrap_err();
         assert_eq!(error.to_string(), "batch.size: `-1` is not a number from 0 to 9");

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{Client, ClientBuilder, Environment, Error};
 
 /// A timeout longer than any expected event takes.
-const SOON: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Prepared pipes, handed out in order as the client opens connections.
 #[derive(Debug, Default)]
@@ -64,14 +64,14 @@ pub(crate) struct Peer(pub(crate) DuplexStream);
 
 /// A received request.
 #[derive(Debug, Clone)]
-pub(crate) struct Came {
+pub(crate) struct ReceivedRequest {
     pub(crate) api: ApiKey,
     pub(crate) version: i16,
     pub(crate) id: i32,
     frame: Vec<u8>,
 }
 
-impl Came {
+impl ReceivedRequest {
     /// Decodes the request body.
     pub(crate) fn body<'a, M: Message<'a>>(&'a self) -> M {
         let (_, mut body) = decode_request_header(&self.frame).unwrap();
@@ -81,28 +81,28 @@ impl Came {
 
 impl Peer {
     /// The next request; `None` when the connection is closed.
-    pub(crate) async fn try_next(&mut self) -> Option<Came> {
+    pub(crate) async fn try_next(&mut self) -> Option<ReceivedRequest> {
         let size = self.0.read_i32().await.ok()?;
         let mut frame = vec![0; size as usize];
         self.0.read_exact(&mut frame).await.ok()?;
         let (header, _) = decode_request_header(&frame).unwrap();
         let (api, version) = (ApiKey(header.request_api_key), header.request_api_version);
         let id = header.correlation_id;
-        Some(Came { api, version, id, frame })
+        Some(ReceivedRequest { api, version, id, frame })
     }
 
-    pub(crate) async fn next(&mut self) -> Came {
+    pub(crate) async fn next(&mut self) -> ReceivedRequest {
         self.try_next().await.unwrap()
     }
 
     /// Sends a response. Ignores a closed connection.
-    pub(crate) async fn answer<'a, M: Message<'a>>(&mut self, id: i32, version: i16, body: &M) {
+    pub(crate) async fn respond<'a, M: Message<'a>>(&mut self, id: i32, version: i16, body: &M) {
         let mut writer = Writer::new();
         encode_response(&mut writer, id, version, body).unwrap();
         let _ = self.0.write_all(&writer.into_bytes()).await;
     }
 
     pub(crate) async fn is_closed(&mut self) -> bool {
-        timeout(SOON, self.0.read_u8()).await.unwrap().is_err()
+        timeout(TEST_TIMEOUT, self.0.read_u8()).await.unwrap().is_err()
     }
 }

@@ -1,10 +1,11 @@
 //! Counts the client's allocations. Sending or receiving a record allocates nothing per record. A batch or a response
 //! costs a few allocations, and a large response reuses a buffer. A change that adds allocations must update the limits
 //! here.
-#![allow(unreachable_pub, reason = "nothing of a test is reachable")]
+#![allow(unreachable_pub, reason = "a test exports nothing")]
+#![allow(clippy::disallowed_methods, reason = "the fake broker runs on its own threads")]
 
 use std::alloc::System;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,19 +34,19 @@ const TOPIC_ID: Uuid = Uuid::from_bytes([1; 16]);
 const ROUNDS: usize = 5;
 
 /// Serializes the tests, because allocations are counted for the whole process.
-static ALONE: Mutex<()> = Mutex::new(());
+static SERIAL: Mutex<()> = Mutex::new(());
 
 /// A fake broker with one fixed response per API, which it repeats without allocating. Only the offsets of fetched
 /// records advance.
 struct Broker {
     port: u16,
-    _alone: MutexGuard<'static, ()>,
+    _serial: MutexGuard<'static, ()>,
 }
 
 impl Broker {
     /// Each fetch returns `batch`, which has `records` records.
     fn start(batch: Vec<u8>, records: i64) -> Self {
-        let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
@@ -54,7 +55,7 @@ impl Broker {
                 std::thread::spawn(move || serve(stream, port, &batch, records));
             }
         });
-        Self { port, _alone: alone }
+        Self { port, _serial: guard }
     }
 
     fn client(&self) -> Client {
@@ -66,7 +67,7 @@ impl Broker {
 fn serve(mut stream: TcpStream, port: u16, batch: &[u8], records: i64) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     let mut request = vec![0; 1 << 20];
-    let mut answers: HashMap<ApiKey, Vec<u8>> = HashMap::new();
+    let mut responses: BTreeMap<ApiKey, Vec<u8>> = BTreeMap::new();
     let (mut offset, mut batch_at) = (0_i64, 0);
     loop {
         let mut size = [0; 4];
@@ -74,21 +75,21 @@ fn serve(mut stream: TcpStream, port: u16, batch: &[u8], records: i64) -> Option
         stream.read_exact(&mut request[..u32::from_be_bytes(size) as usize]).ok()?;
         let number = |at: usize| i16::from_be_bytes([request[at], request[at + 1]]);
         let (api, version) = (ApiKey(number(0)), number(2));
-        let answer = answers.entry(api).or_insert_with(|| encoded(api, version, port, batch));
-        answer[4..8].copy_from_slice(&request[4..8]);
+        let response = responses.entry(api).or_insert_with(|| encoded(api, version, port, batch));
+        response[4..8].copy_from_slice(&request[4..8]);
         if api == ApiKey::FETCH {
             if batch_at == 0 {
-                batch_at = answer.windows(batch.len()).position(|part| part == batch).unwrap();
+                batch_at = response.windows(batch.len()).position(|part| part == batch).unwrap();
             }
-            answer[batch_at..batch_at + 8].copy_from_slice(&offset.to_be_bytes());
+            response[batch_at..batch_at + 8].copy_from_slice(&offset.to_be_bytes());
             offset += records;
         }
-        stream.write_all(answer).ok()?;
+        stream.write_all(response).ok()?;
     }
 }
 
 fn encoded(api: ApiKey, version: i16, port: u16, batch: &[u8]) -> Vec<u8> {
-    fn whole<'a>(version: i16, response: &impl Message<'a>) -> Vec<u8> {
+    fn response_frame<'a>(version: i16, response: &impl Message<'a>) -> Vec<u8> {
         let mut writer = Writer::new();
         encode_response(&mut writer, 0, version, response).unwrap();
         writer.into_bytes()
@@ -100,20 +101,22 @@ fn encoded(api: ApiKey, version: i16, port: u16, batch: &[u8]) -> Vec<u8> {
                 min_version: info.min,
                 max_version: info.stable_max(),
             };
-            whole(version, &ApiVersionsResponse { api_keys: apis().map(api).collect(), ..Default::default() })
+            response_frame(version, &ApiVersionsResponse { api_keys: apis().map(api).collect(), ..Default::default() })
         }
-        ApiKey::METADATA => whole(version, &metadata(port)),
-        ApiKey::INIT_PRODUCER_ID => whole(version, &InitProducerIdResponse { producer_id: 7, ..Default::default() }),
+        ApiKey::METADATA => response_frame(version, &metadata(port)),
+        ApiKey::INIT_PRODUCER_ID => {
+            response_frame(version, &InitProducerIdResponse { producer_id: 7, ..Default::default() })
+        }
         ApiKey::PRODUCE => {
             let partition_responses = vec![PartitionProduceResponse::default()];
             let topic = TopicProduceResponse { name: TOPIC.into(), topic_id: TOPIC_ID, partition_responses };
-            whole(version, &ProduceResponse { responses: vec![topic], ..Default::default() })
+            response_frame(version, &ProduceResponse { responses: vec![topic], ..Default::default() })
         }
         ApiKey::FETCH => {
             let records = Some(Records::Bytes(batch));
             let partitions = vec![PartitionData { high_watermark: i64::MAX, records, ..Default::default() }];
             let topic = FetchableTopicResponse { topic: TOPIC.into(), topic_id: TOPIC_ID, partitions };
-            whole(version, &FetchResponse { responses: vec![topic], ..Default::default() })
+            response_frame(version, &FetchResponse { responses: vec![topic], ..Default::default() })
         }
         other => panic!("{other} is not served"),
     }
@@ -132,20 +135,20 @@ fn metadata(port: u16) -> MetadataResponse<'static> {
     MetadataResponse { brokers: vec![broker], topics: vec![topic], controller_id: 1, ..Default::default() }
 }
 
-/// Asserts that one turn costs at most `most` allocations and bytes. Each call of `go` runs `turns` turns.
-async fn costs(what: &str, turns: usize, most: (usize, usize), mut go: impl AsyncFnMut()) {
-    go().await;
-    let mut least = (usize::MAX, usize::MAX);
+/// Asserts that one turn costs at most `max` allocations and bytes. Each call of `run_round` runs `rounds` turns.
+async fn assert_allocations(what: &str, rounds: usize, max: (usize, usize), mut run_round: impl AsyncFnMut()) {
+    run_round().await;
+    let mut min = (usize::MAX, usize::MAX);
     for _ in 0..ROUNDS {
         let region = Region::new(MEMORY);
-        go().await;
+        run_round().await;
         let used = region.change();
-        least.0 = least.0.min((used.allocations + used.reallocations) / turns);
-        least.1 = least.1.min(used.bytes_allocated / turns);
+        min.0 = min.0.min((used.allocations + used.reallocations) / rounds);
+        min.1 = min.1.min(used.bytes_allocated / rounds);
     }
-    println!("{what}: {} allocations, {} bytes", least.0, least.1);
-    assert!(least.0 <= most.0, "{what}: {} allocations a turn, not {}", least.0, most.0);
-    assert!(least.1 <= most.1, "{what}: {} bytes a turn, not {}", least.1, most.1);
+    println!("{what}: {} allocations, {} bytes", min.0, min.1);
+    assert!(min.0 <= max.0, "{what}: {} allocations per round; the limit is {}", min.0, max.0);
+    assert!(min.1 <= max.1, "{what}: {} bytes per round; the limit is {}", min.1, max.1);
 }
 
 /// Batches sent per round, without compression.
@@ -161,9 +164,9 @@ async fn send(producer: &Producer, value: &[u8]) {
 }
 
 #[tokio::test]
-async fn a_batch_that_is_sent_allocates_a_few_times_and_never_for_its_records() {
+async fn sending_allocates_per_batch_and_not_per_record() {
     let broker = Broker::start(Vec::new(), 0);
-    for (codec, most) in [(Compression::None, (32, 24 << 10)), (Compression::Lz4, (12, 40 << 10))] {
+    for (codec, max) in [(Compression::None, (32, 24 << 10)), (Compression::Lz4, (12, 40 << 10))] {
         // Send only full batches.
         let settings = [("linger.ms", "60000"), ("batch.size", "16384")];
         let builder = broker.client().producer().properties(settings).unwrap().compression(codec);
@@ -171,7 +174,7 @@ async fn a_batch_that_is_sent_allocates_a_few_times_and_never_for_its_records() 
         for size in [10, 100, 1000] {
             let value = vec![b'v'; size];
             let what = format!("16 KiB of records of {size} bytes, {}", codec.name());
-            costs(&what, BATCHES, most, async || send(&producer, &value).await).await;
+            assert_allocations(&what, BATCHES, max, async || send(&producer, &value).await).await;
         }
     }
 }
@@ -192,7 +195,7 @@ async fn receive(consumer: &mut Consumer, records: usize) {
 }
 
 #[tokio::test]
-async fn a_response_that_is_received_allocates_a_few_times_and_never_for_its_records() {
+async fn receiving_allocates_per_response_and_not_per_record() {
     const RESPONSES: usize = 30;
     for (records, size, codec) in [
         (1, 100, Compression::None),
@@ -207,6 +210,6 @@ async fn a_response_that_is_received_allocates_a_few_times_and_never_for_its_rec
         consumer.seek(&partition, SeekTo::Offset(0)).unwrap();
         let what = format!("a response with {records} records of {size} bytes, {}", codec.name());
         let all = RESPONSES * records as usize;
-        costs(&what, RESPONSES, (24, 4096), async || receive(&mut consumer, all).await).await;
+        assert_allocations(&what, RESPONSES, (24, 4096), async || receive(&mut consumer, all).await).await;
     }
 }

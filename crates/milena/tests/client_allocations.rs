@@ -12,7 +12,7 @@ static MEMORY: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const RECORDS: usize = 10_000;
 /// Allows for a batch that grows by doubling and for occasional allocations by background threads.
-const MOST: usize = 200;
+const MAX_ALLOCATIONS: usize = 200;
 
 #[tokio::test]
 async fn a_record_is_sent_without_an_allocation_of_its_own() {
@@ -29,5 +29,5 @@ async fn a_record_is_sent_without_an_allocation_of_its_own() {
     }
     let change = region.change();
     let allocations = change.allocations + change.reallocations;
-    assert!(allocations <= MOST, "{allocations} allocations for {RECORDS} records");
+    assert!(allocations <= MAX_ALLOCATIONS, "{allocations} allocations for {RECORDS} records");
 }

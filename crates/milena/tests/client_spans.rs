@@ -5,7 +5,7 @@ use milena_client::Client;
 use tracing_subscriber::fmt::format::FmtSpan;
 
 #[tokio::test]
-async fn calls_connections_and_producers_have_spans_that_say_which_they_are() {
+async fn calls_connections_and_producers_have_identifying_spans() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_env_filter("milena_client=debug").with_span_events(FmtSpan::NEW);
     subscriber.with_writer(log.reopen().unwrap()).init();
@@ -14,9 +14,9 @@ async fn calls_connections_and_producers_have_spans_that_say_which_they_are() {
     let client = Client::builder().bootstrap_servers(&address).build().unwrap();
     client.admin().describe_cluster().await.unwrap();
     let _producer = client.producer().transactional_id("shop").build().unwrap();
-    let told = std::fs::read_to_string(&log).unwrap();
+    let reported = std::fs::read_to_string(&log).unwrap();
     let connection = format!(r#"connection{{address="{address}"}}"#);
     for span in [r#"call{api="DescribeCluster" target=Any}"#, &connection, r#"producer{transactional_id="shop"}"#] {
-        assert!(told.contains(span), "{span}: {told}");
+        assert!(reported.contains(span), "{span}: {reported}");
     }
 }

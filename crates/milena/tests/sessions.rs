@@ -39,9 +39,9 @@ fn run(server: &Server, line: &str) -> String {
     let (line, input) = line.split_once(" < ").map_or((&*line, None), |(line, name)| (line, Some(name)));
     let words: Vec<&str> = line.split_whitespace().map(unquoted).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     for (name, content) in INPUTS {
-        std::fs::write(dir.path().join(name), content).expect("room in the folder");
+        std::fs::write(dir.path().join(name), content).expect("the input file is written");
     }
     let open = |name| File::open(dir.path().join(name)).expect("an input of that name").into();
     command.current_dir(&dir).stdin(input.map_or(Stdio::null(), open));
@@ -53,17 +53,17 @@ fn run(server: &Server, line: &str) -> String {
     // The command holds the pipe's other end until it is dropped.
     drop(command);
     let mut text = std::io::read_to_string(reader).expect("text");
-    let status = child.wait().expect("it ends");
+    let status = child.wait().expect("the command exits");
     if !status.success() {
         text += &format!("[exit code {}]\n", status.code().unwrap_or(-1));
     }
-    on_the_disk_of_the_page(&text.replace(&server.addr().to_string(), "localhost:9092"))
+    normalize_disk_usage(&text.replace(&server.addr().to_string(), "localhost:9092"))
 }
 
 /// What `doctor` would say on the page's disk, however full this machine's is.
-fn on_the_disk_of_the_page(text: &str) -> String {
+fn normalize_disk_usage(text: &str) -> String {
     let finding = r"(?m)^\w+ +(disk space +)\S+ on broker 1: \d+ % of \d+ MiB are left\n( +Shorter .*\n)?";
-    let finding = regex_lite::Regex::new(finding).expect("an expression");
+    let finding = regex_lite::Regex::new(finding).expect("a valid regex");
     let sum = match finding.find(text).and_then(|found| found.as_str().split(' ').next()) {
         Some("error") => "1 error, 0 warnings\n[exit code 1]",
         Some("warning") => "0 errors, 1 warning",
@@ -98,7 +98,7 @@ fn plain(text: &str) -> String {
 /// The words of a measurement without its progress, rates and times: of a row only the first number, the records.
 fn unmeasured(text: &str) -> Vec<&str> {
     let words = text.lines().filter(|line| !line.ends_with("/s")).flat_map(|line| line.split_whitespace().enumerate());
-    words.map(|(place, word)| if place > 0 && word.parse::<f64>().is_ok() { "N" } else { word }).collect()
+    words.map(|(index, word)| if index > 0 && word.parse::<f64>().is_ok() { "N" } else { word }).collect()
 }
 
 /// Records that the sessions look at.
@@ -111,23 +111,23 @@ fn prepare(server: &Server) {
         let data = json!([{ "index": partition, "records": records }]);
         let topics = json!([{ "name": "clicks", "partitionData": data }]);
         let produce = json!({ "acks": -1, "timeoutMs": 10_000, "topicData": topics });
-        let answer = client.call("Produce", 9, &produce).expect("an answer");
-        assert_eq!(answer["responses"][0]["partitionResponses"][0]["errorCode"], 0, "{answer}");
+        let response = client.call("Produce", 9, &produce).expect("a response");
+        assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], 0, "{response}");
     }
 }
 
 #[test]
-fn the_page_shows_what_a_person_sees() {
+fn the_cli_page_shows_the_real_console_output() {
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
     // The page's records have a fixed time, which retention finds too old.
     let server = options.set("log.initial.task.delay.ms", "3600000").start().expect("a broker");
     prepare(&server);
-    let told = std::fs::read_to_string(page()).expect("docs/cli.md");
-    let mut seen = String::new();
-    let mut lines = told.lines().peekable();
+    let documented = std::fs::read_to_string(page()).expect("docs/cli.md");
+    let mut actual = String::new();
+    let mut lines = documented.lines().peekable();
     let mut in_session = false;
     while let Some(line) = lines.next() {
-        seen += &format!("{line}\n");
+        actual += &format!("{line}\n");
         if line.starts_with("```") {
             in_session = line == "```console";
         }
@@ -138,11 +138,11 @@ fn the_page_shows_what_a_person_sees() {
         }
         let got = run(&server, command);
         // What differs only in ids, or in what was measured, stays as it is.
-        let measured_alike = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown);
-        seen += if measured_alike || plain(&got) == plain(&shown) { &shown } else { &got };
+        let differs_only_in_figures = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown);
+        actual += if differs_only_in_figures || plain(&got) == plain(&shown) { &shown } else { &got };
     }
     if std::env::var_os("UPDATE_SESSIONS").is_some() {
-        std::fs::write(page(), &seen).expect("the page can be written");
+        std::fs::write(page(), &actual).expect("the page can be written");
     }
-    assert!(seen == told, "docs/cli.md shows something else; UPDATE_SESSIONS=1 writes it anew:\n{seen}");
+    assert!(actual == documented, "docs/cli.md is out of date; regenerate it with UPDATE_SESSIONS=1:\n{actual}");
 }

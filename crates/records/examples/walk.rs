@@ -42,11 +42,11 @@ fn json(rng: &mut fastrand::Rng, length: usize) -> Vec<u8> {
 fn batch(codec: Compression, size: usize, zeros: bool) -> Vec<u8> {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut builder = BatchBuilder::new().compression(codec, codec.default_level());
-    let mut stamp = 1_700_000_000_000;
+    let mut timestamp = 1_700_000_000_000;
     while builder.uncompressed_size() + size < 1 << 20 {
-        stamp += i64::from(rng.u8(..2));
+        timestamp += i64::from(rng.u8(..2));
         let value = if zeros { vec![0; size] } else { json(&mut rng, size) };
-        builder.push(stamp, None, Some(&value), &[]);
+        builder.push(timestamp, None, Some(&value), &[]);
     }
     builder.build().expect("a batch of one MiB can be built")
 }

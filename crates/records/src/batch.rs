@@ -95,7 +95,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Wraps `bytes` that already satisfy this type's invariants.
-    pub(crate) fn of_checked(bytes: &'a [u8]) -> Batch<'a> {
+    pub(crate) fn from_checked(bytes: &'a [u8]) -> Batch<'a> {
         assert!(bytes.len() >= BATCH_OVERHEAD, "a batch of {} bytes has no header", bytes.len());
         Batch(bytes)
     }

@@ -34,13 +34,13 @@ impl<'a> BatchMut<'a> {
     }
 
     /// Wraps a whole batch whose header the builder has just written.
-    pub(crate) fn of_checked(bytes: &'a mut [u8]) -> BatchMut<'a> {
+    pub(crate) fn from_checked(bytes: &'a mut [u8]) -> BatchMut<'a> {
         BatchMut(bytes)
     }
 
     /// The read-only view.
     pub fn as_batch(&self) -> Batch<'_> {
-        Batch::of_checked(self.0)
+        Batch::from_checked(self.0)
     }
 
     /// Offset of the record with offset delta 0. The checksum does not cover it.

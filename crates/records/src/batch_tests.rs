@@ -25,7 +25,7 @@ fn setting_offset_and_epoch_leaves_the_checksum_valid() {
 }
 
 #[test]
-fn log_append_time_sets_the_bit_and_the_stamp_and_the_checksum() {
+fn log_append_time_sets_the_bit_the_timestamp_and_the_checksum() {
     let mut bytes = empty_batch();
     let mut batch = BatchMut::parse(&mut bytes).unwrap();
     let before = batch.as_batch().crc();
@@ -40,7 +40,7 @@ fn log_append_time_sets_the_bit_and_the_stamp_and_the_checksum() {
 }
 
 #[test]
-fn a_changed_byte_behind_the_checksum_is_found() {
+fn a_changed_byte_after_the_checksum_is_detected() {
     let mut bytes = empty_batch();
     let stored = Batch::parse(&bytes).unwrap().crc();
     bytes[60] ^= 1;
@@ -49,14 +49,14 @@ fn a_changed_byte_behind_the_checksum_is_found() {
 }
 
 #[test]
-fn bytes_behind_the_one_batch_are_refused() {
+fn trailing_bytes_after_a_batch_are_rejected() {
     let mut bytes = empty_batch();
     bytes.push(0);
     assert_eq!(Batch::parse(&bytes), Err(BatchError::TrailingBytes { expected: 61, available: 62 }));
 }
 
 #[test]
-fn sequences_go_from_the_largest_to_zero() {
+fn sequences_wrap_around_to_zero() {
     assert_eq!(add_sequence(i32::MAX, 0), i32::MAX);
     assert_eq!(add_sequence(i32::MAX, 1), 0);
     assert_eq!(add_sequence(i32::MAX - 1, 3), 1);

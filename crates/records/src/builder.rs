@@ -22,7 +22,7 @@ pub enum BuildError {
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// The batch length does not fit its 32-bit field.
-    #[error("batch is longer than its length field can say")]
+    #[error("batch is too large for its length field")]
     TooLong,
 }
 
@@ -316,7 +316,7 @@ impl BatchBuilder {
             }
         }
         self.batch.clear();
-        self.forget_records();
+        self.clear_records();
         Ok(out.len() - start)
     }
 
@@ -334,11 +334,11 @@ impl BatchBuilder {
         let length = i32::try_from(self.batch.len() - LOG_OVERHEAD).map_err(|_| BuildError::TooLong)?;
         let mut batch = std::mem::take(&mut self.batch);
         self.write_header(length, &mut batch);
-        self.forget_records();
+        self.clear_records();
         Ok(batch)
     }
 
-    fn forget_records(&mut self) {
+    fn clear_records(&mut self) {
         (self.base_timestamp, self.max_timestamp, self.last_offset_delta, self.count) = (None, -1, -1, 0);
         self.flags &= !DELETE_HORIZON_BIT;
     }
@@ -368,7 +368,7 @@ impl BatchBuilder {
         put(PRODUCER_EPOCH_AT, &self.producer_epoch.to_be_bytes());
         put(BASE_SEQUENCE_AT, &self.base_sequence.to_be_bytes());
         put(COUNT_AT, &self.count.to_be_bytes());
-        BatchMut::of_checked(batch).update_crc();
+        BatchMut::from_checked(batch).update_crc();
     }
 }
 

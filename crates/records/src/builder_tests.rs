@@ -30,7 +30,7 @@ fn the_reference_batch_of_three_records_has_the_bytes_of_kafkas_client() {
 }
 
 #[test]
-fn a_stamp_delta_of_108_takes_a_byte_more_than_one_of_26() {
+fn a_timestamp_delta_of_108_takes_a_byte_more_than_one_of_26() {
     assert_eq!(three_records(108).build().unwrap().len(), 119 + 2);
     let mut builder = BatchBuilder::new();
     builder.push(T0, None, None, &[]).push(T0 + 108, None, None, &[]);
@@ -41,7 +41,7 @@ fn a_stamp_delta_of_108_takes_a_byte_more_than_one_of_26() {
 }
 
 #[test]
-fn a_builder_is_used_again_with_its_settings_but_without_its_records() {
+fn a_reused_builder_keeps_its_settings_but_not_its_records() {
     let mut builder = three_records(1).producer(9, 2, 5).transactional(true).leader_epoch(4);
     let (mut compressor, mut out) = (Compressor::new(), Vec::new());
     let first = builder.finish(&mut compressor, &mut out).unwrap();
@@ -80,7 +80,7 @@ fn with_log_append_time_every_record_has_the_append_time() {
 }
 
 #[test]
-fn records_written_again_keep_headers_offsets_and_the_batchs_end() {
+fn rewritten_records_keep_their_headers_their_offsets_and_the_last_offset() {
     let bytes = three_records(26).base_offset(100).producer(1, 2, 3).build().unwrap();
     let source = Batch::parse(&bytes).unwrap();
     let mut builder = BatchBuilder::new().like(&source);
@@ -105,7 +105,7 @@ fn a_batch_without_records_is_a_header() {
 }
 
 #[test]
-fn a_batch_is_taken_with_the_bytes_that_it_is_finished_with() {
+fn take_and_finish_produce_the_same_bytes() {
     for codec in Compression::ALL {
         let builder = || three_records(1).compression(codec, codec.default_level()).producer(9, 2, 5);
         let mut taken = builder();
@@ -122,7 +122,7 @@ fn a_batch_is_taken_with_the_bytes_that_it_is_finished_with() {
 }
 
 #[test]
-fn a_batch_without_records_is_taken_too() {
+fn take_works_on_an_empty_batch() {
     let bytes = BatchBuilder::new().take(&mut Compressor::new()).unwrap();
     assert_eq!(bytes, BatchBuilder::new().build().unwrap());
 }

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_comes_back_as_it_was_and_is_as_long_as_kafkas() {
+    fn a_marker_round_trips_and_has_kafkas_size() {
         for committed in [false, true] {
             let end = EndTransaction { committed, coordinator_epoch: -7 };
             let bytes = end.marker(5, 3, 1000).build().unwrap();

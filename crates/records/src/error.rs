@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// Fewer bytes than the batch needs: the tail of a fetch, a torn write, or a length field that is too big.
-    #[error("batch is cut: it needs {needed} bytes and {available} are there")]
+    #[error("batch is truncated: {needed} bytes needed, {available} available")]
     Truncated {
         /// Bytes needed to continue: the first 12 or 17 bytes of the header, or the whole batch.
         needed: usize,
@@ -12,13 +12,13 @@ pub enum BatchError {
         available: usize,
     },
     /// The length field is below the minimum of every record format.
-    #[error("batch length field {length} is below the least possible, {}", crate::split::MIN_LENGTH_FIELD)]
+    #[error("batch length field {length} is below the minimum of {}", crate::split::MIN_LENGTH_FIELD)]
     LengthTooSmall {
         /// The length field as read.
         length: i32,
     },
     /// Extra bytes follow where exactly one batch was expected.
-    #[error("bytes of one batch expected: its length field says {expected}, {available} are there")]
+    #[error("expected exactly one batch of {expected} bytes, found {available} bytes")]
     TrailingBytes {
         /// Size of the batch by its length field, bytes.
         expected: usize,

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn every_codec_is_rebuilt_into_every_other_with_all_that_must_stay() {
+    fn rebuilding_between_any_two_codecs_preserves_the_batch() {
         for (from, compression) in Compression::ALL.into_iter().flat_map(|from| Compression::ALL.map(|to| (from, to))) {
             let target = RebuildTarget { compression, level: compression.default_level(), append_time: None };
             assert!(rebuilt(&source(from), target).unwrap() == source(compression), "{from:?} to {compression:?}");
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn with_an_append_time_the_stamps_of_the_records_stay_below_it() {
+    fn log_append_time_keeps_the_record_timestamps() {
         let target = RebuildTarget { compression: Compression::Lz4, level: 9, append_time: Some(T0 + 1000) };
         let bytes = rebuilt(&source(Compression::None), target).unwrap();
         let batch = Batch::parse(&bytes).unwrap();
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn offset_deltas_are_counted_anew_and_other_bits_are_dropped() {
+    fn offset_deltas_are_renumbered_and_unknown_bits_are_dropped() {
         let mut builder = BatchBuilder::new();
         builder.push_at(2, T0, None, None, &[]).push_at(1, T0, None, None, &[]).push_at(0, T0, None, None, &[]);
         let mut bytes = builder.build().unwrap();

@@ -23,7 +23,7 @@ pub enum RecordError {
         count: i32,
     },
     /// Bytes follow the last record.
-    #[error("bytes are left over behind the last of {count} records")]
+    #[error("trailing bytes after the last of {count} records")]
     LeftOver {
         /// The header's count.
         count: i32,
@@ -45,7 +45,7 @@ pub enum RecordFault {
     #[error("length {0} is negative")]
     NegativeLength(i32),
     /// The record's length exceeds the remaining body.
-    #[error("length {length} is beyond the {available} bytes that are there")]
+    #[error("length {length} exceeds the {available} available bytes")]
     LengthBeyondBytes {
         /// The length as read.
         length: i32,
@@ -53,7 +53,7 @@ pub enum RecordFault {
         available: usize,
     },
     /// A record of a compressed batch is longer than the topic allows.
-    #[error("length {length} is above the {limit} bytes that a decompressed record may have")]
+    #[error("length {length} exceeds the limit of {limit} bytes for a decompressed record")]
     TooLarge {
         /// The length as read.
         length: i32,
@@ -61,10 +61,10 @@ pub enum RecordFault {
         limit: i32,
     },
     /// A field extends past the available bytes.
-    #[error("a field goes beyond the bytes")]
+    #[error("a field is truncated")]
     Truncated,
     /// A varint exceeds its maximum length.
-    #[error("a varint goes on after its last possible byte")]
+    #[error("a varint is too long")]
     VarintTooLong,
     /// The number of headers is negative.
     #[error("header count {0} is negative")]
@@ -73,7 +73,7 @@ pub enum RecordFault {
     #[error("a header key is null")]
     NullHeaderKey,
     /// The record's length does not match the size of its fields.
-    #[error("length {length} is not that of the fields")]
+    #[error("length {length} does not match the size of the fields")]
     LengthMismatch {
         /// The length as read.
         length: i32,

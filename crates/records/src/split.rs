@@ -91,7 +91,7 @@ pub(crate) fn first_batch(bytes: &[u8]) -> Result<Batch<'_>, BatchError> {
     if size < BATCH_OVERHEAD {
         return Err(BatchError::BelowOverhead { size });
     }
-    Ok(Batch::of_checked(whole))
+    Ok(Batch::from_checked(whole))
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_batches_are_split_and_the_cut_tail_is_told_with_its_place() {
+    fn complete_batches_are_split_and_a_truncated_tail_is_reported_with_its_position() {
         let mut bytes = piece(49, 2, 61);
         bytes.extend(piece(60, 2, 72));
         bytes.extend(piece(60, 2, 71));
@@ -130,12 +130,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_no_batch_and_no_error() {
+    fn empty_input_has_no_batch_and_no_error() {
         assert!(batches(&[]).next().is_none());
     }
 
     #[test]
-    fn the_length_field_is_judged_before_magic_and_magic_before_the_missing_bytes() {
+    fn the_length_field_is_checked_before_the_magic_and_the_magic_before_truncation() {
         assert_eq!(only(&piece(0, 0, 11)), BatchError::Truncated { needed: 12, available: 11 });
         assert_eq!(only(&piece(0, 0, 12)), BatchError::LengthTooSmall { length: 0 });
         assert_eq!(only(&piece(13, 3, 12)), BatchError::LengthTooSmall { length: 13 });

@@ -2,7 +2,7 @@
 //! it. A compressed body is scanned piece by piece while it is in the CPU cache, and is never buffered whole. The
 //! broker decides which findings are errors for a topic.
 
-mod usual;
+mod fast_path;
 
 use crate::compression::{Mode, Pieces};
 use crate::record_error::{RecordError, RecordFault};
@@ -64,7 +64,7 @@ pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSu
         records_size: 0,
     };
     let (records_size, summing) =
-        visit_all(batch, decompressor, Summing { base_timestamp: batch.base_timestamp(), summary })?;
+        visit_all(batch, decompressor, SummaryBuilder { base_timestamp: batch.base_timestamp(), summary })?;
     Ok(WalkSummary { records_size, ..summing.summary })
 }
 
@@ -93,12 +93,12 @@ impl<F: FnMut(&RecordShape)> Visit for F {
 }
 
 /// The summary of the records so far.
-struct Summing {
+struct SummaryBuilder {
     base_timestamp: i64,
     summary: WalkSummary,
 }
 
-impl Visit for Summing {
+impl Visit for SummaryBuilder {
     #[inline]
     fn record(&mut self, record: &RecordShape) {
         let (summary, timestamp) = (&mut self.summary, self.base_timestamp.wrapping_add(record.timestamp_delta));
@@ -122,9 +122,9 @@ fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit
 }
 
 fn walk_plain<V: Visit>(body: &[u8], count: i32, mut visit: V) -> Result<(u64, V), RecordError> {
-    let (mut bytes, mut index) = (Whole { rest: body }, 0);
+    let (mut bytes, mut index) = (SliceSource { rest: body }, 0);
     loop {
-        (bytes.rest, index, visit) = usual::walk(bytes.rest, index, count, i32::MAX, visit);
+        (bytes.rest, index, visit) = fast_path::walk(bytes.rest, index, count, i32::MAX, visit);
         match (index < count, bytes.rest.is_empty()) {
             (true, false) => {}
             (true, true) => return Err(RecordError::Missing { index, count }),
@@ -149,8 +149,8 @@ fn walk_compressed<V: Visit>(
         if window.at_end()? {
             return Err(RecordError::Missing { index, count });
         }
-        let mut piece = Whole { rest: &window.pieces.current()[window.at..] };
-        (piece.rest, index, visit) = usual::walk(piece.rest, index, count, max_size, visit);
+        let mut piece = SliceSource { rest: &window.pieces.current()[window.at..] };
+        (piece.rest, index, visit) = fast_path::walk(piece.rest, index, count, max_size, visit);
         window.at = window.pieces.current().len() - piece.rest.len();
         if index == count || piece.rest.is_empty() {
             continue;
@@ -257,11 +257,11 @@ fn read_shape<S: Source, const STRICT: bool>(source: &mut S, index: i32, max_siz
 }
 
 /// A source over one contiguous slice.
-struct Whole<'a> {
+struct SliceSource<'a> {
     rest: &'a [u8],
 }
 
-impl Source for Whole<'_> {
+impl Source for SliceSource<'_> {
     #[inline]
     fn varint(&mut self) -> Result<i32, Stop> {
         Ok(varint::take_varint(&mut self.rest)?)
@@ -328,9 +328,9 @@ impl<'a> Window<'a> {
         self.pieces.next_piece()
     }
 
-    fn number(&mut self, most_bytes: usize) -> Result<([u8; varint::MAX_VARLONG], usize), Stop> {
+    fn number(&mut self, max_bytes: usize) -> Result<([u8; varint::MAX_VARLONG], usize), Stop> {
         let mut bytes = [0; varint::MAX_VARLONG];
-        for at in 0..most_bytes {
+        for at in 0..max_bytes {
             bytes[at] = self.byte()?;
             if bytes[at] < 0x80 {
                 return Ok((bytes, at + 1));

@@ -99,7 +99,7 @@ fn lengths_and_counts_beyond_the_bytes_are_faults_without_allocation() {
 }
 
 #[test]
-fn a_length_field_that_does_not_fit_is_a_fault_but_only_a_finding_when_compressed() {
+fn a_wrong_record_length_is_an_error_but_only_flagged_when_compressed() {
     let good = fields(1, 1, 1, 0, &[]);
     for wrong in [good.len() as i32 - 1, good.len() as i32 + 3, 0] {
         let [plain, compressed] = second_is(record(wrong, &good));
@@ -133,17 +133,17 @@ fn a_count_that_is_not_the_number_of_records_is_an_error_however_large() {
 }
 
 #[test]
-fn any_negative_length_is_a_null_and_a_null_key_is_told() {
+fn any_negative_length_means_null_and_a_null_key_is_reported() {
     for (walked, read) in second_is(fitting(&fields(1, -2, -2, 0, &[]))) {
         assert_eq!((walked.unwrap().keyed, read), (false, Ok(3)));
     }
 }
 
 #[test]
-fn offsets_and_stamps_are_summed_up() {
+fn offsets_and_timestamps_are_summarized() {
     let mut builder = BatchBuilder::new().compression(Compression::Lz4, 9);
-    for (delta, stamp) in [(0, T0), (1, T0 + 9), (2, T0 - 7), (3, T0 + 9)] {
-        builder.push_at(delta, stamp, Some(b"k"), None, &[]);
+    for (delta, timestamp) in [(0, T0), (1, T0 + 9), (2, T0 - 7), (3, T0 + 9)] {
+        builder.push_at(delta, timestamp, Some(b"k"), None, &[]);
     }
     let bytes = builder.clone().build().unwrap();
     let summary = walk(&Batch::parse(&bytes).unwrap(), &mut Decompressor::new(1000)).unwrap();
@@ -218,7 +218,7 @@ fn stored_lz4_blocks_are_walked_where_they_are_and_count_for_the_limit() {
         assert_eq!(walk(&batch, &mut decompressor), Err(RecordError::Compression(limit)));
         let walked = decompressor.produced() - size as u64;
         assert_eq!(decompressor.decompress(Compression::Lz4, batch.body()), Err(limit));
-        assert_eq!(decompressor.produced(), size as u64 + 2 * walked, "the block that is refused is not copied");
+        assert_eq!(decompressor.produced(), size as u64 + 2 * walked, "the rejected block is not copied");
     }
 }
 
@@ -240,7 +240,7 @@ fn a_bomb_is_walked_in_a_small_window() {
 }
 
 #[test]
-fn unknown_codecs_are_told() {
+fn unknown_codecs_are_reported() {
     let mut bytes = batch_of(Compression::None, 1, &[fitting(&fields(0, 1, 1, 0, &[]))]);
     for id in 5..=7 {
         bytes[22] = id;
@@ -250,39 +250,43 @@ fn unknown_codecs_are_told() {
 }
 
 /// Whether the fast path accepts the first record. If so, asserts that the general path reads it identically.
-fn is_usual(bytes: &[u8], max_size: i32) -> bool {
+fn takes_fast_path(bytes: &[u8], max_size: i32) -> bool {
     let mut quick = None;
-    let (left, ..) = usual::walk(bytes, 0, 1, max_size, |shape: &RecordShape| quick = Some(*shape));
+    let (left, ..) = fast_path::walk(bytes, 0, 1, max_size, |shape: &RecordShape| quick = Some(*shape));
     if quick.is_some() {
-        let mut other = Whole { rest: bytes };
+        let mut other = SliceSource { rest: bytes };
         assert_eq!((quick, left), (read_shape::<_, true>(&mut other, 0, max_size).ok(), other.rest));
     }
     quick.is_some()
 }
 
 #[test]
-fn the_quick_walk_agrees_with_the_other_whatever_byte_is_changed_and_wherever_the_bytes_end() {
+fn the_fast_path_agrees_with_the_general_path_on_changed_and_truncated_input() {
     let with_headers = fields(300, 3, 70, 2, &[0x02, b'h', 0x01, 0x00, 0x02, b'v']);
     let mut early = vec![0];
     write_varlong(&mut early, -1 << 40);
     early.extend_from_slice(&fields(0, -1, 20, 0, &[])[2..]);
-    for sound in [fields(1, -1, 100, 0, &[]), fields(70_000, 64, -1, 0, &[]), with_headers, early] {
-        let sound = fitting(&sound);
-        assert!(is_usual(&sound, 150) && !is_usual(&sound, 20));
-        assert!((0..sound.len()).all(|end| !is_usual(&sound[..end], 150)));
-        for (at, byte) in (0..sound.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
-            let mut bytes = [&sound[..], &[0; 200]].concat();
+    for valid in [fields(1, -1, 100, 0, &[]), fields(70_000, 64, -1, 0, &[]), with_headers, early] {
+        let valid = fitting(&valid);
+        assert!(takes_fast_path(&valid, 150) && !takes_fast_path(&valid, 20));
+        assert!((0..valid.len()).all(|end| !takes_fast_path(&valid[..end], 150)));
+        for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut bytes = [&valid[..], &[0; 200]].concat();
             bytes[at] = byte;
-            is_usual(&bytes, 150);
+            takes_fast_path(&bytes, 150);
         }
     }
 }
 
 #[test]
-fn the_quick_walk_leaves_records_of_a_mebibyte_to_the_other() {
+fn the_fast_path_leaves_records_of_a_mebibyte_to_the_general_path() {
     for (value, expected) in [(8192, true), ((1 << 20) - 9, true), ((1 << 20) - 8, false)] {
         let mut builder = BatchBuilder::new();
         builder.push(T0, None, Some(&vec![7; value]), &[]);
-        assert_eq!(is_usual(Batch::parse(&builder.build().unwrap()).unwrap().body(), i32::MAX), expected, "{value}");
+        assert_eq!(
+            takes_fast_path(Batch::parse(&builder.build().unwrap()).unwrap().body(), i32::MAX),
+            expected,
+            "{value}"
+        );
     }
 }

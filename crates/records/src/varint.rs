@@ -10,10 +10,10 @@ pub const MAX_VARLONG: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VarintError {
     /// The input ends inside the varint.
-    #[error("the bytes end inside a varint")]
+    #[error("a varint is truncated")]
     Truncated,
     /// The varint is longer than five bytes, or ten for a varlong.
-    #[error("a varint goes on after its last possible byte")]
+    #[error("a varint is too long")]
     TooLong,
 }
 
@@ -66,15 +66,15 @@ pub fn take_varlong(rest: &mut &[u8]) -> Result<i64, VarintError> {
 /// Reads a varint of any length and returns its raw bits and size. It is not inlined, because most varints take one or
 /// two bytes. It takes the slice by value so that the caller's slice stays in registers.
 #[inline(never)]
-fn read_long(bytes: &[u8], most: usize) -> Result<(u64, usize), VarintError> {
+fn read_long(bytes: &[u8], max: usize) -> Result<(u64, usize), VarintError> {
     let mut value = 0u64;
-    for (index, &byte) in bytes.iter().take(most).enumerate() {
+    for (index, &byte) in bytes.iter().take(max).enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
             return Ok((value, index + 1));
         }
     }
-    Err(if bytes.len() < most { VarintError::Truncated } else { VarintError::TooLong })
+    Err(if bytes.len() < max { VarintError::Truncated } else { VarintError::TooLong })
 }
 
 /// Appends `value` in its shortest form.
@@ -119,7 +119,7 @@ mod tests {
     fn read<T>(take: impl Fn(&mut &[u8]) -> Result<T, VarintError>, bytes: &[u8]) -> Result<(T, usize), VarintError> {
         let mut rest = bytes;
         let value = take(&mut rest);
-        assert!(value.is_ok() || rest.len() == bytes.len(), "an error takes nothing");
+        assert!(value.is_ok() || rest.len() == bytes.len(), "an error consumes no input");
         value.map(|value| (value, bytes.len() - rest.len()))
     }
 
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overlong_form_is_read_and_a_sixth_byte_is_refused() {
+    fn an_overlong_form_is_read_and_a_sixth_byte_is_rejected() {
         assert_eq!(read(take_varint, &[0x82, 0x00]), Ok((1, 2)));
         assert_eq!(read(take_varint, &[0x82, 0x80, 0x80, 0x80, 0x00]), Ok((1, 5)));
         assert_eq!(read(take_varint, &[0x80, 0x80, 0x80, 0x80, 0x80, 0x00]), Err(VarintError::TooLong));
@@ -156,7 +156,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back_with_the_size_foretold(value: i64, follow: u8) {
+        fn varints_round_trip_with_the_computed_size(value: i64, follow: u8) {
             let mut out = Vec::new();
             write_varlong(&mut out, value);
             prop_assert_eq!(out.len(), size_of_varlong(value));

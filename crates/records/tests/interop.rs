@@ -71,7 +71,7 @@ fn golden(size: &str, codec: Compression) -> Vec<u8> {
 }
 
 #[test]
-fn batches_made_by_kafka_are_read_in_every_codec() {
+fn batches_written_by_kafka_are_read_in_every_codec() {
     let mut decompressor = Decompressor::new(1 << 20);
     for codec in Compression::ALL {
         let bytes = golden("small", codec);

@@ -59,7 +59,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_built_is_read_back(codec in codec(), sources in vec(source(), 0..12), base: i64) {
+    fn built_batches_round_trip(codec in codec(), sources in vec(source(), 0..12), base: i64) {
         let built = build(codec, &sources, base);
         let batch = Batch::parse(&built).unwrap();
         prop_assert_eq!(batch.verify_crc(), Ok(()));
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn records_that_are_passed_over_leave_the_others_as_they_are(codec in codec(), sources in vec(source(), 0..12), pattern: u16) {
+    fn skipping_records_does_not_affect_the_others(codec in codec(), sources in vec(source(), 0..12), pattern: u16) {
         let built = build(codec, &sources, 7);
         let batch = Batch::parse(&built).unwrap();
         let is_read = |index: usize| pattern >> index & 1 == 1;

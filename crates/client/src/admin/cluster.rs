@@ -57,7 +57,7 @@ pub struct ApiRange {
 }
 
 /// An ApiVersions request with the client's software name and version, which brokers require.
-pub(super) fn introduction() -> ApiVersionsRequest<'static> {
+pub(super) fn api_versions_request() -> ApiVersionsRequest<'static> {
     ApiVersionsRequest {
         client_software_name: "milena".into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -133,7 +133,7 @@ impl Admin {
     /// # Errors
     /// When the broker does not respond.
     pub async fn api_versions(&self, broker: i32) -> Result<Vec<ApiRange>, Error> {
-        let request = introduction();
+        let request = api_versions_request();
         let read = self.client.call(Target::Broker(broker), &request).read(|response| {
             check(response.error_code, None)?;
             let range = |api: &milena_protocol::messages::api_versions_response::ApiVersion| ApiRange {

@@ -9,7 +9,7 @@ use milena_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
-use super::topics::again_elsewhere;
+use super::topics::check_controller;
 use super::{Admin, Outcomes};
 use crate::call::Target;
 use crate::error::{Error, check};
@@ -42,7 +42,7 @@ impl ResourceType {
         }
     }
 
-    fn of_number(number: i8) -> Option<Self> {
+    fn from_id(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.number() == number)
     }
 }
@@ -95,7 +95,7 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
-    fn of_number(number: i8) -> Self {
+    fn from_id(number: i8) -> Self {
         match number {
             1 => Self::DynamicTopic,
             2 => Self::DynamicBroker,
@@ -152,7 +152,7 @@ pub enum ConfigType {
 }
 
 impl ConfigType {
-    fn of_number(number: i8) -> Self {
+    fn from_id(number: i8) -> Self {
         match number {
             1 => Self::Boolean,
             2 => Self::String,
@@ -243,7 +243,7 @@ impl Admin {
             let read = self.client.call(target, &request).read(|response| {
                 let described = response.results.iter().map(|result| {
                     let entries = check(result.error_code, result.error_message.as_deref());
-                    let kind = ResourceType::of_number(result.resource_type).unwrap_or(ResourceType::Topic);
+                    let kind = ResourceType::from_id(result.resource_type).unwrap_or(ResourceType::Topic);
                     let resource = ConfigResource { kind, name: result.resource_name.to_string() };
                     (resource, entries.map(|()| result.configs.iter().map(entry).collect()))
                 });
@@ -278,7 +278,7 @@ impl Admin {
                 validate_only,
             };
             let read = self.client.call(target, &request).read(|response| {
-                again_elsewhere(response.responses.iter().map(|outcome| outcome.error_code))?;
+                check_controller(response.responses.iter().map(|outcome| outcome.error_code))?;
                 let mut outcomes = response.responses.iter();
                 Ok(outcomes
                     .next()
@@ -298,7 +298,7 @@ impl Admin {
         let read = self.client.call(Target::Any, &request).read(|response| {
             check(response.error_code, None)?;
             let resources = response.config_resources.iter().filter_map(|resource| {
-                let kind = ResourceType::of_number(resource.resource_type)?;
+                let kind = ResourceType::from_id(resource.resource_type)?;
                 Some(ConfigResource { kind, name: resource.resource_name.to_string() })
             });
             Ok(resources.collect())
@@ -335,15 +335,15 @@ fn entry(config: &DescribeConfigsResourceResult<'_>) -> ConfigEntry {
     let synonym = |synonym: &DescribeConfigsSynonym<'_>| ConfigSynonym {
         name: synonym.name.to_string(),
         value: synonym.value.as_deref().map(str::to_owned),
-        source: ConfigSource::of_number(synonym.source),
+        source: ConfigSource::from_id(synonym.source),
     };
     ConfigEntry {
         name: config.name.to_string(),
         value: config.value.as_deref().map(str::to_owned),
-        source: ConfigSource::of_number(config.config_source),
+        source: ConfigSource::from_id(config.config_source),
         read_only: config.read_only,
         sensitive: config.is_sensitive,
-        kind: ConfigType::of_number(config.config_type),
+        kind: ConfigType::from_id(config.config_type),
         synonyms: config.synonyms.iter().map(synonym).collect(),
     }
 }
@@ -353,21 +353,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_is_asked_about_itself_and_anybody_about_the_rest() {
+    fn broker_configs_go_to_that_broker_and_other_resources_to_any() {
         let broker = |name: &str| ConfigResource { kind: ResourceType::Broker, name: name.to_owned() };
-        let asked = by_target(vec![broker("2"), ConfigResource::topic("t"), broker(""), broker("2")]);
+        let requested = by_target(vec![broker("2"), ConfigResource::topic("t"), broker(""), broker("2")]);
         let expected = [
             (Target::Any, vec![ConfigResource::topic("t"), broker("")]),
             (Target::Broker(2), vec![broker("2"), broker("2")]),
         ];
-        assert_eq!(asked, expected);
+        assert_eq!(requested, expected);
     }
 
     #[test]
-    fn kinds_have_kafkas_numbers() {
+    fn config_enums_have_kafkas_ids() {
         for kind in ResourceType::ALL {
-            assert_eq!(ResourceType::of_number(kind.number()), Some(kind));
+            assert_eq!(ResourceType::from_id(kind.number()), Some(kind));
         }
-        assert_eq!(ResourceType::of_number(3), None);
+        assert_eq!(ResourceType::from_id(3), None);
     }
 }

@@ -3,7 +3,7 @@
 use milena_protocol::messages::api_versions_response::SupportedFeatureKey;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 
-use super::cluster::introduction;
+use super::cluster::api_versions_request;
 use super::{Admin, Outcomes};
 use crate::call::Target;
 use crate::error::{Error, check};
@@ -69,7 +69,7 @@ impl Admin {
     /// # Errors
     /// When the broker does not respond.
     pub async fn describe_features_of(&self, broker: Option<i32>) -> Result<Features, Error> {
-        let request = introduction();
+        let request = api_versions_request();
         let read = self.client.call(broker.map_or(Target::Any, Target::Broker), &request).read(|response| {
             check(response.error_code, None)?;
             let finalized = |name: &str| {
@@ -115,16 +115,17 @@ impl Admin {
             validate_only,
         };
         let read = self.client.call(Target::Controller, &request).versions(1..).read(|response| {
-            let whole = check(response.error_code, response.error_message.as_deref());
-            match whole {
+            let top_level = check(response.error_code, response.error_message.as_deref());
+            match top_level {
                 Err(error) if error.is_retriable() => return Err(error),
                 _ => {}
             }
             let outcome = |update: &FeatureUpdate| {
-                let mut own = response.results.iter();
-                let own = own.find(|result| result.feature == update.name);
-                let own = own.map_or(Ok(()), |result| check(result.error_code, result.error_message.as_deref()));
-                (update.name.clone(), whole.clone().and(own))
+                let mut per_feature = response.results.iter();
+                let per_feature = per_feature.find(|result| result.feature == update.name);
+                let per_feature =
+                    per_feature.map_or(Ok(()), |result| check(result.error_code, result.error_message.as_deref()));
+                (update.name.clone(), top_level.clone().and(per_feature))
             };
             Ok(updates.iter().map(outcome).collect())
         });

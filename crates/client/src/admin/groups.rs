@@ -107,10 +107,10 @@ impl Admin {
                 Ok(response.groups.iter().map(listing).collect::<Vec<_>>())
             })
         };
-        let mut groups = self.of_all_brokers(list).await?;
+        let mut groups = self.call_all_brokers(list).await?;
         // A broker that reports no group types has ignored the type filter, and has only classic groups.
-        let wants_classic = kinds.is_empty() || kinds.iter().any(|kind| kind.eq_ignore_ascii_case("classic"));
-        groups.retain(|group| wants_classic || !group.kind.is_empty());
+        let includes_classic = kinds.is_empty() || kinds.iter().any(|kind| kind.eq_ignore_ascii_case("classic"));
+        groups.retain(|group| includes_classic || !group.kind.is_empty());
         groups.sort_by(|one, other| one.id.cmp(&other.id));
         groups.dedup_by(|one, other| one.id == other.id);
         Ok(groups)

@@ -74,8 +74,13 @@ impl Admin {
     /// When a broker does not respond.
     pub async fn alter_replica_log_dirs(&self, moves: Vec<ReplicaMove>) -> Result<Outcomes<TopicPartition, ()>, Error> {
         let mut brokers = BTreeMap::<i32, BTreeMap<String, Vec<TopicPartition>>>::new();
-        for wanted in moves {
-            brokers.entry(wanted.broker).or_default().entry(wanted.to).or_default().push(wanted.partition);
+        for replica_move in moves {
+            brokers
+                .entry(replica_move.broker)
+                .or_default()
+                .entry(replica_move.to)
+                .or_default()
+                .push(replica_move.partition);
         }
         let mut done = Vec::new();
         for (broker, dirs) in brokers {

@@ -167,9 +167,9 @@ pub(crate) fn fetched_offsets(
 /// Converts error codes to per-partition results. A coordinator that has moved, is unavailable or is loading fails the
 /// whole request.
 fn outcomes(codes: Vec<(TopicPartition, i16)>) -> Result<Outcomes<TopicPartition, ()>, Error> {
-    let elsewhere =
+    let retry_codes =
         [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
-    if let Some((_, code)) = codes.iter().find(|(_, code)| elsewhere.contains(&ErrorCode(*code))) {
+    if let Some((_, code)) = codes.iter().find(|(_, code)| retry_codes.contains(&ErrorCode(*code))) {
         return Err(ErrorCode(*code).into());
     }
     Ok(codes.into_iter().map(|(partition, code)| (partition, check(code, None))).collect())

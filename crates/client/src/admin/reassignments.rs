@@ -8,7 +8,7 @@ use milena_protocol::messages::alter_partition_reassignments_request::{
 use milena_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use milena_protocol::messages::{ListPartitionReassignmentsRequest, elect_leaders_response};
 
-use super::topics::{CONTROLLER_TIMEOUT, again_elsewhere};
+use super::topics::{CONTROLLER_TIMEOUT, check_controller};
 use super::{Admin, Outcomes, TopicPartition, by_topic};
 use crate::call::Target;
 use crate::error::{Error, check};
@@ -66,7 +66,7 @@ impl Admin {
         let read = self.client.call(Target::Controller, &request).versions(first..).read(|response| {
             check(response.error_code, None)?;
             let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-            again_elsewhere(results.map(|result| result.error_code))?;
+            check_controller(results.map(|result| result.error_code))?;
             let all = response.replica_election_results.iter().flat_map(|topic| {
                 topic.partition_result.iter().map(|result: &elect_leaders_response::PartitionResult<'_>| {
                     let partition = TopicPartition::new(topic.topic.as_ref(), result.partition_id);
@@ -85,7 +85,7 @@ impl Admin {
     /// When the controller does not respond or rejects the whole request.
     pub async fn alter_reassignments(
         &self,
-        wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allow_replication_factor_change: bool,
     ) -> Result<Outcomes<TopicPartition, ()>, Error> {
         let partition = |(partition_index, replicas): (i32, &Option<Vec<i32>>)| ReassignablePartition {
@@ -99,7 +99,7 @@ impl Admin {
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: CONTROLLER_TIMEOUT,
             allow_replication_factor_change,
-            topics: by_topic(wanted).into_iter().map(topic).collect(),
+            topics: by_topic(targets).into_iter().map(topic).collect(),
         };
         let read = self.client.call(Target::Controller, &request).read(|response| {
             check(response.error_code, response.error_message.as_deref())?;

@@ -5,7 +5,7 @@ use milena_protocol::messages::delete_records_request::{
 };
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
-use super::leaders::Asked;
+use super::leaders::PartitionRequests;
 use super::topics::CONTROLLER_TIMEOUT;
 use super::{Admin, Outcomes, TopicPartition, by_topic};
 use crate::call::Target;
@@ -32,7 +32,7 @@ pub enum OffsetSpec {
 
 impl OffsetSpec {
     /// The `timestamp` value for the request, and the first ListOffsets version that supports it.
-    const fn asked(self) -> (i64, i16) {
+    const fn to_request(self) -> (i64, i16) {
         match self {
             Self::Timestamp(timestamp) => (timestamp, 1),
             Self::Latest => (-1, 1),
@@ -60,33 +60,35 @@ impl Admin {
     /// Looks up offsets. The results are sorted by partition.
     pub async fn list_offsets(
         &self,
-        asked: Vec<(TopicPartition, OffsetSpec)>,
+        specs: Vec<(TopicPartition, OffsetSpec)>,
     ) -> Outcomes<TopicPartition, ListedOffset> {
-        self.list_offsets_seen(asked, 0).await
+        self.list_offsets_with_isolation(specs, 0).await
     }
 
     /// Looks up offsets as a consumer with this isolation level sees them.
-    pub(crate) async fn list_offsets_seen(
+    pub(crate) async fn list_offsets_with_isolation(
         &self,
-        asked: Vec<(TopicPartition, OffsetSpec)>,
+        specs: Vec<(TopicPartition, OffsetSpec)>,
         isolation_level: i8,
     ) -> Outcomes<TopicPartition, ListedOffset> {
-        self.of_leaders("ListOffsets", asked, |leader, asked| self.list_offsets_of(leader, isolation_level, asked))
-            .await
+        self.call_leaders("ListOffsets", specs, |leader, specs| {
+            self.list_offsets_at_broker(leader, isolation_level, specs)
+        })
+        .await
     }
 
-    async fn list_offsets_of(
+    async fn list_offsets_at_broker(
         &self,
         leader: i32,
         isolation_level: i8,
-        asked: Asked<OffsetSpec>,
+        specs: PartitionRequests<OffsetSpec>,
     ) -> Result<Outcomes<TopicPartition, ListedOffset>, Error> {
         let partition = |(partition_index, spec): (i32, OffsetSpec)| ListOffsetsPartition {
             partition_index,
-            timestamp: spec.asked().0,
+            timestamp: spec.to_request().0,
             ..Default::default()
         };
-        let topics = by_topic(asked.iter().map(|(partition, spec)| (partition, *spec)));
+        let topics = by_topic(specs.iter().map(|(partition, spec)| (partition, *spec)));
         let topic = |(name, partitions): (&str, Vec<(i32, OffsetSpec)>)| ListOffsetsTopic {
             name: name.to_owned().into(),
             partitions: partitions.into_iter().map(partition).collect(),
@@ -97,7 +99,7 @@ impl Admin {
             isolation_level,
             timeout_ms: CONTROLLER_TIMEOUT,
         };
-        let first = asked.iter().map(|(_, spec)| spec.asked().1).max().unwrap_or(1);
+        let first = specs.iter().map(|(_, spec)| spec.to_request().1).max().unwrap_or(1);
         let read = self.client.call(Target::Broker(leader), &request).versions(first..).once().read(|response| {
             let all = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|found| {
@@ -117,10 +119,14 @@ impl Admin {
 
     /// Deletes the records before the given offsets; -1 deletes all. Returns each partition's new low watermark.
     pub async fn delete_records(&self, before: Vec<(TopicPartition, i64)>) -> Outcomes<TopicPartition, i64> {
-        self.of_leaders("DeleteRecords", before, |leader, before| self.delete_records_of(leader, before)).await
+        self.call_leaders("DeleteRecords", before, |leader, before| self.delete_records_at_broker(leader, before)).await
     }
 
-    async fn delete_records_of(&self, leader: i32, before: Asked<i64>) -> Result<Outcomes<TopicPartition, i64>, Error> {
+    async fn delete_records_at_broker(
+        &self,
+        leader: i32,
+        before: PartitionRequests<i64>,
+    ) -> Result<Outcomes<TopicPartition, i64>, Error> {
         let partition = |(partition_index, offset): (i32, i64)| DeleteRecordsPartition { partition_index, offset };
         let topics = by_topic(before.iter().map(|(partition, offset)| (partition, *offset)));
         let topic = |(name, partitions): (&str, Vec<(i32, i64)>)| DeleteRecordsTopic {

@@ -28,7 +28,7 @@ pub(super) const CONTROLLER_TIMEOUT: i32 = 30_000;
 /// First version of CreateTopics that can use the cluster's default partition count and replication factor (KIP-464).
 const CREATE_WITH_DEFAULTS: i16 = 4;
 /// The maximum number of partitions in one DescribeTopicPartitions response.
-const PARTITIONS_AT_ONCE: i32 = 2000;
+const PARTITIONS_PER_PAGE: i32 = 2000;
 
 /// A topic to be created.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -149,7 +149,7 @@ impl Admin {
     /// # Errors
     /// When no broker responds. An unknown topic is reported in its own result.
     pub async fn describe_topics(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
-        let found = match self.describe_in_parts(names).await {
+        let found = match self.describe_paginated(names).await {
             Err(Error::UnsupportedVersion { .. }) => self.describe_by_metadata(names).await?,
             other => other?,
         };
@@ -159,16 +159,16 @@ impl Admin {
     }
 
     /// Pages through DescribeTopicPartitions, which also reports eligible leader replicas.
-    async fn describe_in_parts(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
+    async fn describe_paginated(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
         let mut sorted: Vec<&String> = names.iter().collect();
         sorted.sort();
         let mut found: Outcomes<String, TopicDescription> = Vec::new();
         let mut cursor: Option<(String, i32)> = None;
         loop {
-            let rest = sorted.iter().filter(|name| cursor.as_ref().is_none_or(|(topic, _)| **name >= topic));
+            let remaining = sorted.iter().filter(|name| cursor.as_ref().is_none_or(|(topic, _)| **name >= topic));
             let request = DescribeTopicPartitionsRequest {
-                topics: rest.map(|name| TopicRequest { name: name.as_str().into() }).collect(),
-                response_partition_limit: PARTITIONS_AT_ONCE,
+                topics: remaining.map(|name| TopicRequest { name: name.as_str().into() }).collect(),
+                response_partition_limit: PARTITIONS_PER_PAGE,
                 cursor: cursor.as_ref().map(|(topic, partition)| Cursor {
                     topic_name: topic.as_str().into(),
                     partition_index: *partition,
@@ -181,7 +181,7 @@ impl Admin {
                         name: name.clone(),
                         id: topic.topic_id,
                         internal: topic.is_internal,
-                        partitions: topic.partitions.iter().map(of_parts).collect(),
+                        partitions: topic.partitions.iter().map(from_describe_response).collect(),
                     });
                     (name, described)
                 });
@@ -193,7 +193,9 @@ impl Admin {
             for (name, topic) in topics {
                 match (found.last_mut(), topic) {
                     // Continues a topic from the previous page.
-                    (Some((last, Ok(begun))), Ok(topic)) if *last == name => begun.partitions.extend(topic.partitions),
+                    (Some((last, Ok(started))), Ok(topic)) if *last == name => {
+                        started.partitions.extend(topic.partitions)
+                    }
                     (_, topic) => found.push((name, topic)),
                 }
             }
@@ -223,7 +225,7 @@ impl Admin {
                     id: topic.topic_id,
                     internal: topic.is_internal,
                     partitions: {
-                        let mut partitions: Vec<_> = topic.partitions.iter().map(of_metadata).collect();
+                        let mut partitions: Vec<_> = topic.partitions.iter().map(from_metadata_response).collect();
                         partitions.sort_by_key(|partition| partition.partition);
                         partitions
                     },
@@ -254,7 +256,7 @@ impl Admin {
 
     /// Fills in the controller's defaults for partitions and replicas, which brokers before Kafka 2.4 do not apply themselves.
     async fn with_cluster_defaults(&self, mut topics: Vec<NewTopic>) -> Result<Vec<NewTopic>, Error> {
-        let controller = self.patiently("Metadata", || self.client.cluster()).await?.controller;
+        let controller = self.with_retries("Metadata", || self.client.cluster()).await?.controller;
         let name = controller.ok_or(ErrorCode::NOT_CONTROLLER)?.to_string();
         let described = self.describe_configs(vec![ConfigResource { kind: ResourceType::Broker, name }], false).await?;
         let (_, entries) = described.into_iter().next().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
@@ -285,15 +287,15 @@ impl Admin {
             validate_only,
         };
         let read = self.client.call(Target::Controller, &request).versions(oldest..).read(|response| {
-            again_elsewhere(response.topics.iter().map(|topic| topic.error_code))?;
+            check_controller(response.topics.iter().map(|topic| topic.error_code))?;
             let outcome = |topic: &milena_protocol::messages::create_topics_response::CreatableTopicResult<'_>| {
                 // Responses before v5 (Kafka 2.4) have neither number.
                 let requested = requested.get(&*topic.name).filter(|_| topic.num_partitions < 0);
                 let (partitions, replication_factor) =
                     requested.copied().unwrap_or((topic.num_partitions, topic.replication_factor));
                 let created = CreatedTopic { id: topic.topic_id, partitions, replication_factor };
-                let refused = check(topic.error_code, topic.error_message.as_deref());
-                (topic.name.to_string(), refused.map(|()| created))
+                let status = check(topic.error_code, topic.error_message.as_deref());
+                (topic.name.to_string(), status.map(|()| created))
             };
             Ok(response.topics.iter().map(outcome).collect())
         });
@@ -313,7 +315,7 @@ impl Admin {
         };
         let read =
             self.client.call(Target::Controller, &request).downgrade(downgrade::delete_topics).read(|response| {
-                again_elsewhere(response.responses.iter().map(|topic| topic.error_code))?;
+                check_controller(response.responses.iter().map(|topic| topic.error_code))?;
                 let outcome = |topic: &milena_protocol::messages::delete_topics_response::DeletableTopicResult<'_>| {
                     let name = topic.name.as_deref().unwrap_or_default().to_owned();
                     (name, check(topic.error_code, topic.error_message.as_deref()))
@@ -344,7 +346,7 @@ impl Admin {
             validate_only,
         };
         let read = self.client.call(Target::Controller, &request).read(|response| {
-            again_elsewhere(response.results.iter().map(|topic| topic.error_code))?;
+            check_controller(response.results.iter().map(|topic| topic.error_code))?;
             let outcome =
                 |topic: &milena_protocol::messages::create_partitions_response::CreatePartitionsTopicResult<'_>| {
                     (topic.name.to_string(), check(topic.error_code, topic.error_message.as_deref()))
@@ -356,9 +358,9 @@ impl Admin {
 }
 
 /// Fails the whole response if any item has `NOT_CONTROLLER`, so that the request is retried.
-pub(super) fn again_elsewhere(codes: impl IntoIterator<Item = i16>) -> Result<(), Error> {
-    let elsewhere = codes.into_iter().find(|code| *code == ErrorCode::NOT_CONTROLLER.0);
-    elsewhere.map_or(Ok(()), |code| check(code, None))
+pub(super) fn check_controller(codes: impl IntoIterator<Item = i16>) -> Result<(), Error> {
+    let not_controller = codes.into_iter().find(|code| *code == ErrorCode::NOT_CONTROLLER.0);
+    not_controller.map_or(Ok(()), |code| check(code, None))
 }
 
 /// The requested partition count and replication factor; -1 for a default.
@@ -370,7 +372,7 @@ fn requested_size(topic: &NewTopic) -> (i32, i16) {
 }
 
 fn creatable(topic: NewTopic) -> CreatableTopic<'static> {
-    let placed = !topic.assignments.is_empty();
+    let has_assignments = !topic.assignments.is_empty();
     let assignments = (0..)
         .zip(topic.assignments)
         .map(|(partition_index, brokers)| CreatableReplicaAssignment { partition_index, broker_ids: brokers.into() });
@@ -378,8 +380,8 @@ fn creatable(topic: NewTopic) -> CreatableTopic<'static> {
         |(name, value): (String, String)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
     CreatableTopic {
         name: topic.name.into(),
-        num_partitions: topic.partitions.filter(|_| !placed).unwrap_or(-1),
-        replication_factor: topic.replication_factor.filter(|_| !placed).unwrap_or(-1),
+        num_partitions: topic.partitions.filter(|_| !has_assignments).unwrap_or(-1),
+        replication_factor: topic.replication_factor.filter(|_| !has_assignments).unwrap_or(-1),
         assignments: assignments.collect(),
         configs: topic.configs.into_iter().map(config).collect(),
     }
@@ -389,7 +391,7 @@ fn leader(id: i32) -> Option<i32> {
     (id >= 0).then_some(id)
 }
 
-fn of_parts(partition: &DescribeTopicPartitionsResponsePartition<'_>) -> PartitionDescription {
+fn from_describe_response(partition: &DescribeTopicPartitionsResponsePartition<'_>) -> PartitionDescription {
     PartitionDescription {
         partition: partition.partition_index,
         leader: leader(partition.leader_id),
@@ -402,7 +404,7 @@ fn of_parts(partition: &DescribeTopicPartitionsResponsePartition<'_>) -> Partiti
     }
 }
 
-fn of_metadata(partition: &MetadataResponsePartition<'_>) -> PartitionDescription {
+fn from_metadata_response(partition: &MetadataResponsePartition<'_>) -> PartitionDescription {
     PartitionDescription {
         partition: partition.partition_index,
         leader: leader(partition.leader_id),

@@ -109,7 +109,7 @@ impl Admin {
                 Ok(response.transaction_states.iter().map(listing).collect::<Vec<_>>())
             })
         };
-        self.of_all_brokers(list).await
+        self.call_all_brokers(list).await
     }
 
     /// Describes the transactions of transactional ids.

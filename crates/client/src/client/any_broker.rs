@@ -8,7 +8,7 @@ use milena_protocol::Request;
 use milena_rpc::{CONNECT_DELAY, first_success};
 use tokio::time::{sleep, timeout};
 
-use super::{Asked, Client, METADATA_FROM, metadata_request};
+use super::{Client, METADATA_FROM, TopicSelection, metadata_request};
 use crate::connection::{Connection, Reply};
 use crate::connections::Node;
 use crate::error::Error;
@@ -64,8 +64,8 @@ impl Client {
             bootstrap.retain(|(node, host, port)| connections.opened(*node, host, *port).is_some());
             brokers.append(&mut bootstrap);
             match timeout(config.rebootstrap_trigger, self.on_first(brokers, delay, &work)).await {
-                Ok(Err(error)) if error.is_of_connection() => {}
-                Ok(ended) => return ended,
+                Ok(Err(error)) if error.is_connection_error() => {}
+                Ok(result) => return result,
                 Err(_) => connections.release(|_| true),
             }
             // The brokers stay known, because they may come back before the bootstrap addresses do.
@@ -131,7 +131,7 @@ impl Client {
     ) -> Result<T, Error> {
         tokio::select! {
             biased;
-            ended = request => ended,
+            result = request => result,
             () = self.wait_until_gone(broker.id) => {
                 self.0.connections.disconnect(|node| node == Node::Broker(broker.id));
                 let address = format!("{}:{}", broker.host, broker.port).into();
@@ -160,7 +160,7 @@ impl Client {
             others = self.bootstrap_candidates();
         }
         others.retain(|(node, ..)| *node != Node::Broker(id));
-        let query = |connection| self.query(connection, METADATA_FROM, |_| metadata_request(&Asked::None));
+        let query = |connection| self.query(connection, METADATA_FROM, |_| metadata_request(&TopicSelection::None));
         let reply = self.on_first(others, QUERY_DELAY, query).await?;
         let brokers = reply.decode()?.brokers;
         Ok(!brokers.is_empty() && brokers.iter().all(|broker| broker.node_id != id))

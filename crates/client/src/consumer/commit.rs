@@ -89,27 +89,27 @@ pub(super) async fn commit(
     };
     let target = Target::Coordinator(CoordinatorKind::Group, &group.group);
     let call = client.call(target, &request).versions(2..=topics.last_version).once();
-    let refused = call.read(|response| {
+    let rejected = call.read(|response| {
         let all = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |found| (topic, found)));
-        let mut refused = None;
+        let mut rejected = None;
         for (topic, found) in all {
             let Err(error) = check(found.error_code, None) else { continue };
             // A coordinator error applies to the whole request, not to one partition.
-            if is_of_coordinator(&error) {
+            if is_coordinator_error(&error) {
                 return Err(error);
             }
             let partition = TopicPartition::new(topics.name(&topic.name, topic.topic_id), found.partition_index);
-            refused.get_or_insert((partition, error));
+            rejected.get_or_insert((partition, error));
         }
-        Ok(refused)
+        Ok(rejected)
     });
-    let Some((partition, error)) = refused.await? else { return Ok(()) };
-    client.note_error(Target::Leader(&partition.topic, partition.partition), &error);
+    let Some((partition, error)) = rejected.await? else { return Ok(()) };
+    client.handle_error(Target::Leader(&partition.topic, partition.partition), &error);
     let offset = offsets.iter().find(|(of, _)| *of == partition).map(|(_, offset)| offset.offset);
     Err(Error::Partition { partition, offset, cause: Box::new(error) })
 }
 
-fn is_of_coordinator(error: &Error) -> bool {
+fn is_coordinator_error(error: &Error) -> bool {
     let codes =
         [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
     error.code().is_some_and(|code| codes.contains(&code))
@@ -131,13 +131,13 @@ pub(super) async fn fetch(
         partition_indexes: partitions.into_iter().map(|(partition, ())| partition).collect::<Vec<_>>().into(),
     };
     let is_member = group.generation >= 0;
-    let asked = OffsetFetchRequestGroup {
+    let requested = OffsetFetchRequestGroup {
         group_id: group.group.as_str().into(),
         member_id: is_member.then(|| group.member.as_str().into()),
         member_epoch: group.generation,
         topics: Some(by_topic(partitions.iter().map(|partition| (partition, ()))).into_iter().map(topic).collect()),
     };
-    let request = OffsetFetchRequest { groups: vec![asked], require_stable: true, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![requested], require_stable: true, ..Default::default() };
     let target = Target::Coordinator(CoordinatorKind::Group, &group.group);
     let call = client.call(target, &request).versions(..=topics.last_version).once().downgrade(downgrade::offset_fetch);
     call.read(|response| fetched_offsets(&response, |name, id| topics.name(name, id))).await

@@ -185,7 +185,7 @@ impl ConsumerBuilder {
     pub fn build(mut self) -> Result<Consumer, Error> {
         if self.config.group.is_none() {
             if self.config.auto_commit && self.auto_commit_set {
-                return Err(Error::config("enable.auto.commit", "needs a group.id to commit for"));
+                return Err(Error::config("enable.auto.commit", "requires a group.id"));
             }
             self.config.auto_commit = false;
         }
@@ -242,7 +242,8 @@ fn isolation(key: &str, value: &str) -> Result<IsolationLevel, Error> {
 }
 
 fn offset_reset(key: &str, value: &str) -> Result<OffsetReset, Error> {
-    let unknown = || Error::config(key, format!("`{value}` is none of earliest, latest, by_duration:PT1H and none"));
+    let unknown =
+        || Error::config(key, format!("`{value}` is invalid; expected earliest, latest, by_duration:PT1H or none"));
     match value.trim().to_ascii_lowercase().as_str() {
         "earliest" => Ok(OffsetReset::Earliest),
         "latest" => Ok(OffsetReset::Latest),
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn properties_have_bounds_and_those_of_others_are_left_alone() {
+    async fn properties_are_range_checked_and_foreign_ones_ignored() {
         let client = Client::builder().bootstrap_servers("a:1").build().unwrap();
         let builder = client.consumer().properties([("acks", "all"), ("fetch.min.bytes", "7")]).unwrap();
         assert_eq!(builder.config.min_bytes, 7);

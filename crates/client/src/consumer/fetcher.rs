@@ -16,11 +16,11 @@ use tokio::time::{Instant, Sleep, timeout_at};
 use super::config::{ConsumerConfig, IsolationLevel};
 use super::group::{GroupProtocol, Identity};
 use super::link::{Event, Link, Waiting};
-use super::lookup::{self, Answer, Question};
+use super::lookup::{self, LookupRequest, LookupResponse};
 use super::partitions::{Item, Partition, Partitions, Position, Slot, State};
 use super::range::Decoder;
 use super::records::ConsumerRecords;
-use super::session::Wanted;
+use super::session::FetchTarget;
 use crate::client::Client;
 use crate::connections::Connections;
 use crate::error::Error;
@@ -32,13 +32,13 @@ use crate::producer::GroupMetadata;
 const TOPIC_NAMES: i16 = 12;
 
 /// The metadata or the error for each refreshed topic.
-type Learnt = Vec<(Arc<str>, Result<Arc<Topic>, Error>)>;
+type RefreshedTopics = Vec<(Arc<str>, Result<Arc<Topic>, Error>)>;
 
 /// Fetched data or an error, queued for delivery to the caller.
 #[derive(Debug)]
 pub(super) struct Queued {
     slot: Slot,
-    reading: u32,
+    position_version: u32,
     item: Item,
 }
 
@@ -56,15 +56,15 @@ pub(super) struct Fetcher {
     decoder: Decoder,
     pub(super) metrics: ConsumerMetrics,
     /// Partitions that need a position lookup, and the lookups in flight.
-    unasked: Vec<Slot>,
-    lookups: Vec<Waiting<Vec<Answer>>>,
+    pending_lookups: Vec<Slot>,
+    lookups: Vec<Waiting<Vec<LookupResponse>>>,
     /// Topics that need a metadata refresh, and the refresh in flight.
     pub(super) stale: FxHashSet<Arc<str>>,
-    learning: Option<Waiting<Learnt>>,
-    learn_failures: u32,
-    learn_not_before: Option<Instant>,
+    refreshing: Option<Waiting<RefreshedTopics>>,
+    refresh_failures: u32,
+    refresh_not_before: Option<Instant>,
     /// When the next periodic metadata refresh is due.
-    learn_at: Instant,
+    refresh_at: Instant,
     /// Partitions in retry backoff.
     backing_off: FxHashSet<Slot>,
     timer: Pin<Box<Sleep>>,
@@ -76,7 +76,7 @@ impl Fetcher {
         let max_age = client.config().metadata_max_age;
         let metrics = ConsumerMetrics::new(&client.config().client_id);
         Self {
-            connections: client.own_connections(),
+            connections: client.dedicated_connections(),
             client,
             config,
             partitions: Partitions::default(),
@@ -86,13 +86,13 @@ impl Fetcher {
             queued: 0,
             decoder,
             metrics,
-            unasked: Vec::new(),
+            pending_lookups: Vec::new(),
             lookups: Vec::new(),
             stale: FxHashSet::default(),
-            learning: None,
-            learn_failures: 0,
-            learn_not_before: None,
-            learn_at: Instant::now() + max_age,
+            refreshing: None,
+            refresh_failures: 0,
+            refresh_not_before: None,
+            refresh_at: Instant::now() + max_age,
             backing_off: FxHashSet::default(),
             timer: Box::pin(tokio::time::sleep(max_age)),
         }
@@ -101,8 +101,8 @@ impl Fetcher {
     /// The identity to send in OffsetFetch. A classic group needs no member identity for it.
     fn name(&self) -> GroupMetadata {
         let member = self.member.as_ref().filter(|_| self.config.membership.protocol == GroupProtocol::Consumer);
-        let nobody = || GroupMetadata::of(self.config.group.as_deref().unwrap_or_default());
-        member.map_or_else(nobody, Identity::metadata)
+        let non_member = || GroupMetadata::of(self.config.group.as_deref().unwrap_or_default());
+        member.map_or_else(non_member, Identity::metadata)
     }
 
     /// Polls for the next records or error. Nothing is lost if the caller stops polling.
@@ -124,15 +124,15 @@ impl Fetcher {
         let mut any = false;
         loop {
             let now = Instant::now();
-            let mut came = self.poll_learning(cx, now);
-            came |= self.poll_lookups(cx, now);
-            came |= self.poll_links(cx, now);
-            self.look_at_time(now);
-            self.place_all(now);
-            any |= came;
+            let mut arrived = self.poll_refresh(cx, now);
+            arrived |= self.poll_lookups(cx, now);
+            arrived |= self.poll_links(cx, now);
+            self.handle_timers(now);
+            self.route_all(now);
+            any |= arrived;
             // A lookup may mark a topic as stale, so it runs before the refresh.
-            let began = self.look_up(now) | self.learn(now) | self.send(now);
-            let settled = !came && !began && !self.partitions.has_dirty();
+            let began = self.look_up(now) | self.refresh(now) | self.send(now);
+            let settled = !arrived && !began && !self.partitions.has_dirty();
             if settled && self.set_timer(cx, now) {
                 return any;
             }
@@ -142,11 +142,11 @@ impl Fetcher {
     /// Takes the next records or error from the queue.
     fn take(&mut self) -> Option<Result<ConsumerRecords, Error>> {
         loop {
-            let Queued { slot, reading, item } = self.queue.front_mut()?;
-            let (slot, reading) = (*slot, *reading);
+            let Queued { slot, position_version, item } = self.queue.front_mut()?;
+            let (slot, position_version) = (*slot, *position_version);
             let before = item.len();
             let partition = self.partitions.get(slot);
-            if !self.partitions.current(slot, reading) {
+            if !self.partitions.current(slot, position_version) {
                 self.pop();
                 continue;
             }
@@ -163,18 +163,18 @@ impl Fetcher {
                 }
             };
             match range.next(partition.position.offset, &mut self.decoder) {
-                Ok(Some(portion)) => {
+                Ok(Some(chunk)) => {
                     let bytes = before - range.len();
                     self.queued -= bytes;
                     let name = partition.name.clone();
-                    self.partitions.advance(slot, portion.end);
+                    self.partitions.advance(slot, chunk.end);
                     self.metrics.bytes_consumed_total.increment(bytes as u64);
-                    self.metrics.records_consumed_total.increment(portion.index.len() as u64);
-                    self.show_lag(slot);
-                    if !portion.index.is_empty() {
-                        return Some(Ok(self.decoder.finish(portion, name)));
+                    self.metrics.records_consumed_total.increment(chunk.index.len() as u64);
+                    self.record_lag(slot);
+                    if !chunk.index.is_empty() {
+                        return Some(Ok(self.decoder.finish(chunk, name)));
                     }
-                    self.decoder.give_back(Some(portion));
+                    self.decoder.recycle(Some(chunk));
                 }
                 Ok(None) => drop(self.pop()),
                 Err(corruption) => {
@@ -196,7 +196,7 @@ impl Fetcher {
         Some(end.saturating_sub(partition.position.offset).max(0))
     }
 
-    fn show_lag(&mut self, slot: Slot) {
+    fn record_lag(&mut self, slot: Slot) {
         let Some(lag) = self.lag(slot) else { return };
         let id = &self.client.config().client_id;
         let Partition { name, lag: shown, .. } = self.partitions.note(slot);
@@ -221,7 +221,7 @@ impl Fetcher {
                     return Some(self.fail_now(slot, code.into(), State::Ready));
                 };
                 let name = &self.partitions.get(slot).name;
-                tracing::info!(partition = %name, offset = position.offset, ?reset, "the offset is not in the log");
+                tracing::info!(partition = %name, offset = position.offset, ?reset, "offset out of range");
                 self.partitions.reset(slot, reset);
                 None
             }
@@ -251,19 +251,19 @@ impl Fetcher {
     }
 
     pub(super) fn push(&mut self, slot: Slot, item: Item) {
-        let reading = self.partitions.get(slot).reading;
+        let position_version = self.partitions.get(slot).position_version;
         self.queued += item.len();
-        self.queue.push_back(Queued { slot, reading, item });
+        self.queue.push_back(Queued { slot, position_version, item });
     }
 
     /// Resumes a partition, and puts its held items at the front of the queue.
     pub(super) fn resume(&mut self, slot: Slot) {
         let partition = self.partitions.change(slot);
         partition.paused = false;
-        let reading = partition.reading;
+        let position_version = partition.position_version;
         for item in std::mem::take(&mut partition.held).into_iter().rev() {
             self.queued += item.len();
-            self.queue.push_front(Queued { slot, reading, item });
+            self.queue.push_front(Queued { slot, position_version, item });
         }
     }
 
@@ -281,27 +281,27 @@ impl Fetcher {
                 events.push((*broker, event));
             }
         }
-        let came = !events.is_empty();
+        let arrived = !events.is_empty();
         for (broker, event) in events {
             match event {
                 Event::Connected => {}
                 Event::NotConnected(error) => self.lost(broker, &error, now),
-                Event::Answered(Ok(frame), version) => self.answered(broker, &frame, version, now),
-                Event::Answered(Err(error), _) => self.lost(broker, &error, now),
+                Event::Completed(Ok(frame), version) => self.completed(broker, &frame, version, now),
+                Event::Completed(Err(error), _) => self.lost(broker, &error, now),
             }
         }
-        came
+        arrived
     }
 
-    fn poll_learning(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        let Some(learning) = &mut self.learning else { return false };
-        let Poll::Ready(learnt) = learning.as_mut().poll(cx) else { return false };
-        self.learning = None;
-        self.learn_at = now + self.client.config().metadata_max_age;
+    fn poll_refresh(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Some(refreshing) = &mut self.refreshing else { return false };
+        let Poll::Ready(refreshed) = refreshing.as_mut().poll(cx) else { return false };
+        self.refreshing = None;
+        self.refresh_at = now + self.client.config().metadata_max_age;
         let mut failed = false;
-        for (name, topic) in learnt {
+        for (name, topic) in refreshed {
             let Err(error) = topic else { continue };
-            tracing::debug!(topic = &*name, %error, "not learnt");
+            tracing::debug!(topic = &*name, %error, "metadata refresh failed");
             failed = true;
             if error.is_retriable() {
                 self.stale.insert(name);
@@ -315,44 +315,44 @@ impl Fetcher {
                 self.fail(slot, error.clone());
             }
         }
-        self.learn_failures = if failed { self.learn_failures + 1 } else { 0 };
-        self.learn_not_before = failed.then(|| now + self.client.retry_delay(self.learn_failures));
+        self.refresh_failures = if failed { self.refresh_failures + 1 } else { 0 };
+        self.refresh_not_before = failed.then(|| now + self.client.retry_delay(self.refresh_failures));
         self.partitions.change_all();
         true
     }
 
     /// Starts a metadata refresh for stale topics. Returns whether it started one.
-    fn learn(&mut self, now: Instant) -> bool {
-        let may_try = self.learn_not_before.is_none_or(|not_before| not_before <= now);
-        if self.stale.is_empty() || self.learning.is_some() || !may_try {
+    fn refresh(&mut self, now: Instant) -> bool {
+        let may_try = self.refresh_not_before.is_none_or(|not_before| not_before <= now);
+        if self.stale.is_empty() || self.refreshing.is_some() || !may_try {
             return false;
         }
         let names = std::mem::take(&mut self.stale);
         let (client, create) = (self.client.clone(), self.config.create_topics);
-        self.learning = Some(Box::pin(async move {
-            let mut learnt = Vec::with_capacity(names.len());
+        self.refreshing = Some(Box::pin(async move {
+            let mut refreshed = Vec::with_capacity(names.len());
             for name in names {
                 let topic = client.topic(&name, create).await;
-                learnt.push((name, topic));
+                refreshed.push((name, topic));
             }
-            learnt
+            refreshed
         }));
         true
     }
 
     fn poll_lookups(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        let mut came = Vec::new();
+        let mut arrived = Vec::new();
         self.lookups.retain_mut(|lookup| match lookup.as_mut().poll(cx) {
-            Poll::Ready(answers) => {
-                came.extend(answers);
+            Poll::Ready(responses) => {
+                arrived.extend(responses);
                 false
             }
             Poll::Pending => true,
         });
-        let any = !came.is_empty();
-        for answer in came {
-            if self.partitions.current(answer.slot, answer.reading) {
-                self.looked_up(answer, now);
+        let any = !arrived.is_empty();
+        for response in arrived {
+            if self.partitions.current(response.slot, response.position_version) {
+                self.looked_up(response, now);
             }
         }
         any
@@ -360,41 +360,42 @@ impl Fetcher {
 
     /// Starts lookups for unknown positions. Returns whether it started any.
     fn look_up(&mut self, now: Instant) -> bool {
-        let mut questions = Vec::new();
-        for slot in std::mem::take(&mut self.unasked) {
-            if let Some(question) = self.question(slot, now) {
-                self.partitions.note(slot).asking = true;
-                questions.push(question);
+        let mut lookup_requests = Vec::new();
+        for slot in std::mem::take(&mut self.pending_lookups) {
+            if let Some(lookup_request) = self.lookup_request(slot, now) {
+                self.partitions.note(slot).lookup_in_flight = true;
+                lookup_requests.push(lookup_request);
             }
         }
-        let any = !questions.is_empty();
-        self.lookups.extend(lookup::begin(&self.client, &self.config, &self.name(), questions));
+        let any = !lookup_requests.is_empty();
+        self.lookups.extend(lookup::begin(&self.client, &self.config, &self.name(), lookup_requests));
         any
     }
 
     /// The lookup that a partition needs, or `None` if it cannot be sent now.
-    fn question(&mut self, slot: Slot, now: Instant) -> Option<Question> {
+    fn lookup_request(&mut self, slot: Slot, now: Instant) -> Option<LookupRequest> {
         let partition = self.partitions.get(slot);
-        let (state, name, reading) = (partition.state, partition.name.clone(), partition.reading);
-        if partition.asking || !partition.assigned {
+        let (state, name, position_version) = (partition.state, partition.name.clone(), partition.position_version);
+        if partition.lookup_in_flight || !partition.assigned {
             return None;
         }
-        let mut question = Question { slot, reading, name, ask: state, position: partition.fetch, leader: None };
+        let mut lookup_request =
+            LookupRequest { slot, position_version, name, state, position: partition.fetch, leader: None };
         if state == State::New && self.config.group.is_some() {
-            return Some(question);
+            return Some(lookup_request);
         }
         let (topic, leader, leader_epoch) = self.leader(slot, now)?;
         drop(topic);
-        question.leader = Some((leader, leader_epoch));
+        lookup_request.leader = Some((leader, leader_epoch));
         if state == State::New {
             let Some(reset) = self.config.offset_reset.reset(self.client.environment().now_ms()) else {
                 self.fail(slot, Error::NoOffset);
                 return None;
             };
             self.partitions.note(slot).state = State::Reset(reset);
-            question.ask = State::Reset(reset);
+            lookup_request.state = State::Reset(reset);
         }
-        Some(question)
+        Some(lookup_request)
     }
 
     /// Returns a partition's topic, leader and leader epoch. Schedules a metadata refresh if the leader is unknown.
@@ -418,25 +419,25 @@ impl Fetcher {
     }
 
     /// Moves dirty partitions into the right fetch sessions.
-    fn place_all(&mut self, now: Instant) {
+    fn route_all(&mut self, now: Instant) {
         for slot in self.partitions.take_dirty() {
-            let place = self.place(slot, now);
+            let route = self.route(slot, now);
             let partition = self.partitions.note(slot);
-            let (before, at) = (partition.at, place.as_ref().map(|(broker, _)| *broker));
+            let (before, at) = (partition.at, route.as_ref().map(|(broker, _)| *broker));
             partition.at = at;
             if let Some(link) =
                 before.filter(|before| Some(*before) != at).and_then(|broker| self.links.get_mut(&broker))
             {
                 link.session.remove(slot);
             }
-            if let Some((broker, wanted)) = place {
-                self.links.entry(broker).or_default().session.set(slot, wanted);
+            if let Some((broker, target)) = route {
+                self.links.entry(broker).or_default().session.set(slot, target);
             }
         }
     }
 
     /// The broker to fetch a partition from, and the fetch parameters.
-    fn place(&mut self, slot: Slot, now: Instant) -> Option<(i32, Wanted)> {
+    fn route(&mut self, slot: Slot, now: Instant) -> Option<(i32, FetchTarget)> {
         let partition = self.partitions.get(slot);
         if !partition.assigned || partition.state == State::Halted {
             return None;
@@ -446,7 +447,7 @@ impl Fetcher {
             return None;
         }
         if partition.state != State::Ready {
-            self.unasked.push(slot);
+            self.pending_lookups.push(slot);
             return None;
         }
         if partition.paused {
@@ -458,15 +459,15 @@ impl Fetcher {
         partition.note_topic(topic.id);
         if leader_epoch > partition.leader_epoch && partition.fetch.leader_epoch.is_some() {
             partition.state = State::Validate;
-            self.unasked.push(slot);
+            self.pending_lookups.push(slot);
             return None;
         }
         partition.leader_epoch = leader_epoch;
         let replica = partition.replica.filter(|(id, until)| *until > now && known.broker(*id).is_some());
-        let (offset, reading) = (partition.fetch.offset, partition.reading);
+        let (offset, position_version) = (partition.fetch.offset, partition.position_version);
         let number = partition.name.partition;
-        let wanted = Wanted { topic, partition: number, offset, leader_epoch, reading };
-        Some((replica.map_or(leader, |(id, _)| id), wanted))
+        let target = FetchTarget { topic, partition: number, offset, leader_epoch, position_version };
+        Some((replica.map_or(leader, |(id, _)| id), target))
     }
 
     /// Sends a fetch to each idle broker, unless the prefetch buffer is full. Returns whether it started any.
@@ -477,18 +478,18 @@ impl Fetcher {
         let mut began = false;
         let (client, own, config) = (&self.client, &self.connections, &self.config);
         for (broker, link) in &mut self.links {
-            if !link.is_idle(now) || !link.session.is_wanted() {
+            if !link.is_idle(now) || !link.session.is_requested() {
                 continue;
             }
             began = true;
             if let Some(connection) = link.connection(client, own, *broker) {
                 let last = if link.session.has_ids() { i16::MAX } else { TOPIC_NAMES };
-                let answer = match connection.versions().highest(ApiKey::FETCH, &(0..=last)) {
+                let response = match connection.versions().highest(ApiKey::FETCH, &(0..=last)) {
                     Ok(version) => encode(link, &connection, config, version).map(|frame| (frame, version)),
                     Err(error) => Err(error),
                 };
                 let timeout = client.config().request_timeout + config.max_wait;
-                match answer {
+                match response {
                     Ok(((frame, correlation), version)) => {
                         let sent = connection.exchange_frame(frame, correlation, timeout, true);
                         link.send(sent, version);
@@ -501,7 +502,7 @@ impl Fetcher {
     }
 
     /// Marks partitions dirty when their backoff ends, and topics stale after the metadata max age.
-    fn look_at_time(&mut self, now: Instant) {
+    fn handle_timers(&mut self, now: Instant) {
         let partitions = &mut self.partitions;
         self.backing_off.retain(|slot| {
             let due = partitions.get(*slot).not_before.is_none_or(|not_before| not_before <= now);
@@ -510,8 +511,8 @@ impl Fetcher {
             }
             !due
         });
-        if self.learn_at <= now {
-            self.learn_at = now + self.client.config().metadata_max_age;
+        if self.refresh_at <= now {
+            self.refresh_at = now + self.client.config().metadata_max_age;
             self.stale.extend(self.partitions.assigned().map(|(_, partition)| Arc::clone(&partition.name.topic)));
         }
     }
@@ -520,8 +521,8 @@ impl Fetcher {
     fn set_timer(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let partitions = self.backing_off.iter().filter_map(|slot| self.partitions.get(*slot).not_before);
         let links = self.links.values().filter_map(|link| link.not_before.filter(|at| *at > now));
-        let learning = self.learn_not_before.filter(|at| *at > now && !self.stale.is_empty());
-        let due = partitions.chain(links).chain(learning).fold(self.learn_at, Instant::min);
+        let refreshing = self.refresh_not_before.filter(|at| *at > now && !self.stale.is_empty());
+        let due = partitions.chain(links).chain(refreshing).fold(self.refresh_at, Instant::min);
         if self.timer.deadline() != due {
             self.timer.as_mut().reset(due);
         }
@@ -531,17 +532,19 @@ impl Fetcher {
     /// Takes the queued error of a partition that has no position yet.
     fn failure(&mut self, slot: Slot) -> Option<Error> {
         let partition = self.partitions.get(slot);
-        let reading = partition.reading;
+        let position_version = partition.position_version;
         if partition.position.offset >= 0 {
             return None;
         }
         let queued = self.queue.iter().position(|queued| {
-            queued.slot == slot && queued.reading == reading && matches!(queued.item, Item::Failed(..))
+            queued.slot == slot
+                && queued.position_version == position_version
+                && matches!(queued.item, Item::Failed(..))
         });
         // An error that was dequeued while the partition was paused is in `held`.
         let held = partition.held.iter().position(|item| matches!(item, Item::Failed(..)));
         let item = match queued {
-            Some(place) => self.queue.remove(place).map(|queued| queued.item),
+            Some(route) => self.queue.remove(route).map(|queued| queued.item),
             None => self.partitions.note(slot).held.remove(held?),
         };
         match item? {

@@ -24,7 +24,7 @@ mod wire;
 pub use assignor::Assignor;
 pub(crate) use config::GroupConfig;
 pub use config::GroupProtocol;
-pub(crate) use membership::{Change, Wanted};
+pub(crate) use membership::{Change, TopicSubscription};
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -41,7 +41,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::producer::GroupMetadata;
 use driver::Driver;
-use membership::{Duties, Membership};
+use membership::{MemberCore, Membership};
 
 /// A member of a group, from subscription to leaving. Dropping it ends its task at once, without leaving the group.
 #[derive(Debug)]
@@ -55,11 +55,11 @@ pub(crate) struct Member {
 struct Shared {
     machine: Mutex<Box<dyn Membership>>,
     /// The latest subscription, read by the task.
-    wanted: Mutex<Wanted>,
+    subscribed_to: Mutex<TopicSubscription>,
     /// Wakes the task after the consumer changes the state.
     woken: Notify,
     /// Wakes the consumer when there is a change or an error.
-    holder: Mutex<Option<Waker>>,
+    consumer_waker: Mutex<Option<Waker>>,
 }
 
 /// Guard that is held while the consumer polls for records.
@@ -74,13 +74,13 @@ impl Drop for Polling {
 
 impl Shared {
     fn polls(&self, polling: bool) {
-        if self.machine.lock().duties().polls(polling, Instant::now()) {
+        if self.machine.lock().common().polls(polling, Instant::now()) {
             self.woken.notify_one();
         }
     }
 
-    fn wake_holder(&self) {
-        if let Some(waker) = self.holder.lock().take() {
+    fn wake_consumer(&self) {
+        if let Some(waker) = self.consumer_waker.lock().take() {
             waker.wake();
         }
     }
@@ -98,13 +98,13 @@ impl Identity {
 
     /// How many times the member has lost its partitions, which other members may own by now.
     pub(crate) fn losses(&self) -> u64 {
-        self.0.machine.lock().duties().losses()
+        self.0.machine.lock().common().losses()
     }
 
     /// Reports that a request sent as `name`, such as a commit, was rejected with `code`.
-    pub(crate) fn refused(&self, code: ErrorCode, name: &GroupMetadata) {
-        self.0.machine.lock().refused(code, name);
-        self.0.wake_holder();
+    pub(crate) fn on_commit_error(&self, code: ErrorCode, name: &GroupMetadata) {
+        self.0.machine.lock().on_commit_error(code, name);
+        self.0.wake_consumer();
         self.0.woken.notify_one();
     }
 }
@@ -116,34 +116,39 @@ impl Drop for Member {
 }
 
 impl Member {
-    /// Spawns the task that joins the group, so it needs a tokio runtime. `wanted` must have been
+    /// Spawns the task that joins the group, so it needs a tokio runtime. `subscribed_to` must have been
     /// [checked](Wanted::check).
-    pub(crate) fn join(client: Client, config: Arc<GroupConfig>, wanted: Wanted) -> Self {
+    pub(crate) fn join(client: Client, config: Arc<GroupConfig>, subscribed_to: TopicSubscription) -> Self {
         let now = Instant::now();
-        let duties =
-            Duties::new(config.max_poll_interval, client.config().retry_backoff, client.environment().fork_rng(), now);
-        let machine: Box<dyn Membership> = match (config.protocol, &wanted) {
+        let common = MemberCore::new(
+            config.max_poll_interval,
+            client.config().retry_backoff,
+            client.environment().fork_rng(),
+            now,
+        );
+        let machine: Box<dyn Membership> = match (config.protocol, &subscribed_to) {
             (GroupProtocol::Consumer, _) => {
-                Box::new(reconciling::Reconciling::new(Arc::clone(&config), duties, wanted.clone(), now))
+                Box::new(reconciling::Reconciling::new(Arc::clone(&config), common, subscribed_to.clone(), now))
             }
-            (GroupProtocol::Classic, Wanted::Topics(topics)) => {
-                Box::new(classic::Classic::new(Arc::clone(&config), duties, topics.clone(), now))
+            (GroupProtocol::Classic, TopicSubscription::Topics(topics)) => {
+                Box::new(classic::Classic::new(Arc::clone(&config), common, topics.clone(), now))
             }
             // The driver resolves the pattern before the member joins.
-            (GroupProtocol::Classic, Wanted::Pattern(_)) => {
-                Box::new(classic::Classic::new(Arc::clone(&config), duties, std::collections::BTreeSet::new(), now))
+            (GroupProtocol::Classic, TopicSubscription::Pattern(_)) => {
+                Box::new(classic::Classic::new(Arc::clone(&config), common, std::collections::BTreeSet::new(), now))
             }
         };
-        let (machine, wanted) = (Mutex::new(machine), Mutex::new(wanted));
-        let shared = Arc::new(Shared { machine, wanted, woken: Notify::new(), holder: Mutex::new(None) });
+        let (machine, subscribed_to) = (Mutex::new(machine), Mutex::new(subscribed_to));
+        let shared =
+            Arc::new(Shared { machine, subscribed_to, woken: Notify::new(), consumer_waker: Mutex::new(None) });
         let span = tracing::debug_span!("member", group = config.group);
         let driver = Driver::new(client, config, Arc::clone(&shared));
         Self { shared, task: tokio::spawn(driver.run().instrument(span)) }
     }
 
-    /// Replaces the subscription. `wanted` must have been [checked](Wanted::check).
-    pub(crate) fn subscribe(&self, wanted: Wanted) {
-        *self.shared.wanted.lock() = wanted;
+    /// Replaces the subscription. `subscribed_to` must have been [checked](Wanted::check).
+    pub(crate) fn subscribe(&self, subscribed_to: TopicSubscription) {
+        *self.shared.subscribed_to.lock() = subscribed_to;
         self.shared.woken.notify_one();
     }
 
@@ -153,20 +158,20 @@ impl Member {
     /// # Errors
     /// Unreadable topics and membership failures. Each error is returned once, and the member then retries.
     pub(crate) fn poll_change(&self, cx: &mut Context<'_>) -> Poll<Result<Change, Error>> {
-        *self.shared.holder.lock() = Some(cx.waker().clone());
+        *self.shared.consumer_waker.lock() = Some(cx.waker().clone());
         let mut machine = self.shared.machine.lock();
-        let duties = machine.duties();
-        if let Some(change) = duties.change() {
+        let common = machine.common();
+        if let Some(change) = common.change() {
             return Poll::Ready(Ok(change.clone()));
         }
-        let Some(error) = duties.take_error(Instant::now()) else { return Poll::Pending };
+        let Some(error) = common.take_error(Instant::now()) else { return Poll::Pending };
         self.shared.woken.notify_one();
         Poll::Ready(Err(error))
     }
 
     /// Confirms that the last change was applied: revoked partitions are committed and no longer read.
     pub(crate) fn acknowledge(&self) {
-        self.shared.machine.lock().duties().acknowledge();
+        self.shared.machine.lock().common().acknowledge();
         self.shared.woken.notify_one();
     }
 
@@ -181,11 +186,11 @@ impl Member {
         Identity(Arc::clone(&self.shared))
     }
 
-    /// Leaves the group, and waits up to `patience` for the coordinator's response.
-    pub(crate) async fn leave(mut self, patience: Duration) {
+    /// Leaves the group, and waits up to `grace_period` for the coordinator's response.
+    pub(crate) async fn leave(mut self, grace_period: Duration) {
         self.shared.machine.lock().leave();
         self.shared.woken.notify_one();
         // Dropping `self` aborts the task if it is still running.
-        let _ = timeout(patience, &mut self.task).await;
+        let _ = timeout(grace_period, &mut self.task).await;
     }
 }

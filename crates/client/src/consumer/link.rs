@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::session::Session;
 use crate::client::Client;
-use crate::connection::{Connection, KeptConnection};
+use crate::connection::{Connection, LazyConnection};
 use crate::connections::Connections;
 use crate::error::Error;
 
@@ -19,7 +19,7 @@ pub(super) type Waiting<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 #[derive(Default)]
 pub(super) struct Link {
-    connection: KeptConnection,
+    connection: LazyConnection,
     in_flight: Option<(Waiting<Result<Bytes, Error>>, i16)>,
     pub(super) session: Session,
     /// The end of a throttle or retry backoff.
@@ -32,7 +32,7 @@ pub(super) enum Event {
     Connected,
     NotConnected(Error),
     /// A fetch response, and the version of its request.
-    Answered(Result<Bytes, Error>, i16),
+    Completed(Result<Bytes, Error>, i16),
 }
 
 impl Link {
@@ -55,8 +55,8 @@ impl Link {
         self.connection.open()
     }
 
-    pub(super) fn send(&mut self, answer: impl Future<Output = Result<Bytes, Error>> + Send + 'static, version: i16) {
-        self.in_flight = Some((Box::pin(answer), version));
+    pub(super) fn send(&mut self, response: impl Future<Output = Result<Bytes, Error>> + Send + 'static, version: i16) {
+        self.in_flight = Some((Box::pin(response), version));
     }
 
     /// Polls for the next event.
@@ -64,12 +64,12 @@ impl Link {
         if let Poll::Ready(connected) = self.connection.poll(cx) {
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));
         }
-        if let Some((answer, version)) = &mut self.in_flight
-            && let Poll::Ready(answer) = answer.as_mut().poll(cx)
+        if let Some((response, version)) = &mut self.in_flight
+            && let Poll::Ready(response) = response.as_mut().poll(cx)
         {
             let version = *version;
             self.in_flight = None;
-            return Poll::Ready(Event::Answered(answer, version));
+            return Poll::Ready(Event::Completed(response, version));
         }
         Poll::Pending
     }

@@ -27,12 +27,12 @@ const LATEST: i64 = -1;
 
 /// A lookup for one partition.
 #[derive(Debug, Clone)]
-pub(super) struct Question {
+pub(super) struct LookupRequest {
     pub(super) slot: Slot,
-    pub(super) reading: u32,
+    pub(super) position_version: u32,
     pub(super) name: TopicPartition,
     /// The partition state that this lookup resolves.
-    pub(super) ask: State,
+    pub(super) state: State,
     pub(super) position: Position,
     /// The leader and its epoch, if the request goes to the leader.
     pub(super) leader: Option<(i32, i32)>,
@@ -40,9 +40,9 @@ pub(super) struct Question {
 
 /// The result of a lookup.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct LookupResponse {
     pub(super) slot: Slot,
-    pub(super) reading: u32,
+    pub(super) position_version: u32,
     pub(super) found: Result<Found, Error>,
 }
 
@@ -62,59 +62,57 @@ pub(super) fn begin(
     client: &Client,
     config: &Arc<ConsumerConfig>,
     name: &GroupMetadata,
-    questions: Vec<Question>,
-) -> Vec<Waiting<Vec<Answer>>> {
+    lookups: Vec<LookupRequest>,
+) -> Vec<Waiting<Vec<LookupResponse>>> {
     let (mut group, mut offsets, mut epochs) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-    for question in questions {
-        match (question.ask, question.leader) {
-            (State::Validate, Some((leader, _))) => epochs.entry(leader).or_insert_with(Vec::new).push(question),
-            (State::Reset(_), Some((leader, _))) => offsets.entry(leader).or_insert_with(Vec::new).push(question),
-            _ => group.push(question),
+    for lookup in lookups {
+        match (lookup.state, lookup.leader) {
+            (State::Validate, Some((leader, _))) => epochs.entry(leader).or_insert_with(Vec::new).push(lookup),
+            (State::Reset(_), Some((leader, _))) => offsets.entry(leader).or_insert_with(Vec::new).push(lookup),
+            _ => group.push(lookup),
         }
     }
-    let mut begun: Vec<Waiting<Vec<Answer>>> = Vec::new();
+    let mut started: Vec<Waiting<Vec<LookupResponse>>> = Vec::new();
     if !group.is_empty() {
         let (client, name) = (client.clone(), name.clone());
-        begun.push(Box::pin(async move {
+        started.push(Box::pin(async move {
             let found = committed(&client, &name, &group).await;
-            answers(group, found)
+            responses(group, found)
         }));
     }
-    for (leader, asked) in offsets {
+    for (leader, requested) in offsets {
         let (client, isolation) = (client.clone(), config.isolation.code());
-        begun.push(Box::pin(async move {
-            let found = list_offsets(&client, leader, isolation, &asked).await;
-            answers(asked, found)
+        started.push(Box::pin(async move {
+            let found = list_offsets(&client, leader, isolation, &requested).await;
+            responses(requested, found)
         }));
     }
-    for (leader, asked) in epochs {
+    for (leader, requested) in epochs {
         let client = client.clone();
-        begun.push(Box::pin(async move {
-            let found = epoch_ends(&client, leader, &asked).await;
-            answers(asked, found)
+        started.push(Box::pin(async move {
+            let found = epoch_ends(&client, leader, &requested).await;
+            responses(requested, found)
         }));
     }
-    begun
+    started
 }
 
-type FoundOf = BTreeMap<TopicPartition, Result<Found, Error>>;
+type LookupResults = BTreeMap<TopicPartition, Result<Found, Error>>;
 
-fn answers(questions: Vec<Question>, found: Result<FoundOf, Error>) -> Vec<Answer> {
-    let answer = |question: Question| {
+fn responses(lookups: Vec<LookupRequest>, found: Result<LookupResults, Error>) -> Vec<LookupResponse> {
+    let response = |lookup: LookupRequest| {
         let found = match &found {
             // A partition that is missing from the response counts as unknown.
-            Ok(found) => {
-                found.get(&question.name).cloned().unwrap_or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()))
-            }
+            Ok(found) => found.get(&lookup.name).cloned().unwrap_or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into())),
             Err(error) => Err(error.clone()),
         };
-        Answer { slot: question.slot, reading: question.reading, found }
+        LookupResponse { slot: lookup.slot, position_version: lookup.position_version, found }
     };
-    questions.into_iter().map(answer).collect()
+    lookups.into_iter().map(response).collect()
 }
 
-async fn committed(client: &Client, group: &GroupMetadata, questions: &[Question]) -> Result<FoundOf, Error> {
-    let names: Vec<TopicPartition> = questions.iter().map(|question| question.name.clone()).collect();
+async fn committed(client: &Client, group: &GroupMetadata, lookups: &[LookupRequest]) -> Result<LookupResults, Error> {
+    let names: Vec<TopicPartition> = lookups.iter().map(|lookup| lookup.name.clone()).collect();
     let fetched = commit::fetch(client, group, &names).await?;
     let found = |(name, offset): (TopicPartition, Result<Option<crate::admin::CommittedOffset>, Error>)| {
         let position = |offset: crate::admin::CommittedOffset| Position {
@@ -127,10 +125,10 @@ async fn committed(client: &Client, group: &GroupMetadata, questions: &[Question
 }
 
 /// Groups lookups by topic.
-fn by_topic(questions: &[Question]) -> BTreeMap<&str, Vec<&Question>> {
-    let mut topics = BTreeMap::<&str, Vec<&Question>>::new();
-    for question in questions {
-        topics.entry(&question.name.topic).or_default().push(question);
+fn by_topic(lookups: &[LookupRequest]) -> BTreeMap<&str, Vec<&LookupRequest>> {
+    let mut topics = BTreeMap::<&str, Vec<&LookupRequest>>::new();
+    for lookup in lookups {
+        topics.entry(&lookup.name.topic).or_default().push(lookup);
     }
     topics
 }
@@ -139,28 +137,28 @@ async fn list_offsets(
     client: &Client,
     leader: i32,
     isolation_level: i8,
-    questions: &[Question],
-) -> Result<FoundOf, Error> {
-    let partition = |question: &&Question| ListOffsetsPartition {
-        partition_index: question.name.partition,
-        current_leader_epoch: question.leader.map_or(-1, |(_, epoch)| epoch),
-        timestamp: match question.ask {
+    lookups: &[LookupRequest],
+) -> Result<LookupResults, Error> {
+    let partition = |lookup: &&LookupRequest| ListOffsetsPartition {
+        partition_index: lookup.name.partition,
+        current_leader_epoch: lookup.leader.map_or(-1, |(_, epoch)| epoch),
+        timestamp: match lookup.state {
             State::Reset(Reset::Earliest) => EARLIEST,
             State::Reset(Reset::Time(time)) => time,
             _ => LATEST,
         },
     };
-    let topic = |(name, questions): (&str, Vec<&Question>)| ListOffsetsTopic {
+    let topic = |(name, lookups): (&str, Vec<&LookupRequest>)| ListOffsetsTopic {
         name: name.to_owned().into(),
-        partitions: questions.iter().map(partition).collect(),
+        partitions: lookups.iter().map(partition).collect(),
     };
     let request = ListOffsetsRequest {
         replica_id: -1,
         isolation_level,
-        topics: by_topic(questions).into_iter().map(topic).collect(),
+        topics: by_topic(lookups).into_iter().map(topic).collect(),
         timeout_ms: i32::try_from(client.config().request_timeout.as_millis()).unwrap_or(i32::MAX),
     };
-    let ask = client.call(Target::Broker(leader), &request).versions(1..).once().read(|response| {
+    let call = client.call(Target::Broker(leader), &request).versions(1..).once().read(|response| {
         let topics = response.topics.iter();
         let all = topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&topic.name, partition)));
         let found = all.map(|(topic, partition)| {
@@ -172,24 +170,24 @@ async fn list_offsets(
         });
         Ok(found.collect())
     });
-    ask.await
+    call.await
 }
 
-async fn epoch_ends(client: &Client, leader: i32, questions: &[Question]) -> Result<FoundOf, Error> {
-    let partition = |question: &&Question| OffsetForLeaderPartition {
-        partition: question.name.partition,
-        current_leader_epoch: question.leader.map_or(-1, |(_, epoch)| epoch),
-        leader_epoch: question.position.leader_epoch.unwrap_or(-1),
+async fn epoch_ends(client: &Client, leader: i32, lookups: &[LookupRequest]) -> Result<LookupResults, Error> {
+    let partition = |lookup: &&LookupRequest| OffsetForLeaderPartition {
+        partition: lookup.name.partition,
+        current_leader_epoch: lookup.leader.map_or(-1, |(_, epoch)| epoch),
+        leader_epoch: lookup.position.leader_epoch.unwrap_or(-1),
     };
-    let topic = |(name, questions): (&str, Vec<&Question>)| OffsetForLeaderTopic {
+    let topic = |(name, lookups): (&str, Vec<&LookupRequest>)| OffsetForLeaderTopic {
         topic: name.to_owned().into(),
-        partitions: questions.iter().map(partition).collect(),
+        partitions: lookups.iter().map(partition).collect(),
     };
-    let topics = by_topic(questions).into_iter().map(topic).collect();
+    let topics = by_topic(lookups).into_iter().map(topic).collect();
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
     let epochs: BTreeMap<&TopicPartition, i32> =
-        questions.iter().filter_map(|question| Some((&question.name, question.leader?.1))).collect();
-    let ask = client.call(Target::Broker(leader), &request).versions(FOR_CONSUMERS..).once().read(|response| {
+        lookups.iter().filter_map(|lookup| Some((&lookup.name, lookup.leader?.1))).collect();
+    let call = client.call(Target::Broker(leader), &request).versions(FOR_CONSUMERS..).once().read(|response| {
         let topics = response.topics.iter();
         let all = topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&topic.topic, partition)));
         let found = all.map(|(topic, partition)| {
@@ -202,5 +200,5 @@ async fn epoch_ends(client: &Client, leader: i32, questions: &[Question]) -> Res
         });
         Ok(found.collect())
     });
-    ask.await
+    call.await
 }

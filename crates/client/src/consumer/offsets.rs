@@ -31,9 +31,9 @@ use crate::topic_partition::TopicPartition;
 pub(super) type Offsets = Vec<(TopicPartition, CommittedOffset)>;
 
 /// Maximum commit attempts while the member's generation or epoch is changing.
-const NAME_TRIES: u32 = 10;
+const MAX_IDENTITY_RETRIES: u32 = 10;
 /// Errors that mean the member's generation or epoch has just changed or is about to.
-const NOT_IN_THIS_NAME: [ErrorCode; 3] =
+const STALE_IDENTITY_ERRORS: [ErrorCode; 3] =
     [ErrorCode::STALE_MEMBER_EPOCH, ErrorCode::ILLEGAL_GENERATION, ErrorCode::REBALANCE_IN_PROGRESS];
 
 /// A future for the result of a commit. Dropping it does not cancel the commit.
@@ -50,12 +50,12 @@ impl Future for Commit {
 
 /// The group and member that offsets are committed for.
 #[derive(Debug, Clone)]
-pub(super) struct Name {
+pub(super) struct CommitIdentity {
     group: Arc<str>,
     member: Option<Identity>,
 }
 
-impl Name {
+impl CommitIdentity {
     fn metadata(&self) -> GroupMetadata {
         self.member.as_ref().map_or_else(|| GroupMetadata::of(&*self.group), Identity::metadata)
     }
@@ -66,8 +66,8 @@ impl Name {
 }
 
 /// A queued commit.
-struct Job {
-    name: Name,
+struct CommitJob {
+    name: CommitIdentity,
     /// The member's identity and loss count at submission. Its partitions may have moved by the time the commit runs.
     group: GroupMetadata,
     losses: u64,
@@ -76,8 +76,8 @@ struct Job {
 }
 
 #[derive(Default)]
-struct Jobs {
-    waiting: VecDeque<Job>,
+struct CommitQueue {
+    waiting: VecDeque<CommitJob>,
     /// Whether a task is draining the queue.
     is_running: bool,
 }
@@ -88,7 +88,7 @@ pub(super) struct GroupOffsets {
     group: Arc<str>,
     /// The member's identity, while the consumer is in a group.
     pub(super) member: Option<Identity>,
-    jobs: Arc<Mutex<Jobs>>,
+    jobs: Arc<Mutex<CommitQueue>>,
     task: Mutex<Option<JoinHandle<()>>>,
     auto: Option<AutoCommit>,
 }
@@ -123,25 +123,25 @@ impl GroupOffsets {
         Self { client, group: group.into(), member: None, jobs, task, auto }
     }
 
-    pub(super) fn name(&self) -> Name {
-        Name { group: Arc::clone(&self.group), member: self.member.clone() }
+    pub(super) fn name(&self) -> CommitIdentity {
+        CommitIdentity { group: Arc::clone(&self.group), member: self.member.clone() }
     }
 
     /// Queues a commit behind all earlier ones.
     pub(super) fn begin(&self, offsets: Offsets) -> Commit {
-        self.begin_as(self.name(), offsets)
+        self.enqueue_as(self.name(), offsets)
     }
 
     /// Queues a commit on behalf of `name`.
-    pub(super) fn begin_as(&self, name: Name, offsets: Offsets) -> Commit {
+    pub(super) fn enqueue_as(&self, name: CommitIdentity, offsets: Offsets) -> Commit {
         let (ended, commit) = oneshot::channel();
         let (losses, group) = (name.losses(), name.metadata());
         let mut jobs = self.jobs.lock();
-        jobs.waiting.push_back(Job { name, group, losses, offsets, ended });
+        jobs.waiting.push_back(CommitJob { name, group, losses, offsets, ended });
         if !jobs.is_running {
             jobs.is_running = true;
             let span = tracing::debug_span!("commit", group = &*self.group);
-            let work = carry_out(self.client.clone(), Arc::clone(&self.jobs)).instrument(span);
+            let work = run_jobs(self.client.clone(), Arc::clone(&self.jobs)).instrument(span);
             *self.task.lock() = Some(tokio::spawn(work));
         }
         Commit(commit)
@@ -149,7 +149,7 @@ impl GroupOffsets {
 
     /// Commits, retrying retriable errors until the timeout.
     async fn commit(&self, offsets: &Offsets, within: Duration) -> Result<(), Error> {
-        self.client.patiently("a commit", within, || self.begin(offsets.clone())).await
+        self.client.with_retries("a commit", within, || self.begin(offsets.clone())).await
     }
 
     /// Starts an auto-commit if one is due.
@@ -181,16 +181,16 @@ impl GroupOffsets {
     }
 
     /// Commits the positions if auto-commit is on, and waits for all queued commits.
-    pub(super) async fn close(&self, partitions: &Partitions, until: Instant) -> Result<(), Error> {
+    pub(super) async fn close(&self, partitions: &Partitions, deadline: Instant) -> Result<(), Error> {
         let offsets = if self.auto.is_some() { received(partitions) } else { Vec::new() };
-        let within = until.saturating_duration_since(Instant::now());
+        let within = deadline.saturating_duration_since(Instant::now());
         let late = || Error::timeout("the last commit", within, None);
-        timeout_at(until, self.commit(&offsets, within)).await.unwrap_or_else(|_| Err(late()))
+        timeout_at(deadline, self.commit(&offsets, within)).await.unwrap_or_else(|_| Err(late()))
     }
 }
 
 /// Runs commits until the queue is empty.
-async fn carry_out(client: Client, jobs: Arc<Mutex<Jobs>>) {
+async fn run_jobs(client: Client, jobs: Arc<Mutex<CommitQueue>>) {
     loop {
         let next = {
             let mut jobs = jobs.lock();
@@ -199,18 +199,18 @@ async fn carry_out(client: Client, jobs: Arc<Mutex<Jobs>>) {
             next
         };
         let Some(job) = next else { return };
-        let committed = job.carry_out(&client).await;
+        let committed = job.run(&client).await;
         tracing::debug!(partitions = job.offsets.len(), ok = committed.is_ok(), "committed");
         // The caller may have dropped the receiver.
         let _ = job.ended.send(committed);
     }
 }
 
-impl Job {
+impl CommitJob {
     /// Runs the commit, and reports error codes to the member. If the group is only rebalancing and the member has lost
     /// no partitions, retries with the current generation or epoch. Any revocation in the meantime waits for this
     /// commit.
-    async fn carry_out(&self, client: &Client) -> Result<(), Error> {
+    async fn run(&self, client: &Client) -> Result<(), Error> {
         let mut group = self.group.clone();
         for tries in 1.. {
             // If the group is empty by now, it would accept this commit from a non-member.
@@ -220,8 +220,8 @@ impl Job {
             let committed = commit::commit(client, &group, &self.offsets).await;
             let code = committed.as_ref().err().and_then(Error::code);
             let (Some(member), Some(code)) = (&self.name.member, code) else { return committed };
-            member.refused(code, &group);
-            if !NOT_IN_THIS_NAME.contains(&code) || tries >= NAME_TRIES {
+            member.on_commit_error(code, &group);
+            if !STALE_IDENTITY_ERRORS.contains(&code) || tries >= MAX_IDENTITY_RETRIES {
                 return committed;
             }
             sleep(client.retry_delay(tries)).await;
@@ -230,7 +230,7 @@ impl Job {
                 return committed;
             }
         }
-        unreachable!("the loop ends by returning")
+        unreachable!("the loop only exits by returning")
     }
 }
 
@@ -246,7 +246,7 @@ fn received(partitions: &Partitions) -> Offsets {
 
 impl Consumer {
     fn group(&self) -> Result<&GroupOffsets, Error> {
-        let none = || Error::config("group.id", "is needed for committed offsets");
+        let none = || Error::config("group.id", "is required for committed offsets");
         self.group.as_ref().ok_or_else(none)
     }
 
@@ -300,11 +300,11 @@ impl Consumer {
     ) -> Result<Vec<(TopicPartition, Option<CommittedOffset>)>, Error> {
         let group = self.group()?;
         let (client, metadata) = (&self.client, &GroupMetadata::of(&*group.group));
-        let ask = || async move {
+        let send_request = || async move {
             let outcomes = commit::fetch(client, metadata, partitions).await?;
             outcomes.into_iter().map(|(partition, outcome)| Ok((partition, outcome?))).collect()
         };
-        client.patiently("OffsetFetch", client.config().api_timeout, ask).await
+        client.with_retries("OffsetFetch", client.config().api_timeout, send_request).await
     }
 
     /// The first offset of each partition.
@@ -322,8 +322,8 @@ impl Consumer {
         &mut self,
         times: &[(TopicPartition, i64)],
     ) -> Outcomes<TopicPartition, ListedOffset> {
-        let asked = times.iter().map(|(partition, time)| (partition.clone(), OffsetSpec::Timestamp(*time)));
-        self.list(asked.collect()).await
+        let specs = times.iter().map(|(partition, time)| (partition.clone(), OffsetSpec::Timestamp(*time)));
+        self.list(specs.collect()).await
     }
 
     async fn offsets_at(&mut self, partitions: &[TopicPartition], spec: OffsetSpec) -> Outcomes<TopicPartition, i64> {
@@ -332,7 +332,7 @@ impl Consumer {
         listed.into_iter().map(|(partition, listed)| (partition, listed.map(offset))).collect()
     }
 
-    async fn list(&mut self, asked: Vec<(TopicPartition, OffsetSpec)>) -> Outcomes<TopicPartition, ListedOffset> {
-        self.client.admin().list_offsets_seen(asked, self.config.isolation.code()).await
+    async fn list(&mut self, specs: Vec<(TopicPartition, OffsetSpec)>) -> Outcomes<TopicPartition, ListedOffset> {
+        self.client.admin().list_offsets_with_isolation(specs, self.config.isolation.code()).await
     }
 }

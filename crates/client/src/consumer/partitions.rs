@@ -25,7 +25,7 @@ pub(super) struct Position {
 }
 
 /// Placeholder for an unknown position.
-pub(super) const NOWHERE: Position = Position { offset: -1, leader_epoch: None };
+pub(super) const NO_POSITION: Position = Position { offset: -1, leader_epoch: None };
 
 /// A start offset that must be looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(super) struct Partition {
     pub(super) assigned: bool,
     pub(super) paused: bool,
     /// Incremented to invalidate in-flight requests and buffered data.
-    pub(super) reading: u32,
+    pub(super) position_version: u32,
     pub(super) state: State,
     /// Position of the next record to return.
     pub(super) position: Position,
@@ -96,7 +96,7 @@ pub(super) struct Partition {
     /// The broker whose fetch session contains the partition.
     pub(super) at: Option<i32>,
     /// A position lookup is in flight.
-    pub(super) asking: bool,
+    pub(super) lookup_in_flight: bool,
     pub(super) failures: u32,
     pub(super) not_before: Option<Instant>,
     pub(super) ends: Option<LogEnds>,
@@ -113,15 +113,15 @@ impl Partition {
             name,
             assigned: false,
             paused: false,
-            reading: 0,
+            position_version: 0,
             state: State::New,
-            position: NOWHERE,
-            fetch: NOWHERE,
+            position: NO_POSITION,
+            fetch: NO_POSITION,
             topic_id: Uuid::ZERO,
             leader_epoch: -1,
             replica: None,
             at: None,
-            asking: false,
+            lookup_in_flight: false,
             failures: 0,
             not_before: None,
             ends: None,
@@ -133,8 +133,8 @@ impl Partition {
 
     /// Discards in-flight requests and buffered records.
     fn restart(&mut self) {
-        self.reading = self.reading.wrapping_add(1);
-        self.asking = false;
+        self.position_version = self.position_version.wrapping_add(1);
+        self.lookup_in_flight = false;
         self.failures = 0;
         self.not_before = None;
         self.held.clear();
@@ -196,10 +196,10 @@ impl Partitions {
         self.by_name.get(name).copied().filter(|slot| self.get(*slot).assigned)
     }
 
-    /// Whether the partition is still assigned and has not been restarted since `reading`.
-    pub(super) fn current(&self, slot: Slot, reading: u32) -> bool {
+    /// Whether the partition is still assigned and has not been restarted since `position_version`.
+    pub(super) fn current(&self, slot: Slot, position_version: u32) -> bool {
         let partition = self.get(slot);
-        partition.assigned && partition.reading == reading
+        partition.assigned && partition.position_version == position_version
     }
 
     pub(super) fn assigned(&self) -> impl Iterator<Item = (Slot, &Partition)> {
@@ -226,8 +226,8 @@ impl Partitions {
             self.assigned += 1;
             let partition = self.change(slot);
             let name = partition.name.clone();
-            let (reading, at) = (partition.reading, partition.at);
-            *partition = Partition { assigned: true, reading, at, dirty: true, ..Partition::new(name) };
+            let (position_version, at) = (partition.position_version, partition.at);
+            *partition = Partition { assigned: true, position_version, at, dirty: true, ..Partition::new(name) };
             partition.restart();
         }
         slot
@@ -254,7 +254,7 @@ impl Partitions {
 
     /// Clears the position, and schedules an offset reset.
     pub(super) fn reset(&mut self, slot: Slot, to: Reset) {
-        self.seek(slot, State::Reset(to), NOWHERE);
+        self.seek(slot, State::Reset(to), NO_POSITION);
     }
 
     /// Takes the dirty partitions, and marks them clean.

@@ -10,13 +10,13 @@ use milena_records::{AnyBatch, Batch, Compression, Decompressor, EndTransaction,
 
 use rustc_hash::FxHashSet;
 
-use super::records::{ConsumerRecords, Data, Entry, Field, Pool, place};
+use super::records::{ConsumerRecords, Data, Entry, Field, Pool, offset_in};
 use crate::error::Corruption;
 use crate::topic_partition::TopicPartition;
 
 /// Target size in bytes of the records returned at once; a single batch may exceed it. Small enough that decompressed
 /// or checksummed data is still in the CPU cache when the caller reads it.
-const PORTION: usize = 256 << 10;
+const MAX_CHUNK_BYTES: usize = 256 << 10;
 
 /// Complete batches of one partition, as fetched.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Range {
     /// `None` with `read_uncommitted`.
     aborted: Option<Aborted>,
     /// Decoded records beyond `max.poll.records`, kept for later calls.
-    rest: Option<Rest>,
+    rest: Option<Remainder>,
 }
 
 /// Where a range ends.
@@ -41,7 +41,7 @@ pub(super) struct End {
 
 /// The records of a range that are returned in one call.
 #[derive(Debug)]
-pub(super) struct Portion {
+pub(super) struct Chunk {
     pub(super) data: Data,
     pub(super) index: Vec<Entry>,
     /// Bytes of the batches with these records.
@@ -51,7 +51,7 @@ pub(super) struct Portion {
 
 /// The records of a large batch, which are returned over several calls.
 #[derive(Debug)]
-struct Rest {
+struct Remainder {
     data: Data,
     index: Vec<Entry>,
     /// Number of records already returned.
@@ -59,9 +59,9 @@ struct Rest {
     end: End,
 }
 
-impl Rest {
-    fn new(portion: Portion) -> Self {
-        let Portion { data, index, end, .. } = portion;
+impl Remainder {
+    fn new(chunk: Chunk) -> Self {
+        let Chunk { data, index, end, .. } = chunk;
         Self { data, index, given: 0, end }
     }
 
@@ -69,10 +69,10 @@ impl Rest {
         self.given == self.index.len()
     }
 
-    /// Takes up to `most` records.
-    fn next(&mut self, most: usize, pool: &Pool) -> Portion {
+    /// Takes up to `max` records.
+    fn next(&mut self, max: usize, pool: &Pool) -> Chunk {
         let piece = &self.index[self.given..];
-        let piece = &piece[..piece.len().min(most)];
+        let piece = &piece[..piece.len().min(max)];
         self.given += piece.len();
         let mut index = pool.index();
         index.extend_from_slice(piece);
@@ -80,7 +80,7 @@ impl Rest {
             Some(last) => End { offset: last.offset.saturating_add(1), leader_epoch: last.leader_epoch },
             None => self.end,
         };
-        Portion { data: self.data.share(), index, size: 0, end }
+        Chunk { data: self.data.share(), index, size: 0, end }
     }
 }
 
@@ -119,13 +119,13 @@ impl Range {
     ///
     /// # Errors
     /// When the next batch cannot be decoded. The range does not advance past it.
-    pub(super) fn next(&mut self, from: i64, decoder: &mut Decoder) -> Result<Option<Portion>, Corruption> {
+    pub(super) fn next(&mut self, from: i64, decoder: &mut Decoder) -> Result<Option<Chunk>, Corruption> {
         if self.rest.is_some() {
-            return Ok(self.next_of_rest(decoder));
+            return Ok(self.next_of_remainder(decoder));
         }
-        let mut portion: Option<Portion> = None;
+        let mut chunk: Option<Chunk> = None;
         while let Some(batch) = any_batches(&self.bytes[self.at..]).next().transpose()? {
-            let filling = portion.get_or_insert_with(|| decoder.begin(&batch, &self.bytes, from));
+            let filling = chunk.get_or_insert_with(|| decoder.begin(&batch, &self.bytes, from));
             if decoder.is_full(filling, &batch) {
                 break;
             }
@@ -134,28 +134,28 @@ impl Range {
                 // Return the valid records first. The next call returns the error.
                 Err(_) if !filling.index.is_empty() => break,
                 Err(error) => {
-                    decoder.give_back(portion);
+                    decoder.recycle(chunk);
                     return Err(error);
                 }
             }
         }
-        match portion {
+        match chunk {
             Some(large) if large.index.len() > decoder.max_records => {
-                self.rest = Some(Rest::new(large));
-                Ok(self.next_of_rest(decoder))
+                self.rest = Some(Remainder::new(large));
+                Ok(self.next_of_remainder(decoder))
             }
-            portion => Ok(portion),
+            chunk => Ok(chunk),
         }
     }
 
-    fn next_of_rest(&mut self, decoder: &Decoder) -> Option<Portion> {
+    fn next_of_remainder(&mut self, decoder: &Decoder) -> Option<Chunk> {
         let rest = self.rest.as_mut()?;
-        let portion = rest.next(decoder.max_records, &decoder.pool);
+        let chunk = rest.next(decoder.max_records, &decoder.pool);
         if rest.is_empty() {
             decoder.pool.put_index(std::mem::take(&mut rest.index));
             self.rest = None;
         }
-        Some(portion)
+        Some(chunk)
     }
 }
 
@@ -175,30 +175,30 @@ impl Decoder {
     }
 
     /// Converts a portion into the records returned to the caller.
-    pub(super) fn finish(&self, portion: Portion, partition: TopicPartition) -> ConsumerRecords {
-        let Portion { data, index, end, .. } = portion;
+    pub(super) fn finish(&self, chunk: Chunk, partition: TopicPartition) -> ConsumerRecords {
+        let Chunk { data, index, end, .. } = chunk;
         ConsumerRecords { partition, data, index, next_offset: end.offset, pool: Arc::clone(&self.pool) }
     }
 
     /// Returns an unused portion's buffers to the pool.
-    pub(super) fn give_back(&self, portion: Option<Portion>) {
-        let Some(portion) = portion else { return };
-        self.pool.put_index(portion.index);
-        self.pool.put_data(portion.data);
+    pub(super) fn recycle(&self, chunk: Option<Chunk>) {
+        let Some(chunk) = chunk else { return };
+        self.pool.put_index(chunk.index);
+        self.pool.put_data(chunk.data);
     }
 
-    fn begin(&self, batch: &AnyBatch<'_>, bytes: &Bytes, from: i64) -> Portion {
+    fn begin(&self, batch: &AnyBatch<'_>, bytes: &Bytes, from: i64) -> Chunk {
         let data =
             if is_compressed(batch) { Data::Decompressed(self.pool.output()) } else { Data::Fetched(bytes.clone()) };
-        Portion { data, index: self.pool.index(), size: 0, end: End { offset: from, leader_epoch: -1 } }
+        Chunk { data, index: self.pool.index(), size: 0, end: End { offset: from, leader_epoch: -1 } }
     }
 
     /// Whether a batch has to wait for the next portion.
-    fn is_full(&self, portion: &Portion, batch: &AnyBatch<'_>) -> bool {
+    fn is_full(&self, chunk: &Chunk, batch: &AnyBatch<'_>) -> bool {
         let count = batch.as_batch().map_or(1, |batch| batch.count().unsigned_abs() as usize);
-        let other_kind = is_compressed(batch) != matches!(portion.data, Data::Decompressed(_));
-        let enough = portion.size >= PORTION || portion.index.len() + count > self.max_records;
-        !is_control(batch) && (other_kind || (enough && !portion.index.is_empty()))
+        let other_kind = is_compressed(batch) != matches!(chunk.data, Data::Decompressed(_));
+        let enough = chunk.size >= MAX_CHUNK_BYTES || chunk.index.len() + count > self.max_records;
+        !is_control(batch) && (other_kind || (enough && !chunk.index.is_empty()))
     }
 
     /// Adds a batch's records to a portion. On error, adds none of them.
@@ -207,45 +207,45 @@ impl Decoder {
         batch: &AnyBatch<'_>,
         aborted: Option<&mut Aborted>,
         from: i64,
-        portion: &mut Portion,
+        chunk: &mut Chunk,
     ) -> Result<(), Corruption> {
         if self.check_crcs {
             batch.verify_crc()?;
         }
         let is_aborted = aborted.zip(batch.as_batch()).is_some_and(|(aborted, batch)| aborted.has(batch));
         let end =
-            End { offset: batch.next_offset().max(portion.end.offset), leader_epoch: batch.partition_leader_epoch() };
+            End { offset: batch.next_offset().max(chunk.end.offset), leader_epoch: batch.partition_leader_epoch() };
         if !is_aborted && !is_control(batch) && batch.next_offset() > from {
-            self.add_records(batch, from, portion)?;
+            self.add_records(batch, from, chunk)?;
         }
-        portion.end = end;
+        chunk.end = end;
         Ok(())
     }
 
-    fn add_records(&mut self, batch: &AnyBatch<'_>, from: i64, portion: &mut Portion) -> Result<(), Corruption> {
-        let before = portion.index.len();
-        let added = match &mut portion.data {
+    fn add_records(&mut self, batch: &AnyBatch<'_>, from: i64, chunk: &mut Chunk) -> Result<(), Corruption> {
+        let before = chunk.index.len();
+        let added = match &mut chunk.data {
             Data::Fetched(bytes) => {
-                portion.size += batch.size();
+                chunk.size += batch.size();
                 let body = batch.as_batch().map_or(batch.bytes(), Batch::body);
-                self.index(batch, body, bytes, from, &mut portion.index)
+                self.index(batch, body, bytes, from, &mut chunk.index)
             }
             Data::Decompressed(output) => {
-                let output = Arc::get_mut(output).expect("nobody else has it before it is given");
+                let output = Arc::get_mut(output).expect("the buffer is not shared until the chunk is returned");
                 let start = output.filled().len();
                 let added = self.decompress(batch, output).map_err(Corruption::from).and_then(|()| {
                     let data = output.filled();
-                    self.index(batch, &data[start..], data, from, &mut portion.index)
+                    self.index(batch, &data[start..], data, from, &mut chunk.index)
                 });
                 if added.is_err() {
                     output.truncate(start);
                 }
-                portion.size = output.filled().len();
+                chunk.size = output.filled().len();
                 added
             }
         };
         if added.is_err() {
-            portion.index.truncate(before);
+            chunk.index.truncate(before);
         }
         added
     }
@@ -337,7 +337,7 @@ fn index_batch(
             timestamp: record.timestamp(batch),
             key: Field::of(record.key, data),
             value: Field::of(record.value, data),
-            headers_at: place(record.headers.encoded(), data),
+            headers_at: offset_in(record.headers.encoded(), data),
             headers: record.headers.len() as u32,
             leader_epoch,
             timestamp_type,
@@ -350,16 +350,16 @@ fn index_batch(
 #[derive(Debug)]
 struct Aborted {
     /// Producer id and first offset of the transactions not reached yet, by descending offset.
-    to_come: Vec<(i64, i64)>,
+    upcoming: Vec<(i64, i64)>,
     /// Producers whose batches are skipped.
     producers: FxHashSet<i64>,
 }
 
 impl Aborted {
-    fn new(told: &[AbortedTransaction]) -> Self {
-        let mut to_come: Vec<_> = told.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
-        to_come.sort_unstable_by_key(|(_, first)| std::cmp::Reverse(*first));
-        Self { to_come, producers: FxHashSet::default() }
+    fn new(reported: &[AbortedTransaction]) -> Self {
+        let mut upcoming: Vec<_> = reported.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
+        upcoming.sort_unstable_by_key(|(_, first)| std::cmp::Reverse(*first));
+        Self { upcoming, producers: FxHashSet::default() }
     }
 
     /// Whether the batch belongs to an aborted transaction. Batches must be passed in order.
@@ -367,7 +367,7 @@ impl Aborted {
         if !batch.has_producer_id() {
             return false;
         }
-        while let Some((producer, _)) = self.to_come.pop_if(|(_, first)| *first <= batch.last_offset()) {
+        while let Some((producer, _)) = self.upcoming.pop_if(|(_, first)| *first <= batch.last_offset()) {
             self.producers.insert(producer);
         }
         if batch.is_control() {

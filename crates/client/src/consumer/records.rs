@@ -55,7 +55,7 @@ pub(super) struct Field {
 impl Field {
     /// Locates `part`, a subslice of `data`. `data` is always smaller than 4 GiB.
     pub(super) fn of(part: Option<&[u8]>, data: &[u8]) -> Self {
-        part.map_or(Self { at: 0, len: -1 }, |part| Self { at: place(part, data), len: part.len() as i32 })
+        part.map_or(Self { at: 0, len: -1 }, |part| Self { at: offset_in(part, data), len: part.len() as i32 })
     }
 
     fn get(self, data: &[u8]) -> Option<&[u8]> {
@@ -65,7 +65,7 @@ impl Field {
 }
 
 /// The byte offset of `part`, a subslice of `data`.
-pub(super) fn place(part: &[u8], data: &[u8]) -> u32 {
+pub(super) fn offset_in(part: &[u8], data: &[u8]) -> u32 {
     (part.as_ptr().addr() - data.as_ptr().addr()) as u32
 }
 
@@ -147,8 +147,8 @@ impl ConsumerRecords {
     }
 
     /// The record at a zero-based index.
-    pub fn get(&self, place: usize) -> Option<ConsumerRecord<'_>> {
-        Some(view(self.index.get(place)?, self.data.bytes()))
+    pub fn get(&self, index: usize) -> Option<ConsumerRecord<'_>> {
+        Some(view(self.index.get(index)?, self.data.bytes()))
     }
 
     /// Iterates over the records.
@@ -236,9 +236,9 @@ pub(super) struct Pool {
 }
 
 /// Maximum pooled buffers of each kind.
-const KEPT: usize = 4;
+const MAX_POOLED_BUFFERS: usize = 4;
 /// Buffers larger than this many bytes are freed instead of pooled.
-const MOST_KEPT: usize = 4 << 20;
+const MAX_POOLED_BYTES: usize = 4 << 20;
 
 impl Pool {
     /// An empty index.
@@ -260,8 +260,8 @@ impl Pool {
     /// Returns a decompression buffer to the pool, unless it is still shared.
     pub(super) fn put_data(&self, data: Data) {
         let Data::Decompressed(mut output) = data else { return };
-        if let Some(of_nobody) = Arc::get_mut(&mut output) {
-            of_nobody.clear();
+        if let Some(unshared) = Arc::get_mut(&mut output) {
+            unshared.clear();
             let size = output.capacity();
             put(&self.outputs, output, size);
         }
@@ -270,7 +270,7 @@ impl Pool {
 
 fn put<T>(pieces: &Mutex<Vec<T>>, piece: T, size: usize) {
     let mut pieces = pieces.lock();
-    if size > 0 && size <= MOST_KEPT && pieces.len() < KEPT {
+    if size > 0 && size <= MAX_POOLED_BYTES && pieces.len() < MAX_POOLED_BUFFERS {
         pieces.push(piece);
     }
 }

@@ -20,13 +20,13 @@ const TOPIC_IDS: i16 = 13;
 
 /// The fetch parameters of a partition.
 #[derive(Debug, Clone)]
-pub(super) struct Wanted {
+pub(super) struct FetchTarget {
     pub(super) topic: Arc<Topic>,
     pub(super) partition: i32,
     pub(super) offset: i64,
     pub(super) leader_epoch: i32,
-    /// The partition's `reading` counter when these were set.
-    pub(super) reading: u32,
+    /// The partition's `position_version` counter when these were set.
+    pub(super) position_version: u32,
 }
 
 /// A partition that is no longer fetched.
@@ -42,19 +42,19 @@ pub(super) struct Session {
     id: i32,
     epoch: i32,
     /// The partitions as sent to the broker.
-    told: FxHashMap<Slot, Wanted>,
+    sent: FxHashMap<Slot, FetchTarget>,
     /// Changes for the next request. `None` removes a partition.
-    changes: FxHashMap<Slot, Option<Wanted>>,
+    changes: FxHashMap<Slot, Option<FetchTarget>>,
     forgotten: Vec<Forgotten>,
-    /// The slots in `told`, by topic and partition.
-    places: FxHashMap<Arc<str>, FxHashMap<i32, Slot>>,
+    /// The slots in `sent`, by topic and partition.
+    slots: FxHashMap<Arc<str>, FxHashMap<i32, Slot>>,
     names: FxHashMap<Uuid, Arc<str>>,
 }
 
 impl Session {
     /// Adds or updates a partition in the next request.
-    pub(super) fn set(&mut self, slot: Slot, wanted: Wanted) {
-        self.changes.insert(slot, Some(wanted));
+    pub(super) fn set(&mut self, slot: Slot, target: FetchTarget) {
+        self.changes.insert(slot, Some(target));
     }
 
     /// Removes a partition in the next request.
@@ -63,20 +63,20 @@ impl Session {
     }
 
     /// The partition's fetch parameters as of the latest request.
-    pub(super) fn told(&self, slot: Slot) -> Option<&Wanted> {
-        self.told.get(&slot)
+    pub(super) fn sent(&self, slot: Slot) -> Option<&FetchTarget> {
+        self.sent.get(&slot)
     }
 
     /// Whether all topic ids are known.
     pub(super) fn has_ids(&self) -> bool {
-        let all = self.told.values().chain(self.changes.values().flatten());
-        all.into_iter().all(|wanted| wanted.topic.id != Uuid::ZERO)
+        let all = self.sent.values().chain(self.changes.values().flatten());
+        all.into_iter().all(|target| target.topic.id != Uuid::ZERO)
     }
 
     /// Whether the next request would fetch any partition.
-    pub(super) fn is_wanted(&self) -> bool {
+    pub(super) fn is_requested(&self) -> bool {
         let added = self.changes.values().any(Option::is_some);
-        added || self.told.keys().any(|slot| !self.changes.contains_key(slot))
+        added || self.sent.keys().any(|slot| !self.changes.contains_key(slot))
     }
 
     /// Applies the pending changes, and passes the resulting request to `build`.
@@ -84,8 +84,8 @@ impl Session {
         let mut updated: Vec<Slot> = Vec::with_capacity(self.changes.len());
         for (slot, change) in std::mem::take(&mut self.changes) {
             match change {
-                Some(wanted) => {
-                    self.tell(slot, wanted, version);
+                Some(target) => {
+                    self.update(slot, target, version);
                     updated.push(slot);
                 }
                 None => self.forget(slot),
@@ -93,10 +93,10 @@ impl Session {
         }
         if self.epoch == FIRST_EPOCH {
             self.forgotten.clear();
-            updated = self.told.keys().copied().collect();
+            updated = self.sent.keys().copied().collect();
         }
         let forgotten = std::mem::take(&mut self.forgotten);
-        let topics = by_topic(updated.iter().map(|slot| &self.told[slot]), version, max_bytes);
+        let topics = by_topic(updated.iter().map(|slot| &self.sent[slot]), version, max_bytes);
         let request = FetchRequest {
             session_id: self.id,
             session_epoch: self.epoch,
@@ -107,8 +107,8 @@ impl Session {
         build(request)
     }
 
-    fn tell(&mut self, slot: Slot, wanted: Wanted, version: i16) {
-        let replaced = self.told.get(&slot).filter(|told| told.topic.id != wanted.topic.id);
+    fn update(&mut self, slot: Slot, target: FetchTarget, version: i16) {
+        let replaced = self.sent.get(&slot).filter(|sent| sent.topic.id != target.topic.id);
         if let Some(old) = replaced {
             self.names.remove(&old.topic.id);
             // Forgetting the old topic by name would also remove its replacement.
@@ -116,23 +116,23 @@ impl Session {
                 self.forgotten.push(Forgotten { topic: Arc::clone(&old.topic), partition: old.partition });
             }
         }
-        let name = &wanted.topic.name;
-        if !self.places.contains_key(name) {
-            self.places.insert(Arc::clone(name), FxHashMap::default());
+        let name = &target.topic.name;
+        if !self.slots.contains_key(name) {
+            self.slots.insert(Arc::clone(name), FxHashMap::default());
         }
-        if let Some(partitions) = self.places.get_mut(name) {
-            partitions.insert(wanted.partition, slot);
+        if let Some(partitions) = self.slots.get_mut(name) {
+            partitions.insert(target.partition, slot);
         }
-        self.names.insert(wanted.topic.id, Arc::clone(name));
-        self.told.insert(slot, wanted);
+        self.names.insert(target.topic.id, Arc::clone(name));
+        self.sent.insert(slot, target);
     }
 
     fn forget(&mut self, slot: Slot) {
-        let Some(Wanted { topic, partition, .. }) = self.told.remove(&slot) else { return };
-        if let Some(partitions) = self.places.get_mut(&topic.name) {
+        let Some(FetchTarget { topic, partition, .. }) = self.sent.remove(&slot) else { return };
+        if let Some(partitions) = self.slots.get_mut(&topic.name) {
             partitions.remove(&partition);
             if partitions.is_empty() {
-                self.places.remove(&topic.name);
+                self.slots.remove(&topic.name);
                 self.names.remove(&topic.id);
             }
         }
@@ -142,12 +142,12 @@ impl Session {
     /// Finds the slot of a partition in a response.
     pub(super) fn slot(&self, topic: &str, id: Uuid, partition: i32) -> Option<Slot> {
         let name = if topic.is_empty() { self.names.get(&id)? } else { topic };
-        self.places.get(name)?.get(&partition).copied()
+        self.slots.get(name)?.get(&partition).copied()
     }
 
     /// Updates the session from a response. After a top-level error, no partition was processed and the next request is
     /// a full fetch.
-    pub(super) fn answered(&mut self, response: &FetchResponse<'_>) -> Result<(), ErrorCode> {
+    pub(super) fn completed(&mut self, response: &FetchResponse<'_>) -> Result<(), ErrorCode> {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
                 self.epoch =
@@ -183,19 +183,19 @@ fn named(topic: &Topic, version: i16) -> (&str, Uuid) {
     if version < TOPIC_IDS { (&topic.name, Uuid::ZERO) } else { ("", topic.id) }
 }
 
-fn by_topic<'w>(all: impl Iterator<Item = &'w Wanted>, version: i16, max_bytes: i32) -> Vec<FetchTopic<'w>> {
+fn by_topic<'w>(all: impl Iterator<Item = &'w FetchTarget>, version: i16, max_bytes: i32) -> Vec<FetchTopic<'w>> {
     let mut topics: Vec<FetchTopic<'w>> = Vec::new();
-    let mut places: FxHashMap<(Uuid, &str), usize> = FxHashMap::default();
-    for wanted in all {
-        let place = *places.entry((wanted.topic.id, &*wanted.topic.name)).or_insert_with(|| {
-            let (name, topic_id) = named(&wanted.topic, version);
+    let mut indexes: FxHashMap<(Uuid, &str), usize> = FxHashMap::default();
+    for target in all {
+        let index = *indexes.entry((target.topic.id, &*target.topic.name)).or_insert_with(|| {
+            let (name, topic_id) = named(&target.topic, version);
             topics.push(FetchTopic { topic: name.into(), topic_id, partitions: Vec::new() });
             topics.len() - 1
         });
-        topics[place].partitions.push(FetchPartition {
-            partition: wanted.partition,
-            current_leader_epoch: wanted.leader_epoch,
-            fetch_offset: wanted.offset,
+        topics[index].partitions.push(FetchPartition {
+            partition: target.partition,
+            current_leader_epoch: target.leader_epoch,
+            fetch_offset: target.offset,
             partition_max_bytes: max_bytes,
             ..Default::default()
         });
@@ -215,18 +215,18 @@ mod tests {
     use crate::topic_partition::TopicPartition;
 
     /// The topic ids that a request of this version fetches and forgets after a topic's id changes.
-    fn told_of_a_new_id(version: i16) -> (Vec<Uuid>, Vec<Uuid>) {
+    fn request_after_id_change(version: i16) -> (Vec<Uuid>, Vec<Uuid>) {
         let (before, after) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
         let slot = Partitions::default().add(TopicPartition::new("t", 0));
-        let wanted = |id| {
+        let target = |id| {
             let topic = Arc::new(Topic::of("t", id));
-            Wanted { topic, partition: 0, offset: 0, leader_epoch: 0, reading: 0 }
+            FetchTarget { topic, partition: 0, offset: 0, leader_epoch: 0, position_version: 0 }
         };
         let mut session = Session::default();
-        session.set(slot, wanted(before));
+        session.set(slot, target(before));
         session.request(version, 1, |_| ());
-        session.answered(&FetchResponse { session_id: 5, ..Default::default() }).unwrap();
-        session.set(slot, wanted(after));
+        session.completed(&FetchResponse { session_id: 5, ..Default::default() }).unwrap();
+        session.set(slot, target(after));
         session.request(version, 1, |request| {
             let fetched = request.topics.iter().map(|topic| topic.topic_id).collect();
             (fetched, request.forgotten_topics_data.iter().map(|topic| topic.topic_id).collect())
@@ -234,9 +234,9 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_with_a_new_id_takes_the_place_of_the_old_one_and_is_not_forgotten_by_its_name() {
+    fn a_topic_with_a_new_id_replaces_the_old_one_and_is_not_forgotten_by_name() {
         let (before, after) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
-        assert_eq!(told_of_a_new_id(TOPIC_IDS), (vec![after], vec![before]));
-        assert_eq!(told_of_a_new_id(TOPIC_IDS - 1), (vec![Uuid::ZERO], Vec::new()));
+        assert_eq!(request_after_id_change(TOPIC_IDS), (vec![after], vec![before]));
+        assert_eq!(request_after_id_change(TOPIC_IDS - 1), (vec![Uuid::ZERO], Vec::new()));
     }
 }

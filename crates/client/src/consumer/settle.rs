@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::config::IsolationLevel;
 use super::fetcher::Fetcher;
-use super::lookup::{Answer, Found};
+use super::lookup::{Found, LookupResponse};
 use super::partitions::{Item, LogEnds, Position, Slot, State};
 use super::range::Range;
 use crate::call::Target;
@@ -19,14 +19,14 @@ use crate::metadata::{Broker, LeaderHint};
 use crate::metrics::ms;
 
 /// Errors about the group member rather than the partition.
-const OF_MEMBERS: [ErrorCode; 3] =
+const MEMBERSHIP_ERRORS: [ErrorCode; 3] =
     [ErrorCode::STALE_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::ILLEGAL_GENERATION];
 
 impl Fetcher {
     /// Handles an unreachable broker or a lost connection.
     pub(super) fn lost(&mut self, broker: i32, error: &Error, now: Instant) {
-        tracing::debug!(broker, %error, "no fetch");
-        self.client.note_error(Target::Broker(broker), error);
+        tracing::debug!(broker, %error, "fetch failed");
+        self.client.handle_error(Target::Broker(broker), error);
         let Some(link) = self.links.get_mut(&broker) else { return };
         link.session.failed();
         link.failures += 1;
@@ -39,13 +39,13 @@ impl Fetcher {
             if fatal {
                 self.fail(slot, error.clone());
             } else {
-                self.look_elsewhere(slot);
+                self.reroute(slot);
             }
         }
     }
 
     /// Clears the preferred replica and refreshes metadata, because the partition may have moved.
-    fn look_elsewhere(&mut self, slot: Slot) {
+    fn reroute(&mut self, slot: Slot) {
         let partition = self.partitions.change(slot);
         partition.replica = None;
         let topic = Arc::clone(&partition.name.topic);
@@ -56,7 +56,7 @@ impl Fetcher {
     }
 
     /// Handles a fetch response.
-    pub(super) fn answered(&mut self, broker: i32, frame: &Bytes, version: i16, now: Instant) {
+    pub(super) fn completed(&mut self, broker: i32, frame: &Bytes, version: i16, now: Instant) {
         let response = match decode::<FetchRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(error) => return self.lost(broker, &error, now),
@@ -69,7 +69,7 @@ impl Fetcher {
         if let Some(wait) = throttled {
             self.metrics.fetch_throttle_time_ms.record(ms(wait));
         }
-        if let Err(code) = link.session.answered(&response) {
+        if let Err(code) = link.session.completed(&response) {
             return self.session_lost(broker, code, now);
         }
         link.failures = 0;
@@ -80,22 +80,22 @@ impl Fetcher {
                 let Some(slot) = link.session.slot(&topic.topic, topic.topic_id, data.partition_index) else {
                     continue;
                 };
-                let Some(told) = link.session.told(slot) else { continue };
-                let (reading, offset) = (told.reading, told.offset);
-                if !self.partitions.current(slot, reading) || self.partitions.get(slot).state != State::Ready {
+                let Some(sent) = link.session.sent(slot) else { continue };
+                let (position_version, offset) = (sent.position_version, sent.offset);
+                if !self.partitions.current(slot, position_version) || self.partitions.get(slot).state != State::Ready {
                     continue;
                 }
                 let code = ErrorCode(data.error_code);
                 let (leader, epoch) = (data.current_leader.leader_id, data.current_leader.leader_epoch);
                 if matches!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
-                    && let Some(hint) = LeaderHint::new(&told.topic, told.partition, leader, epoch)
+                    && let Some(hint) = LeaderHint::new(&sent.topic, sent.partition, leader, epoch)
                 {
                     hinted.push(slot);
                     hints.push(hint);
                 }
                 match code {
-                    ErrorCode::NONE => self.came(slot, broker, frame, data, now),
-                    code => self.refused(slot, offset, code, now),
+                    ErrorCode::NONE => self.handle_partition_data(slot, broker, frame, data, now),
+                    code => self.handle_partition_error(slot, offset, code, now),
                 }
             }
         }
@@ -117,21 +117,28 @@ impl Fetcher {
 
     /// Handles a top-level fetch error. The next fetch starts a new session.
     fn session_lost(&mut self, broker: i32, code: ErrorCode, now: Instant) {
-        tracing::debug!(broker, code = code.name(), "the fetch session is over");
+        tracing::debug!(broker, code = code.name(), "the fetch session was closed");
         let Some(link) = self.links.get_mut(&broker) else { return };
         link.failures += 1;
-        let of_session = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
-        if of_session.contains(&code) && link.failures == 1 {
+        let session_errors = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
+        if session_errors.contains(&code) && link.failures == 1 {
             return;
         }
-        if !of_session.contains(&code) {
+        if !session_errors.contains(&code) {
             return self.lost(broker, &code.into(), now);
         }
         link.not_before = Some(now + self.client.retry_delay(link.failures));
     }
 
     /// Handles one partition's data in a fetch response.
-    fn came(&mut self, slot: Slot, broker: i32, frame: &Bytes, data: &PartitionData<'_>, now: Instant) {
+    fn handle_partition_data(
+        &mut self,
+        slot: Slot,
+        broker: i32,
+        frame: &Bytes,
+        data: &PartitionData<'_>,
+        now: Instant,
+    ) {
         if data.preferred_read_replica >= 0 && data.preferred_read_replica != broker {
             let until = now + self.client.config().metadata_max_age;
             self.partitions.change(slot).replica = Some((data.preferred_read_replica, until));
@@ -156,9 +163,9 @@ impl Fetcher {
     }
 
     /// Handles a partition error in a fetch response.
-    fn refused(&mut self, slot: Slot, offset: i64, code: ErrorCode, now: Instant) {
+    fn handle_partition_error(&mut self, slot: Slot, offset: i64, code: ErrorCode, now: Instant) {
         let partition = self.partitions.note(slot);
-        tracing::debug!(partition = %partition.name, offset, code = code.name(), "not fetched");
+        tracing::debug!(partition = %partition.name, offset, code = code.name(), "partition fetch failed");
         match code {
             // The replica may be lagging, so ask the leader. Back off first, because the leader may redirect to the
             // same replica.
@@ -169,7 +176,7 @@ impl Fetcher {
             // The broker's metadata will catch up, so a refresh would not help.
             ErrorCode::UNKNOWN_LEADER_EPOCH | ErrorCode::UNKNOWN_SERVER_ERROR => self.back_off(slot, now),
             code if code.is_retriable() => {
-                self.look_elsewhere(slot);
+                self.reroute(slot);
                 self.back_off(slot, now);
             }
             code => self.fail(slot, code.into()),
@@ -177,10 +184,10 @@ impl Fetcher {
     }
 
     /// Handles the result of a position lookup.
-    pub(super) fn looked_up(&mut self, answer: Answer, now: Instant) {
-        let Answer { slot, found, .. } = answer;
+    pub(super) fn looked_up(&mut self, response: LookupResponse, now: Instant) {
+        let LookupResponse { slot, found, .. } = response;
         let partition = self.partitions.change(slot);
-        partition.asking = false;
+        partition.lookup_in_flight = false;
         let state = partition.state;
         let found = match found {
             Ok(found) => found,
@@ -189,11 +196,11 @@ impl Fetcher {
                 if error.is_retriable_at_new_leader() || error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR) =>
             {
                 tracing::debug!(partition = %partition.name, %error, "its position is not known yet");
-                self.look_elsewhere(slot);
+                self.reroute(slot);
                 return self.back_off(slot, now);
             }
             // The member's epoch has changed or it has left the group. The member's task handles that.
-            Err(error) if error.code().is_some_and(|code| OF_MEMBERS.contains(&code)) => {
+            Err(error) if error.code().is_some_and(|code| MEMBERSHIP_ERRORS.contains(&code)) => {
                 return self.back_off(slot, now);
             }
             Err(error) => return self.fail(slot, error),
@@ -234,8 +241,8 @@ impl Fetcher {
         };
         tracing::warn!(partition = %partition.name, offset = partition.fetch.offset, ?to, "the log was truncated");
         let position = partition.position;
-        let to_go_on = to.map(|to| Position { offset: to, leader_epoch: epoch });
-        match (to_go_on, self.config.offset_reset.reset(self.client.environment().now_ms())) {
+        let resume_at = to.map(|to| Position { offset: to, leader_epoch: epoch });
+        match (resume_at, self.config.offset_reset.reset(self.client.environment().now_ms())) {
             // Only buffered records that were not returned yet are affected.
             (Some(to), _) if to.offset >= position.offset => self.partitions.seek(slot, State::Ready, position),
             (Some(to), Some(_)) => self.partitions.seek(slot, State::Ready, to),

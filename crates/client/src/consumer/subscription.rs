@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-use super::group::{Change, Member, Polling, Wanted};
-use super::offsets::{Commit, GroupOffsets, Name, Offsets};
+use super::group::{Change, Member, Polling, TopicSubscription};
+use super::offsets::{Commit, CommitIdentity, GroupOffsets, Offsets};
 use super::{Consumer, SeekTo};
 use crate::admin::CommittedOffset;
 use crate::error::Error;
@@ -44,19 +44,19 @@ pub trait RebalanceListener: Send {
 /// The consumer's side of a group membership.
 pub(super) struct Subscribed {
     member: Member,
-    wanted: Wanted,
+    subscribed_to: TopicSubscription,
     /// The revocation in progress.
-    farewell: Option<Farewell>,
+    revocation: Option<PendingRevocation>,
 }
 
 /// Partitions that are revoked once their commit completes or times out.
-struct Farewell {
+struct PendingRevocation {
     partitions: Vec<TopicPartition>,
     offsets: Offsets,
     /// The identity to commit as. The consumer's membership may have changed or ended by then.
-    name: Option<Name>,
+    name: Option<CommitIdentity>,
     commit: Option<Commit>,
-    again: Option<Pin<Box<Sleep>>>,
+    retry_timer: Option<Pin<Box<Sleep>>>,
     failures: u32,
     until: Instant,
 }
@@ -91,9 +91,9 @@ impl Consumer {
     pub fn subscribe<T: Into<String>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<(), Error> {
         let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect();
         if topics.is_empty() {
-            return Err(Error::config("subscription", "names no topic"));
+            return Err(Error::config("subscription", "must contain at least one topic"));
         }
-        self.follow(Wanted::Topics(topics))
+        self.apply_subscription(TopicSubscription::Topics(topics))
     }
 
     /// Like [`subscribe`](Self::subscribe), for all current and future topics whose whole name matches a regular
@@ -104,30 +104,30 @@ impl Consumer {
     /// [`recv`](Self::recv) returns the error.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
         if pattern.is_empty() {
-            return Err(Error::config("subscription", "has no expression"));
+            return Err(Error::config("subscription", "the pattern must not be empty"));
         }
-        self.follow(Wanted::Pattern(pattern.to_owned()))
+        self.apply_subscription(TopicSubscription::Pattern(pattern.to_owned()))
     }
 
-    fn follow(&mut self, wanted: Wanted) -> Result<(), Error> {
+    fn apply_subscription(&mut self, subscribed_to: TopicSubscription) -> Result<(), Error> {
         if self.config.group.is_none() {
-            return Err(Error::config("group.id", "is needed for a subscription"));
+            return Err(Error::config("group.id", "is required for a subscription"));
         }
-        wanted.check(self.config.membership.protocol)?;
+        subscribed_to.check(self.config.membership.protocol)?;
         if let Some(subscribed) = &mut self.subscribed {
-            subscribed.member.subscribe(wanted.clone());
-            subscribed.wanted = wanted;
+            subscribed.member.subscribe(subscribed_to.clone());
+            subscribed.subscribed_to = subscribed_to;
             return Ok(());
         }
         self.assign([]);
-        let member = Member::join(self.client.clone(), Arc::new(self.config.membership.clone()), wanted.clone());
-        self.be(Some(&member));
-        self.subscribed = Some(Subscribed { member, wanted, farewell: None });
+        let member = Member::join(self.client.clone(), Arc::new(self.config.membership.clone()), subscribed_to.clone());
+        self.set_member(Some(&member));
+        self.subscribed = Some(Subscribed { member, subscribed_to, revocation: None });
         Ok(())
     }
 
     /// Sets or clears the member identity used to commit and fetch offsets.
-    fn be(&mut self, member: Option<&Member>) {
+    fn set_member(&mut self, member: Option<&Member>) {
         let identity = member.map(Member::identity);
         self.fetcher.member.clone_from(&identity);
         if let Some(group) = &mut self.group {
@@ -137,8 +137,8 @@ impl Consumer {
 
     /// Topics that the consumer is subscribed to by name.
     pub fn subscription(&self) -> Vec<String> {
-        match self.subscribed.as_ref().map(|subscribed| &subscribed.wanted) {
-            Some(Wanted::Topics(topics)) => topics.iter().cloned().collect(),
+        match self.subscribed.as_ref().map(|subscribed| &subscribed.subscribed_to) {
+            Some(TopicSubscription::Topics(topics)) => topics.iter().cloned().collect(),
             _ => Vec::new(),
         }
     }
@@ -162,7 +162,7 @@ impl Consumer {
 
     pub(super) fn forget_subscription(&mut self) {
         if self.subscribed.take().is_some() {
-            self.be(None);
+            self.set_member(None);
         }
     }
 
@@ -172,30 +172,30 @@ impl Consumer {
         let late = |_| Err(Error::timeout("leaving the group", within, None));
         // Finish any revocation in progress first.
         let revoked = timeout_at(until, poll_fn(|cx| self.poll_revoked(until, cx))).await.unwrap_or_else(late);
-        let Some(Subscribed { member, farewell: unfinished, .. }) = self.subscribed.take() else { return Ok(()) };
+        let Some(Subscribed { member, revocation: unfinished, .. }) = self.subscribed.take() else { return Ok(()) };
         if let Some(unfinished) = unfinished {
             self.drop_partitions(&unfinished.partitions);
         }
         // From here on nothing is read, even if this future is dropped.
-        let mut farewell = self.farewell(self.assignment(), until);
-        self.drop_partitions(&farewell.partitions);
-        self.be(None);
-        let committed = timeout_at(until, poll_fn(|cx| self.poll_farewell(&mut farewell, cx))).await;
+        let mut revocation = self.revocation(self.assignment(), until);
+        self.drop_partitions(&revocation.partitions);
+        self.set_member(None);
+        let committed = timeout_at(until, poll_fn(|cx| self.poll_revocation(&mut revocation, cx))).await;
         member.leave(until.saturating_duration_since(Instant::now())).await;
         revoked.and(committed.unwrap_or_else(late))
     }
 
     /// Ready when no revocation is in progress.
     fn poll_revoked(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        let Some(mut farewell) = self.subscribed.as_mut().and_then(|subscribed| subscribed.farewell.take()) else {
+        let Some(mut revocation) = self.subscribed.as_mut().and_then(|subscribed| subscribed.revocation.take()) else {
             return Poll::Ready(Ok(()));
         };
-        farewell.until = farewell.until.min(until);
-        let committed = self.poll_farewell(&mut farewell, cx);
+        revocation.until = revocation.until.min(until);
+        let committed = self.poll_revocation(&mut revocation, cx);
         if committed.is_ready() {
-            self.drop_partitions(&farewell.partitions);
+            self.drop_partitions(&revocation.partitions);
         } else if let Some(subscribed) = &mut self.subscribed {
-            subscribed.farewell = Some(farewell);
+            subscribed.revocation = Some(revocation);
         }
         committed
     }
@@ -218,11 +218,12 @@ impl Consumer {
                 Change::Assign(partitions) => self.take_partitions(&partitions),
                 Change::Revoke(partitions) => {
                     let until = Instant::now() + self.config.membership.max_poll_interval;
-                    let farewell = subscribed.farewell.get_or_insert_with(|| self.farewell(partitions.clone(), until));
-                    if let Err(error) = ready!(self.poll_farewell(farewell, cx)) {
-                        tracing::warn!(%error, "offsets of partitions that are given up were not committed");
+                    let revocation =
+                        subscribed.revocation.get_or_insert_with(|| self.revocation(partitions.clone(), until));
+                    if let Err(error) = ready!(self.poll_revocation(revocation, cx)) {
+                        tracing::warn!(%error, "cannot commit the offsets of revoked partitions");
                     }
-                    subscribed.farewell = None;
+                    subscribed.revocation = None;
                     self.drop_partitions(&partitions);
                 }
                 Change::Lost(partitions) => {
@@ -247,7 +248,7 @@ impl Consumer {
         let begin = self.listener.as_mut().map_or_else(Vec::new, |listener| listener.assigned(partitions));
         for (partition, to) in begin {
             if let Err(error) = self.seek(&partition, to) {
-                tracing::warn!(%partition, %error, "can't begin where the listener says");
+                tracing::warn!(%partition, %error, "cannot seek to the position that the listener returned");
             }
         }
     }
@@ -261,7 +262,7 @@ impl Consumer {
     }
 
     /// Collects the offsets to commit before these partitions are revoked.
-    fn farewell(&mut self, partitions: Vec<TopicPartition>, until: Instant) -> Farewell {
+    fn revocation(&mut self, partitions: Vec<TopicPartition>, until: Instant) -> PendingRevocation {
         tracing::info!(partitions = partitions.len(), "revoked");
         let mut offsets = Offsets::new();
         if self.config.auto_commit {
@@ -271,29 +272,29 @@ impl Consumer {
         if let Some(listener) = &mut self.listener
             && !partitions.is_empty()
         {
-            let told = listener.revoked(&partitions);
-            offsets.retain(|(partition, _)| told.iter().all(|(other, _)| other != partition));
-            offsets.extend(told);
+            let callback = listener.revoked(&partitions);
+            offsets.retain(|(partition, _)| callback.iter().all(|(other, _)| other != partition));
+            offsets.extend(callback);
         }
         let name = self.group.as_ref().map(GroupOffsets::name);
-        Farewell { partitions, offsets, name, commit: None, again: None, failures: 0, until }
+        PendingRevocation { partitions, offsets, name, commit: None, retry_timer: None, failures: 0, until }
     }
 
     /// Ready when the commit has succeeded or will not be retried.
-    fn poll_farewell(&mut self, farewell: &mut Farewell, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        let (Some(group), Some(name)) = (&self.group, &farewell.name) else { return Poll::Ready(Ok(())) };
+    fn poll_revocation(&mut self, revocation: &mut PendingRevocation, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let (Some(group), Some(name)) = (&self.group, &revocation.name) else { return Poll::Ready(Ok(())) };
         loop {
-            if let Some(again) = &mut farewell.again {
-                ready!(again.as_mut().poll(cx));
-                farewell.again = None;
+            if let Some(retry_timer) = &mut revocation.retry_timer {
+                ready!(retry_timer.as_mut().poll(cx));
+                revocation.retry_timer = None;
             }
-            let begin = || group.begin_as(name.clone(), farewell.offsets.clone());
-            let committed = ready!(Pin::new(farewell.commit.get_or_insert_with(begin)).poll(cx));
-            farewell.commit = None;
-            farewell.failures += 1;
-            let at = Instant::now() + self.client.retry_delay(farewell.failures);
-            if committed.as_ref().is_err_and(Error::is_retriable) && at < farewell.until {
-                farewell.again = Some(Box::pin(sleep_until(at)));
+            let begin = || group.enqueue_as(name.clone(), revocation.offsets.clone());
+            let committed = ready!(Pin::new(revocation.commit.get_or_insert_with(begin)).poll(cx));
+            revocation.commit = None;
+            revocation.failures += 1;
+            let at = Instant::now() + self.client.retry_delay(revocation.failures);
+            if committed.as_ref().is_err_and(Error::is_retriable) && at < revocation.until {
+                revocation.retry_timer = Some(Box::pin(sleep_until(at)));
                 continue;
             }
             return Poll::Ready(committed);

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{Consumer, OffsetReset, SeekTo};
 use crate::admin::CommittedOffset;
 use crate::error::Error;
-use crate::metrics::seen::Seen;
+use crate::metrics::recorded::RecordedMetrics;
 use crate::topic_partition::TopicPartition;
 use fake::{Fake, TOPIC};
 
@@ -41,7 +41,7 @@ async fn offsets(consumer: &mut Consumer, count: usize) -> Vec<i64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_record_is_received_once_and_in_order_whatever_goes_wrong() {
+async fn each_record_is_received_once_and_in_order_despite_faults() {
     for seed in 0..60 * milena_testkit::rounds() {
         let fake = Fake::new(seed, 10 + seed as u32 % 40, 4, 60);
         let ends: Vec<i64> = fake.0.lock().logs.iter().map(fake::Log::end).collect();
@@ -74,7 +74,7 @@ async fn each_record_is_received_once_and_in_order_whatever_goes_wrong() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_is_told_only_what_has_changed_and_is_ended_when_the_consumer_is_closed() {
+async fn a_fetch_session_sends_only_changes_and_closes_with_the_consumer() {
     let fake = Fake::new(1, 0, 50, 1);
     let mut consumer = consumer(&fake);
     let total = fake.0.lock().logs.iter().map(|log| log.end() as usize).sum();
@@ -84,14 +84,15 @@ async fn a_session_is_told_only_what_has_changed_and_is_ended_when_the_consumer_
     fake.0.lock().logs[7].append(3);
     offsets(&mut consumer, 3).await;
     assert!(consumer.poll(Duration::from_secs(1)).await.unwrap().is_none());
-    let told: Vec<usize> = fake.0.lock().fetches.iter().map(|(_, told)| *told).filter(|told| *told > 0).collect();
-    assert_eq!(told, [1]);
+    let reported: Vec<usize> =
+        fake.0.lock().fetches.iter().map(|(_, reported)| *reported).filter(|reported| *reported > 0).collect();
+    assert_eq!(reported, [1]);
     consumer.close(Duration::from_secs(5)).await.unwrap();
     assert_eq!(fake.0.lock().ended, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_more_is_fetched_while_enough_waits_to_be_received() {
+async fn fetching_stops_while_the_prefetch_buffer_is_full() {
     let fake = Fake::new(1, 0, 1, 1000);
     let builder = fake.client().consumer().offset_reset(OffsetReset::Earliest);
     let mut consumer = builder.set("milena.prefetch.max.bytes", "1").unwrap().build().unwrap();
@@ -102,7 +103,7 @@ async fn nothing_more_is_fetched_while_enough_waits_to_be_received() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_wants_to_hear_nothing_for_a_while_is_not_fetched_from() {
+async fn fetches_wait_for_the_throttle_time() {
     let fake = Fake::new(1, 0, 1, 100);
     fake.0.lock().throttle_time_ms = 3000;
     let mut consumer = consumer(&fake);
@@ -113,29 +114,29 @@ async fn a_broker_that_wants_to_hear_nothing_for_a_while_is_not_fetched_from() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_consumer_does_is_counted() {
-    let seen = Seen::default();
-    let _guard = metrics::set_default_local_recorder(&seen);
+async fn a_consumer_records_metrics() {
+    let recorded = RecordedMetrics::default();
+    let _guard = metrics::set_default_local_recorder(&recorded);
     let fake = Fake::new(1, 0, 1, 100);
     fake.0.lock().throttle_time_ms = 20;
     let mut consumer = consumer(&fake);
     let total = fake.0.lock().logs[0].end();
     offsets(&mut consumer, total as usize).await;
-    assert_eq!(seen.sum("kafka_consumer_records_consumed_total"), total as f64);
+    assert_eq!(recorded.sum("kafka_consumer_records_consumed_total"), total as f64);
     let bytes = fake.0.lock().logs[0].batches.iter().map(Vec::len).sum::<usize>() as f64;
-    assert_eq!(seen.sum("kafka_consumer_bytes_consumed_total"), bytes);
-    let fetches = seen.sum("kafka_consumer_fetch_total") as usize;
-    assert_eq!(seen.values("kafka_consumer_fetch_size").len(), fetches);
-    assert_eq!(seen.values("kafka_consumer_fetch_throttle_time_ms"), vec![20.0; fetches]);
-    let lag = seen.values("kafka_consumer_records_lag");
+    assert_eq!(recorded.sum("kafka_consumer_bytes_consumed_total"), bytes);
+    let fetches = recorded.sum("kafka_consumer_fetch_total") as usize;
+    assert_eq!(recorded.values("kafka_consumer_fetch_size").len(), fetches);
+    assert_eq!(recorded.values("kafka_consumer_fetch_throttle_time_ms"), vec![20.0; fetches]);
+    let lag = recorded.values("kafka_consumer_records_lag");
     assert!(lag.is_sorted_by(|before, after| before > after) && lag.last() == Some(&0.0), "{lag:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_is_not_read_any_more_shows_no_lag() {
-    let seen = Seen::default();
-    let _guard = metrics::set_default_local_recorder(&seen);
-    let lag = || seen.values("kafka_consumer_records_lag").pop().unwrap();
+async fn an_unassigned_partition_reports_zero_lag() {
+    let recorded = RecordedMetrics::default();
+    let _guard = metrics::set_default_local_recorder(&recorded);
+    let lag = || recorded.values("kafka_consumer_records_lag").pop().unwrap();
     let fake = Fake::new(1, 0, 1, 100);
     let mut consumer = consumer(&fake);
     consumer.recv().await.unwrap();
@@ -150,7 +151,7 @@ async fn a_partition_that_is_not_read_any_more_shows_no_lag() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_truncated_log_is_noticed_when_another_leader_has_it() {
+async fn log_truncation_is_detected_after_a_leader_change() {
     let fake = Fake::new(1, 0, 1, 10);
     let mut reader = consumer(&fake);
     let mut strict = fake.client().consumer().offset_reset(OffsetReset::None).build().unwrap();
@@ -178,7 +179,7 @@ async fn a_truncated_log_is_noticed_when_another_leader_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_close_replica_is_fetched_from_until_it_is_behind() {
+async fn the_preferred_read_replica_is_used_until_it_lags() {
     let fake = Fake::new(1, 0, 1, 10);
     let end = {
         let log = &mut fake.0.lock().logs[0];
@@ -202,7 +203,7 @@ async fn a_close_replica_is_fetched_from_until_it_is_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_whose_checksum_is_wrong_is_an_error_unless_nobody_looks() {
+async fn a_wrong_crc_is_an_error_unless_check_crcs_is_off() {
     let fake = Fake::new(1, 0, 1, 3);
     let (bad, end) = {
         let log = &mut fake.0.lock().logs[0];
@@ -215,13 +216,13 @@ async fn a_batch_whose_checksum_is_wrong_is_an_error_unless_nobody_looks() {
     let error = strict.recv().await.unwrap_err();
     assert!(matches!(&error, Error::Partition { offset: Some(offset), .. } if *offset == bad), "{error}");
     let builder = fake.client().consumer().offset_reset(OffsetReset::Earliest);
-    let mut careless = builder.set("check.crcs", "false").unwrap().build().unwrap();
-    careless.assign([at(0)]);
-    assert_eq!(offsets(&mut careless, end as usize).await.len() as i64, end);
+    let mut unchecked = builder.set("check.crcs", "false").unwrap().build().unwrap();
+    unchecked.assign([at(0)]);
+    assert_eq!(offsets(&mut unchecked, end as usize).await.len() as i64, end);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_begins_by_time_and_at_the_end_where_no_record_is_that_young() {
+async fn a_consumer_starts_at_a_timestamp_or_at_the_end_if_all_records_are_older() {
     let fake = Fake::new(1, 0, 1, 10);
     let end = fake.0.lock().logs[0].end();
     let mut consumer = consumer(&fake);
@@ -236,7 +237,7 @@ async fn a_consumer_begins_by_time_and_at_the_end_where_no_record_is_that_young(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_is_tried_again_while_that_can_help_and_an_asynchronous_one_is_not() {
+async fn only_a_synchronous_commit_retries_retriable_errors() {
     let fake = Fake::new(1, 0, 1, 10);
     let mut consumer = fake.client().consumer().group_id("g").auto_commit(false).build().unwrap();
     consumer.assign([at(0)]);
@@ -266,7 +267,7 @@ async fn a_commit_is_tried_again_while_that_can_help_and_an_asynchronous_one_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_went_wrong_with_a_partition_is_told_to_who_asks_for_its_position_while_it_is_paused() {
+async fn position_returns_the_error_of_a_paused_partition() {
     let fake = Fake::new(1, 0, 1, 1);
     let mut consumer = fake.client().consumer().offset_reset(OffsetReset::None).build().unwrap();
     consumer.assign([at(0)]);
@@ -291,7 +292,7 @@ async fn an_offset_that_is_not_in_the_log_is_not_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lag_is_none_whatever_a_broker_says_of_its_log() {
+async fn the_lag_is_never_negative_whatever_the_broker_reports() {
     let fake = Fake::new(1, 0, 1, 1);
     fake.0.lock().watermark = Some(i64::MIN);
     let mut consumer = consumer(&fake);
@@ -300,7 +301,7 @@ async fn a_lag_is_none_whatever_a_broker_says_of_its_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_left_of_a_consumer_that_is_dropped() {
+async fn a_dropped_consumer_leaves_no_tasks() {
     let fake = Fake::new(1, 0, 2, 10);
     let client = fake.client();
     let mut consumer = client.consumer().group_id("g").offset_reset(OffsetReset::Earliest).build().unwrap();

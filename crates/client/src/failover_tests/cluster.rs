@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::io::duplex;
 
 use crate::Client;
-use crate::test_peer::{Came, Peer};
+use crate::test_peer::{Peer, ReceivedRequest};
 
 pub(super) const TOPIC: &str = "t";
 const TOPIC_ID: Uuid = Uuid::from_bytes([1; 16]);
@@ -76,7 +76,7 @@ pub(super) struct State {
     /// Brokers that answer Metadata with `REBOOTSTRAP_REQUIRED`.
     pub(super) retired: Vec<i32>,
     /// How many more ListGroups requests the coordinator answers with `BROKER_NOT_AVAILABLE`.
-    pub(super) refused_lists: u32,
+    pub(super) rejected_lists: u32,
     pub(super) is_2_1: bool,
     /// Every request with the broker that received it.
     pub(super) requests: Vec<(i32, ApiKey)>,
@@ -154,62 +154,62 @@ impl Cluster {
     }
 
     async fn serve(self, id: i32, mut peer: Peer) {
-        while let Some(came) = peer.try_next().await {
-            self.state().requests.push((id, came.api));
-            if came.api == ApiKey::FETCH {
+        while let Some(received) = peer.try_next().await {
+            self.state().requests.push((id, received.api));
+            if received.api == ApiKey::FETCH {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            let muted = came.api == ApiKey::METADATA && self.state().mute_metadata;
+            let muted = received.api == ApiKey::METADATA && self.state().mute_metadata;
             match self.health(id) {
                 Health::Down => return,
-                Health::Up if came.api == ApiKey::PRODUCE && came.body::<ProduceRequest<'_>>().acks == 0 => {
-                    let response = self.state().produce(id, &came.body());
+                Health::Up if received.api == ApiKey::PRODUCE && received.body::<ProduceRequest<'_>>().acks == 0 => {
+                    let response = self.state().produce(id, &received.body());
                     if response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0) {
                         return;
                     }
                 }
-                Health::Up if !muted => self.respond(id, &came, &mut peer).await,
+                Health::Up if !muted => self.respond(id, &received, &mut peer).await,
                 _ => while peer.try_next().await.is_some() {},
             }
         }
     }
 
-    async fn respond(&self, id: i32, came: &Came, peer: &mut Peer) {
+    async fn respond(&self, id: i32, received: &ReceivedRequest, peer: &mut Peer) {
         macro_rules! send {
             ($response:expr) => {{
                 let response = $response;
-                peer.answer(came.id, came.version, &response).await
+                peer.respond(received.id, received.version, &response).await
             }};
         }
         let error_code = if self.state().coordinator == id { 0 } else { ErrorCode::NOT_COORDINATOR.0 };
-        match came.api {
+        match received.api {
             ApiKey::API_VERSIONS => send!(self.state().versions()),
-            ApiKey::METADATA => send!(self.state().metadata(id, &came.body())),
+            ApiKey::METADATA => send!(self.state().metadata(id, &received.body())),
             ApiKey::INIT_PRODUCER_ID => send!(InitProducerIdResponse { producer_id: 7, ..Default::default() }),
-            ApiKey::PRODUCE => send!(self.state().produce(id, &came.body())),
+            ApiKey::PRODUCE => send!(self.state().produce(id, &received.body())),
             ApiKey::FETCH => {
                 let partitions =
                     self.state().partitions.iter().map(|partition| partition.batches.concat()).collect::<Vec<_>>();
-                send!(self.state().fetch(id, &came.body(), &partitions));
+                send!(self.state().fetch(id, &received.body(), &partitions));
             }
-            ApiKey::LIST_OFFSETS => send!(self.state().list_offsets(id, &came.body())),
-            ApiKey::OFFSET_FOR_LEADER_EPOCH => send!(self.state().epoch_ends(&came.body())),
-            ApiKey::DELETE_RECORDS => send!(self.state().delete_records(id, &came.body())),
-            ApiKey::FIND_COORDINATOR => send!(self.state().find_coordinator(came.version)),
-            ApiKey::JOIN_GROUP => send!(join(&came.body(), error_code)),
+            ApiKey::LIST_OFFSETS => send!(self.state().list_offsets(id, &received.body())),
+            ApiKey::OFFSET_FOR_LEADER_EPOCH => send!(self.state().epoch_ends(&received.body())),
+            ApiKey::DELETE_RECORDS => send!(self.state().delete_records(id, &received.body())),
+            ApiKey::FIND_COORDINATOR => send!(self.state().find_coordinator(received.version)),
+            ApiKey::JOIN_GROUP => send!(join(&received.body(), error_code)),
             ApiKey::SYNC_GROUP => {
-                let assignment = came.body::<SyncGroupRequest<'_>>().assignments[0].assignment.to_vec().into();
+                let assignment = received.body::<SyncGroupRequest<'_>>().assignments[0].assignment.to_vec().into();
                 send!(SyncGroupResponse { error_code, assignment, ..Default::default() });
             }
             ApiKey::HEARTBEAT => send!(HeartbeatResponse { error_code, ..Default::default() }),
             ApiKey::LEAVE_GROUP => {
-                self.state().left.push(came.body::<LeaveGroupRequest<'_>>().member_id.to_string());
+                self.state().left.push(received.body::<LeaveGroupRequest<'_>>().member_id.to_string());
                 send!(LeaveGroupResponse { error_code, ..Default::default() });
             }
-            ApiKey::OFFSET_COMMIT => send!(self.state().commit(&came.body(), error_code)),
-            ApiKey::OFFSET_FETCH => send!(self.state().committed(came.version, error_code)),
-            ApiKey::LIST_GROUPS if error_code == 0 && self.state().refused_lists > 0 => {
-                self.state().refused_lists -= 1;
+            ApiKey::OFFSET_COMMIT => send!(self.state().commit(&received.body(), error_code)),
+            ApiKey::OFFSET_FETCH => send!(self.state().committed(received.version, error_code)),
+            ApiKey::LIST_GROUPS if error_code == 0 && self.state().rejected_lists > 0 => {
+                self.state().rejected_lists -= 1;
                 send!(ListGroupsResponse { error_code: ErrorCode::BROKER_NOT_AVAILABLE.0, ..Default::default() });
             }
             ApiKey::LIST_GROUPS => {
@@ -357,10 +357,10 @@ impl State {
 
     fn list_offsets(&self, id: i32, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
         use list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-        let partitions = request.topics[0].partitions.iter().map(|asked| ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
-            error_code: self.check_leader(id, asked.partition_index),
-            offset: if asked.timestamp == -1 { self.end(asked.partition_index) } else { 0 },
+        let partitions = request.topics[0].partitions.iter().map(|requested| ListOffsetsPartitionResponse {
+            partition_index: requested.partition_index,
+            error_code: self.check_leader(id, requested.partition_index),
+            offset: if requested.timestamp == -1 { self.end(requested.partition_index) } else { 0 },
             ..Default::default()
         });
         let topic = ListOffsetsTopicResponse { name: TOPIC.into(), partitions: partitions.collect() };
@@ -369,11 +369,11 @@ impl State {
 
     fn epoch_ends(&self, request: &OffsetForLeaderEpochRequest<'_>) -> OffsetForLeaderEpochResponse<'static> {
         use offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
-        let partitions = request.topics[0].partitions.iter().map(|asked| EpochEndOffset {
+        let partitions = request.topics[0].partitions.iter().map(|requested| EpochEndOffset {
             error_code: 0,
-            partition: asked.partition,
-            leader_epoch: asked.leader_epoch,
-            end_offset: self.end(asked.partition),
+            partition: requested.partition,
+            leader_epoch: requested.leader_epoch,
+            end_offset: self.end(requested.partition),
         });
         let topic = OffsetForLeaderTopicResult { topic: TOPIC.into(), partitions: partitions.collect() };
         OffsetForLeaderEpochResponse { topics: vec![topic], ..Default::default() }
@@ -381,10 +381,10 @@ impl State {
 
     fn delete_records(&self, id: i32, request: &DeleteRecordsRequest<'_>) -> DeleteRecordsResponse<'static> {
         use delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
-        let partitions = request.topics[0].partitions.iter().map(|asked| DeleteRecordsPartitionResult {
-            partition_index: asked.partition_index,
-            low_watermark: asked.offset,
-            error_code: self.check_leader(id, asked.partition_index),
+        let partitions = request.topics[0].partitions.iter().map(|requested| DeleteRecordsPartitionResult {
+            partition_index: requested.partition_index,
+            low_watermark: requested.offset,
+            error_code: self.check_leader(id, requested.partition_index),
         });
         let topic = DeleteRecordsTopicResult { name: TOPIC.into(), partitions: partitions.collect() };
         DeleteRecordsResponse { topics: vec![topic], ..Default::default() }

@@ -30,11 +30,11 @@ const RATIO_BETTER: f32 = 0.005;
 
 /// Why a record could not be appended immediately.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum AppendError {
     /// The topic or the requested partition is unknown.
     Unknown,
     /// `buffer.memory` is exhausted.
-    NoRoom,
+    BufferFull,
     /// A permanent error.
     Failed(Error),
 }
@@ -47,7 +47,7 @@ pub(super) struct OpenBatch {
     pub(super) key: Key,
     pub(super) builder: BatchBuilder,
     pub(super) completion: Arc<Completion>,
-    pub(super) begun: Instant,
+    pub(super) created_at: Instant,
 }
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub(super) struct Accumulator {
     /// Notifies the sender that it has work.
     pub(super) work: Notify,
     /// Notifies blocked callers that buffer memory may be available.
-    room: Notify,
+    memory_available: Notify,
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ struct State {
     flush_before: u64,
     unfinished: BTreeMap<u64, Arc<Completion>>,
     /// When the sender's timer next wakes it.
-    sender_looks_at: Option<Instant>,
+    sender_wakes_at: Option<Instant>,
     rng: Rng,
 }
 
@@ -103,7 +103,7 @@ struct Queue {
 pub(super) struct Ready {
     pub(super) batches: Vec<OpenBatch>,
     /// When the next lingering batch becomes ready.
-    pub(super) look_at: Option<Instant>,
+    pub(super) wake_at: Option<Instant>,
 }
 
 impl Accumulator {
@@ -112,42 +112,42 @@ impl Accumulator {
             .compression(config.compression, config.level)
             .transactional(config.transactional_id.is_some());
         let state = Mutex::new(State::new(rng));
-        Self { config, template, metrics, state, work: Notify::new(), room: Notify::new() }
+        Self { config, template, metrics, state, work: Notify::new(), memory_available: Notify::new() }
     }
 
     /// Writes a record into its batch.
-    pub(super) fn append(&self, record: &Record<'_>, timestamp: i64) -> Result<Delivery, Refusal> {
+    pub(super) fn append(&self, record: &Record<'_>, timestamp: i64) -> Result<Delivery, AppendError> {
         let size = record.size_bound();
         self.check_size(size)?;
         let mut guard = self.state.lock();
         let state = &mut *guard;
         if let Some(error) = &state.ended {
-            return Err(Refusal::Failed(error.clone()));
+            return Err(AppendError::Failed(error.clone()));
         }
-        let place = *state.names.get(record.topic).ok_or(Refusal::Unknown)?;
+        let topic_index = *state.names.get(record.topic).ok_or(AppendError::Unknown)?;
         if state.used + size + BATCH_OVERHEAD > self.config.buffer_memory {
             state.starved = true;
             drop(guard);
             self.work.notify_one();
-            return Err(Refusal::NoRoom);
+            return Err(AppendError::BufferFull);
         }
-        let (partition, sticky) = self.partition(&mut state.topics[place], record, &mut state.rng)?;
-        let (begun, full) = self.ensure_batch(state, (place, partition), size);
-        let topic = &mut state.topics[place];
-        let batch = topic.queues[partition as usize].batches.back_mut().expect("there is one with room");
-        let before = if begun { 0 } else { batch.builder.uncompressed_size() };
+        let (partition, sticky) = self.partition(&mut state.topics[topic_index], record, &mut state.rng)?;
+        let (is_new, full) = self.ensure_batch(state, (topic_index, partition), size);
+        let topic = &mut state.topics[topic_index];
+        let batch = topic.queues[partition as usize].batches.back_mut().expect("ensure_batch provided a batch");
+        let before = if is_new { 0 } else { batch.builder.uncompressed_size() };
         let index = batch.builder.count();
         batch.builder.push_named(timestamp, record.key, record.value, record.headers);
         let delivery = Delivery::new(Arc::clone(&batch.completion), index, timestamp);
         let added = batch.builder.uncompressed_size() - before;
         let now_full = topic.ratio * batch.builder.uncompressed_size() as f32 >= self.config.batch_size as f32;
-        let (number, since) = (batch.number, batch.begun);
+        let (number, since) = (batch.number, batch.created_at);
         if sticky {
             topic.sticky.added(added, self.config.batch_size, now_full || full);
         }
         state.used += added;
         let at_once = now_full || full || state.starved || number < state.flush_before;
-        let wake = (begun || at_once) && state.wakes_sender((!at_once).then(|| since + self.config.ready_after()));
+        let wake = (is_new || at_once) && state.wakes_sender((!at_once).then(|| since + self.config.ready_after()));
         drop(guard);
         if wake {
             self.work.notify_one();
@@ -155,33 +155,38 @@ impl Accumulator {
         Ok(delivery)
     }
 
-    fn check_size(&self, size: usize) -> Result<(), Refusal> {
+    fn check_size(&self, size: usize) -> Result<(), AppendError> {
         let size = size + BATCH_OVERHEAD;
         for (limit, key) in
             [(self.config.max_request_size, "max.request.size"), (self.config.buffer_memory, "buffer.memory")]
         {
             if size > limit {
-                return Err(Refusal::Failed(Error::RecordTooLarge { size, limit, key }));
+                return Err(AppendError::Failed(Error::RecordTooLarge { size, limit, key }));
             }
         }
         Ok(())
     }
 
     /// Returns the record's partition, and whether the sticky partitioner chose it.
-    fn partition(&self, topic: &mut TopicState, record: &Record<'_>, rng: &mut Rng) -> Result<(i32, bool), Refusal> {
+    fn partition(
+        &self,
+        topic: &mut TopicState,
+        record: &Record<'_>,
+        rng: &mut Rng,
+    ) -> Result<(i32, bool), AppendError> {
         let count = topic.topic.partitions.len();
         if count == 0 {
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         if let Some(partition) = record.partition {
             let exists = usize::try_from(partition).is_ok_and(|partition| partition < count);
-            return if exists { Ok((partition, false)) } else { Err(Refusal::Unknown) };
+            return if exists { Ok((partition, false)) } else { Err(AppendError::Unknown) };
         }
         if let Some(partitioner) = &self.config.partitioner {
             if let Some(partition) = partitioner.partition(&topic.topic, record.key, record.value) {
                 let exists = usize::try_from(partition).is_ok_and(|partition| partition < count);
                 let no_such = || Error::NoSuchPartition { partition, of: count };
-                return if exists { Ok((partition, false)) } else { Err(Refusal::Failed(no_such())) };
+                return if exists { Ok((partition, false)) } else { Err(AppendError::Failed(no_such())) };
             }
         } else if let Some(key) = record.key.filter(|_| !self.config.ignore_keys) {
             return Ok((partitioner::partition_of_key(key, count), false));
@@ -217,7 +222,7 @@ impl Accumulator {
         let mut builder = self.template.clone();
         // A busy partition fills its batches, so allocate the full size up front.
         builder.reserve(if full { self.config.batch_size.max(size + BATCH_OVERHEAD) } else { size + BATCH_OVERHEAD });
-        queue.batches.push_back(OpenBatch { number, key, builder, completion, begun: Instant::now() });
+        queue.batches.push_back(OpenBatch { number, key, builder, completion, created_at: Instant::now() });
         if !queue.is_active {
             queue.is_active = true;
             state.active.push(key);
@@ -229,13 +234,13 @@ impl Accumulator {
     pub(super) fn put_topic(&self, topic: Arc<Topic>) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        let place = *state.names.entry(Arc::clone(&topic.name)).or_insert_with(|| {
+        let topic_index = *state.names.entry(Arc::clone(&topic.name)).or_insert_with(|| {
             let new =
                 TopicState { topic: Arc::clone(&topic), queues: Vec::new(), sticky: Sticky::default(), ratio: 1.0 };
             state.topics.push(new);
             state.topics.len() - 1
         });
-        let known = &mut state.topics[place];
+        let known = &mut state.topics[topic_index];
         let partitions = known.queues.len().max(topic.partitions.len());
         known.queues.resize_with(partitions, Queue::default);
         known.sticky.leave_if(|partition| topic.leader(partition).is_none());
@@ -243,13 +248,13 @@ impl Accumulator {
     }
 
     /// The largest partition count that a topic has had.
-    pub(super) fn partition_queues(&self, place: usize) -> usize {
-        self.state.lock().topics[place].queues.len()
+    pub(super) fn partition_queues(&self, topic_index: usize) -> usize {
+        self.state.lock().topics[topic_index].queues.len()
     }
 
     /// Looks up a topic by index.
-    pub(super) fn topic(&self, place: usize) -> Arc<Topic> {
-        Arc::clone(&self.state.lock().topics[place].topic)
+    pub(super) fn topic(&self, topic_index: usize) -> Arc<Topic> {
+        Arc::clone(&self.state.lock().topics[topic_index].topic)
     }
 
     /// The empty builder that new batches are cloned from.
@@ -265,7 +270,7 @@ impl Accumulator {
             .iter()
             .enumerate()
             .filter(|(_, known)| known.topic.partitions.iter().any(|partition| partition.leader == Some(broker)));
-        led.map(|(place, known)| (place, Arc::clone(&known.topic))).collect()
+        led.map(|(topic_index, known)| (topic_index, Arc::clone(&known.topic))).collect()
     }
 
     /// Takes the ready batches that `may_take` accepts, at most one per partition. `may_take` receives the batch's key,
@@ -285,16 +290,16 @@ impl Accumulator {
             };
             let size = first.builder.uncompressed_size();
             let full = queue.batches.len() > 1 || topic.ratio * size as f32 >= self.config.batch_size as f32;
-            let linger_ends = first.begun + self.config.ready_after();
+            let linger_ends = first.created_at + self.config.ready_after();
             if full || starved || first.number < flush_before || linger_ends <= now {
                 if may_take(key, &topic.topic, size) {
                     ready.batches.extend(queue.batches.pop_front());
                     if let Some(next) = queue.batches.front() {
-                        ready.sooner(next.begun + self.config.ready_after());
+                        ready.wake_no_later_than(next.created_at + self.config.ready_after());
                     }
                 }
             } else {
-                ready.sooner(linger_ends);
+                ready.wake_no_later_than(linger_ends);
             }
             true
         });
@@ -302,35 +307,35 @@ impl Accumulator {
         if let Some(middle) = state.active.len().checked_sub(1).filter(|last| *last > 0) {
             state.active.rotate_left(1 + state.rng.usize(..middle));
         }
-        state.sender_looks_at = None;
-        self.show_room(state);
+        state.sender_wakes_at = None;
+        self.record_available_memory(state);
         ready
     }
 
     /// Records that the sender sleeps until `until` unless it is woken.
     pub(super) fn sender_waits(&self, until: Instant) {
-        self.state.lock().sender_looks_at = Some(until);
+        self.state.lock().sender_wakes_at = Some(until);
     }
 
     /// Updates a topic's estimated compression ratio after a batch was compressed from `from` to `to` bytes.
-    pub(super) fn note_ratio(&self, place: usize, from: usize, to: usize) {
-        let seen = to as f32 / from.max(1) as f32;
-        let topic = &mut self.state.lock().topics[place];
-        topic.ratio = if seen > topic.ratio {
-            (topic.ratio + RATIO_WORSE).max(seen)
+    pub(super) fn update_ratio(&self, topic_index: usize, from: usize, to: usize) {
+        let observed = to as f32 / from.max(1) as f32;
+        let topic = &mut self.state.lock().topics[topic_index];
+        topic.ratio = if observed > topic.ratio {
+            (topic.ratio + RATIO_WORSE).max(observed)
         } else {
-            (topic.ratio - RATIO_BETTER).max(seen)
+            (topic.ratio - RATIO_BETTER).max(observed)
         };
     }
 
     /// Resets the estimate to no compression, after the broker rejected a batch of this topic as too large.
-    pub(super) fn forget_ratio(&self, place: usize) {
-        let ratio = &mut self.state.lock().topics[place].ratio;
+    pub(super) fn reset_ratio(&self, topic_index: usize) {
+        let ratio = &mut self.state.lock().topics[topic_index].ratio;
         *ratio = ratio.max(1.0);
     }
 
     /// Registers a part of a split batch and returns its number.
-    pub(super) fn number_part(&self, completion: &Arc<Completion>) -> u64 {
+    pub(super) fn register_split_part(&self, completion: &Arc<Completion>) -> u64 {
         let mut state = self.state.lock();
         let number = state.next_number;
         state.next_number += 1;
@@ -343,15 +348,15 @@ impl Accumulator {
         let mut state = self.state.lock();
         state.unfinished.remove(&number);
         state.used -= memory;
-        self.show_room(&state);
+        self.record_available_memory(&state);
         let waited_for = std::mem::take(&mut state.starved);
         drop(state);
         if waited_for {
-            self.room.notify_waiters();
+            self.memory_available.notify_waiters();
         }
     }
 
-    fn show_room(&self, state: &State) {
+    fn record_available_memory(&self, state: &State) {
         self.metrics.buffer_available_bytes.set(self.config.buffer_memory.saturating_sub(state.used) as f64);
     }
 
@@ -360,9 +365,9 @@ impl Accumulator {
         let mut state = self.state.lock();
         let State { active, topics, .. } = &mut *state;
         let mut old = Vec::new();
-        for (place, partition) in active.iter() {
-            let batches = &mut topics[*place].queues[*partition as usize].batches;
-            while batches.front().is_some_and(|batch| batch.begun <= oldest) {
+        for (topic_index, partition) in active.iter() {
+            let batches = &mut topics[*topic_index].queues[*partition as usize].batches;
+            while batches.front().is_some_and(|batch| batch.created_at <= oldest) {
                 old.extend(batches.pop_front());
             }
         }
@@ -375,21 +380,24 @@ impl Accumulator {
         let State { active, topics, .. } = &mut *state;
         let which = active.iter().filter(|key| which(key));
         which
-            .flat_map(|(place, partition)| std::mem::take(&mut topics[*place].queues[*partition as usize].batches))
+            .flat_map(|(topic_index, partition)| {
+                std::mem::take(&mut topics[*topic_index].queues[*partition as usize].batches)
+            })
             .collect()
     }
 
     /// The creation time of the oldest queued batch.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let state = self.state.lock();
-        let first = |&(place, partition): &Key| state.topics[place].queues[partition as usize].batches.front();
-        state.active.iter().filter_map(first).map(|batch| batch.begun).min()
+        let first =
+            |&(topic_index, partition): &Key| state.topics[topic_index].queues[partition as usize].batches.front();
+        state.active.iter().filter_map(first).map(|batch| batch.created_at).min()
     }
 
     /// Resolves when [`append`](Self::append) may find free memory. Create it before the append, or the notification
     /// can be missed.
-    pub(super) fn room(&self) -> tokio::sync::futures::Notified<'_> {
-        self.room.notified()
+    pub(super) fn memory_available(&self) -> tokio::sync::futures::Notified<'_> {
+        self.memory_available.notified()
     }
 
     /// Makes all current batches ready, and returns the completions of all unfinished batches.
@@ -405,7 +413,7 @@ impl Accumulator {
     /// Rejects further records with `error`. Buffered batches are sent without lingering.
     pub(super) fn end(&self, error: Error) {
         self.state.lock().ended.get_or_insert(error);
-        self.room.notify_waiters();
+        self.memory_available.notify_waiters();
         self.work.notify_one();
     }
 
@@ -424,7 +432,7 @@ impl Accumulator {
     }
 
     /// Whether the accumulator rejects new records and all batches have completed.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_drained(&self) -> bool {
         let state = self.state.lock();
         state.ended.is_some() && state.unfinished.is_empty()
     }
@@ -442,7 +450,7 @@ impl State {
             next_number: 0,
             flush_before: 0,
             unfinished: BTreeMap::new(),
-            sender_looks_at: None,
+            sender_wakes_at: None,
             rng,
         }
     }
@@ -450,17 +458,17 @@ impl State {
     /// Whether the sender must be woken for work that is due at `at`, or immediately if `None`.
     fn wakes_sender(&mut self, at: Option<Instant>) -> bool {
         // The sender may have scanned the queues already and be about to sleep.
-        let Some(looks_at) = self.sender_looks_at else { return true };
-        if at.is_some_and(|at| at >= looks_at) {
+        let Some(wakes_at) = self.sender_wakes_at else { return true };
+        if at.is_some_and(|at| at >= wakes_at) {
             return false;
         }
-        self.sender_looks_at = None;
+        self.sender_wakes_at = None;
         true
     }
 }
 
 impl Ready {
-    fn sooner(&mut self, at: Instant) {
-        self.look_at = Some(self.look_at.map_or(at, |before| before.min(at)));
+    fn wake_no_later_than(&mut self, at: Instant) {
+        self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));
     }
 }

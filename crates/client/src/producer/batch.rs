@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::accumulator::{Accumulator, Key, OpenBatch};
 use super::delivery::{Completion, Outcome};
-use super::sequences::Identity;
+use super::sequences::ProducerIdAndEpoch;
 use crate::error::Error;
 
 /// The limit on the decompressed size of the producer's own batches.
@@ -21,7 +21,7 @@ pub(super) struct SealedBatch {
     pub(super) order: (u64, i32),
     pub(super) key: Key,
     pub(super) completion: Arc<Completion>,
-    pub(super) begun: Instant,
+    pub(super) created_at: Instant,
     /// The buffer memory that it releases on completion, in bytes.
     pub(super) memory: usize,
     pub(super) bytes: Bytes,
@@ -35,28 +35,40 @@ pub(super) struct SealedBatch {
 }
 
 impl SealedBatch {
-    /// Encodes and compresses a batch, with the producer identity and base sequence in `place`.
+    /// Encodes and compresses a batch, with the producer identity and base sequence in `producer_state`.
     pub(super) fn seal(
         mut open: OpenBatch,
-        place: Option<(Identity, i32)>,
+        producer_state: Option<(ProducerIdAndEpoch, i32)>,
         compressor: &mut Compressor,
     ) -> Result<Self, Box<(OpenBatch, Error)>> {
         let (memory, records) = (open.builder.uncompressed_size(), open.builder.count());
-        let sequence = place.map_or(-1, |(_, sequence)| sequence);
-        if let Some((identity, sequence)) = place {
+        let sequence = producer_state.map_or(-1, |(_, sequence)| sequence);
+        if let Some((identity, sequence)) = producer_state {
             open.builder.set_producer(identity.id, identity.epoch, sequence);
         }
         let bytes = match open.builder.take(compressor) {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) => return Err(Box::new((open, error.into()))),
         };
-        let OpenBatch { number, key, completion, begun, .. } = open;
+        let OpenBatch { number, key, completion, created_at, .. } = open;
         let order = (number, 0);
-        Ok(Self { number, order, key, completion, begun, memory, bytes, records, sequence, sent: 0, in_doubt: false })
+        Ok(Self {
+            number,
+            order,
+            key,
+            completion,
+            created_at,
+            memory,
+            bytes,
+            records,
+            sequence,
+            sent: 0,
+            in_doubt: false,
+        })
     }
 
     /// Rewrites the batch's producer id, epoch and base sequence.
-    pub(super) fn place(&mut self, identity: Identity, sequence: i32) {
+    pub(super) fn set_producer_state(&mut self, identity: ProducerIdAndEpoch, sequence: i32) {
         let mut bytes: Vec<u8> = std::mem::take(&mut self.bytes).into();
         if let Ok(mut batch) = BatchMut::parse(&mut bytes) {
             batch.set_producer(identity.id, identity.epoch, sequence);
@@ -84,7 +96,8 @@ impl SealedBatch {
         for builder in builders {
             let completion = Arc::new(Completion::new(Arc::clone(&self.completion.topic), self.key.1));
             let records = builder.count();
-            let open = OpenBatch { number: self.number, key: self.key, builder, completion, begun: self.begun };
+            let open =
+                OpenBatch { number: self.number, key: self.key, builder, completion, created_at: self.created_at };
             match Self::seal(open, None, compressor) {
                 Ok(part) => parts.push((first, part)),
                 Err(failed) => return Err(Box::new((self, failed.1))),
@@ -95,12 +108,12 @@ impl SealedBatch {
         let mut left = self.memory;
         for (first, part) in &mut parts {
             part.order = (self.order.0, self.order.1 + *first);
-            part.number = accumulator.number_part(&part.completion);
+            part.number = accumulator.register_split_part(&part.completion);
             part.memory = part.memory.min(left);
             left -= part.memory;
         }
-        let places = parts.iter().map(|(first, part)| (*first, Arc::clone(&part.completion))).collect();
-        self.completion.complete(Outcome::Split(places));
+        let completions = parts.iter().map(|(first, part)| (*first, Arc::clone(&part.completion))).collect();
+        self.completion.complete(Outcome::Split(completions));
         accumulator.finished(self.number, left);
         Ok(parts.into_iter().map(|(_, part)| part).collect())
     }

@@ -212,7 +212,7 @@ impl ProducerBuilder {
         let shortest = config.linger + self.client.config().request_timeout;
         if config.delivery_timeout < shortest {
             if self.set.contains("delivery.timeout.ms") {
-                let reason = "must be at least linger.ms and request.timeout.ms together";
+                let reason = "must be at least linger.ms + request.timeout.ms";
                 return Err(Error::config("delivery.timeout.ms", reason));
             }
             config.delivery_timeout = shortest;
@@ -223,9 +223,10 @@ impl ProducerBuilder {
     /// As in Kafka, conflicting settings disable idempotence unless it was requested explicitly.
     fn settle_idempotence(&mut self) -> Result<(), Error> {
         let config = &mut self.config;
-        let wanted = self.set.contains("enable.idempotence") && config.idempotence || config.transactional_id.is_some();
+        let requested =
+            self.set.contains("enable.idempotence") && config.idempotence || config.transactional_id.is_some();
         if config.transactional_id.is_some() && !config.idempotence {
-            return Err(Error::config("enable.idempotence", "transactions need it"));
+            return Err(Error::config("enable.idempotence", "is required for transactions"));
         }
         let against = [
             (config.acks != Acks::All, "acks", "must be all for an idempotent producer"),
@@ -237,7 +238,7 @@ impl ProducerBuilder {
             ),
         ];
         for (excludes, key, reason) in against {
-            if excludes && wanted {
+            if excludes && requested {
                 return Err(Error::config(key, reason));
             }
             config.idempotence &= !excludes;
@@ -261,7 +262,7 @@ impl ProducerBuilder {
             "max.block.ms" => config.max_block = millis(key, value)?,
             "max.request.size" => config.max_request_size = size(0)?,
             "compression.type" => {
-                let unknown = || Error::config(key, format!("`{value}` is no codec"));
+                let unknown = || Error::config(key, format!("`{value}` is not a known codec"));
                 config.compression = Compression::from_name(value).ok_or_else(unknown)?;
             }
             "compression.gzip.level" => self.level(key, value, Compression::Gzip)?,
@@ -302,7 +303,7 @@ fn acks(key: &str, value: &str) -> Result<Acks, Error> {
         "all" | "-1" => Ok(Acks::All),
         "1" => Ok(Acks::Leader),
         "0" => Ok(Acks::None),
-        _ => Err(Error::config(key, format!("`{value}` is none of all, 1 and 0"))),
+        _ => Err(Error::config(key, format!("`{value}` is invalid; expected all, 1 or 0"))),
     }
 }
 

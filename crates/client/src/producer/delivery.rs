@@ -57,15 +57,15 @@ impl Completion {
         matches!(*self.state.lock(), State::Done(_))
     }
 
-    /// Returns the outcome, or registers the waker of `cx`. `place` is the caller's slot in the list of wakers.
-    fn poll(&self, cx: &mut Context<'_>, place: &mut Option<usize>) -> Poll<Outcome> {
+    /// Returns the outcome, or registers the waker of `cx`. `waker_slot` is the caller's slot in the list of wakers.
+    fn poll(&self, cx: &mut Context<'_>, waker_slot: &mut Option<usize>) -> Poll<Outcome> {
         match &mut *self.state.lock() {
             State::Done(outcome) => Poll::Ready(outcome.clone()),
             State::Waiting(wakers) => {
-                match place.and_then(|place| wakers.get_mut(place)) {
+                match waker_slot.and_then(|waker_slot| wakers.get_mut(waker_slot)) {
                     Some(waker) => waker.clone_from(cx.waker()),
                     None => {
-                        *place = Some(wakers.len());
+                        *waker_slot = Some(wakers.len());
                         wakers.push(cx.waker().clone());
                     }
                 }
@@ -78,8 +78,8 @@ impl Completion {
     pub(super) async fn ended(self: Arc<Self>) {
         let mut left = vec![self];
         while let Some(completion) = left.pop() {
-            let mut place = None;
-            if let Outcome::Split(parts) = poll_fn(|cx| completion.poll(cx, &mut place)).await {
+            let mut waker_slot = None;
+            if let Outcome::Split(parts) = poll_fn(|cx| completion.poll(cx, &mut waker_slot)).await {
                 left.extend(parts.iter().map(|(_, part)| Arc::clone(part)));
             }
         }
@@ -93,12 +93,12 @@ pub struct Delivery {
     completion: Arc<Completion>,
     index: i32,
     timestamp: i64,
-    place: Option<usize>,
+    waker_slot: Option<usize>,
 }
 
 impl Delivery {
     pub(super) fn new(completion: Arc<Completion>, index: i32, timestamp: i64) -> Self {
-        Self { completion, index, timestamp, place: None }
+        Self { completion, index, timestamp, waker_slot: None }
     }
 
     /// The record's topic and partition, known before it is written.
@@ -113,7 +113,7 @@ impl Future for Delivery {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
             let this = &mut *self;
-            match this.completion.poll(cx, &mut this.place) {
+            match this.completion.poll(cx, &mut this.waker_slot) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Outcome::Written { base_offset, append_time }) => {
                     return Poll::Ready(Ok(RecordMetadata {
@@ -132,7 +132,7 @@ impl Future for Delivery {
                     let (first, part) = &parts[after.saturating_sub(1)];
                     this.index -= first;
                     this.completion = Arc::clone(part);
-                    this.place = None;
+                    this.waker_slot = None;
                 }
             }
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_record_of_a_batch_hears_of_its_own_offset() {
+    async fn each_record_of_a_batch_gets_its_own_offset() {
         let completion = completion();
         let waiting = [0, 1, 2].map(|index| {
             let delivery = Delivery::new(Arc::clone(&completion), index, 7);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_record_with_a_reason_of_its_own_gives_that() {
+    async fn a_record_error_overrides_the_batch_error() {
         let own = FxHashMap::from_iter([(1, Error::from(ErrorCode::INVALID_TIMESTAMP))]);
         let whole = completion();
         let error = Error::from(ErrorCode::INVALID_RECORD);

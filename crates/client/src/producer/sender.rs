@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use super::accumulator::{Accumulator, Key, OpenBatch};
 use super::batch::SealedBatch;
 use super::config::ProducerConfig;
-use super::sequences::Identity;
+use super::sequences::ProducerIdAndEpoch;
 use super::transaction::{Phase, Transactions};
 use crate::call::Target;
 use crate::client::Client;
@@ -39,7 +39,7 @@ impl Drop for Sender {
     fn drop(&mut self) {
         self.accumulator.abandon(&Error::Closed);
         if let Some(transactional) = &self.transactional {
-            transactional.shared.fail_for_ever(&Error::Closed);
+            transactional.shared.fail_fatally(&Error::Closed);
         }
     }
 }
@@ -61,10 +61,10 @@ pub(super) struct Sender {
     links: FxHashMap<i32, Link>,
     partitions: FxHashMap<Key, Partition>,
     /// Partitions with batches to retry.
-    again: FxHashSet<Key>,
+    retry_queue: FxHashSet<Key>,
     /// The producer id and epoch of an idempotent producer, once assigned.
-    identity: Option<Identity>,
-    identifying: Option<Waiting<Result<(Identity, bool), Error>>>,
+    identity: Option<ProducerIdAndEpoch>,
+    init_request: Option<Waiting<Result<(ProducerIdAndEpoch, bool), Error>>>,
     transactional: Option<Transactional>,
     /// Whether a fatal error has occurred.
     failed: bool,
@@ -95,9 +95,9 @@ impl Sender {
             compressor: Compressor::new(),
             links: FxHashMap::default(),
             partitions: FxHashMap::default(),
-            again: FxHashSet::default(),
+            retry_queue: FxHashSet::default(),
             identity: None,
-            identifying: None,
+            init_request: None,
             transactional,
             failed: false,
             refresh: Refresh::default(),
@@ -115,17 +115,17 @@ impl Sender {
                 self.expire(now);
                 self.expires_at = self.next_expiry().unwrap_or(now + self.config.delivery_timeout);
             }
-            self.identify(now);
-            self.go_on_with_transaction(now);
-            let look_at = self.send_ready(now);
-            self.go_on_with_transaction(now);
+            self.init_producer_id(now);
+            self.advance_transaction(now);
+            let wake_at = self.send_ready(now);
+            self.advance_transaction(now);
             self.start_refresh(now);
-            if self.is_over() {
+            if self.is_drained() {
                 return;
             }
             let paused = self.links.values().filter_map(|link| link.paused_until(now)).min();
             let backoffs = [self.not_before, self.refresh.not_before].map(|until| until.filter(|at| *at > now));
-            let dues = [look_at, backoffs[0], backoffs[1], self.next_retry(now), paused];
+            let dues = [wake_at, backoffs[0], backoffs[1], self.next_retry(now), paused];
             let until = dues.into_iter().flatten().fold(self.expires_at, Instant::min);
             self.accumulator.sender_waits(until);
             self.wait(until).await;
@@ -133,9 +133,9 @@ impl Sender {
     }
 
     /// Whether the producer is closed, all records have completed and no transaction is ending.
-    fn is_over(&self) -> bool {
+    fn is_drained(&self) -> bool {
         let ending = |transactional: &Transactional| matches!(transactional.shared.phase(), Phase::Ending { .. });
-        self.accumulator.is_over() && !self.transactional.as_ref().is_some_and(ending)
+        self.accumulator.is_drained() && !self.transactional.as_ref().is_some_and(ending)
     }
 
     /// Waits for an event or for `until`, and handles all events that are ready.
@@ -144,12 +144,12 @@ impl Sender {
         let mut work = pin!(accumulator.work.notified());
         let mut timer = pin!(sleep_until(until));
         poll_fn(|cx| {
-            let mut happened = work.as_mut().poll(cx).is_ready();
-            happened |= self.poll_links(cx);
-            happened |= self.poll_identity(cx);
-            happened |= self.poll_transaction(cx);
-            happened |= self.poll_refresh(cx);
-            if happened || timer.as_mut().poll(cx).is_ready() { Poll::Ready(()) } else { Poll::Pending }
+            let mut progressed = work.as_mut().poll(cx).is_ready();
+            progressed |= self.poll_links(cx);
+            progressed |= self.poll_init_request(cx);
+            progressed |= self.poll_transaction(cx);
+            progressed |= self.poll_refresh(cx);
+            if progressed || timer.as_mut().poll(cx).is_ready() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }
@@ -161,22 +161,22 @@ impl Sender {
                 events.push((*broker, event));
             }
         }
-        let happened = !events.is_empty();
+        let progressed = !events.is_empty();
         for (broker, event) in events {
             match event {
                 Event::NotConnected(error) => self.not_connected(broker, &error),
                 // With acks=0, closing the connection is the broker's only way to signal that it is not the leader.
                 Event::Closed if self.config.acks.code() == 0 => self.refresh_topics_led_by(broker),
                 Event::Connected | Event::Closed => {}
-                Event::Answered(request, answer) => self.answered(request, answer),
+                Event::Completed(request, response) => self.handle_response(request, response),
             }
         }
-        happened
+        progressed
     }
 
     fn not_connected(&mut self, broker: i32, error: &Error) {
-        tracing::debug!(broker, %error, "no connection for producing");
-        self.client.note_error(Target::Broker(broker), error);
+        tracing::debug!(broker, %error, "cannot connect to the leader");
+        self.client.handle_error(Target::Broker(broker), error);
         if let Some(link) = self.links.get_mut(&broker) {
             link.not_before = Some(Instant::now() + self.client.retry_delay(1));
         }
@@ -184,8 +184,8 @@ impl Sender {
     }
 
     fn refresh_topics_led_by(&mut self, broker: i32) {
-        for (place, topic) in self.accumulator.topics_led_by(broker) {
-            self.refresh.request(place, &topic);
+        for (topic_index, topic) in self.accumulator.topics_led_by(broker) {
+            self.refresh.request(topic_index, &topic);
         }
     }
 
@@ -202,10 +202,10 @@ impl Sender {
     fn send_ready(&mut self, now: Instant) -> Option<Instant> {
         loop {
             let mut round = Round { now, requests: FxHashMap::default(), sizes: FxHashMap::default() };
-            self.take_again(&mut round);
-            let look_at = self.take_ready(&mut round);
+            self.take_retries(&mut round);
+            let wake_at = self.take_ready(&mut round);
             if round.requests.is_empty() {
-                return look_at;
+                return wake_at;
             }
             for (broker, batches) in round.requests {
                 self.send(broker, batches);
@@ -214,18 +214,19 @@ impl Sender {
     }
 
     /// Adds the batches whose retry is due to the round.
-    fn take_again(&mut self, round: &mut Round) {
-        let keys: Vec<Key> = self.again.iter().copied().collect();
+    fn take_retries(&mut self, round: &mut Round) {
+        let keys: Vec<Key> = self.retry_queue.iter().copied().collect();
         for key in keys {
             let topic = self.accumulator.topic(key.0);
-            let Some(size) = self.partitions.get(&key).and_then(|p| p.again.front()).map(|batch| batch.bytes.len())
+            let Some(size) =
+                self.partitions.get(&key).and_then(|p| p.retry_queue.front()).map(|batch| batch.bytes.len())
             else {
-                self.again.remove(&key);
+                self.retry_queue.remove(&key);
                 continue;
             };
             let Some(broker) = self.ready_broker(key, &topic, size, true, round) else { continue };
             if let Some(partition) = self.partitions.get_mut(&key)
-                && let Some(batch) = partition.again.pop_front()
+                && let Some(batch) = partition.retry_queue.pop_front()
             {
                 partition.sending(broker);
                 round.requests.entry(broker).or_default().push((topic, batch));
@@ -239,8 +240,8 @@ impl Sender {
         let mut brokers = Vec::new();
         let ready = accumulator.take_ready(round.now, |key, topic, size| {
             // One batch per partition, and retries take precedence.
-            let again = || round.requests.values().flatten().any(|(_, batch)| batch.key == key);
-            if !self.again.is_empty() && again() {
+            let has_retry = || round.requests.values().flatten().any(|(_, batch)| batch.key == key);
+            if !self.retry_queue.is_empty() && has_retry() {
                 return false;
             }
             let broker = self.ready_broker(key, topic, size, false, round);
@@ -253,7 +254,7 @@ impl Sender {
                 round.requests.entry(broker).or_default().push((topic, batch));
             }
         }
-        ready.look_at
+        ready.wake_at
     }
 
     /// The partition's leader, if a batch of this size can be sent to it.
@@ -262,7 +263,7 @@ impl Sender {
         key: Key,
         topic: &Arc<Topic>,
         size: usize,
-        again: bool,
+        is_retry: bool,
         round: &mut Round,
     ) -> Option<i32> {
         // Stale metadata stays in use during its refresh, so that one partition's trouble does not stall the others.
@@ -274,7 +275,7 @@ impl Sender {
             return None;
         };
         let partition = self.partitions.entry(key).or_default();
-        if !partition.may_send(broker, again, round.now) {
+        if !partition.may_send(broker, is_retry, round.now) {
             return None;
         }
         if self.config.idempotence && !self.settle_sequences(key) {
@@ -308,10 +309,10 @@ impl Sender {
         }
         // A transactional producer gets its new epoch when the transaction is aborted.
         if partition.settle(identity) || self.transactional.is_some() {
-            return partition.sequences.are_sound(identity);
+            return partition.sequences.are_valid(identity);
         }
-        tracing::debug!(?key, "a new producer epoch");
-        self.identity = identity.epoch.checked_add(1).map(|epoch| Identity { epoch, ..identity });
+        tracing::debug!(?key, "bumping the producer epoch");
+        self.identity = identity.epoch.checked_add(1).map(|epoch| ProducerIdAndEpoch { epoch, ..identity });
         self.identity.is_some_and(|identity| self.partitions.entry(key).or_default().settle(identity))
     }
 
@@ -321,17 +322,17 @@ impl Sender {
         let partition = self.partitions.entry(key).or_default();
         let records = open.builder.count();
         let identity = partition.sequences.identity().filter(|_| self.config.idempotence);
-        let place = identity.map(|identity| (identity, partition.sequences.assign(records)));
-        match SealedBatch::seal(open, place, &mut self.compressor) {
+        let producer_state = identity.map(|identity| (identity, partition.sequences.assign(records)));
+        match SealedBatch::seal(open, producer_state, &mut self.compressor) {
             Ok(batch) => {
-                self.accumulator.note_ratio(key.0, size, batch.bytes.len());
+                self.accumulator.update_ratio(key.0, size, batch.bytes.len());
                 self.accumulator.metrics.compression_rate.record(batch.bytes.len() as f64 / size as f64);
                 Some(batch)
             }
             Err(failed) => {
                 let (open, error) = *failed;
-                partition.came_back();
-                partition.sequences.refused();
+                partition.request_completed();
+                partition.sequences.rejected();
                 self.fail_open(open, error);
                 None
             }
@@ -361,10 +362,10 @@ impl Sender {
         });
         match frame {
             Ok((version, frame)) => {
-                let answered = self.config.acks.code() != 0;
+                let expects_response = self.config.acks.code() != 0;
                 let throttle = connection.throttle().clone();
-                let answer = connection.exchange_frame(frame, correlation, timeout, answered);
-                link.send(answer, version, batches, throttle);
+                let response = connection.exchange_frame(frame, correlation, timeout, expects_response);
+                link.send(response, version, batches, throttle);
             }
             Err(error) => self.not_sent(batches, &error),
         }
@@ -376,7 +377,7 @@ impl Sender {
         for (_, batch) in batches {
             metrics.batch_size.record(batch.bytes.len() as f64);
             if batch.sent == 1 {
-                metrics.record_queue_time_ms.record(ms(now - batch.begun));
+                metrics.record_queue_time_ms.record(ms(now - batch.created_at));
             }
         }
         let records = batches.iter().map(|(_, batch)| batch.records.unsigned_abs()).sum::<u32>();
@@ -385,11 +386,11 @@ impl Sender {
     }
 
     /// Requests a producer id if one is needed.
-    fn identify(&mut self, now: Instant) {
+    fn init_producer_id(&mut self, now: Instant) {
         if self.failed
             || !self.config.idempotence
             || self.identity.is_some()
-            || self.identifying.is_some()
+            || self.init_request.is_some()
             || !self.may_try(now)
         {
             return;
@@ -399,11 +400,11 @@ impl Sender {
                 return;
             }
             let timeout_ms = i32::try_from(self.config.transaction_timeout.as_millis()).unwrap_or(i32::MAX);
-            self.identifying = Some(transactional.identify(&self.client, timeout_ms));
+            self.init_request = Some(transactional.init_producer_id(&self.client, timeout_ms));
             return;
         }
         let client = self.client.clone();
-        self.identifying = Some(Box::pin(async move {
+        self.init_request = Some(Box::pin(async move {
             let request = InitProducerIdRequest {
                 transactional_id: None,
                 transaction_timeout_ms: i32::MAX,
@@ -411,22 +412,22 @@ impl Sender {
             };
             let identity = client.call(Target::Any, &request).read(|response| {
                 check(response.error_code, None)?;
-                Ok((Identity { id: response.producer_id, epoch: response.producer_epoch }, false))
+                Ok((ProducerIdAndEpoch { id: response.producer_id, epoch: response.producer_epoch }, false))
             });
             identity.await
         }));
     }
 
-    fn poll_identity(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(identifying) = &mut self.identifying else { return false };
-        let Poll::Ready(identity) = identifying.as_mut().poll(cx) else { return false };
-        self.identifying = None;
+    fn poll_init_request(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(init_request) = &mut self.init_request else { return false };
+        let Poll::Ready(identity) = init_request.as_mut().poll(cx) else { return false };
+        self.init_request = None;
         match identity {
             Ok((identity, version_2)) => {
                 tracing::debug!(id = identity.id, epoch = identity.epoch, "producer id");
                 (self.identity, self.failures) = (Some(identity), 0);
                 if let Some(transactional) = &self.transactional {
-                    transactional.shared.identified(identity, version_2);
+                    transactional.shared.initialized(identity, version_2);
                 }
             }
             Err(error) if error.is_retriable() => self.back_off(),

@@ -5,7 +5,7 @@ use milena_records::add_sequence;
 
 /// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct ProducerIdAndEpoch {
     pub(super) id: i64,
     pub(super) epoch: i16,
 }
@@ -23,7 +23,7 @@ enum Repair {
 
 #[derive(Debug, Default)]
 pub(super) struct Sequences {
-    identity: Option<Identity>,
+    identity: Option<ProducerIdAndEpoch>,
     /// The base sequence for the next new batch.
     next: i32,
     /// The sequence that follows the last record that the broker has acknowledged.
@@ -45,7 +45,7 @@ impl Sequences {
     }
 
     /// The identity that batches are sent with.
-    pub(super) fn identity(&self) -> Option<Identity> {
+    pub(super) fn identity(&self) -> Option<ProducerIdAndEpoch> {
         self.identity
     }
 
@@ -57,12 +57,12 @@ impl Sequences {
     }
 
     /// Records that the broker has permanently rejected a batch.
-    pub(super) fn refused(&mut self) {
+    pub(super) fn rejected(&mut self) {
         self.repair = self.repair.max(Repair::Renumber);
     }
 
     /// Records that a sent batch was abandoned, and may or may not have been written.
-    pub(super) fn given_up(&mut self) {
+    pub(super) fn abandoned(&mut self) {
         self.in_doubt = true;
     }
 
@@ -79,23 +79,23 @@ impl Sequences {
     }
 
     /// Whether batches can be sent as `current` without a repair.
-    pub(super) fn are_sound(&self, current: Identity) -> bool {
+    pub(super) fn are_valid(&self, current: ProducerIdAndEpoch) -> bool {
         self.identity == Some(current) && self.repair == Repair::Nothing
     }
 
     /// Whether a batch may be sent while others are in flight. That is safe once the broker would reject the batches
     /// that follow a rejected one.
-    pub(super) fn allow_pipelining(&self, current: Identity) -> bool {
-        self.is_known && self.are_sound(current)
+    pub(super) fn allow_pipelining(&self, current: ProducerIdAndEpoch) -> bool {
+        self.is_known && self.are_valid(current)
     }
 
     /// Whether queued batches must be renumbered before a retry. Call it only when nothing is in flight.
-    pub(super) fn needs_renumbering(&self, current: Identity) -> bool {
+    pub(super) fn needs_renumbering(&self, current: ProducerIdAndEpoch) -> bool {
         self.repair != Repair::Nothing || self.identity != Some(current)
     }
 
     /// Resumes as `current`. Queued batches must then be renumbered with [`assign`](Self::assign).
-    pub(super) fn restart(&mut self, current: Identity) {
+    pub(super) fn restart(&mut self, current: ProducerIdAndEpoch) {
         if self.identity != Some(current) {
             self.is_known &= self.identity.is_some_and(|identity| identity.id == current.id);
             self.identity = Some(current);
@@ -111,8 +111,8 @@ impl Sequences {
 mod tests {
     use super::*;
 
-    const FIRST: Identity = Identity { id: 9, epoch: 0 };
-    const SECOND: Identity = Identity { id: 9, epoch: 1 };
+    const FIRST: ProducerIdAndEpoch = ProducerIdAndEpoch { id: 9, epoch: 0 };
+    const SECOND: ProducerIdAndEpoch = ProducerIdAndEpoch { id: 9, epoch: 1 };
 
     fn started() -> Sequences {
         let mut sequences = Sequences::default();
@@ -122,11 +122,11 @@ mod tests {
     }
 
     #[test]
-    fn refused_records_leave_no_gap() {
+    fn rejected_records_leave_no_sequence_gap() {
         let mut sequences = started();
         assert_eq!([sequences.assign(10), sequences.assign(5), sequences.assign(1)], [0, 10, 15]);
         sequences.written(10);
-        sequences.refused();
+        sequences.rejected();
         assert!(sequences.needs_renumbering(FIRST) && !sequences.needs_epoch(true));
         sequences.restart(FIRST);
         assert_eq!(sequences.assign(1), 10);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_state_begins_a_new_epoch_at_zero() {
+    fn lost_producer_state_starts_a_new_epoch_at_sequence_zero() {
         let mut sequences = started();
         sequences.assign(10);
         sequences.lost();
@@ -145,20 +145,20 @@ mod tests {
     }
 
     #[test]
-    fn a_doubt_is_settled_by_the_next_answer_or_else_by_a_new_epoch() {
+    fn an_unknown_result_is_resolved_by_the_next_response_or_a_new_epoch() {
         let mut sequences = started();
         sequences.assign(10);
-        sequences.given_up();
+        sequences.abandoned();
         assert!(!sequences.needs_epoch(false) && sequences.needs_epoch(true));
         sequences.written(20);
         assert!(!sequences.needs_epoch(true));
     }
 
     #[test]
-    fn sequences_begin_again_after_the_largest() {
+    fn sequences_wrap_around() {
         let mut sequences = started();
         sequences.written(i32::MAX);
-        sequences.refused();
+        sequences.rejected();
         sequences.restart(FIRST);
         assert_eq!([sequences.assign(2), sequences.assign(1)], [i32::MAX, 1]);
     }

@@ -25,14 +25,14 @@ use rustc_hash::FxHashMap;
 use tokio::io::duplex;
 use tokio::time::Instant;
 
-use crate::metrics::seen::Seen;
-use crate::test_peer::{Came, Peer, quick};
+use crate::metrics::recorded::RecordedMetrics;
+use crate::test_peer::{Peer, ReceivedRequest, quick};
 use crate::{Client, Compression, Partitioner, Record, Topic};
 
 const PARTITIONS: i32 = 3;
 const TOPIC: &str = "t";
 /// How many batches per producer a broker retains for duplicate detection.
-const REMEMBERED: usize = 5;
+const CACHED_BATCHES: usize = 5;
 
 /// A partition of the broker.
 #[derive(Debug, Default)]
@@ -69,9 +69,9 @@ impl Log {
         for record in batch.records(&mut decompressor).unwrap().map(Result::unwrap) {
             self.values.push(std::str::from_utf8(record.value.unwrap()).unwrap().parse().unwrap());
         }
-        assert!(batch.has_producer_id(), "every batch is of an idempotent producer");
+        assert!(batch.has_producer_id(), "every batch has a producer id");
         self.batches.push_back((first, next, offset));
-        if self.batches.len() > REMEMBERED {
+        if self.batches.len() > CACHED_BATCHES {
             self.batches.pop_front();
         }
         Ok(offset)
@@ -80,15 +80,15 @@ impl Log {
 
 /// The fault that the broker injects for a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Fate {
+enum Fault {
     /// No fault.
-    Sound,
+    None,
     /// The connection closes before the request is processed.
-    LostBefore,
+    RequestLost,
     /// The request is processed, but the connection closes before the response.
-    LostAfter,
+    ResponseLost,
     /// Each of its partitions is rejected with this code.
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The partition's leader has just changed.
     Moved,
 }
@@ -102,15 +102,16 @@ struct State {
     logs: FxHashMap<i32, Log>,
     random: Rng,
     /// The percentage of requests that get a fault.
-    trouble: u32,
+    fault_percent: u32,
     limit: usize,
     /// Set in tests with transactions.
     coordinator: Option<transactions::Coordinator>,
     /// Whether some batches are rejected with a non-retriable error.
-    harsh: bool,
-    /// The throttle time in Produce responses. `came` has the arrival times of the requests.
+    fatal_faults: bool,
+    /// The throttle time in Produce responses.
     throttle_time_ms: i32,
-    came: Vec<Instant>,
+    /// The arrival times of the Produce requests.
+    received: Vec<Instant>,
 }
 
 impl State {
@@ -138,17 +139,17 @@ impl Connector for FakeBroker {
 }
 
 impl FakeBroker {
-    fn new(seed: u64, trouble: u32, limit: usize) -> Self {
+    fn new(seed: u64, fault_percent: u32, limit: usize) -> Self {
         let state = State {
             leaders: [1; PARTITIONS as usize],
             logs: FxHashMap::default(),
             random: Rng::with_seed(seed),
-            trouble,
+            fault_percent,
             limit,
             coordinator: None,
-            harsh: false,
+            fatal_faults: false,
             throttle_time_ms: 0,
-            came: Vec::new(),
+            received: Vec::new(),
         };
         Self(Arc::new(Mutex::new(state)))
     }
@@ -159,30 +160,30 @@ impl FakeBroker {
 
     /// Serves a connection to the broker with this id, which is its port too.
     async fn serve(self, id: i32, mut peer: Peer) {
-        while let Some(came) = peer.try_next().await {
-            if came.api != ApiKey::PRODUCE && self.0.lock().coordinator.is_some() {
-                if self.coordinate(id, &came, &mut peer).await {
+        while let Some(received) = peer.try_next().await {
+            if received.api != ApiKey::PRODUCE && self.0.lock().coordinator.is_some() {
+                if self.coordinate(id, &received, &mut peer).await {
                     continue;
                 }
                 return;
             }
-            match came.api {
-                ApiKey::API_VERSIONS => peer.answer(came.id, came.version, &versions()).await,
-                ApiKey::METADATA => peer.answer(came.id, came.version, &self.metadata()).await,
+            match received.api {
+                ApiKey::API_VERSIONS => peer.respond(received.id, received.version, &versions()).await,
+                ApiKey::METADATA => peer.respond(received.id, received.version, &self.metadata()).await,
                 ApiKey::INIT_PRODUCER_ID => {
                     let response = InitProducerIdResponse { producer_id: 7, ..Default::default() };
-                    peer.answer(came.id, came.version, &response).await;
+                    peer.respond(received.id, received.version, &response).await;
                 }
                 ApiKey::PRODUCE => {
-                    let fate = self.fate();
-                    if fate == Fate::LostBefore {
+                    let fault = self.fault();
+                    if fault == Fault::RequestLost {
                         return;
                     }
-                    let response = self.produce(id, &came, fate);
-                    if fate == Fate::LostAfter {
+                    let response = self.produce(id, &received, fault);
+                    if fault == Fault::ResponseLost {
                         return;
                     }
-                    peer.answer(came.id, came.version, &response).await;
+                    peer.respond(received.id, received.version, &response).await;
                 }
                 other => panic!("{other} is not served"),
             }
@@ -193,39 +194,39 @@ impl FakeBroker {
         metadata(&self.0.lock().leaders)
     }
 
-    fn fate(&self) -> Fate {
+    fn fault(&self) -> Fault {
         let mut state = self.0.lock();
-        let trouble = state.trouble;
-        if state.random.u32(..100) >= trouble {
-            return Fate::Sound;
+        let fault_percent = state.fault_percent;
+        if state.random.u32(..100) >= fault_percent {
+            return Fault::None;
         }
-        let harsh = state.harsh && state.random.u32(..8) == 0;
+        let fatal_faults = state.fatal_faults && state.random.u32(..8) == 0;
         match state.random.u32(..5) {
-            _ if harsh => Fate::Refused(ErrorCode::INVALID_RECORD),
-            0 => Fate::LostBefore,
-            1 => Fate::LostAfter,
-            2 => Fate::Moved,
-            3 => Fate::Refused(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            _ => Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
+            _ if fatal_faults => Fault::Rejected(ErrorCode::INVALID_RECORD),
+            0 => Fault::RequestLost,
+            1 => Fault::ResponseLost,
+            2 => Fault::Moved,
+            3 => Fault::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            _ => Fault::Rejected(ErrorCode::NOT_ENOUGH_REPLICAS),
         }
     }
 
-    fn produce(&self, id: i32, came: &Came, fate: Fate) -> ProduceResponse<'static> {
-        let request: ProduceRequest<'_> = came.body();
+    fn produce(&self, id: i32, received: &ReceivedRequest, fault: Fault) -> ProduceResponse<'static> {
+        let request: ProduceRequest<'_> = received.body();
         let mut state = self.0.lock();
         let limit = state.limit;
-        state.came.push(Instant::now());
+        state.received.push(Instant::now());
         let throttle_time_ms = state.throttle_time_ms;
         let topic = &request.topic_data[0];
         let partition_responses = topic.partition_data.iter().map(|partition| {
             let batch = Batch::parse(partition.records.as_ref().unwrap().bytes()).unwrap();
             batch.verify_crc().unwrap();
             let leader = &mut state.leaders[partition.index as usize];
-            if fate == Fate::Moved {
+            if fault == Fault::Moved {
                 *leader = *leader % BROKERS + 1;
             }
-            let appended = match fate {
-                Fate::Refused(code) => Err(code),
+            let appended = match fault {
+                Fault::Rejected(code) => Err(code),
                 _ if *leader != id => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 _ => state.append(partition.index, &batch, limit),
             };
@@ -238,8 +239,8 @@ impl FakeBroker {
             }
         });
         let partition_responses = partition_responses.collect();
-        let answer = TopicProduceResponse { name: TOPIC.into(), topic_id: topic.topic_id, partition_responses };
-        ProduceResponse { responses: vec![answer], throttle_time_ms, ..Default::default() }
+        let response = TopicProduceResponse { name: TOPIC.into(), topic_id: topic.topic_id, partition_responses };
+        ProduceResponse { responses: vec![response], throttle_time_ms, ..Default::default() }
     }
 }
 
@@ -289,16 +290,16 @@ async fn send_numbers(broker: &FakeBroker, seed: u64, count: u32, codec: Compres
         }
     }
     producer.flush().await;
-    let mut told = 0;
+    let mut reported = 0;
     for (number, delivery) in sent {
         let written = delivery.await.unwrap();
         let values = broker.values(written.partition);
         if let Some(offset) = written.offset {
             assert_eq!(values[offset as usize], number, "seed {seed}");
-            told += 1;
+            reported += 1;
         }
     }
-    assert_eq!(told, count, "seed {seed}");
+    assert_eq!(reported, count, "seed {seed}");
     let mut all = Vec::new();
     for partition in 0..PARTITIONS {
         let values = broker.values(partition);
@@ -310,7 +311,7 @@ async fn send_numbers(broker: &FakeBroker, seed: u64, count: u32, codec: Compres
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_record_is_written_once_and_in_order_whatever_goes_wrong() {
+async fn each_record_is_written_once_and_in_order_despite_faults() {
     for seed in 0..60 * milena_testkit::rounds() {
         let broker = FakeBroker::new(seed, 20 + seed as u32 % 30, usize::MAX);
         send_numbers(&broker, seed, 300, Compression::None).await;
@@ -318,7 +319,7 @@ async fn each_record_is_written_once_and_in_order_whatever_goes_wrong() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_that_are_split_keep_their_order_whatever_goes_wrong() {
+async fn split_batches_keep_their_order_despite_faults() {
     for seed in 0..60 * milena_testkit::rounds() {
         // The limit is about a third of a batch, and admits a batch of one record.
         let broker = FakeBroker::new(seed, seed as u32 % 30, 90);
@@ -327,7 +328,7 @@ async fn batches_that_are_split_keep_their_order_whatever_goes_wrong() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_has_forgotten_the_producer_is_told_a_new_epoch() {
+async fn the_epoch_is_bumped_when_the_broker_loses_the_producer_state() {
     let broker = FakeBroker::new(1, 0, usize::MAX);
     let producer = client(&broker).producer().build().unwrap();
     let send = async |value: &str| {
@@ -343,21 +344,21 @@ async fn a_broker_that_has_forgotten_the_producer_is_told_a_new_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_can_not_be_delivered_fails_in_time_and_others_go_on() {
+async fn an_undeliverable_record_times_out_and_later_records_succeed() {
     let broker = FakeBroker::new(1, 100, usize::MAX);
-    let patient = client(&broker).producer().delivery_timeout(Duration::from_secs(40));
-    let producer = patient.build().unwrap();
-    let begun = Instant::now();
+    let long_timeout = client(&broker).producer().delivery_timeout(Duration::from_secs(40));
+    let producer = long_timeout.build().unwrap();
+    let started = Instant::now();
     let lost = producer.send(&Record::to(TOPIC).partition(0).value("1")).await.unwrap();
     assert!(matches!(lost.await, Err(crate::Error::Timeout { .. })));
-    assert!(begun.elapsed() < Duration::from_secs(41));
-    broker.0.lock().trouble = 0;
+    assert!(started.elapsed() < Duration::from_secs(41));
+    broker.0.lock().fault_percent = 0;
     producer.send(&Record::to(TOPIC).partition(0).value("2")).await.unwrap().await.unwrap();
     assert!(broker.values(0).ends_with(&[2]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn close_ends_what_can_not_be_delivered_when_its_patience_is_over() {
+async fn close_fails_undeliverable_records_after_the_grace_period() {
     let broker = FakeBroker::new(1, 100, usize::MAX);
     let client = client(&broker);
     let producer = client.producer().build().unwrap();
@@ -368,7 +369,7 @@ async fn close_ends_what_can_not_be_delivered_when_its_patience_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_go_out_while_their_sender_has_no_pause() {
+async fn a_tight_send_loop_does_not_starve_the_sender() {
     let broker = FakeBroker::new(1, 0, usize::MAX);
     let producer = client(&broker).producer().batch_size(200).build().unwrap();
     for _ in 0..5000 {
@@ -378,15 +379,15 @@ async fn records_go_out_while_their_sender_has_no_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_wants_to_hear_nothing_for_a_while_gets_no_batches() {
+async fn batches_wait_for_the_throttle_time() {
     let broker = FakeBroker::new(1, 0, usize::MAX);
     broker.0.lock().throttle_time_ms = 3000;
     let producer = client(&broker).producer().build().unwrap();
     for value in ["1", "2", "3"] {
         producer.send(&Record::to(TOPIC).partition(0).value(value)).await.unwrap().await.unwrap();
     }
-    let came = broker.0.lock().came.clone();
-    assert!(came.windows(2).all(|pair| pair[1] - pair[0] >= Duration::from_secs(3)), "{came:?}");
+    let received = broker.0.lock().received.clone();
+    assert!(received.windows(2).all(|pair| pair[1] - pair[0] >= Duration::from_secs(3)), "{received:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -398,7 +399,7 @@ async fn a_batch_is_ready_two_milliseconds_before_its_linger_ends_but_not_before
         producer.send(&record).await.unwrap().await.unwrap();
         let sent = Instant::now();
         producer.send(&record).await.unwrap().await.unwrap();
-        assert_eq!(broker.0.lock().came[1] - sent, Duration::from_millis(waits), "linger.ms={linger}");
+        assert_eq!(broker.0.lock().received[1] - sent, Duration::from_millis(waits), "linger.ms={linger}");
     }
 }
 
@@ -414,15 +415,15 @@ impl Partitioner for Always {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partitioner_decides_where_records_go_that_name_no_partition() {
+async fn a_custom_partitioner_routes_records_without_a_partition() {
     let broker = FakeBroker::new(1, 0, usize::MAX);
     let producer = client(&broker).producer().partitioner(Always(Some(2))).build().unwrap();
     let record = Record::to(TOPIC).key("21").value("1");
     assert_eq!(producer.send(&record).await.unwrap().await.unwrap().partition, 2);
     assert_eq!(producer.send(&record.partition(1)).await.unwrap().await.unwrap().partition, 1);
     let producer = client(&broker).producer().partitioner(Always(Some(PARTITIONS))).build().unwrap();
-    let refused = producer.send(&record).await.unwrap_err();
-    assert!(matches!(refused, crate::Error::NoSuchPartition { partition: PARTITIONS, of: 3 }), "{refused}");
+    let rejected = producer.send(&record).await.unwrap_err();
+    assert!(matches!(rejected, crate::Error::NoSuchPartition { partition: PARTITIONS, of: 3 }), "{rejected}");
     let producer = client(&broker).producer().partitioner(Always(None)).build().unwrap();
     producer.send(&record).await.unwrap().await.unwrap();
 }
@@ -432,34 +433,34 @@ async fn round_robin_takes_the_partitions_in_turn_whatever_the_key() {
     let broker = FakeBroker::new(1, 0, usize::MAX);
     let class = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
     let producer = client(&broker).producer().set("partitioner.class", class).unwrap().build().unwrap();
-    let mut went = Vec::new();
+    let mut partitions_used = Vec::new();
     for value in ["0", "1", "2", "3"] {
         let delivery = producer.send(&Record::to(TOPIC).key("21").value(value)).await.unwrap();
-        went.push(delivery.partition().1);
+        partitions_used.push(delivery.partition().1);
     }
-    assert_eq!(went, [0, 1, 2, 0]);
+    assert_eq!(partitions_used, [0, 1, 2, 0]);
     assert!(client(&broker).producer().set("partitioner.class", "com.example.Mine").is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_decide_unless_they_are_to_be_ignored() {
+async fn the_key_selects_the_partition_unless_keys_are_ignored() {
     let broker = FakeBroker::new(1, 0, usize::MAX);
-    for (ignored, places) in [("false", 1), ("true", 2)] {
+    for (ignored, indexes) in [("false", 1), ("true", 2)] {
         let settings = [("partitioner.ignore.keys", ignored), ("batch.size", "1"), ("linger.ms", "0")];
         let producer = client(&broker).producer().properties(settings).unwrap().build().unwrap();
-        let mut went = std::collections::BTreeSet::new();
+        let mut partitions_used = std::collections::BTreeSet::new();
         for _ in 0..100 {
             let delivery = producer.send(&Record::to(TOPIC).key("21").value("1")).await.unwrap();
-            went.insert(delivery.partition().1);
+            partitions_used.insert(delivery.partition().1);
         }
-        assert!((went.len() == 1) == (places == 1), "{ignored}: {went:?}");
+        assert!((partitions_used.len() == 1) == (indexes == 1), "{ignored}: {partitions_used:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_producer_does_is_counted() {
-    let seen = Seen::default();
-    let _guard = metrics::set_default_local_recorder(&seen);
+async fn a_producer_records_metrics() {
+    let recorded = RecordedMetrics::default();
+    let _guard = metrics::set_default_local_recorder(&recorded);
     let broker = FakeBroker::new(1, 0, usize::MAX);
     broker.0.lock().throttle_time_ms = 3000;
     let client = client(&broker);
@@ -468,26 +469,32 @@ async fn what_a_producer_does_is_counted() {
         producer.send(&Record::to(TOPIC).partition(0).value(value)).await.unwrap();
     }
     producer.flush().await;
-    assert_eq!(seen.values("kafka_producer_record_send_total"), [3.0]);
-    assert_eq!(seen.values("kafka_producer_records_per_request"), [3.0]);
-    assert_eq!(seen.values("kafka_producer_compression_rate"), [1.0]);
-    assert_eq!(seen.values("kafka_producer_produce_throttle_time_ms"), [3000.0]);
-    assert_eq!(seen.values("kafka_client_throttle_time_ms"), [3000.0]);
-    assert_eq!(seen.values("kafka_producer_buffer_available_bytes").last(), Some(&1000.0));
-    assert_eq!(seen.sum("kafka_client_request_total"), seen.sum("kafka_client_response_total"));
-    assert_eq!(seen.values("kafka_client_request_latency_ms").len() as f64, seen.sum("kafka_client_request_total"));
-    let size = seen.values("kafka_producer_batch_size")[0];
-    assert!(seen.sum("kafka_client_outgoing_byte_total") > size && size > 61.0, "{size}");
+    assert_eq!(recorded.values("kafka_producer_record_send_total"), [3.0]);
+    assert_eq!(recorded.values("kafka_producer_records_per_request"), [3.0]);
+    assert_eq!(recorded.values("kafka_producer_compression_rate"), [1.0]);
+    assert_eq!(recorded.values("kafka_producer_produce_throttle_time_ms"), [3000.0]);
+    assert_eq!(recorded.values("kafka_client_throttle_time_ms"), [3000.0]);
+    assert_eq!(recorded.values("kafka_producer_buffer_available_bytes").last(), Some(&1000.0));
+    assert_eq!(recorded.sum("kafka_client_request_total"), recorded.sum("kafka_client_response_total"));
+    assert_eq!(
+        recorded.values("kafka_client_request_latency_ms").len() as f64,
+        recorded.sum("kafka_client_request_total")
+    );
+    let size = recorded.values("kafka_producer_batch_size")[0];
+    assert!(recorded.sum("kafka_client_outgoing_byte_total") > size && size > 61.0, "{size}");
 
-    broker.0.lock().trouble = 100;
+    broker.0.lock().fault_percent = 100;
     let lost = producer.send(&Record::to(TOPIC).partition(0).value("4")).await.unwrap();
     lost.await.unwrap_err();
-    assert_eq!(seen.sum("kafka_producer_record_error_total"), 1.0);
+    assert_eq!(recorded.sum("kafka_producer_record_error_total"), 1.0);
     // The last scheduled retry may not have been sent.
-    let again = seen.sum("kafka_producer_record_retry_total");
-    let sent = seen.sum("kafka_producer_record_send_total") - 3.0;
-    assert!(again > 1.0 && (again..=again + 1.0).contains(&sent), "{sent} {again}");
+    let retried = recorded.sum("kafka_producer_record_retry_total");
+    let sent = recorded.sum("kafka_producer_record_send_total") - 3.0;
+    assert!(retried > 1.0 && (retried..=retried + 1.0).contains(&sent), "{sent} {retried}");
     producer.close(Duration::ZERO).await;
     client.close(Duration::ZERO).await;
-    assert_eq!(seen.sum("kafka_client_connection_creation_total"), seen.sum("kafka_client_connection_close_total"));
+    assert_eq!(
+        recorded.sum("kafka_client_connection_creation_total"),
+        recorded.sum("kafka_client_connection_close_total")
+    );
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::Producer;
 use super::delivery::Delivery;
 use super::record::Record;
-use super::sequences::Identity;
+use super::sequences::ProducerIdAndEpoch;
 use crate::admin::{self, CommittedOffset};
 use crate::call::Target;
 use crate::coordinators::CoordinatorKind;
@@ -53,7 +53,7 @@ pub(super) struct Transactions {
 struct Inner {
     phase: Phase,
     /// The producer id and epoch, and whether the cluster uses transaction version 2 (KIP-890).
-    identity: Option<(Identity, bool)>,
+    identity: Option<(ProducerIdAndEpoch, bool)>,
     /// Whether the coordinator has, or may have, an ongoing transaction.
     started: bool,
     /// The abortable error that prevents a commit.
@@ -75,7 +75,7 @@ impl Transactions {
     }
 
     /// Records the assigned producer id and epoch.
-    pub(super) fn identified(&self, identity: Identity, version_2: bool) {
+    pub(super) fn initialized(&self, identity: ProducerIdAndEpoch, version_2: bool) {
         let mut inner = self.inner.lock();
         inner.identity = Some((identity, version_2));
         if inner.phase == Phase::Starting {
@@ -107,7 +107,7 @@ impl Transactions {
     }
 
     /// Records a fatal error, which prevents further transactions.
-    pub(super) fn fail_for_ever(&self, error: &Error) {
+    pub(super) fn fail_fatally(&self, error: &Error) {
         let mut inner = self.inner.lock();
         let fatal =
             inner.fatal.get_or_insert_with(|| Error::Transaction { fatal: true, cause: Box::new(error.clone()) });
@@ -128,7 +128,7 @@ impl Transactions {
     }
 
     /// Sets the identity for the next transaction.
-    pub(super) fn goes_on_as(&self, identity: Identity) {
+    pub(super) fn set_identity(&self, identity: ProducerIdAndEpoch) {
         if let Some((before, _)) = &mut self.inner.lock().identity {
             *before = identity;
         }
@@ -138,8 +138,8 @@ impl Transactions {
     pub(super) fn ended(&self, ready: bool) {
         let failure = self.failure();
         let mut inner = self.inner.lock();
-        let asked = inner.phase == Phase::Ending { commit: true };
-        inner.ended = Some(failure.filter(|_| asked).map_or(Ok(()), Err));
+        let commit_requested = inner.phase == Phase::Ending { commit: true };
+        inner.ended = Some(failure.filter(|_| commit_requested).map_or(Ok(()), Err));
         inner.phase = if ready { Phase::Ready } else { Phase::Starting };
         (inner.failed, inner.started) = (None, false);
         drop(inner);
@@ -157,18 +157,18 @@ impl Transactions {
         open
     }
 
-    /// Waits until `look` returns `Some`.
-    async fn wait_for<T>(&self, mut look: impl FnMut(&mut Inner) -> Option<T>) -> T {
+    /// Waits until `check` returns `Some`.
+    async fn wait_for<T>(&self, mut check: impl FnMut(&mut Inner) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = look(&mut self.inner.lock()) {
+            if let Some(found) = check(&mut self.inner.lock()) {
                 return found;
             }
             changed.await;
         }
     }
 
-    async fn end_of_last(&self) -> Result<(), Error> {
+    async fn wait_until_ended(&self) -> Result<(), Error> {
         self.wait_for(|inner| inner.ended.take().or_else(|| inner.fatal.clone().map(Err))).await
     }
 
@@ -183,7 +183,7 @@ impl Transactions {
     }
 
     async fn begin(&self) -> Result<(), Error> {
-        let begun = self.wait_for(|inner| {
+        let result = self.wait_for(|inner| {
             if let Some(fatal) = &inner.fatal {
                 return Some(Err(fatal.clone()));
             }
@@ -192,7 +192,7 @@ impl Transactions {
                 Ok(())
             })
         });
-        begun.await
+        result.await
     }
 }
 
@@ -236,7 +236,7 @@ impl Transaction {
         let within = producer.0.config.max_block.max(producer.client().config().api_timeout);
         loop {
             match timeout(within, transactions.begin()).await {
-                Ok(begun) => return begun.map(|()| Self(producer.clone())),
+                Ok(result) => return result.map(|()| Self(producer.clone())),
                 Err(_) if transactions.phase() == Phase::Starting => {
                     return Err(Error::timeout("InitProducerId at the transaction coordinator", within, None));
                 }
@@ -287,7 +287,7 @@ impl Transaction {
         transactions.start();
         if let Err(error) = self.try_send_offsets(offsets, group).await {
             if is_fatal(&error) {
-                transactions.fail_for_ever(&error);
+                transactions.fail_fatally(&error);
             } else {
                 transactions.fail(&error);
             }
@@ -344,7 +344,7 @@ impl Transaction {
     /// such as closing the producer during the commit, the result may be unknown.
     pub async fn commit(self) -> Result<(), Error> {
         self.0.end_transaction(true);
-        self.0.transactions()?.end_of_last().await
+        self.0.transactions()?.wait_until_ended().await
     }
 
     /// Aborts the transaction and waits until that is done.
@@ -353,7 +353,7 @@ impl Transaction {
     /// [`Error::Transaction`] when the producer is unusable.
     pub async fn abort(self) -> Result<(), Error> {
         self.0.end_transaction(false);
-        self.0.transactions()?.end_of_last().await
+        self.0.transactions()?.wait_until_ended().await
     }
 }
 

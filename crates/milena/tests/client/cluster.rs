@@ -12,25 +12,25 @@ use milena_client::{Admin, Client, CoordinatorKind, Error, Target, check};
 use crate::common::{Cluster, create_topic, eventually, unique};
 
 /// Fetches a partition's log end offset from its leader.
-async fn ask_leader(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
+async fn call_leader(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
     let partitions = vec![ListOffsetsPartition { partition_index: partition, timestamp: -1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let ask = client.call(Target::Leader(topic, partition), &request).versions(1..).read(|response| {
+    let call = client.call(Target::Leader(topic, partition), &request).versions(1..).read(|response| {
         let partition = &response.topics[0].partitions[0];
         check(partition.error_code, None)?;
         Ok(partition.offset)
     });
-    ask.await
+    call.await
 }
 
 #[tokio::test]
-async fn the_leader_of_each_partition_of_a_new_topic_answers() {
+async fn the_leader_of_each_partition_of_a_new_topic_responds() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 3, &[]).await;
     for partition in 0..3 {
-        assert_eq!(ask_leader(&client, &topic, partition).await.unwrap(), 0);
+        assert_eq!(call_leader(&client, &topic, partition).await.unwrap(), 0);
     }
     let known = client.topic(&topic, false).await.unwrap();
     assert_eq!((&*known.name, known.partitions.len()), (topic.as_str(), 3));
@@ -39,14 +39,14 @@ async fn the_leader_of_each_partition_of_a_new_topic_answers() {
 }
 
 #[tokio::test]
-async fn a_topic_that_does_not_exist_is_no_topic() {
+async fn a_missing_topic_is_an_error() {
     let cluster = Cluster::start();
     let error = cluster.client().topic(&unique("missing"), false).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
 }
 
 #[tokio::test]
-async fn the_coordinator_of_a_group_answers_for_it() {
+async fn a_group_request_reaches_its_coordinator() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let group = unique("group");
@@ -61,7 +61,7 @@ async fn the_coordinator_of_a_group_answers_for_it() {
 }
 
 #[tokio::test]
-async fn a_version_that_nobody_has_is_an_error_that_names_both_sides() {
+async fn an_unsupported_version_error_has_both_version_ranges() {
     let cluster = Cluster::start();
     let request = ListGroupsRequest::default();
     let error = cluster.client().call(Target::Any, &request).versions(99..).reply().await.unwrap_err();
@@ -79,7 +79,7 @@ async fn level(admin: &Admin, name: &str) -> i16 {
 
 /// The metadata version predates controller registration, log directory ids and eligible leader replicas.
 #[tokio::test]
-async fn a_cluster_of_an_older_release_is_raised_while_it_runs() {
+async fn features_of_a_running_cluster_can_be_upgraded() {
     let mut broker = Broker::options().feature("metadata.version", 14).start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let admin = client.admin();
@@ -101,13 +101,13 @@ async fn a_cluster_of_an_older_release_is_raised_while_it_runs() {
         assert_eq!(level(&admin, "eligible.leader.replicas.version").await, 1);
         assert_eq!(level(&admin, "kraft.version").await, 1);
         for topic in [&before, &after] {
-            assert_eq!(ask_leader(&client, topic, 0).await.unwrap(), 0);
+            assert_eq!(call_leader(&client, topic, 0).await.unwrap(), 0);
         }
     }
 }
 
 #[tokio::test]
-async fn one_feature_that_is_refused_is_the_refusal_of_all() {
+async fn one_rejected_feature_update_fails_all_updates() {
     let cluster = Cluster::start();
     let admin = cluster.client().admin();
     let outcomes = admin.update_features(&[raise("group.version", 1), raise("none", 1)], true).await.unwrap();
@@ -117,20 +117,20 @@ async fn one_feature_that_is_refused_is_the_refusal_of_all() {
 }
 
 #[tokio::test]
-async fn a_client_goes_on_when_the_broker_comes_back() {
+async fn a_client_reconnects_after_a_broker_restart() {
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;
-    assert_eq!(ask_leader(&client, &topic, 0).await.unwrap(), 0);
+    assert_eq!(call_leader(&client, &topic, 0).await.unwrap(), 0);
     let before = broker.bootstrap_servers();
     broker.stop();
     broker.start_again();
     assert_eq!(broker.bootstrap_servers(), before);
-    assert_eq!(ask_leader(&client, &topic, 0).await.unwrap(), 0);
+    assert_eq!(call_leader(&client, &topic, 0).await.unwrap(), 0);
 }
 
 #[tokio::test]
-async fn a_topic_that_is_created_by_being_asked_for_does_not_bring_back_others() {
+async fn auto_creating_a_topic_does_not_recreate_deleted_ones() {
     let cluster = Cluster::start();
     let client = cluster.builder().metadata_max_age(Duration::from_millis(1)).build().unwrap();
     let gone = create_topic(&client, 1, &[]).await;

@@ -9,7 +9,7 @@ use milena_client::protocol::messages::create_topics_request::{CreatableTopic, C
 use milena_client::{Client, ClientBuilder, Error, Target, check};
 
 /// Disables time-based retention, for records with old timestamps.
-pub const KEPT: (&str, &str) = ("retention.ms", "-1");
+pub const NO_RETENTION: (&str, &str) = ("retention.ms", "-1");
 
 /// An in-process broker for one test, or the external one in `MILENA_TEST_BOOTSTRAP`.
 pub struct Cluster {

@@ -9,10 +9,10 @@ use milena_client::{
     Client, Compression, Consumer, Error, IsolationLevel, OffsetReset, Producer, Record, SeekTo, TopicPartition,
 };
 
-use crate::common::{Cluster, KEPT, create_topic, eventually, unique};
+use crate::common::{Cluster, NO_RETENTION, create_topic, eventually, unique};
 use crate::read::{read_all, read_committed};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn at(topic: &str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic, partition)
@@ -49,7 +49,7 @@ async fn values(consumer: &mut Consumer, count: usize) -> Vec<usize> {
 async fn a_record_is_received_as_it_was_sent() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let topic = create_topic(&client, 1, &[KEPT]).await;
+    let topic = create_topic(&client, 1, &[NO_RETENTION]).await;
     let producer = client.producer().build().unwrap();
     let headers = [("first", Some(&b"1"[..])), ("second", None)];
     let record = Record::to(&topic).key("k").value("v").timestamp(1_700_000_000_000).headers(&headers);
@@ -74,17 +74,17 @@ async fn a_record_is_received_as_it_was_sent() {
         received += records.len();
     }
     assert_eq!(consumer.position(&at(&topic, 0)).await.unwrap(), 2);
-    consumer.close(PATIENCE).await.unwrap();
+    consumer.close(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_topic_that_the_client_has_never_heard_of_is_learnt() {
+async fn metadata_is_fetched_for_an_unknown_topic() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
     produce(&client.producer().build().unwrap(), &topic, 0..1).await;
     let mut consumer = consumer(&cluster.client(), &topic);
-    let received = tokio::time::timeout(PATIENCE, values(&mut consumer, 1)).await;
+    let received = tokio::time::timeout(TIMEOUT, values(&mut consumer, 1)).await;
     assert_eq!(received.unwrap(), [0]);
 }
 
@@ -102,10 +102,10 @@ async fn many_records_are_received_in_order_with_every_codec() {
 }
 
 #[tokio::test]
-async fn reading_goes_on_elsewhere_after_a_seek() {
+async fn consuming_continues_at_the_new_position_after_a_seek() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let topic = create_topic(&client, 1, &[KEPT]).await;
+    let topic = create_topic(&client, 1, &[NO_RETENTION]).await;
     let producer = client.producer().batch_size(200).build().unwrap();
     for number in 0..100 {
         let record = Record::to(&topic).partition(0).timestamp(1_700_000_000_000 + number * 10);
@@ -137,7 +137,7 @@ async fn reading_goes_on_elsewhere_after_a_seek() {
 }
 
 #[tokio::test]
-async fn a_paused_partition_gives_nothing_and_loses_nothing() {
+async fn a_paused_partition_returns_no_records_and_loses_none() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 2, &[]).await;
@@ -176,7 +176,7 @@ async fn a_paused_partition_gives_nothing_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_group_goes_on_where_it_has_committed() {
+async fn a_group_resumes_at_its_committed_offsets() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -197,7 +197,7 @@ async fn a_group_goes_on_where_it_has_committed() {
     first.commit_offsets(&[(partition.clone(), offset.clone())]).await.unwrap();
     assert_eq!(first.committed(std::slice::from_ref(&partition)).await.unwrap(), [(partition.clone(), Some(offset))]);
     // The next consumer reads the uncommitted records again.
-    first.close(PATIENCE).await.unwrap();
+    first.close(TIMEOUT).await.unwrap();
     let mut second = member();
     assert_eq!(second.position(&partition).await.unwrap(), 40);
     assert_eq!(values(&mut second, 60).await, (40..100).collect::<Vec<_>>());
@@ -210,7 +210,7 @@ async fn a_group_goes_on_where_it_has_committed() {
 }
 
 #[tokio::test]
-async fn what_was_received_is_committed_by_itself_when_the_consumer_is_closed_and_now_and_then() {
+async fn auto_commit_runs_periodically_and_on_close() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -226,7 +226,7 @@ async fn what_was_received_is_committed_by_itself_when_the_consumer_is_closed_an
     };
     let mut first = member("3600000");
     values(&mut first, 10).await;
-    first.close(PATIENCE).await.unwrap();
+    first.close(TIMEOUT).await.unwrap();
     let mut second = member("1");
     assert_eq!(second.position(&partition).await.unwrap(), 10);
     produce(&producer, &topic, 10..20).await;
@@ -243,7 +243,7 @@ async fn what_was_received_is_committed_by_itself_when_the_consumer_is_closed_an
 }
 
 #[tokio::test]
-async fn records_of_aborted_and_open_transactions_are_not_received_by_those_who_do_not_want_them() {
+async fn read_committed_hides_aborted_and_open_transactions() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -284,7 +284,7 @@ async fn records_of_aborted_and_open_transactions_are_not_received_by_those_who_
 }
 
 #[tokio::test]
-async fn a_reader_whose_records_were_deleted_goes_on_where_it_is_told_to() {
+async fn a_consumer_below_the_log_start_follows_auto_offset_reset() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -310,7 +310,7 @@ async fn a_reader_whose_records_were_deleted_goes_on_where_it_is_told_to() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_created_anew_is_read_from_its_beginning() {
+async fn a_recreated_topic_is_read_from_its_beginning() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -323,9 +323,9 @@ async fn a_topic_that_is_created_anew_is_read_from_its_beginning() {
     let admin = client.admin();
     admin.delete_topics(std::slice::from_ref(&topic)).await.unwrap()[0].1.as_ref().unwrap();
     assert!(consumer.poll(Duration::from_millis(50)).await.unwrap().is_none());
-    let anew = NewTopic { partitions: Some(1), ..NewTopic::named(&topic) };
+    let recreated = NewTopic { partitions: Some(1), ..NewTopic::named(&topic) };
     // The deletion completes asynchronously.
-    eventually(async || admin.create_topics(vec![anew.clone()], false).await?.remove(0).1).await;
+    eventually(async || admin.create_topics(vec![recreated.clone()], false).await?.remove(0).1).await;
     // The broker serves the old topic until it catches up with the metadata log. Leading a later topic shows that it
     // has.
     read_all(&client, &create_topic(&client, 1, &[]).await, 0).await;
@@ -410,7 +410,7 @@ async fn many_partitions_are_read_each_in_its_order() {
 }
 
 #[tokio::test]
-async fn reading_goes_on_when_the_broker_goes_and_comes_back() {
+async fn consuming_continues_after_a_broker_restart() {
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;
@@ -426,7 +426,7 @@ async fn reading_goes_on_when_the_broker_goes_and_comes_back() {
 }
 
 #[tokio::test]
-async fn a_consumer_of_a_closed_client_says_so_and_one_without_partitions_too() {
+async fn polling_fails_on_a_closed_client_and_without_an_assignment() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -435,7 +435,7 @@ async fn a_consumer_of_a_closed_client_says_so_and_one_without_partitions_too() 
     assert!(matches!(consumer.recv().await, Err(Error::NothingAssigned)));
     assert!(consumer.commit_sync().await.is_err());
     consumer.assign([at(&topic, 0)]);
-    client.close(PATIENCE).await;
+    client.close(TIMEOUT).await;
     assert!(matches!(consumer.recv().await, Err(Error::Closed)));
-    consumer.close(PATIENCE).await.unwrap();
+    consumer.close(TIMEOUT).await.unwrap();
 }

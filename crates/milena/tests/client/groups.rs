@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::{Cluster, create_topic, unique};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The configs for each classic assignor and for the consumer protocol.
-const WAYS: [&[(&str, &str)]; 5] = [
+const GROUP_CONFIGS: [&[(&str, &str)]; 5] = [
     &[("partition.assignment.strategy", "range")],
     &[("partition.assignment.strategy", "roundrobin")],
     &[("partition.assignment.strategy", "sticky")],
@@ -29,7 +29,7 @@ const WAYS: [&[(&str, &str)]; 5] = [
 
 /// The partitions and values that a member has received.
 #[derive(Debug, Default)]
-struct Seen {
+struct Observed {
     owned: BTreeSet<i32>,
     revoked: Vec<i32>,
     lost: Vec<i32>,
@@ -37,9 +37,9 @@ struct Seen {
 }
 
 /// A rebalance listener that records assigned, revoked and lost partitions.
-struct Notes(Arc<Mutex<Seen>>);
+struct RecordingListener(Arc<Mutex<Observed>>);
 
-impl RebalanceListener for Notes {
+impl RebalanceListener for RecordingListener {
     fn assigned(&mut self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, SeekTo)> {
         self.0.lock().unwrap().owned.extend(partitions.iter().map(|partition| partition.partition));
         Vec::new()
@@ -65,28 +65,28 @@ impl RebalanceListener for Notes {
 
 /// A member that reads until it is stopped.
 struct Running {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observed>>,
     stop: Option<oneshot::Sender<()>>,
     task: JoinHandle<Consumer>,
 }
 
 impl Running {
     fn start(consumer: Consumer) -> Self {
-        Self::go_on(consumer, Arc::default())
+        Self::spawn(consumer, Arc::default())
     }
 
-    fn go_on(consumer: Consumer, seen: Arc<Mutex<Seen>>) -> Self {
+    fn spawn(consumer: Consumer, seen: Arc<Mutex<Observed>>) -> Self {
         let (stop, mut stopped) = oneshot::channel();
-        let noted = Arc::clone(&seen);
+        let observed = Arc::clone(&seen);
         let task = tokio::spawn(async move {
             let mut consumer = consumer;
-            consumer.on_rebalance(Notes(Arc::clone(&noted)));
+            consumer.on_rebalance(RecordingListener(Arc::clone(&observed)));
             loop {
                 tokio::select! {
                     records = consumer.recv() => {
                         let records = records.unwrap();
                         let value = |value: &[u8]| std::str::from_utf8(value).unwrap().parse::<u64>().unwrap();
-                        noted.lock().unwrap().values.extend(records.iter().map(|record| value(record.value.unwrap())));
+                        observed.lock().unwrap().values.extend(records.iter().map(|record| value(record.value.unwrap())));
                     }
                     _ = &mut stopped => return consumer,
                 }
@@ -106,7 +106,7 @@ impl Running {
     }
 
     async fn leave(self) {
-        self.stop().await.close(PATIENCE).await.unwrap();
+        self.stop().await.close(TIMEOUT).await.unwrap();
     }
 }
 
@@ -123,7 +123,7 @@ fn join(client: &Client, group: &str, topic: &str, settings: &[(&str, &str)]) ->
 
 /// Waits until every partition has exactly one owner and the assignment is balanced.
 async fn settle(members: &[&Running], partitions: usize) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         let owned: Vec<BTreeSet<i32>> = members.iter().map(|member| member.owned()).collect();
         let counts = || owned.iter().map(BTreeSet::len);
@@ -148,7 +148,7 @@ async fn produce(client: &Client, topic: &str, partitions: i32, numbers: std::op
 
 /// Waits until the members together have received `count` distinct numbers.
 async fn received(members: &[&Running], count: usize) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         let all: BTreeSet<u64> = members.iter().flat_map(|member| member.seen.lock().unwrap().values.clone()).collect();
         if all.len() == count {
@@ -163,31 +163,31 @@ async fn received(members: &[&Running], count: usize) {
 async fn members_share_the_partitions_and_no_record_is_missed_while_they_come_and_go() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in WAYS {
+    for group_config in GROUP_CONFIGS {
         let (topic, group) = (create_topic(&client, 7, &[]).await, unique("group"));
         produce(&client, &topic, 7, 0..700).await;
-        let first = join(&client, &group, &topic, way);
+        let first = join(&client, &group, &topic, group_config);
         settle(&[&first], 7).await;
         received(&[&first], 700).await;
-        let second = join(&client, &group, &topic, way);
-        let third = join(&client, &group, &topic, way);
+        let second = join(&client, &group, &topic, group_config);
+        let third = join(&client, &group, &topic, group_config);
         settle(&[&first, &second, &third], 7).await;
         produce(&client, &topic, 7, 700..1400).await;
         received(&[&first, &second, &third], 1400).await;
         // Auto-committed records are not received again.
         for other in [&second, &third] {
-            assert!(other.seen.lock().unwrap().values.iter().all(|value| *value >= 700), "{way:?}");
+            assert!(other.seen.lock().unwrap().values.iter().all(|value| *value >= 700), "{group_config:?}");
         }
         second.leave().await;
         settle(&[&first, &third], 7).await;
         first.leave().await;
         settle(&[&third], 7).await;
         produce(&client, &topic, 7, 1400..2100).await;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let of_last =
             || third.seen.lock().unwrap().values.iter().filter(|value| **value >= 1400).collect::<BTreeSet<_>>().len();
         while of_last() < 700 {
-            assert!(Instant::now() < until, "{way:?}: {}", of_last());
+            assert!(Instant::now() < until, "{group_config:?}: {}", of_last());
             sleep(Duration::from_millis(20)).await;
         }
         third.leave().await;
@@ -198,9 +198,9 @@ async fn members_share_the_partitions_and_no_record_is_missed_while_they_come_an
 async fn five_members_join_at_once() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in WAYS {
+    for group_config in GROUP_CONFIGS {
         let (topic, group) = (create_topic(&client, 12, &[]).await, unique("group"));
-        let members: Vec<Running> = (0..5).map(|_| join(&client, &group, &topic, way)).collect();
+        let members: Vec<Running> = (0..5).map(|_| join(&client, &group, &topic, group_config)).collect();
         settle(&members.iter().collect::<Vec<_>>(), 12).await;
         for member in members {
             member.leave().await;
@@ -209,18 +209,18 @@ async fn five_members_join_at_once() {
 }
 
 #[tokio::test]
-async fn cooperating_members_keep_what_others_do_not_get() {
+async fn cooperative_members_keep_the_partitions_that_do_not_move() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in [WAYS[3], WAYS[4]] {
+    for group_config in [GROUP_CONFIGS[3], GROUP_CONFIGS[4]] {
         let (topic, group) = (create_topic(&client, 6, &[]).await, unique("group"));
-        let first = join(&client, &group, &topic, way);
+        let first = join(&client, &group, &topic, group_config);
         settle(&[&first], 6).await;
-        let second = join(&client, &group, &topic, way);
+        let second = join(&client, &group, &topic, group_config);
         settle(&[&first, &second], 6).await;
         {
             let seen = first.seen.lock().unwrap();
-            assert_eq!((seen.revoked.len(), seen.lost.len()), (3, 0), "{way:?}: {seen:?}");
+            assert_eq!((seen.revoked.len(), seen.lost.len()), (3, 0), "{group_config:?}: {seen:?}");
         }
         second.leave().await;
         settle(&[&first], 6).await;
@@ -244,12 +244,12 @@ async fn a_killed_member_is_replaced_when_its_session_ends() {
 }
 
 #[tokio::test]
-async fn a_static_member_comes_back_without_anybody_noticing() {
+async fn a_static_member_returns_without_a_rebalance() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in [WAYS[0], WAYS[3], WAYS[4]] {
+    for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[3], GROUP_CONFIGS[4]] {
         let (topic, group) = (create_topic(&client, 4, &[]).await, unique("group"));
-        let named = |name: &'static str| [way, &[("group.instance.id", name)]].concat();
+        let named = |name: &'static str| [group_config, &[("group.instance.id", name)]].concat();
         let first = join(&client, &group, &topic, &named("a"));
         let second = join(&client, &group, &topic, &named("b"));
         settle(&[&first, &second], 4).await;
@@ -257,47 +257,49 @@ async fn a_static_member_comes_back_without_anybody_noticing() {
         second.leave().await;
         let second = join(&client, &group, &topic, &named("b"));
         settle(&[&first, &second], 4).await;
-        assert_eq!(second.owned(), had, "{way:?}");
-        assert_eq!(first.seen.lock().unwrap().revoked.len(), revoked, "{way:?}");
+        assert_eq!(second.owned(), had, "{group_config:?}");
+        assert_eq!(first.seen.lock().unwrap().revoked.len(), revoked, "{group_config:?}");
         first.leave().await;
         second.leave().await;
     }
 }
 
 #[tokio::test]
-async fn a_member_that_is_gone_is_removed_by_either_of_its_names() {
+async fn a_dead_member_is_removed_by_member_id_or_instance_id() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let admin = client.admin();
-    for (way, by_id) in [(WAYS[0], true), (WAYS[0], false), (WAYS[4], true), (WAYS[4], false)] {
+    for (group_config, by_id) in
+        [(GROUP_CONFIGS[0], true), (GROUP_CONFIGS[0], false), (GROUP_CONFIGS[4], true), (GROUP_CONFIGS[4], false)]
+    {
         let (topic, group) = (create_topic(&client, 1, &[]).await, unique("group"));
-        let member = join(&client, &group, &topic, &[way, &[("group.instance.id", "a")]].concat());
+        let member = join(&client, &group, &topic, &[group_config, &[("group.instance.id", "a")]].concat());
         settle(&[&member], 1).await;
         let id = member.stop().await.group_metadata().unwrap().member;
         let name = if by_id { MemberName::Id(id) } else { MemberName::Instance("a".to_owned()) };
         admin.remove_member(&group, &name).await.unwrap();
         let again = admin.remove_member(&group, &name).await.unwrap_err();
-        assert_eq!(again.code(), Some(ErrorCode::UNKNOWN_MEMBER_ID), "{way:?} {name:?}");
+        assert_eq!(again.code(), Some(ErrorCode::UNKNOWN_MEMBER_ID), "{group_config:?} {name:?}");
     }
 }
 
 #[tokio::test]
-async fn a_member_that_hangs_is_expelled_and_hears_of_it_when_it_goes_on() {
+async fn a_stalled_member_loses_its_partitions_and_is_notified_at_its_next_poll() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in [WAYS[0], WAYS[3], WAYS[4]] {
+    for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[3], GROUP_CONFIGS[4]] {
         let (topic, group) = (create_topic(&client, 4, &[]).await, unique("group"));
-        let first = join(&client, &group, &topic, way);
-        let hanging = join(&client, &group, &topic, &[way, &[("max.poll.interval.ms", "2000")]].concat());
+        let first = join(&client, &group, &topic, group_config);
+        let hanging = join(&client, &group, &topic, &[group_config, &[("max.poll.interval.ms", "2000")]].concat());
         settle(&[&first, &hanging], 4).await;
         let seen = Arc::clone(&hanging.seen);
         let hanging = hanging.stop().await;
         settle(&[&first], 4).await;
         assert_eq!(seen.lock().unwrap().owned.len(), 2);
-        let again = Running::go_on(hanging, seen);
-        let until = Instant::now() + PATIENCE;
+        let again = Running::spawn(hanging, seen);
+        let until = Instant::now() + TIMEOUT;
         while again.seen.lock().unwrap().lost.len() != 2 {
-            assert!(Instant::now() < until, "{way:?}");
+            assert!(Instant::now() < until, "{group_config:?}");
             sleep(Duration::from_millis(20)).await;
         }
         settle(&[&first, &again], 4).await;
@@ -310,11 +312,11 @@ async fn a_member_that_hangs_is_expelled_and_hears_of_it_when_it_goes_on() {
 async fn members_survive_a_restart_of_their_coordinator() {
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
-    for way in [WAYS[0], WAYS[3], WAYS[4]] {
+    for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[3], GROUP_CONFIGS[4]] {
         let (topic, group) = (create_topic(&client, 4, &[]).await, unique("group"));
-        let quick: &[_] = if way == WAYS[4] { &[] } else { &[("heartbeat.interval.ms", "500")] };
-        let first = join(&client, &group, &topic, &[way, quick].concat());
-        let second = join(&client, &group, &topic, &[way, quick].concat());
+        let quick: &[_] = if group_config == GROUP_CONFIGS[4] { &[] } else { &[("heartbeat.interval.ms", "500")] };
+        let first = join(&client, &group, &topic, &[group_config, quick].concat());
+        let second = join(&client, &group, &topic, &[group_config, quick].concat());
         settle(&[&first, &second], 4).await;
         produce(&client, &topic, 4, 0..40).await;
         received(&[&first, &second], 40).await;
@@ -328,7 +330,7 @@ async fn members_survive_a_restart_of_their_coordinator() {
         produce(&client, &topic, 4, 40..80).await;
         received(&[&first, &second], 80).await;
         settle(&[&first, &second], 4).await;
-        let third = join(&client, &group, &topic, &[way, quick].concat());
+        let third = join(&client, &group, &topic, &[group_config, quick].concat());
         settle(&[&first, &second, &third], 4).await;
         for member in [first, second, third] {
             member.leave().await;
@@ -337,11 +339,11 @@ async fn members_survive_a_restart_of_their_coordinator() {
 }
 
 #[tokio::test]
-async fn a_pattern_finds_topics_of_now_and_of_later() {
+async fn a_pattern_matches_existing_and_new_topics() {
     let cluster = Cluster::start();
     let age = Duration::from_millis(500);
     let client = cluster.builder().metadata_max_age(age).build().unwrap();
-    for way in [WAYS[0], WAYS[4]] {
+    for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[4]] {
         let prefix = unique("pattern");
         let create = async |name: String| {
             let topic =
@@ -351,14 +353,14 @@ async fn a_pattern_finds_topics_of_now_and_of_later() {
         };
         create(format!("{prefix}-1")).await;
         create(format!("not-{prefix}-1")).await;
-        let mut consumer = builder(&client, &unique("group"), way).build().unwrap();
+        let mut consumer = builder(&client, &unique("group"), group_config).build().unwrap();
         consumer.subscribe_pattern(&format!("{prefix}-[0-9]")).unwrap();
-        let records = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap();
-        assert_eq!(records.topic(), format!("{prefix}-1"), "{way:?}");
+        let records = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap();
+        assert_eq!(records.topic(), format!("{prefix}-1"), "{group_config:?}");
         create(format!("{prefix}-2")).await;
-        let records = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap();
-        assert_eq!(records.topic(), format!("{prefix}-2"), "{way:?}");
-        consumer.close(PATIENCE).await.unwrap();
+        let records = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap();
+        assert_eq!(records.topic(), format!("{prefix}-2"), "{group_config:?}");
+        consumer.close(TIMEOUT).await.unwrap();
     }
 }
 
@@ -366,25 +368,25 @@ async fn a_pattern_finds_topics_of_now_and_of_later() {
 async fn a_subscription_changes_and_ends() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in WAYS {
+    for group_config in GROUP_CONFIGS {
         let (one, two) = (create_topic(&client, 1, &[]).await, create_topic(&client, 1, &[]).await);
         produce(&client, &one, 1, 0..3).await;
         produce(&client, &two, 1, 0..3).await;
-        let mut consumer = builder(&client, &unique("group"), way).build().unwrap();
+        let mut consumer = builder(&client, &unique("group"), group_config).build().unwrap();
         consumer.subscribe([one.as_str()]).unwrap();
-        assert_eq!(timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap().topic(), one);
+        assert_eq!(timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap().topic(), one);
         consumer.subscribe([two.as_str()]).unwrap();
-        assert_eq!(timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap().topic(), two, "{way:?}");
+        assert_eq!(timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap().topic(), two, "{group_config:?}");
         assert_eq!(consumer.assignment(), [TopicPartition::new(two.as_str(), 0)]);
         consumer.unsubscribe().await.unwrap();
         assert!(consumer.recv().await.is_err());
         let committed = consumer.committed(&[TopicPartition::new(one.as_str(), 0)]).await.unwrap();
-        assert_eq!(committed[0].1.as_ref().map(|offset| offset.offset), Some(3), "{way:?}");
+        assert_eq!(committed[0].1.as_ref().map(|offset| offset.offset), Some(3), "{group_config:?}");
         consumer.subscribe([one.as_str()]).unwrap();
         produce(&client, &one, 1, 3..4).await;
-        let records = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap();
-        assert_eq!(records.iter().map(|record| record.offset).collect::<Vec<_>>(), [3], "{way:?}");
-        consumer.close(PATIENCE).await.unwrap();
+        let records = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap();
+        assert_eq!(records.iter().map(|record| record.offset).collect::<Vec<_>>(), [3], "{group_config:?}");
+        consumer.close(TIMEOUT).await.unwrap();
     }
 }
 
@@ -412,20 +414,21 @@ async fn copy(mut consumer: Consumer, producer: Producer, to: String, mut stoppe
             consumer.seek(&partition, SeekTo::Committed).unwrap();
         }
     }
-    consumer.close(PATIENCE).await.unwrap();
-    producer.close(PATIENCE).await;
+    consumer.close(TIMEOUT).await.unwrap();
+    producer.close(TIMEOUT).await;
 }
 
 #[tokio::test]
-async fn what_is_read_and_written_in_transactions_is_written_once_while_members_come_and_go() {
+async fn transactional_copying_is_exactly_once_across_rebalances() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for way in [WAYS[0], WAYS[3], WAYS[4]] {
+    for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[3], GROUP_CONFIGS[4]] {
         let (from, to) = (create_topic(&client, 5, &[]).await, create_topic(&client, 1, &[]).await);
         let group = unique("group");
         let start = || {
-            let builder =
-                builder(&client, &group, way).isolation_level(IsolationLevel::ReadCommitted).auto_commit(false);
+            let builder = builder(&client, &group, group_config)
+                .isolation_level(IsolationLevel::ReadCommitted)
+                .auto_commit(false);
             let mut consumer = builder.set("max.poll.records", "50").unwrap().build().unwrap();
             consumer.subscribe([from.as_str()]).unwrap();
             let producer = client.producer().transactional_id(unique("copy")).build().unwrap();
@@ -448,7 +451,7 @@ async fn what_is_read_and_written_in_transactions_is_written_once_while_members_
         reader.assign([TopicPartition::new(to.as_str(), 0)]);
         let mut counts = BTreeMap::<u64, usize>::new();
         while counts.len() < 3000 {
-            let records = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap();
+            let records = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap();
             for record in &records {
                 *counts.entry(std::str::from_utf8(record.value.unwrap()).unwrap().parse().unwrap()).or_default() += 1;
             }
@@ -457,8 +460,8 @@ async fn what_is_read_and_written_in_transactions_is_written_once_while_members_
             drop(stop);
             task.await.unwrap();
         }
-        assert!(counts.values().all(|count| *count == 1), "{way:?}");
+        assert!(counts.values().all(|count| *count == 1), "{group_config:?}");
         assert_eq!(counts.keys().sum::<u64>(), 2999 * 3000 / 2);
-        assert!(reader.poll(Duration::from_millis(500)).await.unwrap().is_none(), "{way:?}");
+        assert!(reader.poll(Duration::from_millis(500)).await.unwrap().is_none(), "{group_config:?}");
     }
 }

@@ -6,10 +6,10 @@ use milena::testing::Broker;
 use milena_client::protocol::ErrorCode;
 use milena_client::{Acks, Client, Compression, Delivery, Error, Producer, Record};
 
-use crate::common::{Cluster, KEPT, create_topic, unique};
+use crate::common::{Cluster, NO_RETENTION, create_topic, unique};
 use crate::read::{Read, read_all};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends records whose values are `0`, `1`, … to partition 0.
 async fn send_numbers(producer: &Producer, topic: &str, numbers: std::ops::Range<usize>) -> Vec<Delivery> {
@@ -32,7 +32,7 @@ async fn assert_numbers(client: &Client, topic: &str, count: usize) {
 async fn a_record_is_read_back_as_it_was_sent() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let topic = create_topic(&client, 1, &[KEPT]).await;
+    let topic = create_topic(&client, 1, &[NO_RETENTION]).await;
     let producer = client.producer().build().unwrap();
     let record = Record::to(&topic).key("k").value("v").timestamp(1_700_000_000_000);
     let headers = [("first", Some(&b"1"[..])), ("second", None)];
@@ -55,7 +55,7 @@ async fn a_record_is_read_back_as_it_was_sent() {
             Read { offset: 1, timestamp: 1_700_000_000_001, key: None, value: None, headers: Vec::new() },
         ]
     );
-    producer.close(PATIENCE).await;
+    producer.close(TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -84,10 +84,10 @@ async fn every_kind_of_acks_gets_records_written() {
         assert!(read_all(&client, &topic, 0).await.is_empty());
         let producer = client.producer().acks(acks).build().unwrap();
         let sent = send_numbers(&producer, &topic, 0..100).await;
-        producer.close(PATIENCE).await;
+        producer.close(TIMEOUT).await;
         for (offset, delivery) in (0..).zip(sent) {
-            let told = delivery.await.unwrap().offset;
-            assert_eq!(told, if acks == Acks::None { None } else { Some(offset) });
+            let reported = delivery.await.unwrap().offset;
+            assert_eq!(reported, if acks == Acks::None { None } else { Some(offset) });
         }
         // With acks=0, no response confirms the append, so poll for it.
         while read_all(&client, &topic, 0).await.len() < 100 {
@@ -153,8 +153,8 @@ async fn a_record_that_is_too_large_fails_alone() {
     let topic = create_topic(&client, 1, &[("max.message.bytes", "1000")]).await;
     let producer = client.producer().build().unwrap();
     let large = "x".repeat(2000);
-    let refused = producer.send(&Record::to(&topic).partition(0).value(&large)).await.unwrap();
-    let error = refused.await.unwrap_err();
+    let rejected = producer.send(&Record::to(&topic).partition(0).value(&large)).await.unwrap();
+    let error = rejected.await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::MESSAGE_TOO_LARGE), "{error}");
     let sent = send_numbers(&producer, &topic, 0..10).await;
     for (offset, delivery) in (0..).zip(sent) {
@@ -166,24 +166,24 @@ async fn a_record_that_is_too_large_fails_alone() {
 }
 
 #[tokio::test]
-async fn records_of_a_refused_batch_have_reasons_of_their_own() {
+async fn records_of_a_rejected_batch_get_their_own_errors() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[("cleanup.policy", "compact")]).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build().unwrap();
-    let sound = producer.send(&Record::to(&topic).key("k")).await.unwrap();
+    let valid = producer.send(&Record::to(&topic).key("k")).await.unwrap();
     let bad = producer.send(&Record::to(&topic).partition(0).value("no key")).await.unwrap();
     producer.flush().await;
-    let (sound, bad) = (sound.await.unwrap_err(), bad.await.unwrap_err());
-    for error in [&sound, &bad] {
+    let (valid, bad) = (valid.await.unwrap_err(), bad.await.unwrap_err());
+    for error in [&valid, &bad] {
         assert_eq!(error.code(), Some(ErrorCode::INVALID_RECORD), "{error}");
     }
-    assert!(sound.to_string().contains("other records of the batch"), "{sound}");
+    assert!(valid.to_string().contains("other records of the batch"), "{valid}");
     assert!(!bad.to_string().contains("other records of the batch"), "{bad}");
 }
 
 #[tokio::test]
-async fn the_brokers_time_is_told_where_the_topic_wants_that() {
+async fn a_log_append_time_topic_returns_the_brokers_timestamp() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[("message.timestamp.type", "LogAppendTime")]).await;
@@ -194,7 +194,7 @@ async fn the_brokers_time_is_told_where_the_topic_wants_that() {
 }
 
 #[tokio::test]
-async fn senders_wait_for_memory_and_then_go_on() {
+async fn send_blocks_until_buffer_memory_is_available() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -207,14 +207,14 @@ async fn senders_wait_for_memory_and_then_go_on() {
 }
 
 #[tokio::test]
-async fn a_topic_or_partition_that_does_not_exist_is_told_in_time() {
+async fn sending_to_a_missing_topic_or_partition_fails_in_time() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
     // Cache the topic's metadata first, so that no response has to arrive within the short timeout.
     read_all(&client, &topic, 0).await;
-    let hasty = client.producer().max_block(Duration::from_millis(300)).build().unwrap();
-    let error = hasty.send(&Record::to(&topic).partition(1)).await.unwrap_err();
+    let impatient = client.producer().max_block(Duration::from_millis(300)).build().unwrap();
+    let error = impatient.send(&Record::to(&topic).partition(1)).await.unwrap_err();
     assert!(matches!(&error, Error::Timeout { last: Some(_), .. }), "{error}");
     let producer = client.producer().build().unwrap();
     let error = producer.send(&Record::to("not a topic")).await.unwrap_err();
@@ -232,21 +232,21 @@ async fn a_new_topic_is_created_by_producing_to_it() {
 }
 
 #[tokio::test]
-async fn close_sends_what_is_there_and_takes_nothing_more() {
+async fn close_flushes_buffered_records_and_rejects_new_ones() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
     let producer = client.producer().linger(Duration::from_secs(60)).build().unwrap();
     send_numbers(&producer, &topic, 0..10).await;
-    producer.close(PATIENCE).await;
+    producer.close(TIMEOUT).await;
     assert!(matches!(producer.send(&Record::to(&topic)).await, Err(Error::Closed)));
     assert_numbers(&client, &topic, 10).await;
-    client.close(PATIENCE).await;
+    client.close(TIMEOUT).await;
     assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
 }
 
 #[tokio::test]
-async fn what_was_sent_goes_out_when_the_producer_is_dropped() {
+async fn buffered_records_are_sent_after_the_producer_is_dropped() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -260,7 +260,7 @@ async fn what_was_sent_goes_out_when_the_producer_is_dropped() {
 }
 
 #[tokio::test]
-async fn nothing_is_lost_or_doubled_when_the_broker_goes_and_comes_back() {
+async fn no_record_is_lost_or_duplicated_across_a_broker_restart() {
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;
@@ -288,7 +288,7 @@ async fn a_higher_level_of_compression_takes_fewer_bytes() {
         let settings = [("compression.type", codec), (&format!("compression.{codec}.level"), level)];
         let producer = client.producer().properties(settings).unwrap().build().unwrap();
         producer.send(&Record::to(&topic).value(&value)).await.unwrap().await.unwrap();
-        producer.close(PATIENCE).await;
+        producer.close(TIMEOUT).await;
         let brokers: Vec<i32> =
             admin.describe_cluster().await.unwrap().brokers.iter().map(|broker| broker.id).collect();
         let dirs = admin.describe_log_dirs(&brokers).await.unwrap().into_iter().flat_map(|(_, dirs)| dirs.unwrap());

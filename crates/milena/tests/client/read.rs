@@ -48,8 +48,9 @@ async fn read_from(
     offset: i64,
     isolation_level: i8,
 ) -> (Vec<Read>, i64, i64) {
-    let wanted = FetchPartition { partition, fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
-    let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![wanted], ..Default::default() }];
+    let fetch_partition =
+        FetchPartition { partition, fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() }];
     let request = FetchRequest { max_wait_ms: 500, min_bytes: 1, isolation_level, topics, ..Default::default() };
     let fetch = client.call(Target::Leader(topic, partition), &request).versions(4..=12).read(|response| {
         check(response.error_code, None)?;
@@ -74,8 +75,8 @@ fn decode(bytes: &[u8], from: i64, mut aborted: Vec<(i64, i64)>) -> (Vec<Read>, 
     for batch in batches(bytes).map_while(Result::ok) {
         batch.verify_crc().unwrap();
         next = batch.next_offset();
-        let (begun, later): (Vec<_>, _) = aborted.into_iter().partition(|(_, first)| *first <= batch.base_offset());
-        skipped.extend(begun.into_iter().map(|(id, _)| id));
+        let (started, later): (Vec<_>, _) = aborted.into_iter().partition(|(_, first)| *first <= batch.base_offset());
+        skipped.extend(started.into_iter().map(|(id, _)| id));
         aborted = later;
         if batch.is_control() {
             skipped.remove(&batch.producer_id());

@@ -31,13 +31,13 @@ async fn committed(client: &Client, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_is_committed_is_seen_and_what_is_aborted_is_not() {
+async fn committed_records_are_visible_and_aborted_ones_are_not() {
     let cluster = Cluster::start();
     commit_and_abort(&cluster.client()).await;
 }
 
 #[tokio::test]
-async fn transactions_of_version_1_are_the_same_to_their_users() {
+async fn transaction_version_1_behaves_like_version_2() {
     for version in [0, 1] {
         let broker = Broker::options().feature("transaction.version", version).start();
         let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
@@ -99,7 +99,7 @@ async fn records_that_were_not_sent_fail_when_their_transaction_is_aborted() {
 }
 
 #[tokio::test]
-async fn a_later_producer_with_the_same_id_ends_the_earlier_one() {
+async fn a_new_producer_with_the_same_id_fences_the_old_one() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -118,7 +118,7 @@ async fn a_later_producer_with_the_same_id_ends_the_earlier_one() {
 }
 
 #[tokio::test]
-async fn a_commit_whose_future_is_dropped_goes_on_to_its_end() {
+async fn a_commit_completes_after_its_future_is_dropped() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let topic = create_topic(&client, 1, &[]).await;
@@ -134,7 +134,7 @@ async fn a_commit_whose_future_is_dropped_goes_on_to_its_end() {
 }
 
 #[tokio::test]
-async fn a_transaction_goes_on_when_the_broker_goes_and_comes_back() {
+async fn a_transaction_survives_a_broker_restart() {
     let mut broker = Broker::start();
     let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
     let topic = create_topic(&client, 1, &[]).await;
@@ -151,7 +151,7 @@ async fn a_transaction_goes_on_when_the_broker_goes_and_comes_back() {
 }
 
 #[tokio::test]
-async fn a_record_that_fails_takes_its_transaction_with_it_and_the_next_is_sound() {
+async fn a_failed_record_aborts_its_transaction_and_the_next_one_commits() {
     let cluster = Cluster::start();
     failed_record(&cluster.client()).await;
 }
@@ -162,9 +162,9 @@ async fn failed_record(client: &Client) {
     let transaction = producer.begin().await.unwrap();
     send(&transaction, &topic, &["small"]).await;
     let large = "x".repeat(2000);
-    let refused = transaction.send(&Record::to(&topic).partition(0).value(&large)).await.unwrap();
+    let rejected = transaction.send(&Record::to(&topic).partition(0).value(&large)).await.unwrap();
     producer.flush().await;
-    assert_eq!(refused.await.unwrap_err().code(), Some(ErrorCode::MESSAGE_TOO_LARGE));
+    assert_eq!(rejected.await.unwrap_err().code(), Some(ErrorCode::MESSAGE_TOO_LARGE));
     let record = Record::to(&topic).value("late");
     assert!(matches!(transaction.send(&record).await, Err(Error::Transaction { fatal: false, .. })));
     assert!(matches!(transaction.commit().await, Err(Error::Transaction { fatal: false, .. })));

@@ -51,7 +51,7 @@ impl Decompressor {
     /// Total bytes decompressed so far, excluding those written to a caller's [`Output`]. Stored (uncompressed) pieces
     /// count too. A piece that failed to decode counts with all the space reserved for it.
     pub fn produced(&self) -> u64 {
-        self.output.in_all()
+        self.output.total()
     }
 
     /// Maximum length field of a record in a compressed body. Unlimited by default.
@@ -225,14 +225,14 @@ pub struct Output {
 
 impl Output {
     fn start(&mut self, limit: usize) {
-        (self.before, self.given) = (self.in_all(), 0);
+        (self.before, self.given) = (self.total(), 0);
         if self.buffer.len() > RETAINED_BUFFER {
             self.buffer = Vec::new();
         }
         (self.filled, self.produced, self.limit) = (0, 0, limit);
     }
 
-    fn in_all(&self) -> u64 {
+    fn total(&self) -> u64 {
         self.before + (self.produced + self.given) as u64
     }
 
@@ -257,14 +257,14 @@ impl Output {
     }
 
     /// Bytes left before the limit.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn spare_capacity(&self) -> usize {
         self.limit - self.produced
     }
 
-    /// Returns space for `wanted` more bytes, capped at one byte past the limit. Filling that byte shows that the limit
+    /// Returns space for `requested` more bytes, capped at one byte past the limit. Filling that byte shows that the limit
     /// is exceeded.
-    pub(super) fn space(&mut self, wanted: usize) -> &mut [u8] {
-        let end = self.filled + wanted.min(self.room().saturating_add(1));
+    pub(super) fn space(&mut self, requested: usize) -> &mut [u8] {
+        let end = self.filled + requested.min(self.spare_capacity().saturating_add(1));
         if self.buffer.len() < end {
             let len = end.max(FIRST_BUFFER).max(self.buffer.len().saturating_mul(2).min(self.limit.saturating_add(1)));
             self.buffer.resize(len, 0);
@@ -283,7 +283,7 @@ impl Output {
 
     /// Appends bytes that need no decoding.
     fn copy(&mut self, bytes: &[u8]) -> Result<(), CompressionError> {
-        if bytes.len() > self.room() {
+        if bytes.len() > self.spare_capacity() {
             return Err(self.exceeded());
         }
         self.space(bytes.len()).copy_from_slice(bytes);
@@ -292,7 +292,7 @@ impl Output {
 
     /// Counts `bytes` against the limit, whether or not they are in this buffer.
     fn count(&mut self, bytes: usize) -> Result<(), CompressionError> {
-        if bytes > self.room() {
+        if bytes > self.spare_capacity() {
             return Err(self.exceeded());
         }
         self.produced += bytes;

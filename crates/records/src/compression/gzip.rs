@@ -75,7 +75,7 @@ impl<'a> GzipStream<'a> {
         let space = output.space(PIECE);
         let status = inflate
             .decompress(self.input, space, FlushDecompress::None)
-            .map_err(|_| malformed("deflate stream is broken"))?;
+            .map_err(|_| malformed("deflate stream is corrupt"))?;
         // Both counts are bounded by slice lengths, so they fit a usize.
         let (read, written) = ((inflate.total_in() - read) as usize, (inflate.total_out() - written) as usize);
         self.input = &self.input[read..];
@@ -83,7 +83,7 @@ impl<'a> GzipStream<'a> {
         output.advance(written)?;
         match status {
             Status::StreamEnd => self.end_member()?,
-            _ if read == 0 && written == 0 => return Err(malformed("deflate stream is cut")),
+            _ if read == 0 && written == 0 => return Err(malformed("deflate stream is truncated")),
             _ => {}
         }
         Ok(true)
@@ -98,13 +98,13 @@ impl<'a> GzipStream<'a> {
 
     fn end_member(&mut self) -> Result<(), CompressionError> {
         let (Some(crc), Some(size)) = (four_bytes(self.input, 0), four_bytes(self.input, 4)) else {
-            return Err(malformed("trailer is cut"));
+            return Err(malformed("trailer is truncated"));
         };
         if u64::from(u32::from_le_bytes(crc)) != self.member.crc.finalize() {
-            return Err(malformed("checksum does not fit"));
+            return Err(malformed("checksum mismatch"));
         }
         if u32::from_le_bytes(size) != self.member.inflate.total_out() as u32 {
-            return Err(malformed("length in the trailer does not fit"));
+            return Err(malformed("length in the trailer does not match"));
         }
         self.input = &self.input[TRAILER..];
         match header_length(self.input).filter(|_| self.input.len() > IGNORED_TAIL) {
@@ -165,11 +165,11 @@ impl Deflater {
     }
 
     fn at_level(&mut self, level: i32) -> &mut Compress {
-        if self.0.as_ref().is_none_or(|(made_for, _)| *made_for != level) {
+        if self.0.as_ref().is_none_or(|(current_level, _)| *current_level != level) {
             let zlib = u32::try_from(level).unwrap_or(ZLIB_DEFAULT).min(9);
             self.0 = Some((level, Compress::new(flate2::Compression::new(zlib), false)));
         }
-        let (_, deflate) = self.0.as_mut().expect("made above if it was not there");
+        let (_, deflate) = self.0.as_mut().expect("initialized above");
         deflate.reset();
         deflate
     }

@@ -83,12 +83,12 @@ impl<'a> Lz4Stream<'a> {
         if length > frame.max_block {
             return Err(malformed("block is larger than the frame's maximum"));
         }
-        let block = self.input[4..].get(..length).ok_or(malformed("block is cut"))?;
+        let block = self.input[4..].get(..length).ok_or(malformed("block is truncated"))?;
         self.input = &self.input[4 + length..];
         if frame.block_checksums {
-            let stored = four_bytes(self.input, 0).ok_or(malformed("block checksum is cut"))?;
+            let stored = four_bytes(self.input, 0).ok_or(malformed("block checksum is truncated"))?;
             if XxHash32::oneshot(0, block) != u32::from_le_bytes(stored) {
-                return Err(malformed("block checksum does not fit"));
+                return Err(malformed("block checksum mismatch"));
             }
             self.input = &self.input[CHECKSUM..];
         }
@@ -101,12 +101,12 @@ impl<'a> Lz4Stream<'a> {
     }
 
     fn header(&mut self) -> Result<Frame, CompressionError> {
-        let cut = malformed("frame header is cut");
-        if self.input.get(..4).ok_or(cut)? != MAGIC {
+        let truncated = malformed("frame header is truncated");
+        if self.input.get(..4).ok_or(truncated)? != MAGIC {
             return Err(malformed("no frame magic"));
         }
-        let flags = *self.input.get(4).ok_or(cut)?;
-        let descriptor = *self.input.get(5).ok_or(cut)?;
+        let flags = *self.input.get(4).ok_or(truncated)?;
+        let descriptor = *self.input.get(5).ok_or(truncated)?;
         if flags & VERSION_MASK != VERSION || flags & RESERVED_OR_DICTIONARY != 0 {
             return Err(malformed("unsupported frame version or flag"));
         }
@@ -121,9 +121,9 @@ impl<'a> Lz4Stream<'a> {
             _ => return Err(malformed("unsupported block maximum")),
         };
         let end = if flags & CONTENT_SIZE == 0 { 6 } else { 14 };
-        let checksum = *self.input.get(end).ok_or(cut)?;
+        let checksum = *self.input.get(end).ok_or(truncated)?;
         if self.mode != Mode::Format0 && header_checksum(&self.input[4..end]) != checksum {
-            return Err(malformed("header checksum does not fit"));
+            return Err(malformed("header checksum mismatch"));
         }
         self.input = &self.input[end + 1..];
         Ok(Frame {

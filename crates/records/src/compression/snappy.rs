@@ -55,7 +55,7 @@ impl<'a> SnappyStream<'a> {
             return self.next_stream();
         }
         let length = usize::try_from(i32::from_be_bytes(length)).map_err(|_| malformed("chunk length is negative"))?;
-        let chunk = self.input[4..].get(..length).ok_or(malformed("chunk is cut"))?;
+        let chunk = self.input[4..].get(..length).ok_or(malformed("chunk is truncated"))?;
         self.input = &self.input[4 + length..];
         self.decompress_block(chunk, output)?;
         Ok(true)
@@ -65,7 +65,7 @@ impl<'a> SnappyStream<'a> {
     /// the whole magic matches.
     fn next_stream(&mut self) -> Result<bool, CompressionError> {
         let (header, rest) =
-            self.input.split_at_checked(XERIAL_HEADER).ok_or(malformed("header within the chunks is cut"))?;
+            self.input.split_at_checked(XERIAL_HEADER).ok_or(malformed("header within the chunks is truncated"))?;
         self.input = rest;
         let version = four_bytes(header, XERIAL_MAGIC.len()).map(i32::from_be_bytes);
         if self.mode == Mode::Produced && header.starts_with(&XERIAL_MAGIC) && version < Some(XERIAL_VERSION) {
@@ -89,9 +89,9 @@ impl<'a> SnappyStream<'a> {
         let broken = malformed("block cannot be decompressed");
         let length = snap::raw::decompress_len(block).map_err(|_| broken)?;
         if length > block.len().saturating_mul(MAX_EXPANSION) {
-            return Err(malformed("block announces more than its bytes can hold"));
+            return Err(malformed("block declares an impossible uncompressed length"));
         }
-        if length > output.room() {
+        if length > output.spare_capacity() {
             return Err(output.exceeded());
         }
         let written = self.decoder.decompress(block, output.space(length)).map_err(|_| broken)?;

@@ -21,7 +21,7 @@ fn samples() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn every_codec_gives_back_what_it_took_with_the_same_contexts_again_and_again() {
+fn every_codec_round_trips_with_reused_contexts() {
     let (mut compressor, mut decompressor) = (Compressor::new(), Decompressor::new(1 << 20));
     for codec in Compression::ALL {
         for sample in samples() {
@@ -87,7 +87,7 @@ fn a_bomb_stops_at_the_limit_with_little_memory() {
 }
 
 #[test]
-fn every_cut_of_a_body_is_an_error_or_has_fewer_bytes() {
+fn every_truncated_body_is_an_error_or_has_fewer_bytes() {
     let sample = b"0123456789 some text, some text".repeat(3000);
     let (mut compressor, mut decompressor) = (Compressor::new(), Decompressor::new(1 << 20));
     for codec in Compression::ALL.into_iter().skip(1) {
@@ -146,7 +146,7 @@ fn lz4_frames_of_other_writers_are_read() {
 }
 
 #[test]
-fn lz4_frames_that_kafka_refuses_are_refused() {
+fn lz4_frames_that_kafka_rejects_are_rejected() {
     let stored = [3, 0, 0, 0x80, b'a', b'b', b'c', 0, 0, 0, 0];
     let what = |frame: &[u8]| match lz4(frame) {
         Err(CompressionError::Malformed { codec: Compression::Lz4, what }) => what,
@@ -155,13 +155,13 @@ fn lz4_frames_that_kafka_refuses_are_refused() {
     assert_eq!(what(&lz4_frame(0x40, 0x40, &stored)), "linked blocks are not supported");
     let mut wrong = lz4_frame(0x60, 0x40, &stored);
     wrong[6] ^= 1;
-    assert_eq!(what(&wrong), "header checksum does not fit");
+    assert_eq!(what(&wrong), "header checksum mismatch");
     assert_eq!(what(&lz4_frame(0x60, 0x40, &stored[..7])), "end mark is missing");
     assert_eq!(what(&lz4_frame(0x61, 0x40, &stored)), "unsupported frame version or flag");
     assert_eq!(what(&lz4_frame(0x20, 0x40, &stored)), "unsupported frame version or flag");
     assert_eq!(what(&lz4_frame(0x60, 0x30, &stored)), "unsupported block maximum");
     assert_eq!(what(&lz4_frame(0x60, 0x40, &[1, 0, 1, 0x80])), "block is larger than the frame's maximum");
-    assert_eq!(what(&lz4_frame(0x70, 0x40, &stored)), "block checksum does not fit");
+    assert_eq!(what(&lz4_frame(0x70, 0x40, &stored)), "block checksum mismatch");
     assert_eq!(what(b"abcdefgh"), "no frame magic");
 }
 
@@ -179,13 +179,13 @@ fn snappy_is_read_raw_and_in_xerial_chunks_of_any_size() {
     }
     assert_eq!(read(&xerial).unwrap(), b"abc");
     assert_eq!(read(&[&xerial[..], &xerial].concat()).unwrap(), b"abcabc", "concatenated streams");
-    assert_eq!(read(&[&xerial[..], &[0, 0]].concat()).unwrap(), b"abc", "no whole length behind the last chunk");
+    assert_eq!(read(&[&xerial[..], &[0, 0]].concat()).unwrap(), b"abc", "an incomplete length after the last chunk");
     assert!(read(&[&header[..], &[0xff; 4]].concat()).is_err());
     assert_eq!(read(&[&header[..8], &[0; 8]].concat()).unwrap(), b"", "any version");
 }
 
 #[test]
-fn a_snappy_block_that_announces_too_much_gets_no_memory() {
+fn a_snappy_block_with_an_impossible_length_allocates_nothing() {
     let mut decompressor = Decompressor::new(1 << 30);
     let body = [0xff, 0xff, 0xff, 0xff, 0x03, 0, 0];
     assert!(matches!(decompressor.decompress(Compression::Snappy, &body), Err(CompressionError::Malformed { .. })));
@@ -205,7 +205,7 @@ fn zstd_frames_follow_each_other_and_skippable_ones_are_skipped() {
 }
 
 #[test]
-fn gzip_members_follow_each_other_and_other_bytes_behind_them_are_ignored() {
+fn concatenated_gzip_members_are_read_and_trailing_bytes_ignored() {
     let mut compressor = Compressor::new();
     let mut body = Vec::new();
     compressor.compress(Compression::Gzip, -1, b"abc", &mut body).unwrap();
@@ -243,16 +243,16 @@ fn bodies_are_appended_one_after_the_other_and_each_has_the_whole_limit() {
 }
 
 #[test]
-fn what_was_produced_is_counted_and_a_piece_that_failed_as_well() {
+fn decompressed_bytes_are_counted_including_a_failed_piece() {
     let mut decompressor = Decompressor::new(1 << 20);
     let sample = vec![0; 200_000];
-    let mut wanted = 0;
+    let mut expected = 0;
     for codec in Compression::ALL.into_iter().skip(1) {
         let mut body = Vec::new();
         Compressor::new().compress(codec, codec.default_level(), &sample, &mut body).unwrap();
         decompressor.decompress(codec, &body).unwrap();
-        wanted += 200_000;
-        assert_eq!(decompressor.produced(), wanted, "{codec:?}");
+        expected += 200_000;
+        assert_eq!(decompressor.produced(), expected, "{codec:?}");
     }
     let mut body = Vec::new();
     Compressor::new().compress(Compression::Zstd, 3, &sample, &mut body).unwrap();
@@ -261,5 +261,5 @@ fn what_was_produced_is_counted_and_a_piece_that_failed_as_well() {
     for _ in 0..2 {
         decompressor.decompress(Compression::Zstd, &body).unwrap_err();
     }
-    assert_eq!(decompressor.produced(), wanted + 400_002);
+    assert_eq!(decompressor.produced(), expected + 400_002);
 }

@@ -29,7 +29,7 @@ fn malformed(what: &'static str) -> CompressionError {
     CompressionError::Malformed { codec: Compression::Zstd, what }
 }
 
-const BROKEN: CompressionError =
+const CORRUPT_FRAME: CompressionError =
     CompressionError::Malformed { codec: Compression::Zstd, what: "frame cannot be decompressed" };
 
 /// The decompression context, created on first use.
@@ -68,10 +68,10 @@ impl ZstdContext {
         for part in [first, rest] {
             let mut part = InBuffer::around(part);
             while part.pos() < part.src.len() {
-                missing = decoder.decompress_stream(&mut space, &mut part).map_err(|_| BROKEN)?;
+                missing = decoder.decompress_stream(&mut space, &mut part).map_err(|_| CORRUPT_FRAME)?;
             }
         }
-        if missing == 0 { Ok(space.pos()) } else { Err(malformed("frame is cut")) }
+        if missing == 0 { Ok(space.pos()) } else { Err(malformed("frame is truncated")) }
     }
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct ZstdStream<'a> {
     /// Bytes of the body in Kafka's last input buffer.
     last_buffer: usize,
     /// A frame has ended within those bytes.
-    may_be_cut: bool,
+    may_be_truncated: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +116,7 @@ enum State {
 impl<'a> ZstdStream<'a> {
     pub(super) fn new(context: &'a mut ZstdContext, input: &'a [u8], mode: Mode) -> ZstdStream<'a> {
         let last_buffer = input.len().saturating_sub(1) % KAFKA_INPUT + 1;
-        ZstdStream { context, input, mode, state: State::Start, last_buffer, may_be_cut: false }
+        ZstdStream { context, input, mode, state: State::Start, last_buffer, may_be_truncated: false }
     }
 
     pub(super) fn next_piece(&mut self, output: &mut Output) -> Result<bool, CompressionError> {
@@ -132,7 +132,7 @@ impl<'a> ZstdStream<'a> {
             *self.context = ZstdContext::default();
         }
         let bound = zstd_safe::decompress_bound(self.input).ok().and_then(|bound| usize::try_from(bound).ok());
-        let written = match (bound.filter(|bound| *bound <= ONE_CALL.min(output.room())), self.mode) {
+        let written = match (bound.filter(|bound| *bound <= ONE_CALL.min(output.spare_capacity())), self.mode) {
             (Some(bound), Mode::Produced) if can_check_in_place(self.input, bound) => {
                 self.context.stream_in_place(self.input, output.space(bound))?
             }
@@ -167,18 +167,18 @@ impl<'a> ZstdStream<'a> {
         if self.input.is_empty() && !within_frame {
             return Ok(false);
         }
-        let decoder = self.context.decoder.as_mut().expect("made by start, which comes first");
+        let decoder = self.context.decoder.as_mut().expect("initialized by start");
         let mut input = InBuffer::around(self.input);
         let size = if self.mode == Mode::Produced && !within_frame { KAFKA_PIECE } else { PIECE };
         let mut space = OutBuffer::around(output.space(size));
-        let hint = decoder.decompress_stream(&mut space, &mut input).map_err(|_| BROKEN)?;
+        let hint = decoder.decompress_stream(&mut space, &mut input).map_err(|_| CORRUPT_FRAME)?;
         let (read, written) = (input.pos(), space.pos());
         self.input = &self.input[read..];
         output.advance(written)?;
         if read == 0 && written == 0 && hint != 0 {
-            return if self.may_be_cut { Ok(false) } else { Err(malformed("frame is cut")) };
+            return if self.may_be_truncated { Ok(false) } else { Err(malformed("frame is truncated")) };
         }
-        self.may_be_cut |= hint == 0 && self.input.len() < self.last_buffer;
+        self.may_be_truncated |= hint == 0 && self.input.len() < self.last_buffer;
         self.state = State::Pieces { within_frame: hint != 0 };
         Ok(true)
     }
@@ -203,12 +203,12 @@ impl ZstdCompressor {
             context.set_parameter(CParameter::CompressionLevel(level)).map_err(|_| failed)?;
             self.0 = Some((level, context));
         }
-        let (_, context) = self.0.as_mut().expect("made above if it was not there");
+        let (_, context) = self.0.as_mut().expect("initialized above");
         // Reserve without zeroing, because most of the space is never touched.
         out.reserve(zstd_safe::compress_bound(input.len()));
         let at = out.len() as u64;
-        let mut behind = std::io::Cursor::new(out);
-        behind.set_position(at);
-        context.compress2(&mut behind, input).map(drop).map_err(|_| failed)
+        let mut appender = std::io::Cursor::new(out);
+        appender.set_position(at);
+        context.compress2(&mut appender, input).map(drop).map_err(|_| failed)
     }
 }

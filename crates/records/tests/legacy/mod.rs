@@ -108,9 +108,9 @@ fn malformed_wrappers_are_errors() {
         assert!(offsets(&bytes).is_err(), "{bytes:?}");
     }
     let mut decompressor = Decompressor::new(1 << 20);
-    for unfit in [[5, 5], [5, 4], [0, 1 << 31]] {
-        let bytes = wrapper(0, Compression::Snappy, unfit[1], &inner(0, &unfit));
-        assert!(LegacyMessage::first(&bytes).unwrap().to_batch(&mut decompressor).is_err(), "{unfit:?}");
+    for invalid in [[5, 5], [5, 4], [0, 1 << 31]] {
+        let bytes = wrapper(0, Compression::Snappy, invalid[1], &inner(0, &invalid));
+        assert!(LegacyMessage::first(&bytes).unwrap().to_batch(&mut decompressor).is_err(), "{invalid:?}");
     }
     decompressor.set_max_record_size(21);
     let error = LegacyMessage::first(&nested).unwrap().records(&mut decompressor).unwrap_err();

@@ -58,10 +58,10 @@ impl Assignor {
 /// Parses a comma-separated list of assignor names.
 pub(super) fn parse(key: &str, text: &str) -> Result<Vec<Assignor>, Error> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let unknown = |name| Error::config(key, format!("`{name}` is no assignor"));
+    let unknown = |name| Error::config(key, format!("`{name}` is not a known assignor"));
     let assignors: Vec<_> =
         names.map(|name| Assignor::from_name(name).ok_or_else(|| unknown(name))).collect::<Result<_, _>>()?;
-    if assignors.is_empty() { Err(Error::config(key, "names no assignor")) } else { Ok(assignors) }
+    if assignors.is_empty() { Err(Error::config(key, "must contain at least one assignor")) } else { Ok(assignors) }
 }
 
 /// A member's subscription, as sent to the group leader.
@@ -94,8 +94,8 @@ pub(super) type Assignment = BTreeMap<String, Vec<TopicPartition>>;
 pub(super) fn assign(assignor: Assignor, topics: &Topics, members: &[Participant]) -> Assignment {
     let subscribed: BTreeSet<&str> =
         members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect();
-    let there = topics.iter().filter(|(name, racks)| subscribed.contains(name.as_str()) && !racks.is_empty());
-    let topics: Vec<(&str, &[BTreeSet<String>])> = there.map(|(name, racks)| (name.as_str(), &racks[..])).collect();
+    let existing = topics.iter().filter(|(name, racks)| subscribed.contains(name.as_str()) && !racks.is_empty());
+    let topics: Vec<(&str, &[BTreeSet<String>])> = existing.map(|(name, racks)| (name.as_str(), &racks[..])).collect();
     let mut assignment: Assignment = members.iter().map(|member| (member.id.clone(), Vec::new())).collect();
     let assigned = match assignor {
         Assignor::Range => range::assign(&topics, members),
@@ -104,7 +104,7 @@ pub(super) fn assign(assignor: Assignor, topics: &Topics, members: &[Participant
         Assignor::CooperativeSticky => sticky::assign(&topics, members, sticky::Kind::Cooperative),
     };
     for (member, topic, partition) in assigned {
-        let list = assignment.get_mut(&members[member].id).expect("every member is there");
+        let list = assignment.get_mut(&members[member].id).expect("every member has an index");
         list.push(TopicPartition::new(topics[topic].0, partition_number(partition)));
     }
     for list in assignment.values_mut() {
@@ -114,17 +114,17 @@ pub(super) fn assign(assignor: Assignor, topics: &Topics, members: &[Participant
 }
 
 /// Assignments as (member, topic, partition) indexes.
-type Placed = Vec<(usize, usize, usize)>;
+type Placements = Vec<(usize, usize, usize)>;
 
-fn partition_number(place: usize) -> i32 {
-    i32::try_from(place).expect("partitions are numbered by i32")
+fn partition_number(index: usize) -> i32 {
+    i32::try_from(index).expect("partitions are numbered by i32")
 }
 
 /// Member indexes in Kafka's order: static members by instance id, then the others by member id.
 fn by_instance(members: &[Participant]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|place| {
-        let member = &members[*place];
+    order.sort_by_key(|index| {
+        let member = &members[*index];
         (member.instance.is_none(), member.instance.as_deref().unwrap_or(&member.id))
     });
     order
@@ -136,7 +136,7 @@ fn topics_of(members: &[Participant]) -> Vec<BTreeSet<&str>> {
 }
 
 /// Whether assignment is rack-aware: members and replicas share a rack, and some partition is not in every rack.
-fn racks_decide<'a>(
+fn is_rack_aware<'a>(
     of_members: &BTreeSet<&str>,
     of_partitions: impl Iterator<Item = &'a BTreeSet<String>> + Clone,
 ) -> bool {

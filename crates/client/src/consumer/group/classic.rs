@@ -1,10 +1,10 @@
 //! The state machine of the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup. One member, the leader,
-//! computes the assignment for the group; see `lead`.
+//! computes the assignment for the group; see `leader_state`.
 //!
 //! With an eager assignor, members revoke all partitions before they rejoin. With a cooperative one, they keep their
 //! partitions, revoke those that the new assignment removes, and rejoin so that other members can get them (KIP-429).
 
-mod lead;
+mod leader_state;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::assignor::{Assignor, Participant, Subscription, Topics};
 use super::config::{GroupConfig, wire_millis};
-use super::membership::{Answer, Change, Duties, Membership, Request, Step, Wanted};
+use super::membership::{Change, GroupResponse, MemberCore, Membership, Request, Step, TopicSubscription};
 use super::wire;
 use crate::admin::TopicPartition;
 use crate::error::{Error, check};
@@ -55,7 +55,7 @@ enum State {
 #[derive(Debug)]
 pub(super) struct Classic {
     config: Arc<GroupConfig>,
-    duties: Duties,
+    common: MemberCore,
     state: State,
     /// Whether the rebalance protocol is cooperative.
     cooperative: bool,
@@ -74,16 +74,16 @@ pub(super) struct Classic {
     /// Whether the revocation before the rejoin has been queued.
     prepared: bool,
     heartbeat_at: Instant,
-    lead: lead::Lead,
+    leader_state: leader_state::LeaderState,
 }
 
 impl Classic {
-    pub(super) fn new(config: Arc<GroupConfig>, duties: Duties, topics: BTreeSet<String>, now: Instant) -> Self {
+    pub(super) fn new(config: Arc<GroupConfig>, common: MemberCore, topics: BTreeSet<String>, now: Instant) -> Self {
         let cooperative = config.assignors.iter().all(|assignor| *assignor == Assignor::CooperativeSticky);
         let assignor = config.assignors[0];
         Self {
             config,
-            duties,
+            common,
             state: State::Out,
             cooperative,
             topics,
@@ -96,31 +96,31 @@ impl Classic {
             rejoin: Some("the consumer has subscribed"),
             prepared: false,
             heartbeat_at: now,
-            lead: lead::Lead::default(),
+            leader_state: leader_state::LeaderState::default(),
         }
     }
 
-    fn ask_to_rejoin(&mut self, reason: &'static str) {
-        tracing::debug!(group = self.config.group, reason, "is to join again");
+    fn request_rejoin(&mut self, reason: &'static str) {
+        tracing::debug!(group = self.config.group, reason, "rejoining the group");
         self.rejoin.get_or_insert(reason);
     }
 
     /// Resets the membership after the coordinator rejects the member id or generation.
-    fn forget(&mut self, member_too: bool) {
-        if member_too {
+    fn forget(&mut self, reset_member_id: bool) {
+        if reset_member_id {
             self.member.clear();
         }
         self.generation = NO_GENERATION;
         self.state = State::Out;
-        self.lead.end();
-        self.ask_to_rejoin("the member was not known to the group any more");
+        self.leader_state.end();
+        self.request_rejoin("the member is no longer in the group");
         self.lose();
     }
 
     fn lose(&mut self) {
         if !self.owned.is_empty() {
             let lost = std::mem::take(&mut self.owned);
-            self.duties.tell(Change::Lost(lost.into_iter().collect()));
+            self.common.push_change(Change::Lost(lost.into_iter().collect()));
         }
     }
 
@@ -130,11 +130,11 @@ impl Classic {
             return;
         }
         let (cooperative, topics) = (self.cooperative, &self.topics);
-        let given_up = |partition: &TopicPartition| !cooperative || !topics.contains(&*partition.topic);
-        let revoked: Vec<_> = self.owned.iter().filter(|partition| given_up(partition)).cloned().collect();
-        self.owned.retain(|partition| !given_up(partition));
+        let abandoned = |partition: &TopicPartition| !cooperative || !topics.contains(&*partition.topic);
+        let revoked: Vec<_> = self.owned.iter().filter(|partition| abandoned(partition)).cloned().collect();
+        self.owned.retain(|partition| !abandoned(partition));
         if !revoked.is_empty() {
-            self.duties.tell(Change::Revoke(revoked));
+            self.common.push_change(Change::Revoke(revoked));
         }
     }
 
@@ -199,12 +199,12 @@ impl Classic {
     }
 
     /// Builds the LeaveGroup request. A static member sends none, so it can return before its session expires.
-    fn farewell(&self) -> Option<Request> {
+    fn leave_request(&self) -> Option<Request> {
         (self.config.instance.is_none() && !self.member.is_empty()).then(|| {
             let member = MemberIdentity {
                 member_id: self.member.clone().into(),
                 group_instance_id: None,
-                reason: Some("the consumer has ended, or has not asked for records in time".into()),
+                reason: Some("the consumer is closing, or exceeded max.poll.interval.ms".into()),
             };
             let group_id = self.config.group.clone().into();
             Request::Leave(LeaveGroupRequest { group_id, members: vec![member], ..Default::default() })
@@ -212,9 +212,9 @@ impl Classic {
     }
 
     /// Leaves the group because the consumer missed `max.poll.interval.ms` and may be stuck.
-    fn expel(&mut self) {
-        tracing::warn!(group = self.config.group, "leaves the group: max.poll.interval.ms is over");
-        self.duties.expired = true;
+    fn on_poll_timeout(&mut self) {
+        tracing::warn!(group = self.config.group, "leaving the group: max.poll.interval.ms exceeded");
+        self.common.expired = true;
         self.lose();
         self.state = State::Leaving { end: false };
     }
@@ -222,20 +222,20 @@ impl Classic {
     /// Chooses the next step when no request is in flight.
     fn idle(&mut self, now: Instant) -> Step {
         let stable = matches!(self.state, State::Stable);
-        if self.duties.expired {
+        if self.common.expired {
             return Step::Wait(None);
         }
-        if self.duties.is_overdue(now) {
-            self.expel();
+        if self.common.is_overdue(now) {
+            self.on_poll_timeout();
             return self.next(now);
         }
         if self.rejoin.is_some() {
             self.prepare();
-            if self.duties.is_settled() {
+            if self.common.is_settled() {
                 return self.join().map_or_else(|error| self.fail(error), Step::Send);
             }
         }
-        let until = self.duties.poll_until(now);
+        let until = self.common.poll_until(now);
         if !stable {
             Step::Wait(Some(until))
         } else if now >= self.heartbeat_at {
@@ -246,17 +246,17 @@ impl Classic {
     }
 
     fn fail(&mut self, error: Error) -> Step {
-        tracing::warn!(group = self.config.group, %error, "can't be a member");
+        tracing::warn!(group = self.config.group, %error, "group membership failed");
         self.lose();
-        self.lead.end();
+        self.leader_state.end();
         self.state = State::Out;
-        self.ask_to_rejoin("the consumer has heard what was wrong");
-        self.duties.halt(error);
+        self.request_rejoin("retrying after a reported error");
+        self.common.halt(error);
         Step::Wait(None)
     }
 
     fn on_joined(&mut self, response: &JoinGroupResponse<'_>, now: Instant) {
-        self.duties.succeeded();
+        self.common.succeeded();
         self.member = response.member_id.to_string();
         self.generation = response.generation_id;
         let name = response.protocol_name.as_deref().unwrap_or_default();
@@ -267,11 +267,11 @@ impl Classic {
         self.assignor = *assignor;
         self.rejoin = None;
         self.heartbeat_at = now + self.config.heartbeat_interval;
-        self.lead.end();
+        self.leader_state.end();
         self.state = State::Syncing(Vec::new());
         if response.leader == response.member_id {
-            let members = lead::participants(response);
-            self.lead.begin(&members);
+            let members = leader_state::participants(response);
+            self.leader_state.begin(&members);
             if !response.skip_assignment {
                 self.state = State::Assigning(members);
             }
@@ -279,16 +279,16 @@ impl Classic {
     }
 
     fn on_synced(&mut self, response: &SyncGroupResponse<'_>) {
-        self.duties.succeeded();
+        self.common.succeeded();
         self.state = State::Stable;
         self.prepared = false;
         let Some(assigned) = wire::read_assignment(&response.assignment) else {
-            let message = Some("the leader's assignment can't be read".into());
+            let message = Some("cannot decode the leader's assignment".into());
             self.fail(Error::Broker { code: ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message });
             return;
         };
         if assigned.iter().any(|partition| !self.topics.contains(&*partition.topic)) {
-            self.ask_to_rejoin("the assignment is of an earlier subscription");
+            self.request_rejoin("the assignment is for an earlier subscription");
             return;
         }
         self.last = Some((assigned.clone(), self.generation));
@@ -297,32 +297,32 @@ impl Classic {
         let added: Vec<_> = assigned.difference(&self.owned).cloned().collect();
         self.owned = assigned;
         if !revoked.is_empty() {
-            self.duties.tell(Change::Revoke(revoked));
-            self.ask_to_rejoin("partitions were given up for others");
+            self.common.push_change(Change::Revoke(revoked));
+            self.request_rejoin("partitions were revoked");
         }
-        self.duties.tell(Change::Assign(added));
+        self.common.push_change(Change::Assign(added));
         if self.topics != self.joined {
-            self.ask_to_rejoin("the subscription has changed");
+            self.request_rejoin("the subscription has changed");
         }
     }
 
     /// Handles an error code from the coordinator.
-    fn on_refused(&mut self, code: ErrorCode, now: Instant) {
+    fn on_error(&mut self, code: ErrorCode, now: Instant) {
         let heartbeat = self.has_joined();
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
             | ErrorCode::NOT_COORDINATOR => {
-                self.duties.failed(now);
-                self.try_again();
+                self.common.failed(now);
+                self.retry_later();
             }
             ErrorCode::REBALANCE_IN_PROGRESS if matches!(self.state, State::Stable) => {
-                self.ask_to_rejoin("the group is divided anew");
+                self.request_rejoin("the group is rebalancing");
             }
-            ErrorCode::REBALANCE_IN_PROGRESS => self.join_again(),
+            ErrorCode::REBALANCE_IN_PROGRESS => self.rejoin_now(),
             ErrorCode::UNKNOWN_MEMBER_ID => {
                 if !heartbeat {
-                    self.duties.failed(now);
+                    self.common.failed(now);
                 }
                 self.forget(true);
             }
@@ -339,44 +339,48 @@ impl Classic {
     }
 
     /// Retries after a failed request. A failed JoinGroup or SyncGroup restarts the join.
-    fn try_again(&mut self) {
+    fn retry_later(&mut self) {
         if !self.has_joined() {
-            self.join_again();
+            self.rejoin_now();
         }
     }
 
-    fn join_again(&mut self) {
+    fn rejoin_now(&mut self) {
         self.state = State::Out;
-        self.ask_to_rejoin("the group could not be divided");
+        self.request_rejoin("the rebalance failed");
     }
 }
 
 impl Membership for Classic {
     fn next(&mut self, now: Instant) -> Step {
         if let State::Leaving { end } = self.state {
-            let farewell = self.farewell();
+            let leave_request = self.leave_request();
             if !end {
                 self.generation = NO_GENERATION;
                 self.member.clear();
-                self.ask_to_rejoin("the consumer asks for records again");
+                self.request_rejoin("the consumer resumed polling");
             }
             self.state = if end { State::Left } else { State::Out };
-            return farewell.map_or_else(|| self.next(now), Step::Send);
+            return leave_request.map_or_else(|| self.next(now), Step::Send);
         }
         if matches!(self.state, State::Left) {
             return Step::End;
         }
-        if self.duties.is_halted() {
+        if self.common.is_halted() {
             return Step::Wait(None);
         }
-        if let Some(until) = self.duties.pause(now) {
+        if let Some(until) = self.common.pause(now) {
             return Step::Wait(Some(until));
         }
         if let State::Assigning(members) = &self.state {
-            if !self.lead.knows_topics() {
-                return if now < self.heartbeat_at { Step::Learn(self.heartbeat_at) } else { self.heartbeat(now) };
+            if !self.leader_state.knows_topics() {
+                return if now < self.heartbeat_at {
+                    Step::FetchMetadata(self.heartbeat_at)
+                } else {
+                    self.heartbeat(now)
+                };
             }
-            match self.lead.assign(self.assignor, members) {
+            match self.leader_state.assign(self.assignor, members) {
                 Ok(assignments) => self.state = State::Syncing(assignments),
                 Err(error) => return self.fail(error),
             }
@@ -387,9 +391,9 @@ impl Membership for Classic {
         }
     }
 
-    fn received(&mut self, answer: &Answer<'_>, now: Instant) {
+    fn received(&mut self, outcome: &GroupResponse<'_>, now: Instant) {
         if self.is_leaving() || matches!(self.state, State::Left) {
-            if let Answer::Join(response) = answer
+            if let GroupResponse::Join(response) = outcome
                 && self.member.is_empty()
             {
                 // LeaveGroup needs this member id.
@@ -397,59 +401,59 @@ impl Membership for Classic {
             }
             return;
         }
-        match answer {
-            Answer::Leave(_) => return,
-            Answer::Failed(error) if error.is_retriable() => {
-                self.duties.failed(now);
-                return self.try_again();
+        match outcome {
+            GroupResponse::Leave(_) => return,
+            GroupResponse::Failed(error) if error.is_retriable() => {
+                self.common.failed(now);
+                return self.retry_later();
             }
-            Answer::Failed(error) => {
+            GroupResponse::Failed(error) => {
                 self.fail(error.clone());
                 return;
             }
             _ => {}
         }
-        let code = answer.code();
-        match answer {
-            Answer::Join(response) if code == ErrorCode::MEMBER_ID_REQUIRED => {
+        let code = outcome.code();
+        match outcome {
+            GroupResponse::Join(response) if code == ErrorCode::MEMBER_ID_REQUIRED => {
                 self.member = response.member_id.to_string();
                 self.state = State::Out;
             }
-            _ if check(code.0, None).is_err() => self.on_refused(code, now),
-            Answer::Join(response) => self.on_joined(response, now),
-            Answer::Sync(response) => self.on_synced(response),
-            _ => self.duties.succeeded(),
+            _ if check(code.0, None).is_err() => self.on_error(code, now),
+            GroupResponse::Join(response) => self.on_joined(response, now),
+            GroupResponse::Sync(response) => self.on_synced(response),
+            _ => self.common.succeeded(),
         }
     }
 
-    fn learnt(&mut self, topics: &Topics) {
-        if self.lead.learn(topics) {
-            self.ask_to_rejoin("partitions of the group's topics have changed");
+    fn on_metadata(&mut self, topics: &Topics) {
+        if self.leader_state.refresh(topics) {
+            self.request_rejoin("partitions of the group's topics have changed");
         }
     }
 
     fn named(&mut self, _: Vec<(Uuid, String)>, _: Instant) {}
 
     fn watched(&self) -> BTreeSet<String> {
-        self.topics.union(self.lead.topics()).cloned().collect()
+        self.topics.union(self.leader_state.topics()).cloned().collect()
     }
 
-    fn subscribe(&mut self, wanted: Wanted) {
-        let Wanted::Topics(topics) = wanted else { unreachable!("patterns are resolved before") };
+    fn subscribe(&mut self, subscribed_to: TopicSubscription) {
+        let TopicSubscription::Topics(topics) = subscribed_to else { unreachable!("the driver resolves patterns") };
         self.topics = topics;
         if self.topics != self.joined && matches!(self.state, State::Stable) {
-            self.ask_to_rejoin("the subscription has changed");
+            self.request_rejoin("the subscription has changed");
         }
     }
 
-    fn refused(&mut self, code: ErrorCode, identity: &GroupMetadata) {
+    fn on_commit_error(&mut self, code: ErrorCode, identity: &GroupMetadata) {
         if !matches!(self.state, State::Stable) || *identity != self.identity() {
             return;
         }
         match code {
             ErrorCode::UNKNOWN_MEMBER_ID => self.forget(true),
             ErrorCode::ILLEGAL_GENERATION => self.forget(false),
-            ErrorCode::REBALANCE_IN_PROGRESS => self.ask_to_rejoin("the group is divided anew"),
+            ErrorCode::REBALANCE_IN_PROGRESS => self.request_rejoin("the group is rebalancing"),
             ErrorCode::FENCED_INSTANCE_ID => {
                 self.fail(code.into());
             }
@@ -476,7 +480,7 @@ impl Membership for Classic {
         }
     }
 
-    fn duties(&mut self) -> &mut Duties {
-        &mut self.duties
+    fn common(&mut self) -> &mut MemberCore {
+        &mut self.common
     }
 }

@@ -82,10 +82,10 @@ impl GroupConfig {
     /// Rejects conflicting settings, as Kafka's consumer does.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let (excluded, reason): (&[&str], _) = match self.protocol {
-            GroupProtocol::Classic => (&["group.remote.assignor"], "has no meaning with group.protocol=classic"),
+            GroupProtocol::Classic => (&["group.remote.assignor"], "cannot be set with group.protocol=classic"),
             GroupProtocol::Consumer => (
                 &["partition.assignment.strategy", "session.timeout.ms", "heartbeat.interval.ms"],
-                "is the server's to decide with group.protocol=consumer",
+                "cannot be set with group.protocol=consumer, where the broker controls it",
             ),
         };
         if let Some(key) = excluded.iter().find(|key| self.set.contains(**key)) {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_contradict_each_other_are_refused() {
+    fn conflicting_settings_are_rejected() {
         assert!(set(&[("group.protocol", "CONSUMER"), ("group.remote.assignor", "range")]).is_ok());
         assert!(set(&[("group.protocol", "consumer"), ("session.timeout.ms", "9000")]).is_err());
         assert!(set(&[("group.remote.assignor", "range")]).is_err());

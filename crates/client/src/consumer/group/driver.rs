@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep_until};
 use super::Shared;
 use super::assignor::Topics;
 use super::config::{GroupConfig, GroupProtocol};
-use super::membership::{Answer, Membership, Request, Step, Wanted};
+use super::membership::{GroupResponse, Membership, Request, Step, TopicSubscription};
+use crate::abort_on_drop::AbortOnDrop;
 use crate::call::Target;
 use crate::client::Client;
 use crate::connection::Reply;
@@ -25,7 +26,6 @@ use crate::coordinators::CoordinatorKind;
 use crate::downgrade::{self, Downgrade};
 use crate::error::{Error, check};
 use crate::metadata::{Metadata, Topic};
-use crate::unless_dropped::UnlessDropped;
 
 /// Time allowed for a JoinGroup response beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
@@ -39,20 +39,20 @@ const CONSUMER_HEARTBEAT: RangeInclusive<i16> = 1..=i16::MAX;
 const METADATA_BY_ID: i16 = 12;
 
 /// Topic errors that are reported to the caller, with the Java client's messages.
-const REFUSALS: [(ErrorCode, &str); 2] = [
+const TOPIC_ERRORS: [(ErrorCode, &str); 2] = [
     (ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Not authorized to access topics"),
     (ErrorCode::INVALID_TOPIC_EXCEPTION, "Invalid topics"),
 ];
 
 /// Rejected topics and their error codes.
-type Refused = BTreeMap<String, ErrorCode>;
+type RejectedTopics = BTreeMap<String, ErrorCode>;
 
 /// The result of a metadata lookup.
-enum Seen {
+enum MetadataLookup {
     /// All topics that match the pattern.
     Matching(BTreeSet<String>),
     /// The metadata of the requested topics that exist.
-    Known { asked: BTreeSet<String>, topics: Topics, refused: Refused },
+    Known { requested: BTreeSet<String>, topics: Topics, rejected: RejectedTopics },
 }
 
 pub(super) struct Driver {
@@ -62,7 +62,7 @@ pub(super) struct Driver {
     config: Arc<GroupConfig>,
     shared: Arc<Shared>,
     /// The subscription that the driver last applied.
-    wanted: Wanted,
+    subscribed_to: TopicSubscription,
     /// The subscription pattern, if it is matched on the client.
     pattern: Option<Regex>,
     /// Whether the pattern must be resolved before joining.
@@ -72,71 +72,71 @@ pub(super) struct Driver {
     search_at: Instant,
     failures: u32,
     /// The metadata lookup and the topic name lookup in flight.
-    looking: Option<UnlessDropped<Seen>>,
-    naming: Option<UnlessDropped<Vec<(Uuid, String)>>>,
+    lookup_task: Option<AbortOnDrop<MetadataLookup>>,
+    name_task: Option<AbortOnDrop<Vec<(Uuid, String)>>>,
     /// The rejected topics last reported to the consumer, and when to report them again.
-    refused: Refused,
-    refuse_at: Instant,
+    rejected: RejectedTopics,
+    report_at: Instant,
 }
 
 impl Driver {
     pub(super) fn new(client: Client, config: Arc<GroupConfig>, shared: Arc<Shared>) -> Self {
-        let wanted = shared.wanted.lock().clone();
+        let subscribed_to = shared.subscribed_to.lock().clone();
         let now = Instant::now();
         let mut driver = Self {
-            connections: client.own_connections(),
+            connections: client.dedicated_connections(),
             client,
             config,
             shared,
-            wanted: wanted.clone(),
+            subscribed_to: subscribed_to.clone(),
             pattern: None,
             unresolved: false,
             watch_at: now,
             search_at: now,
             failures: 0,
-            looking: None,
-            naming: None,
-            refused: Refused::new(),
-            refuse_at: now,
+            lookup_task: None,
+            name_task: None,
+            rejected: RejectedTopics::new(),
+            report_at: now,
         };
-        driver.follow(wanted);
+        driver.apply_subscription(subscribed_to);
         driver
     }
 
     pub(super) async fn run(mut self) {
-        self.follow_group().await;
+        self.run_membership().await;
         self.connections.close(Duration::ZERO).await;
     }
 
     /// Runs the state machine until the member has left.
-    async fn follow_group(&mut self) {
+    async fn run_membership(&mut self) {
         loop {
-            let wanted = self.shared.wanted.lock().clone();
-            if wanted != self.wanted {
-                self.follow(wanted);
+            let subscribed_to = self.shared.subscribed_to.lock().clone();
+            if subscribed_to != self.subscribed_to {
+                self.apply_subscription(subscribed_to);
             }
             let leaving = self.machine(|machine| machine.is_leaving());
             if Instant::now() >= self.watch_at && !leaving {
-                self.look();
+                self.start_lookup();
             }
             let unresolved = self.unresolved && !leaving;
             let step = if unresolved { Step::Wait(None) } else { self.machine(|machine| machine.next(Instant::now())) };
-            if self.machine(|machine| machine.duties().has_news()) {
-                self.shared.wake_holder();
+            if self.machine(|machine| machine.common().has_events()) {
+                self.shared.wake_consumer();
             }
             match step {
-                Step::Send(request) => self.ask(&request).await,
-                Step::Learn(until) => {
+                Step::Send(request) => self.send_request(&request).await,
+                Step::FetchMetadata(until) => {
                     if self.failures == 0 {
-                        self.look();
+                        self.start_lookup();
                     }
-                    self.rest(Some(until)).await;
+                    self.wait(Some(until)).await;
                 }
                 Step::Name(ids, until) => {
-                    self.naming.get_or_insert_with(|| UnlessDropped::spawn(names(self.client.clone(), ids)));
-                    self.rest(Some(until)).await;
+                    self.name_task.get_or_insert_with(|| AbortOnDrop::spawn(names(self.client.clone(), ids)));
+                    self.wait(Some(until)).await;
                 }
-                Step::Wait(until) => self.rest(until).await,
+                Step::Wait(until) => self.wait(until).await,
                 Step::End => return,
             }
         }
@@ -147,23 +147,23 @@ impl Driver {
     }
 
     /// Waits for the deadline, a notification from the consumer, or a lookup result.
-    async fn rest(&mut self, until: Option<Instant>) {
-        let watch_at = self.looking.is_none().then_some(self.watch_at);
+    async fn wait(&mut self, until: Option<Instant>) {
+        let watch_at = self.lookup_task.is_none().then_some(self.watch_at);
         let until = until.into_iter().chain(watch_at).min();
-        let (looking, naming) = (&mut self.looking, &mut self.naming);
-        let (seen, named) = tokio::select! {
+        let (lookup_task, name_task) = (&mut self.lookup_task, &mut self.name_task);
+        let (lookup, named) = tokio::select! {
             biased;
-            seen = unless_none(looking.as_mut()) => (Some(seen), None),
-            named = unless_none(naming.as_mut()) => (None, Some(named)),
+            lookup = unless_none(lookup_task.as_mut()) => (Some(lookup), None),
+            named = unless_none(name_task.as_mut()) => (None, Some(named)),
             () = self.shared.woken.notified() => return,
             () = unless_none(until.map(sleep_until)) => return,
         };
-        if let Some(seen) = seen {
-            self.looking = None;
-            self.saw(seen);
+        if let Some(lookup) = lookup {
+            self.lookup_task = None;
+            self.on_lookup(lookup);
         }
         if let Some(named) = named {
-            self.naming = None;
+            self.name_task = None;
             self.machine(|machine| machine.named(named.unwrap_or_default(), Instant::now()));
         }
     }
@@ -183,116 +183,119 @@ impl Driver {
     }
 
     /// Applies a new subscription.
-    fn follow(&mut self, wanted: Wanted) {
-        self.wanted = wanted.clone();
-        self.looking = None;
+    fn apply_subscription(&mut self, subscribed_to: TopicSubscription) {
+        self.subscribed_to = subscribed_to.clone();
+        self.lookup_task = None;
         (self.pattern, self.unresolved, self.watch_at) = (None, false, Instant::now());
-        match wanted {
-            Wanted::Pattern(pattern) if self.config.protocol == GroupProtocol::Classic => {
-                self.pattern = Some(whole(&pattern).expect("the consumer has checked it"));
+        match subscribed_to {
+            TopicSubscription::Pattern(pattern) if self.config.protocol == GroupProtocol::Classic => {
+                self.pattern = Some(anchored_regex(&pattern).expect("subscribe_pattern validated it"));
                 (self.unresolved, self.search_at) = (true, Instant::now());
             }
-            wanted => self.machine(|machine| machine.subscribe(wanted)),
+            subscribed_to => self.machine(|machine| machine.subscribe(subscribed_to)),
         }
     }
 
     /// Starts a metadata lookup, unless one is in flight.
-    fn look(&mut self) {
-        if self.looking.is_some() {
+    fn start_lookup(&mut self) {
+        if self.lookup_task.is_some() {
             return;
         }
         let now = Instant::now();
         self.watch_at = now + self.config.heartbeat_interval;
         let client = self.client.clone();
         if let Some(pattern) = self.pattern.clone().filter(|_| now >= self.search_at) {
-            self.looking = Some(UnlessDropped::spawn(search(client, pattern, self.config.exclude_internal)));
+            self.lookup_task = Some(AbortOnDrop::spawn(search(client, pattern, self.config.exclude_internal)));
             return;
         }
-        let asked = self.machine(|machine| machine.watched());
-        if !asked.is_empty() {
+        let requested = self.machine(|machine| machine.watched());
+        if !requested.is_empty() {
             // Do not recreate a deleted topic that matched the pattern.
             let create = self.config.create_topics && self.pattern.is_none();
-            self.looking = Some(UnlessDropped::spawn(learn(client, asked, create)));
+            self.lookup_task = Some(AbortOnDrop::spawn(fetch_topics(client, requested, create)));
         }
     }
 
     /// Handles the result of a metadata lookup.
-    fn saw(&mut self, seen: Result<Seen, Error>) {
+    fn on_lookup(&mut self, lookup: Result<MetadataLookup, Error>) {
         let now = Instant::now();
-        match seen {
-            Err(error) => return self.trouble(error),
-            Ok(Seen::Matching(topics)) => {
-                self.machine(|machine| machine.subscribe(Wanted::Topics(topics)));
+        match lookup {
+            Err(error) => return self.on_lookup_error(error),
+            Ok(MetadataLookup::Matching(topics)) => {
+                self.machine(|machine| machine.subscribe(TopicSubscription::Topics(topics)));
                 self.unresolved = false;
                 (self.search_at, self.watch_at) = (now + self.client.config().metadata_max_age, now);
             }
             // The watched topics changed during the lookup.
-            Ok(Seen::Known { asked, .. }) if asked != self.machine(|machine| machine.watched()) => self.watch_at = now,
-            Ok(Seen::Known { asked, topics, refused }) => {
-                if topics.len() < asked.len() {
+            Ok(MetadataLookup::Known { requested, .. }) if requested != self.machine(|machine| machine.watched()) => {
+                self.watch_at = now
+            }
+            Ok(MetadataLookup::Known { requested, topics, rejected }) => {
+                if topics.len() < requested.len() {
                     self.watch_at = self.watch_at.min(now + self.client.config().retry_backoff.max);
                 }
-                self.tell_refused(refused, now);
-                self.machine(|machine| machine.learnt(&topics));
+                self.report_rejected(rejected, now);
+                self.machine(|machine| machine.on_metadata(&topics));
             }
         }
         self.failures = 0;
     }
 
     /// Handles a failed metadata lookup, which is retried after a backoff.
-    fn trouble(&mut self, error: Error) {
-        tracing::debug!(%error, "no metadata");
+    fn on_lookup_error(&mut self, error: Error) {
+        tracing::debug!(%error, "metadata lookup failed");
         self.failures = self.failures.saturating_add(1);
         self.watch_at = Instant::now() + self.client.retry_delay(self.failures);
         if !error.is_retriable() {
-            self.machine(|machine| machine.duties().report(error));
+            self.machine(|machine| machine.common().report(error));
         }
     }
 
     /// Reports rejected topics to the consumer, periodically and whenever they change.
-    fn tell_refused(&mut self, refused: Refused, now: Instant) {
-        if self.refused == refused && now < self.refuse_at {
+    fn report_rejected(&mut self, rejected: RejectedTopics, now: Instant) {
+        if self.rejected == rejected && now < self.report_at {
             return;
         }
-        self.refuse_at = now + self.client.config().metadata_max_age;
-        if let Some(error) = refusal(&refused) {
-            self.machine(|machine| machine.duties().report(error));
+        self.report_at = now + self.client.config().metadata_max_age;
+        if let Some(error) = rejection_error(&rejected) {
+            self.machine(|machine| machine.common().report(error));
         }
-        self.refused = refused;
+        self.rejected = rejected;
     }
 
-    async fn ask(&mut self, request: &Request) {
-        let patience = self.client.config().request_timeout;
-        let join = patience.max(self.config.max_poll_interval.saturating_add(JOIN_GRACE));
-        let heard = match request {
+    async fn send_request(&mut self, request: &Request) {
+        let request_timeout = self.client.config().request_timeout;
+        let join = request_timeout.max(self.config.max_poll_interval.saturating_add(JOIN_GRACE));
+        let responded = match request {
             Request::Join(request) => {
                 let versions = if request.group_instance_id.is_some() { STATIC_JOIN } else { ANY };
                 let reply = self.exchange(request, versions, join).await;
-                reply.map(|reply| self.hear(read(&reply).map(Answer::Join)))
+                reply.map(|reply| self.on_response(read(&reply).map(GroupResponse::Join)))
             }
             Request::Sync(request) => {
                 let reply = self.exchange(request, ANY, join).await;
-                reply.map(|reply| self.hear(read(&reply).map(Answer::Sync)))
+                reply.map(|reply| self.on_response(read(&reply).map(GroupResponse::Sync)))
             }
             Request::Heartbeat(request) => {
-                let reply = self.exchange(request, ANY, patience.min(self.config.session_timeout)).await;
-                reply.map(|reply| self.hear(read(&reply).map(Answer::Heartbeat)))
+                let reply = self.exchange(request, ANY, request_timeout.min(self.config.session_timeout)).await;
+                reply.map(|reply| self.on_response(read(&reply).map(GroupResponse::Heartbeat)))
             }
             Request::Leave(request) => {
                 // Never cancelled: a member that missed its poll deadline has cleared its member id and could not
                 // resend this.
-                let reply = async { self.send(request, ANY, downgrade::leave_group, patience).await?.await }.await;
-                return self.hear(read(&reply).map(Answer::Leave));
+                let reply =
+                    async { self.send(request, ANY, downgrade::leave_group, request_timeout).await?.await }.await;
+                return self.on_response(read(&reply).map(GroupResponse::Leave));
             }
             Request::ConsumerHeartbeat(request) => {
-                let reply = self.exchange(request, CONSUMER_HEARTBEAT, patience).await;
-                reply.map(|reply| self.hear(read(&reply).map(Answer::ConsumerHeartbeat)))
+                let reply = self.exchange(request, CONSUMER_HEARTBEAT, request_timeout).await;
+                reply.map(|reply| self.on_response(read(&reply).map(GroupResponse::ConsumerHeartbeat)))
             }
         };
-        if heard.is_none() && matches!(request, Request::Join(_) | Request::Sync(_)) {
+        if responded.is_none() && matches!(request, Request::Join(_) | Request::Sync(_)) {
             // A broker responds in order, so LeaveGroup would wait on this connection until the rebalance ends.
-            let given_up = std::mem::replace(&mut self.connections, self.client.own_connections());
-            given_up.close(Duration::ZERO).await;
+            let abandoned = std::mem::replace(&mut self.connections, self.client.dedicated_connections());
+            abandoned.close(Duration::ZERO).await;
         }
     }
 
@@ -302,14 +305,14 @@ impl Driver {
         &self,
         request: &R,
         versions: RangeInclusive<i16>,
-        patience: Duration,
+        request_timeout: Duration,
     ) -> Option<Result<Reply<R>, Error>> {
-        let sent = match self.unless_leaving(self.send(request, versions, |_, _| None, patience)).await? {
+        let sent = match self.unless_leaving(self.send(request, versions, |_, _| None, request_timeout)).await? {
             Ok(sent) => sent,
             Err(error) => return Some(Err(error)),
         };
-        let who = self.machine(|machine| machine.identity());
-        if who.member.is_empty() && who.instance.is_none() {
+        let identity = self.machine(|machine| machine.identity());
+        if identity.member.is_empty() && identity.instance.is_none() {
             // The coordinator immediately assigns and reserves a member id. Wait for it, because LeaveGroup needs it to
             // free the reservation.
             return Some(sent.await);
@@ -323,29 +326,29 @@ impl Driver {
         request: &R,
         versions: RangeInclusive<i16>,
         downgrade: Downgrade<R>,
-        patience: Duration,
+        request_timeout: Duration,
     ) -> Result<impl Future<Output = Result<Reply<R>, Error>>, Error> {
         let coordinator = self.client.coordinator(CoordinatorKind::Group, &self.config.group).await?;
         let node = Node::Broker(coordinator.id);
         let connection = self.connections.get(node, &coordinator.host, coordinator.port).await?;
         let version = connection.versions().highest(R::KEY, &versions)?;
         let older = downgrade(request, version);
-        let pending = connection.send(older.as_ref().unwrap_or(request), version, patience).await?;
+        let pending = connection.send(older.as_ref().unwrap_or(request), version, request_timeout).await?;
         Ok(async move { self.client.unless_gone(&coordinator, pending).await })
     }
 
     /// Passes a request's result to the state machine.
-    fn hear(&self, answer: Result<Answer<'_>, Error>) {
-        let answer = answer.unwrap_or_else(Answer::Failed);
-        let error = match &answer {
-            Answer::Failed(error) => Some(error.clone()),
+    fn on_response(&self, outcome: Result<GroupResponse<'_>, Error>) {
+        let outcome = outcome.unwrap_or_else(GroupResponse::Failed);
+        let error = match &outcome {
+            GroupResponse::Failed(error) => Some(error.clone()),
             other => check(other.code().0, None).err(),
         };
         if let Some(error) = error {
-            tracing::debug!(%error, "was not answered as hoped");
-            self.client.note_error(self.coordinator(), &error);
+            tracing::debug!(%error, "group request failed");
+            self.client.handle_error(self.coordinator(), &error);
         }
-        self.machine(|machine| machine.received(&answer, Instant::now()));
+        self.machine(|machine| machine.received(&outcome, Instant::now()));
     }
 
     fn coordinator(&self) -> Target<'_> {
@@ -369,22 +372,23 @@ async fn unless_none<F: Future>(future: Option<F>) -> F::Output {
 ///
 /// # Errors
 /// [`Error::Config`] for an invalid pattern.
-pub(super) fn whole(pattern: &str) -> Result<Regex, Error> {
-    let wrong = |error| Error::config("subscription", format!("`{pattern}` is no regular expression: {error}"));
+pub(super) fn anchored_regex(pattern: &str) -> Result<Regex, Error> {
+    let wrong =
+        |error| Error::config("subscription", format!("`{pattern}` is not a valid regular expression: {error}"));
     Regex::new(&format!("^(?:{pattern})$")).map_err(wrong)
 }
 
 /// Lists the topics that match the pattern.
-async fn search(client: Client, pattern: Regex, exclude_internal: bool) -> Result<Seen, Error> {
+async fn search(client: Client, pattern: Regex, exclude_internal: bool) -> Result<MetadataLookup, Error> {
     let metadata = client.all_topics().await?;
     let matches = |topic: &&Arc<Topic>| pattern.is_match(&topic.name) && !(topic.is_internal && exclude_internal);
-    Ok(Seen::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect()))
+    Ok(MetadataLookup::Matching(metadata.topics().filter(matches).map(|topic| topic.name.to_string()).collect()))
 }
 
 /// Returns topic metadata, refreshing stale entries. Topics that do not exist are omitted.
-async fn learn(client: Client, asked: BTreeSet<String>, create: bool) -> Result<Seen, Error> {
-    let (mut topics, mut refused) = (Topics::new(), Refused::new());
-    for name in &asked {
+async fn fetch_topics(client: Client, requested: BTreeSet<String>, create: bool) -> Result<MetadataLookup, Error> {
+    let (mut topics, mut rejected) = (Topics::new(), RejectedTopics::new());
+    for name in &requested {
         match client.topic(name, create).await {
             Ok(topic) => {
                 topics.insert(name.clone(), racks(&client.known(), &topic));
@@ -393,20 +397,20 @@ async fn learn(client: Client, asked: BTreeSet<String>, create: bool) -> Result<
                 // `REBOOTSTRAP_REQUIRED` is about the cluster and says nothing of the topic.
                 let code = error.code().filter(|code| *code != ErrorCode::REBOOTSTRAP_REQUIRED);
                 let Some(code) = code else { return Err(error) };
-                tracing::debug!(topic = name, %error, "is not there");
-                if REFUSALS.iter().any(|(refusal, _)| *refusal == code) {
-                    refused.insert(name.clone(), code);
+                tracing::debug!(topic = name, %error, "topic is unavailable");
+                if TOPIC_ERRORS.iter().any(|(rejection_error, _)| *rejection_error == code) {
+                    rejected.insert(name.clone(), code);
                 }
             }
         }
     }
-    Ok(Seen::Known { asked, topics, refused })
+    Ok(MetadataLookup::Known { requested, topics, rejected })
 }
 
 /// The error to report for rejected topics. Authorization failures take precedence.
-fn refusal(refused: &Refused) -> Option<Error> {
-    REFUSALS.iter().find_map(|(code, text)| {
-        let names: Vec<&str> = refused.iter().filter(|(_, of)| *of == code).map(|(name, _)| name.as_str()).collect();
+fn rejection_error(rejected: &RejectedTopics) -> Option<Error> {
+    TOPIC_ERRORS.iter().find_map(|(code, text)| {
+        let names: Vec<&str> = rejected.iter().filter(|(_, of)| *of == code).map(|(name, _)| name.as_str()).collect();
         let message = || format!("{text}: [{}]", names.join(", "));
         (!names.is_empty()).then(|| Error::Broker { code: *code, message: Some(message().into()) })
     })

@@ -34,20 +34,20 @@ pub(crate) enum Change {
 
 /// A member's subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum TopicSubscription {
     /// These topics.
     Topics(BTreeSet<String>),
     /// All topics whose whole name matches the regular expression.
     Pattern(String),
 }
 
-impl Wanted {
+impl TopicSubscription {
     /// # Errors
     /// [`Error::Config`] for an invalid regular expression. With the consumer protocol, the coordinator validates it
     /// instead.
     pub(crate) fn check(&self, protocol: GroupProtocol) -> Result<(), Error> {
         match self {
-            Self::Pattern(pattern) if protocol == GroupProtocol::Classic => driver::whole(pattern).map(drop),
+            Self::Pattern(pattern) if protocol == GroupProtocol::Classic => driver::anchored_regex(pattern).map(drop),
             _ => Ok(()),
         }
     }
@@ -58,8 +58,8 @@ impl Wanted {
 pub(super) enum Step {
     /// Send a request to the coordinator, and pass the result to [`Membership::received`].
     Send(Request),
-    /// Fetch the watched topics' metadata for [`Membership::learnt`], waiting no longer than the deadline.
-    Learn(Instant),
+    /// Fetch the watched topics' metadata for [`Membership::on_metadata`], waiting no longer than the deadline.
+    FetchMetadata(Instant),
     /// Resolve these topic ids for [`Membership::named`], waiting no longer than the deadline.
     Name(Vec<Uuid>, Instant),
     /// Wait for the deadline or the next event.
@@ -80,7 +80,7 @@ pub(super) enum Request {
 
 /// The result of a request.
 #[derive(Debug)]
-pub(super) enum Answer<'a> {
+pub(super) enum GroupResponse<'a> {
     Join(JoinGroupResponse<'a>),
     Sync(SyncGroupResponse<'a>),
     Heartbeat(HeartbeatResponse),
@@ -90,7 +90,7 @@ pub(super) enum Answer<'a> {
     Failed(Error),
 }
 
-impl Answer<'_> {
+impl GroupResponse<'_> {
     /// The response's top-level error code.
     pub(super) fn code(&self) -> ErrorCode {
         ErrorCode(match self {
@@ -109,28 +109,28 @@ pub(super) trait Membership: Debug + Send {
     /// Returns the next step.
     fn next(&mut self, now: Instant) -> Step;
     /// Handles the result of the last step's request.
-    fn received(&mut self, answer: &Answer<'_>, now: Instant);
+    fn received(&mut self, outcome: &GroupResponse<'_>, now: Instant);
     /// Handles topic metadata. Omitted topics do not exist.
-    fn learnt(&mut self, topics: &Topics);
+    fn on_metadata(&mut self, topics: &Topics);
     /// Handles resolved topic names. Omitted topics do not exist or are not known yet.
     fn named(&mut self, topics: Vec<(Uuid, String)>, now: Instant);
     /// Topics whose metadata the member needs.
     fn watched(&self) -> BTreeSet<String>;
     /// Replaces the subscription.
-    fn subscribe(&mut self, wanted: Wanted);
+    fn subscribe(&mut self, subscribed_to: TopicSubscription);
     /// Handles the rejection of a request sent as `identity`, such as a commit.
-    fn refused(&mut self, code: ErrorCode, identity: &GroupMetadata);
+    fn on_commit_error(&mut self, code: ErrorCode, identity: &GroupMetadata);
     /// Starts leaving the group, and abandons any request in flight.
     fn leave(&mut self);
     fn is_leaving(&self) -> bool;
     /// The member's current identity.
     fn identity(&self) -> GroupMetadata;
-    fn duties(&mut self) -> &mut Duties;
+    fn common(&mut self) -> &mut MemberCore;
 }
 
 /// State between the member and its consumer: pending changes and errors, the poll deadline, and the retry backoff.
 #[derive(Debug)]
-pub(super) struct Duties {
+pub(super) struct MemberCore {
     changes: VecDeque<Change>,
     /// The deadline for the consumer's next poll.
     poll_until: Instant,
@@ -151,7 +151,7 @@ pub(super) struct Duties {
     not_before: Option<Instant>,
 }
 
-impl Duties {
+impl MemberCore {
     pub(super) fn new(max_poll: Duration, backoff: Backoff, rng: Rng, now: Instant) -> Self {
         Self {
             changes: VecDeque::new(),
@@ -186,7 +186,7 @@ impl Duties {
         if self.polling { now + self.max_poll } else { self.poll_until }
     }
 
-    pub(super) fn tell(&mut self, change: Change) {
+    pub(super) fn push_change(&mut self, change: Change) {
         self.losses += u64::from(matches!(change, Change::Lost(_)));
         self.changes.push_back(change);
     }
@@ -197,7 +197,7 @@ impl Duties {
     }
 
     /// Whether a change or an error is pending.
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_events(&self) -> bool {
         !self.changes.is_empty() || self.error.is_some()
     }
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::assignor::Topics;
 use super::config::{GroupConfig, wire_millis};
-use super::membership::{Answer, Change, Duties, Membership, Request, Step, Wanted};
+use super::membership::{Change, GroupResponse, MemberCore, Membership, Request, Step, TopicSubscription};
 use crate::admin::TopicPartition;
 use crate::error::{Error, check};
 use crate::producer::GroupMetadata;
@@ -26,7 +26,7 @@ const JOIN: i32 = 0;
 /// Member epoch sent to leave.
 const LEAVE: i32 = -1;
 /// Member epoch sent by a static member that leaves and may return.
-const LEAVE_FOR_A_WHILE: i32 = -2;
+const LEAVE_STATIC: i32 = -2;
 
 /// A topic id and partition number.
 type Partition = (Uuid, i32);
@@ -47,13 +47,13 @@ enum State {
 #[derive(Debug)]
 pub(super) struct Reconciling {
     config: Arc<GroupConfig>,
-    duties: Duties,
+    common: MemberCore,
     state: State,
     member: String,
     epoch: i32,
-    wanted: Wanted,
+    subscribed_to: TopicSubscription,
     /// The subscription last sent to the coordinator. `None` after a failure, which forces a full heartbeat.
-    told: Option<Wanted>,
+    sent_subscription: Option<TopicSubscription>,
     /// The target assignment.
     target: BTreeSet<Partition>,
     /// Names of all topic ids resolved so far.
@@ -63,7 +63,7 @@ pub(super) struct Reconciling {
     /// The value of `owned` when the consumer last had no pending changes.
     held: BTreeSet<Partition>,
     /// Whether the owned partitions need to be reported to the coordinator.
-    tell_owned: bool,
+    report_owned: bool,
     interval: Duration,
     heartbeat_at: Instant,
     /// When to retry unresolved topic ids.
@@ -71,21 +71,26 @@ pub(super) struct Reconciling {
 }
 
 impl Reconciling {
-    pub(super) fn new(config: Arc<GroupConfig>, mut duties: Duties, wanted: Wanted, now: Instant) -> Self {
-        let member = Uuid::random(|bytes| duties.rng.fill(bytes)).to_string();
+    pub(super) fn new(
+        config: Arc<GroupConfig>,
+        mut common: MemberCore,
+        subscribed_to: TopicSubscription,
+        now: Instant,
+    ) -> Self {
+        let member = Uuid::random(|bytes| common.rng.fill(bytes)).to_string();
         Self {
             config,
-            duties,
+            common,
             state: State::Joining,
             member,
             epoch: JOIN,
-            wanted,
-            told: None,
+            subscribed_to,
+            sent_subscription: None,
             target: BTreeSet::new(),
             names: BTreeMap::new(),
             owned: BTreeSet::new(),
             held: BTreeSet::new(),
-            tell_owned: false,
+            report_owned: false,
             interval: Duration::from_secs(5),
             heartbeat_at: now,
             name_at: now,
@@ -102,36 +107,36 @@ impl Reconciling {
         let lost = self.partitions(self.owned.iter());
         self.owned.clear();
         self.target.clear();
-        self.tell_owned = false;
+        self.report_owned = false;
         if !lost.is_empty() {
-            self.duties.tell(Change::Lost(lost));
+            self.common.push_change(Change::Lost(lost));
         }
     }
 
     /// Rejoins after the coordinator rejects the member id or epoch.
     fn rejoin(&mut self) {
-        tracing::debug!(group = self.config.group, member = self.member, epoch = self.epoch, "is to join again");
+        tracing::debug!(group = self.config.group, member = self.member, epoch = self.epoch, "rejoining the group");
         self.lose();
-        (self.state, self.epoch, self.told) = (State::Joining, JOIN, None);
+        (self.state, self.epoch, self.sent_subscription) = (State::Joining, JOIN, None);
     }
 
     fn fail(&mut self, error: Error) {
-        tracing::warn!(group = self.config.group, %error, "can't be a member");
+        tracing::warn!(group = self.config.group, %error, "group membership failed");
         self.rejoin();
-        self.duties.halt(error);
+        self.common.halt(error);
     }
 
     /// Leaves the group because the consumer missed `max.poll.interval.ms` and may be stuck.
-    fn expel(&mut self) {
-        tracing::warn!(group = self.config.group, "leaves the group: max.poll.interval.ms is over");
-        self.duties.expired = true;
+    fn on_poll_timeout(&mut self) {
+        tracing::warn!(group = self.config.group, "leaving the group: max.poll.interval.ms exceeded");
+        self.common.expired = true;
         self.lose();
         self.state = State::Leaving { end: false };
     }
 
     /// Queues the changes that lead to the target assignment, once the consumer has applied all earlier ones.
     fn reconcile(&mut self) {
-        if !self.duties.is_settled() {
+        if !self.common.is_settled() {
             return;
         }
         self.held.clone_from(&self.owned);
@@ -141,12 +146,12 @@ impl Reconciling {
         }
         let revoked = self.partitions(self.owned.difference(&self.target));
         if !revoked.is_empty() {
-            self.duties.tell(Change::Revoke(revoked));
+            self.common.push_change(Change::Revoke(revoked));
         }
         let added = self.partitions(named.difference(&self.owned));
-        self.duties.tell(Change::Assign(added));
+        self.common.push_change(Change::Assign(added));
         self.owned = named;
-        self.tell_owned = true;
+        self.report_owned = true;
     }
 
     /// Unresolved topic ids in the target assignment.
@@ -157,10 +162,10 @@ impl Reconciling {
 
     fn heartbeat(&mut self, now: Instant) -> Step {
         self.heartbeat_at = now + self.interval;
-        let all = self.told.is_none();
-        let settled = self.duties.is_settled();
-        let owned = (all || (self.tell_owned && settled)).then(|| by_topic(&self.held));
-        self.tell_owned &= !settled;
+        let all = self.sent_subscription.is_none();
+        let settled = self.common.is_settled();
+        let owned = (all || (self.report_owned && settled)).then(|| by_topic(&self.held));
+        self.report_owned &= !settled;
         let mut request = self.request(self.epoch);
         request.topic_partitions = owned;
         if all {
@@ -168,15 +173,15 @@ impl Reconciling {
             request.rebalance_timeout_ms = wire_millis(self.config.max_poll_interval);
             request.server_assignor = self.config.remote_assignor.clone().map(Into::into);
         }
-        if self.told.as_ref() != Some(&self.wanted) {
-            let (names, regex) = match &self.wanted {
-                Wanted::Topics(topics) => (topics.iter().cloned().map(Into::into).collect(), None),
-                Wanted::Pattern(regex) => (Vec::new(), Some(regex.clone())),
+        if self.sent_subscription.as_ref() != Some(&self.subscribed_to) {
+            let (names, regex) = match &self.subscribed_to {
+                TopicSubscription::Topics(topics) => (topics.iter().cloned().map(Into::into).collect(), None),
+                TopicSubscription::Pattern(regex) => (Vec::new(), Some(regex.clone())),
             };
-            let had_regex = matches!(self.told, Some(Wanted::Pattern(_)));
+            let had_regex = matches!(self.sent_subscription, Some(TopicSubscription::Pattern(_)));
             request.subscribed_topic_names = Some(names);
             request.subscribed_topic_regex = regex.or_else(|| had_regex.then(String::new)).map(Into::into);
-            self.told = Some(self.wanted.clone());
+            self.sent_subscription = Some(self.subscribed_to.clone());
         }
         Step::Send(Request::ConsumerHeartbeat(request))
     }
@@ -192,8 +197,8 @@ impl Reconciling {
         }
     }
 
-    fn farewell(&self) -> Step {
-        let epoch = if self.config.instance.is_some() { LEAVE_FOR_A_WHILE } else { LEAVE };
+    fn leave_request(&self) -> Step {
+        let epoch = if self.config.instance.is_some() { LEAVE_STATIC } else { LEAVE };
         Step::Send(Request::ConsumerHeartbeat(self.request(epoch)))
     }
 
@@ -202,12 +207,12 @@ impl Reconciling {
         if response.member_epoch < 0 {
             return;
         }
-        self.duties.succeeded();
+        self.common.succeeded();
         self.epoch = response.member_epoch;
         self.interval = Duration::from_millis(response.heartbeat_interval_ms.max(1).unsigned_abs().into());
         if self.state == State::Joining {
             self.state = State::Member;
-            self.duties.tell(Change::Assign(Vec::new()));
+            self.common.push_change(Change::Assign(Vec::new()));
         }
         if let Some(assignment) = &response.assignment {
             let partitions = assignment
@@ -216,28 +221,28 @@ impl Reconciling {
                 .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
             self.target = partitions.collect();
             // Acknowledge the assignment even if it is unchanged.
-            self.tell_owned = true;
+            self.report_owned = true;
         }
     }
 
     /// Handles an error code in a heartbeat response.
-    fn on_refused(&mut self, code: ErrorCode, message: Option<&str>, now: Instant) {
+    fn on_error(&mut self, code: ErrorCode, message: Option<&str>, now: Instant) {
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
             | ErrorCode::NOT_COORDINATOR => {
-                self.told = None;
-                self.duties.failed(now);
+                self.sent_subscription = None;
+                self.common.failed(now);
             }
             // The member recovers once it is authorized to describe the topics.
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                self.told = None;
-                self.duties.failed(now);
-                self.duties.report(Error::Broker { code, message: message.map(Into::into) });
+                self.sent_subscription = None;
+                self.common.failed(now);
+                self.common.report(Error::Broker { code, message: message.map(Into::into) });
             }
             ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH => {
                 if self.state == State::Joining {
-                    self.duties.failed(now);
+                    self.common.failed(now);
                 }
                 self.rejoin();
             }
@@ -252,61 +257,61 @@ impl Membership for Reconciling {
             State::Left => return Step::End,
             State::Leaving { end } => {
                 self.state = if end { State::Left } else { State::Joining };
-                let farewell = self.farewell();
-                (self.epoch, self.told) = (JOIN, None);
-                return farewell;
+                let leave_request = self.leave_request();
+                (self.epoch, self.sent_subscription) = (JOIN, None);
+                return leave_request;
             }
             _ => {}
         }
-        if self.duties.is_halted() || self.duties.expired {
+        if self.common.is_halted() || self.common.expired {
             return Step::Wait(None);
         }
-        if let Some(until) = self.duties.pause(now) {
+        if let Some(until) = self.common.pause(now) {
             return Step::Wait(Some(until));
         }
         if self.state == State::Joining {
             self.held.clear();
-            return if self.duties.is_settled() { self.heartbeat(now) } else { Step::Wait(None) };
+            return if self.common.is_settled() { self.heartbeat(now) } else { Step::Wait(None) };
         }
-        if self.duties.is_overdue(now) {
-            self.expel();
+        if self.common.is_overdue(now) {
+            self.on_poll_timeout();
             return self.next(now);
         }
         self.reconcile();
-        if self.told.as_ref() != Some(&self.wanted) || now >= self.heartbeat_at {
+        if self.sent_subscription.as_ref() != Some(&self.subscribed_to) || now >= self.heartbeat_at {
             return self.heartbeat(now);
         }
-        let until = self.heartbeat_at.min(self.duties.poll_until(now));
+        let until = self.heartbeat_at.min(self.common.poll_until(now));
         let unnamed = self.unnamed();
         if !unnamed.is_empty() && now >= self.name_at {
             return Step::Name(unnamed, until);
         }
-        if self.duties.is_settled() && self.tell_owned {
+        if self.common.is_settled() && self.report_owned {
             return self.heartbeat(now);
         }
         Step::Wait(Some(if unnamed.is_empty() { until } else { until.min(self.name_at) }))
     }
 
-    fn received(&mut self, answer: &Answer<'_>, now: Instant) {
-        if self.is_leaving() || self.state == State::Left || self.duties.expired {
+    fn received(&mut self, outcome: &GroupResponse<'_>, now: Instant) {
+        if self.is_leaving() || self.state == State::Left || self.common.expired {
             return;
         }
-        match answer {
-            Answer::Failed(error) if error.is_retriable() => {
+        match outcome {
+            GroupResponse::Failed(error) if error.is_retriable() => {
                 // The coordinator may not have received the request, so resend all fields.
-                self.told = None;
-                self.duties.failed(now);
+                self.sent_subscription = None;
+                self.common.failed(now);
             }
-            Answer::Failed(error) => self.fail(error.clone()),
-            Answer::ConsumerHeartbeat(response) => match check(response.error_code, None) {
+            GroupResponse::Failed(error) => self.fail(error.clone()),
+            GroupResponse::ConsumerHeartbeat(response) => match check(response.error_code, None) {
                 Ok(()) => self.on_heartbeat(response),
-                Err(_) => self.on_refused(answer.code(), response.error_message.as_deref(), now),
+                Err(_) => self.on_error(outcome.code(), response.error_message.as_deref(), now),
             },
             _ => {}
         }
     }
 
-    fn learnt(&mut self, _: &Topics) {}
+    fn on_metadata(&mut self, _: &Topics) {}
 
     fn named(&mut self, topics: Vec<(Uuid, String)>, now: Instant) {
         self.names.extend(topics);
@@ -315,14 +320,14 @@ impl Membership for Reconciling {
 
     fn watched(&self) -> BTreeSet<String> {
         // Requesting their metadata auto-creates the topics, if the cluster allows that.
-        if let Wanted::Topics(topics) = &self.wanted { topics.clone() } else { BTreeSet::new() }
+        if let TopicSubscription::Topics(topics) = &self.subscribed_to { topics.clone() } else { BTreeSet::new() }
     }
 
-    fn subscribe(&mut self, wanted: Wanted) {
-        self.wanted = wanted;
+    fn subscribe(&mut self, subscribed_to: TopicSubscription) {
+        self.subscribed_to = subscribed_to;
     }
 
-    fn refused(&mut self, code: ErrorCode, identity: &GroupMetadata) {
+    fn on_commit_error(&mut self, code: ErrorCode, identity: &GroupMetadata) {
         if self.state != State::Member || *identity != self.identity() {
             return;
         }
@@ -353,8 +358,8 @@ impl Membership for Reconciling {
         }
     }
 
-    fn duties(&mut self) -> &mut Duties {
-        &mut self.duties
+    fn common(&mut self) -> &mut MemberCore {
+        &mut self.common
     }
 }
 

@@ -125,7 +125,7 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
 }
 
 fn count(length: usize) -> i32 {
-    i32::try_from(length).expect("there are fewer partitions than i32 has numbers")
+    i32::try_from(length).expect("the partition count fits in an i32")
 }
 
 fn write<'a>(value: &impl Message<'a>) -> Result<Vec<u8>, EncodeError> {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_sticky_member_had_is_read_with_and_without_generation() {
+    fn sticky_user_data_is_read_with_and_without_a_generation() {
         let partitions = [TopicPartition::new("a", 0), TopicPartition::new("a", 3)];
         let bytes = write_previous_assignment(&partitions, 4).unwrap();
         assert_eq!(previous_assignment(&bytes), Some((partitions.to_vec(), Some(4))));

@@ -34,7 +34,7 @@ use rustc_hash::FxHashMap;
 use tokio::io::duplex;
 use tokio::time::Instant;
 
-use crate::test_peer::{Came, Peer, quick};
+use crate::test_peer::{Peer, ReceivedRequest, quick};
 use crate::{Client, TopicPartition};
 use group::Group;
 
@@ -72,11 +72,11 @@ impl Log {
         self.batches.push(bytes);
     }
 
-    /// Up to `most` batches starting at offset `from`, followed by a truncated batch.
-    fn read(&self, from: i64, most: usize) -> Vec<u8> {
-        let wanted = |bytes: &&Vec<u8>| Batch::parse(bytes).unwrap().last_offset() >= from;
-        let mut batches = self.batches.iter().filter(wanted);
-        let mut bytes: Vec<u8> = batches.by_ref().take(most).flatten().copied().collect();
+    /// Up to `max` batches starting at offset `from`, followed by a truncated batch.
+    fn read(&self, from: i64, max: usize) -> Vec<u8> {
+        let is_requested = |bytes: &&Vec<u8>| Batch::parse(bytes).unwrap().last_offset() >= from;
+        let mut batches = self.batches.iter().filter(is_requested);
+        let mut bytes: Vec<u8> = batches.by_ref().take(max).flatten().copied().collect();
         if let Some(next) = batches.next() {
             bytes.extend_from_slice(&next[..next.len() / 2]);
         }
@@ -86,12 +86,12 @@ impl Log {
 
 /// The fault injected into a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Fate {
-    Sound,
-    LostBefore,
-    LostAfter,
+enum Fault {
+    None,
+    RequestLost,
+    ResponseLost,
     /// Rejects the request, its session or each of its partitions.
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 #[derive(Debug)]
@@ -101,7 +101,7 @@ pub(super) struct State {
     next_session: i32,
     pub(super) random: Rng,
     /// Percentage of requests that get a fault.
-    pub(super) trouble: u32,
+    pub(super) fault_percent: u32,
     pub(super) committed: BTreeMap<i32, i64>,
     /// Error codes for the next commits.
     pub(super) commit_codes: Vec<ErrorCode>,
@@ -120,7 +120,7 @@ pub(super) struct State {
     /// How long a commit takes.
     pub(super) commit_delay: Duration,
     /// Commits of earlier generations are rejected.
-    pub(super) least_generation: i32,
+    pub(super) min_generation: i32,
     /// Metadata requests close the connection.
     pub(super) no_metadata: bool,
     /// The topic's error code in Metadata responses.
@@ -152,7 +152,7 @@ impl Connector for Fake {
 
 impl Fake {
     /// Creates partitions whose logs have `batches` batches of one to five records.
-    pub(super) fn new(seed: u64, trouble: u32, partitions: usize, batches: usize) -> Self {
+    pub(super) fn new(seed: u64, fault_percent: u32, partitions: usize, batches: usize) -> Self {
         let mut random = Rng::with_seed(seed);
         let log = |_| {
             let mut log = Log { leader: 1, ..Log::default() };
@@ -164,7 +164,7 @@ impl Fake {
             sessions: FxHashMap::default(),
             next_session: 1,
             random: Rng::with_seed(seed),
-            trouble,
+            fault_percent,
             committed: BTreeMap::new(),
             commit_codes: Vec::new(),
             fetches: Vec::new(),
@@ -175,7 +175,7 @@ impl Fake {
             group: Group { epoch: 1, ..Group::default() },
             commits: Vec::new(),
             commit_delay: Duration::ZERO,
-            least_generation: -1,
+            min_generation: -1,
             no_metadata: false,
             topic_code: ErrorCode::NONE,
             no_offsets: false,
@@ -194,88 +194,88 @@ impl Fake {
 
     /// Serves a connection to the broker with this id, which is its port too.
     async fn serve(self, id: i32, mut peer: Peer) {
-        while let Some(came) = peer.try_next().await {
-            let (request, version) = (came.id, came.version);
-            let fate = self.fate(came.api);
-            if fate == Fate::LostBefore {
+        while let Some(received) = peer.try_next().await {
+            let (request, version) = (received.id, received.version);
+            let fault = self.fault(received.api);
+            if fault == Fault::RequestLost {
                 return;
             }
             // The state lock must not be held while a response is written.
-            match came.api {
-                ApiKey::API_VERSIONS => peer.answer(request, version, &versions()).await,
+            match received.api {
+                ApiKey::API_VERSIONS => peer.respond(request, version, &versions()).await,
                 ApiKey::METADATA if self.0.lock().no_metadata => return,
                 ApiKey::METADATA => {
                     let response = self.0.lock().metadata();
-                    peer.answer(request, version, &response).await;
+                    peer.respond(request, version, &response).await;
                 }
                 ApiKey::FETCH => {
                     self.0.lock().fetched_at.push(Instant::now());
-                    let (response, bytes) = self.0.lock().fetch(id, &came, fate);
+                    let (response, bytes) = self.0.lock().fetch(id, &received, fault);
                     if response.responses.is_empty() {
                         tokio::time::sleep(Duration::from_millis(20)).await;
                     }
-                    if fate == Fate::LostAfter {
+                    if fault == Fault::ResponseLost {
                         return;
                     }
                     let throttle_time_ms = self.0.lock().throttle_time_ms;
                     let response = FetchResponse { throttle_time_ms, ..with_records(response, &bytes) };
-                    peer.answer(request, version, &response).await;
+                    peer.respond(request, version, &response).await;
                 }
                 ApiKey::LIST_OFFSETS => {
-                    let response = self.0.lock().list_offsets(id, &came, fate);
-                    peer.answer(request, version, &response).await;
+                    let response = self.0.lock().list_offsets(id, &received, fault);
+                    peer.respond(request, version, &response).await;
                 }
                 ApiKey::OFFSET_FOR_LEADER_EPOCH => {
-                    let response = self.0.lock().epoch_ends(&came, fate);
-                    peer.answer(request, version, &response).await;
+                    let response = self.0.lock().epoch_ends(&received, fault);
+                    peer.respond(request, version, &response).await;
                 }
                 ApiKey::FIND_COORDINATOR => {
                     let coordinator = Coordinator { node_id: 1, host: "pipe".into(), port: 1, ..Default::default() };
                     let response = FindCoordinatorResponse { coordinators: vec![coordinator], ..Default::default() };
-                    peer.answer(request, version, &response).await;
+                    peer.respond(request, version, &response).await;
                 }
                 ApiKey::OFFSET_FETCH => {
-                    let response = self.0.lock().committed(&came);
-                    peer.answer(request, version, &response).await;
+                    let response = self.0.lock().committed(&received);
+                    peer.respond(request, version, &response).await;
                 }
                 ApiKey::OFFSET_COMMIT => {
                     let delay = self.0.lock().commit_delay;
                     tokio::time::sleep(delay).await;
-                    let response = self.0.lock().commit(&came);
-                    peer.answer(request, version, &response).await;
+                    let response = self.0.lock().commit(&received);
+                    peer.respond(request, version, &response).await;
                 }
                 other => {
                     let delay =
                         if other == ApiKey::JOIN_GROUP { self.0.lock().group.join_delay } else { Duration::ZERO };
                     tokio::time::sleep(delay).await;
-                    let reply = self.0.lock().group.reply(&came);
-                    reply.unwrap_or_else(|| panic!("{other} is not served")).send(&mut peer, &came).await;
+                    let reply = self.0.lock().group.reply(&received);
+                    reply.unwrap_or_else(|| panic!("{other} is not served")).send(&mut peer, &received).await;
                 }
             }
         }
     }
 
-    fn fate(&self, api: ApiKey) -> Fate {
+    fn fault(&self, api: ApiKey) -> Fault {
         let mut state = self.0.lock();
-        let is_subject = [ApiKey::FETCH, ApiKey::LIST_OFFSETS, ApiKey::OFFSET_FOR_LEADER_EPOCH].contains(&api);
-        if !is_subject || state.random.u32(..100) >= state.trouble {
-            return Fate::Sound;
+        let may_fail = [ApiKey::FETCH, ApiKey::LIST_OFFSETS, ApiKey::OFFSET_FOR_LEADER_EPOCH].contains(&api);
+        if !may_fail || state.random.u32(..100) >= state.fault_percent {
+            return Fault::None;
         }
         match state.random.u32(..8) {
-            0 => Fate::LostBefore,
-            1 => Fate::LostAfter,
+            0 => Fault::RequestLost,
+            1 => Fault::ResponseLost,
             2 => {
                 let count = state.logs.len();
-                let place = state.random.usize(..count);
-                let log = &mut state.logs[place];
+                let index = state.random.usize(..count);
+                let log = &mut state.logs[index];
                 (log.leader, log.epoch) = (log.leader % BROKERS + 1, log.epoch + 1);
-                Fate::Sound
+                Fault::None
             }
-            3 => Fate::Refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
-            4 => Fate::Refused(ErrorCode::INVALID_FETCH_SESSION_EPOCH),
-            5 => Fate::Refused(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            6 => Fate::Refused(ErrorCode::OFFSET_NOT_AVAILABLE),
-            _ => Fate::Refused(ErrorCode::UNKNOWN_SERVER_ERROR),
+            3 => Fault::Rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
+            4 => Fault::Rejected(ErrorCode::INVALID_FETCH_SESSION_EPOCH),
+            5 => Fault::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            6 => Fault::Rejected(ErrorCode::OFFSET_NOT_AVAILABLE),
+            _ => Fault::Rejected(ErrorCode::UNKNOWN_SERVER_ERROR),
         }
     }
 }
@@ -283,22 +283,22 @@ impl Fake {
 type Data = (FetchResponse<'static>, BTreeMap<i32, Vec<u8>>);
 
 impl State {
-    fn fetch(&mut self, id: i32, came: &Came, fate: Fate) -> Data {
-        let request: FetchRequest<'_> = came.body();
-        let refused = |code: ErrorCode| (FetchResponse { error_code: code.0, ..Default::default() }, BTreeMap::new());
+    fn fetch(&mut self, id: i32, received: &ReceivedRequest, fault: Fault) -> Data {
+        let request: FetchRequest<'_> = received.body();
+        let rejected = |code: ErrorCode| (FetchResponse { error_code: code.0, ..Default::default() }, BTreeMap::new());
         let key = (id, request.session_id);
-        let of_session = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
-        if let Fate::Refused(code) = fate
-            && of_session.contains(&code)
+        let session_errors = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
+        if let Fault::Rejected(code) = fault
+            && session_errors.contains(&code)
         {
             self.sessions.remove(&key);
-            return refused(code);
+            return rejected(code);
         }
         let session_id = match request.session_epoch {
             -1 => {
                 assert!(self.sessions.remove(&key).is_some(), "a session is ended once");
                 self.ended += 1;
-                return refused(ErrorCode::NONE);
+                return rejected(ErrorCode::NONE);
             }
             0 => {
                 self.sessions.remove(&key);
@@ -307,8 +307,8 @@ impl State {
                 self.next_session
             }
             epoch => match self.sessions.get_mut(&key) {
-                None => return refused(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
-                Some(session) if session.epoch != epoch => return refused(ErrorCode::INVALID_FETCH_SESSION_EPOCH),
+                None => return rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
+                Some(session) if session.epoch != epoch => return rejected(ErrorCode::INVALID_FETCH_SESSION_EPOCH),
                 Some(session) => {
                     session.epoch += 1;
                     request.session_id
@@ -316,13 +316,13 @@ impl State {
             },
         };
         let session = self.sessions.get_mut(&(id, session_id)).unwrap();
-        let told = request.topics.iter().flat_map(|topic| {
+        let reported = request.topics.iter().flat_map(|topic| {
             assert_eq!(topic.topic_id, TOPIC_ID);
             &topic.partitions
         });
         let before = session.partitions.len();
         let mut count = 0;
-        for partition in told {
+        for partition in reported {
             count += 1;
             session.partitions.insert(partition.partition, (partition.fetch_offset, partition.current_leader_epoch));
         }
@@ -333,15 +333,15 @@ impl State {
         let partitions: Vec<_> = session.partitions.iter().map(|(partition, at)| (*partition, *at)).collect();
         self.fetches.push((id, count));
         let mut bytes = BTreeMap::new();
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for (partition, (offset, epoch)) in partitions {
-            let (data, records) = self.read(id, partition, offset, epoch, fate);
+            let (data, records) = self.read(id, partition, offset, epoch, fault);
             if is_new || data.error_code != 0 || data.preferred_read_replica >= 0 || !records.is_empty() {
                 bytes.insert(partition, records);
-                answers.push(data);
+                results.push(data);
             }
         }
-        let topic = FetchableTopicResponse { topic_id: TOPIC_ID, partitions: answers, ..Default::default() };
+        let topic = FetchableTopicResponse { topic_id: TOPIC_ID, partitions: results, ..Default::default() };
         let responses = if topic.partitions.is_empty() { Vec::new() } else { vec![topic] };
         (FetchResponse { session_id, responses, ..Default::default() }, bytes)
     }
@@ -352,14 +352,14 @@ impl State {
         partition: i32,
         offset: i64,
         epoch: i32,
-        fate: Fate,
+        fault: Fault,
     ) -> (PartitionData<'static>, Vec<u8>) {
         let is_empty = self.empty.contains(&id);
         let log = &self.logs[partition as usize];
         let is_replica = log.preferred == Some(id);
         let end = if is_empty { 0 } else { log.end() };
-        let code = match fate {
-            Fate::Refused(code) => code,
+        let code = match fault {
+            Fault::Rejected(code) => code,
             _ if log.leader != id && !is_replica => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             _ if epoch < log.epoch => ErrorCode::FENCED_LEADER_EPOCH,
             _ if epoch > log.epoch => ErrorCode::UNKNOWN_LEADER_EPOCH,
@@ -383,89 +383,90 @@ impl State {
             data.preferred_read_replica = preferred;
             return (data, Vec::new());
         }
-        let most = self.random.usize(1..4);
-        (data, self.logs[partition as usize].read(offset, most))
+        let max = self.random.usize(1..4);
+        (data, self.logs[partition as usize].read(offset, max))
     }
 
-    fn list_offsets(&self, id: i32, came: &Came, fate: Fate) -> ListOffsetsResponse<'static> {
-        let request: ListOffsetsRequest<'_> = came.body();
-        let answer = request.topics[0].partitions.iter().map(|asked| {
-            let log = &self.logs[asked.partition_index as usize];
-            let code = match fate {
-                Fate::Refused(code) => code,
+    fn list_offsets(&self, id: i32, received: &ReceivedRequest, fault: Fault) -> ListOffsetsResponse<'static> {
+        let request: ListOffsetsRequest<'_> = received.body();
+        let response = request.topics[0].partitions.iter().map(|requested| {
+            let log = &self.logs[requested.partition_index as usize];
+            let code = match fault {
+                Fault::Rejected(code) => code,
                 _ if self.no_offsets => ErrorCode::OFFSET_NOT_AVAILABLE,
                 _ if log.leader != id => ErrorCode::NOT_LEADER_OR_FOLLOWER,
                 _ => ErrorCode::NONE,
             };
-            let found = match asked.timestamp {
+            let found = match requested.timestamp {
                 -2 => log.start,
                 -1 => log.end(),
                 time if time - 1000 < log.end() => (time - 1000).max(log.start),
                 _ => -1,
             };
             ListOffsetsPartitionResponse {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 error_code: code.0,
                 offset: if code == ErrorCode::NONE { found } else { -1 },
                 ..Default::default()
             }
         });
-        let topic = ListOffsetsTopicResponse { name: TOPIC.into(), partitions: answer.collect() };
+        let topic = ListOffsetsTopicResponse { name: TOPIC.into(), partitions: response.collect() };
         ListOffsetsResponse { topics: vec![topic], ..Default::default() }
     }
 
-    fn epoch_ends(&self, came: &Came, fate: Fate) -> OffsetForLeaderEpochResponse<'static> {
-        let request: OffsetForLeaderEpochRequest<'_> = came.body();
-        let answer = request.topics[0].partitions.iter().map(|asked| {
-            let log = &self.logs[asked.partition as usize];
-            let error_code = if let Fate::Refused(code) = fate { code.0 } else { 0 };
+    fn epoch_ends(&self, received: &ReceivedRequest, fault: Fault) -> OffsetForLeaderEpochResponse<'static> {
+        let request: OffsetForLeaderEpochRequest<'_> = received.body();
+        let response = request.topics[0].partitions.iter().map(|requested| {
+            let log = &self.logs[requested.partition as usize];
+            let error_code = if let Fault::Rejected(code) = fault { code.0 } else { 0 };
             let batches = log.batches.iter().map(|bytes| Batch::parse(bytes).unwrap());
-            let before = batches.rev().find(|batch| batch.partition_leader_epoch() <= asked.leader_epoch);
+            let before = batches.rev().find(|batch| batch.partition_leader_epoch() <= requested.leader_epoch);
             EpochEndOffset {
-                partition: asked.partition,
+                partition: requested.partition,
                 error_code,
                 leader_epoch: before.map_or(-1, |batch| batch.partition_leader_epoch()),
                 end_offset: before.map_or(-1, |batch| batch.next_offset()),
             }
         });
-        let topic = OffsetForLeaderTopicResult { topic: TOPIC.into(), partitions: answer.collect() };
+        let topic = OffsetForLeaderTopicResult { topic: TOPIC.into(), partitions: response.collect() };
         OffsetForLeaderEpochResponse { topics: vec![topic], ..Default::default() }
     }
 
-    fn committed(&self, came: &Came) -> OffsetFetchResponse<'static> {
-        let request: OffsetFetchRequest<'_> = came.body();
-        let asked = &request.groups[0].topics.as_ref().unwrap()[0];
-        let partitions = asked.partition_indexes.iter().map(|partition| OffsetFetchResponsePartitions {
+    fn committed(&self, received: &ReceivedRequest) -> OffsetFetchResponse<'static> {
+        let request: OffsetFetchRequest<'_> = received.body();
+        let requested = &request.groups[0].topics.as_ref().unwrap()[0];
+        let partitions = requested.partition_indexes.iter().map(|partition| OffsetFetchResponsePartitions {
             partition_index: *partition,
             committed_offset: self.committed.get(partition).copied().unwrap_or(-1),
             ..Default::default()
         });
         let topic = OffsetFetchResponseTopics {
-            name: if came.version < 10 { TOPIC.into() } else { "".into() },
-            topic_id: asked.topic_id,
+            name: if received.version < 10 { TOPIC.into() } else { "".into() },
+            topic_id: requested.topic_id,
             partitions: partitions.collect(),
         };
         let group = OffsetFetchResponseGroup { group_id: "g".into(), topics: vec![topic], error_code: 0 };
         OffsetFetchResponse { groups: vec![group], ..Default::default() }
     }
 
-    fn commit(&mut self, came: &Came) -> OffsetCommitResponse<'static> {
-        let request: OffsetCommitRequest<'_> = came.body();
-        let is_late = request.generation_id_or_member_epoch < self.least_generation;
+    fn commit(&mut self, received: &ReceivedRequest) -> OffsetCommitResponse<'static> {
+        let request: OffsetCommitRequest<'_> = received.body();
+        let is_late = request.generation_id_or_member_epoch < self.min_generation;
         let late = is_late.then_some(ErrorCode::ILLEGAL_GENERATION);
         let code = late.or_else(|| self.commit_codes.pop()).unwrap_or(ErrorCode::NONE);
-        let asked = &request.topics[0];
-        let offsets = asked.partitions.iter().map(|partition| (partition.partition_index, partition.committed_offset));
+        let requested = &request.topics[0];
+        let offsets =
+            requested.partitions.iter().map(|partition| (partition.partition_index, partition.committed_offset));
         self.commits.push((request.generation_id_or_member_epoch, offsets.collect()));
-        let partitions = asked.partitions.iter().map(|partition| {
+        let partitions = requested.partitions.iter().map(|partition| {
             if code == ErrorCode::NONE {
                 self.committed.insert(partition.partition_index, partition.committed_offset);
             }
             OffsetCommitResponsePartition { partition_index: partition.partition_index, error_code: code.0 }
         });
         let partitions = partitions.collect();
-        let name = if came.version < 10 { TOPIC.into() } else { "".into() };
-        let topic = OffsetCommitResponseTopic { name, topic_id: asked.topic_id, partitions };
+        let name = if received.version < 10 { TOPIC.into() } else { "".into() };
+        let topic = OffsetCommitResponseTopic { name, topic_id: requested.topic_id, partitions };
         OffsetCommitResponse { topics: vec![topic], ..Default::default() }
     }
 

@@ -36,7 +36,7 @@ async fn receive_all(fake: &Fake, consumer: &mut Consumer, partitions: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_go_out_while_no_metadata_can_be_had() {
+async fn heartbeats_continue_while_metadata_is_unavailable() {
     let fake = Fake::new(1, 0, 1, 3);
     fake.0.lock().group.assigned = vec![0];
     // One topic is missing, so its metadata is requested repeatedly.
@@ -51,7 +51,7 @@ async fn heartbeats_go_out_while_no_metadata_can_be_had() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_that_may_not_be_read_is_told_once_and_read_when_it_may() {
+async fn an_unauthorized_topic_is_reported_once_and_consumed_once_authorized() {
     for protocol in ["classic", "consumer"] {
         for code in [ErrorCode::TOPIC_AUTHORIZATION_FAILED, ErrorCode::INVALID_TOPIC_EXCEPTION] {
             let fake = Fake::new(1, 0, 1, 3);
@@ -71,7 +71,7 @@ async fn a_topic_that_may_not_be_read_is_told_once_and_read_when_it_may() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_not_be_a_member_hears_of_it_and_tries_again() {
+async fn a_rejected_join_is_reported_and_retried() {
     for protocol in ["classic", "consumer"] {
         let fake = Fake::new(1, 0, 1, 3);
         fake.0.lock().group.assigned = vec![0];
@@ -86,7 +86,7 @@ async fn who_may_not_be_a_member_hears_of_it_and_tries_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_while_it_gives_up_a_part_commits_the_rest_too() {
+async fn leaving_during_a_partial_revocation_commits_all_partitions() {
     let fake = Fake::new(1, 0, 2, 3);
     fake.0.lock().group.assigned = vec![0, 1];
     let mut consumer = member(&fake, "consumer", &[TOPIC]);
@@ -105,7 +105,7 @@ async fn who_leaves_while_it_gives_up_a_part_commits_the_rest_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_stops_waiting_for_the_end_of_its_subscription_reads_nothing_more() {
+async fn a_cancelled_unsubscribe_still_stops_consuming() {
     let fake = Fake::new(1, 0, 1, 3);
     fake.0.lock().group.assigned = vec![0];
     let mut consumer = member(&fake, "consumer", &[TOPIC]);
@@ -122,7 +122,7 @@ async fn who_stops_waiting_for_the_end_of_its_subscription_reads_nothing_more() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_that_waits_is_sent_in_the_name_in_which_it_was_begun() {
+async fn a_queued_commit_keeps_the_member_identity_that_it_started_with() {
     let fake = Fake::new(1, 0, 1, 3);
     fake.0.lock().group.assigned = vec![0];
     let mut consumer = member(&fake, "consumer", &[TOPIC]);
@@ -146,7 +146,7 @@ async fn a_commit_that_waits_is_sent_in_the_name_in_which_it_was_begun() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_waits_while_the_group_is_divided_anew_and_the_member_keeps_what_it_has() {
+async fn a_commit_waits_for_a_rebalance_in_which_the_member_keeps_its_partitions() {
     let fake = Fake::new(1, 0, 1, 3);
     let client = quick().retry_backoff(SECOND / 10, SECOND).build_over(Arc::new(fake.clone())).unwrap();
     let builder = client.consumer().set("partition.assignment.strategy", "cooperative-sticky").unwrap();
@@ -155,7 +155,7 @@ async fn a_commit_waits_while_the_group_is_divided_anew_and_the_member_keeps_wha
     {
         let mut state = fake.0.lock();
         (state.group.codes, state.group.join_delay) = (vec![ErrorCode::REBALANCE_IN_PROGRESS], 5 * SECOND);
-        (state.group.epoch, state.least_generation) = (2, 2);
+        (state.group.epoch, state.min_generation) = (2, 2);
     }
     // The member was asked to rejoin, and has done so.
     assert!(consumer.poll(4 * SECOND).await.unwrap().is_none());
@@ -167,7 +167,7 @@ async fn a_commit_waits_while_the_group_is_divided_anew_and_the_member_keeps_wha
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_lost_its_place_in_the_group_commits_nothing_until_it_has_joined_again() {
+async fn a_fenced_member_commits_nothing_until_it_has_rejoined() {
     let fake = Fake::new(1, 0, 1, 3);
     let mut consumer = member(&fake, "classic", &[TOPIC]);
     receive_all(&fake, &mut consumer, 1).await;
@@ -190,7 +190,7 @@ async fn who_has_lost_its_place_in_the_group_commits_nothing_until_it_has_joined
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_while_the_group_is_divided_anew_does_not_wait_for_the_others() {
+async fn leaving_does_not_wait_for_a_rebalance() {
     let fake = Fake::new(1, 0, 1, 3);
     let mut consumer = member(&fake, "classic", &[TOPIC]);
     receive_all(&fake, &mut consumer, 1).await;
@@ -201,14 +201,14 @@ async fn who_leaves_while_the_group_is_divided_anew_does_not_wait_for_the_others
     // The member has revoked all partitions and sent JoinGroup.
     assert!(consumer.poll(10 * SECOND).await.unwrap().is_none());
     assert!(consumer.assignment().is_empty());
-    let begun = Instant::now();
+    let started = Instant::now();
     consumer.close(60 * SECOND).await.unwrap();
-    assert!(begun.elapsed() < SECOND, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < SECOND, "{:?}", started.elapsed());
     assert_eq!(fake.0.lock().group.left, ["me"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_before_it_knows_its_name_gives_back_the_place_that_is_kept_for_it() {
+async fn a_member_that_leaves_before_it_has_its_id_releases_its_pending_membership() {
     let fake = Fake::new(1, 0, 1, 3);
     {
         let mut state = fake.0.lock();
@@ -221,7 +221,7 @@ async fn who_leaves_before_it_knows_its_name_gives_back_the_place_that_is_kept_f
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
+async fn unsubscribe_returns_in_time_when_commits_get_no_response() {
     // With and without a revocation in progress.
     for kept in [vec![1], vec![0, 1]] {
         let fake = Fake::new(1, 0, 2, 3);
@@ -243,7 +243,7 @@ async fn a_subscription_ends_in_time_when_no_commit_is_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_expelled_and_closed_before_it_could_say_so_leaves_by_its_name() {
+async fn a_member_closed_right_after_a_poll_timeout_leaves_with_its_member_id() {
     let fake = Fake::new(1, 0, 1, 3);
     // The first heartbeat response throttles the following requests.
     fake.0.lock().group.throttle_time_ms = 10_000;

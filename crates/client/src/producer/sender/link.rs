@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 use crate::call::Target;
 use crate::client::Client;
-use crate::connection::{Connection, KeptConnection};
+use crate::connection::{Connection, LazyConnection};
 use crate::error::Error;
 use crate::metadata::Topic;
 use crate::producer::batch::SealedBatch;
 
 /// An in-flight Produce request.
 pub(super) struct InFlight {
-    answer: Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send>>,
+    response: Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send>>,
     pub(super) version: i16,
     pub(super) batches: Vec<(Arc<Topic>, SealedBatch)>,
     /// The throttle state of the connection that it was sent on.
@@ -28,7 +28,7 @@ pub(super) struct InFlight {
 
 #[derive(Default)]
 pub(super) struct Link {
-    connection: KeptConnection,
+    connection: LazyConnection,
     /// Whether [`Event::Closed`] is due.
     closed: bool,
     pub(super) in_flight: VecDeque<InFlight>,
@@ -45,7 +45,7 @@ pub(super) enum Event {
     /// The connection was found closed, and a reconnect has started.
     Closed,
     /// A request got its response or failed.
-    Answered(InFlight, Result<Bytes, Error>),
+    Completed(InFlight, Result<Bytes, Error>),
 }
 
 impl Link {
@@ -62,12 +62,12 @@ impl Link {
     /// Queues a request. Its order on the connection is fixed once its future has been polled.
     pub(super) fn send(
         &mut self,
-        answer: impl Future<Output = Result<Bytes, Error>> + Send + 'static,
+        response: impl Future<Output = Result<Bytes, Error>> + Send + 'static,
         version: i16,
         batches: Vec<(Arc<Topic>, SealedBatch)>,
         throttle: Throttle,
     ) {
-        self.in_flight.push_back(InFlight { answer: Box::pin(answer), version, batches, throttle });
+        self.in_flight.push_back(InFlight { response: Box::pin(response), version, batches, throttle });
     }
 
     /// The time until which sending is paused, because the broker throttles or connecting has failed.
@@ -87,11 +87,11 @@ impl Link {
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));
         }
         // Poll in order, so that requests reach the connection, and complete, in that order.
-        for place in 0..self.in_flight.len() {
-            if let Poll::Ready(answer) = self.in_flight[place].answer.as_mut().poll(cx)
-                && let Some(request) = self.in_flight.remove(place)
+        for index in 0..self.in_flight.len() {
+            if let Poll::Ready(response) = self.in_flight[index].response.as_mut().poll(cx)
+                && let Some(request) = self.in_flight.remove(index)
             {
-                return Poll::Ready(Event::Answered(request, answer));
+                return Poll::Ready(Event::Completed(request, response));
             }
         }
         Poll::Pending

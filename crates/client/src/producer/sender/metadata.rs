@@ -26,9 +26,9 @@ pub(super) struct Refresh {
 
 impl Refresh {
     /// Includes a topic in the next refresh.
-    pub(super) fn request(&mut self, place: usize, topic: &Topic) {
+    pub(super) fn request(&mut self, topic_index: usize, topic: &Topic) {
         topic.expire();
-        self.stale.insert(place);
+        self.stale.insert(topic_index);
     }
 }
 
@@ -38,12 +38,13 @@ impl Sender {
         if refresh.stale.is_empty() || refresh.in_flight.is_some() || refresh.not_before.is_some_and(|at| at > now) {
             return;
         }
-        let topics: Vec<_> = refresh.stale.drain().map(|place| (place, self.accumulator.topic(place))).collect();
+        let topics: Vec<_> =
+            refresh.stale.drain().map(|topic_index| (topic_index, self.accumulator.topic(topic_index))).collect();
         let (client, create) = (self.client.clone(), self.config.create_topics);
         refresh.in_flight = Some(Box::pin(async move {
             let mut refreshed = Vec::with_capacity(topics.len());
-            for (place, topic) in topics {
-                refreshed.push((place, client.topic(&topic.name, create).await));
+            for (topic_index, topic) in topics {
+                refreshed.push((topic_index, client.topic(&topic.name, create).await));
             }
             refreshed
         }));
@@ -55,16 +56,16 @@ impl Sender {
         let Poll::Ready(refreshed) = in_flight.as_mut().poll(cx) else { return false };
         self.refresh.in_flight = None;
         let mut failed = false;
-        for (place, topic) in refreshed {
+        for (topic_index, topic) in refreshed {
             match topic {
                 Ok(topic) => {
                     // A recreated topic may lack partitions that have queued batches.
-                    failed |= topic.partitions.len() < self.accumulator.partition_queues(place);
+                    failed |= topic.partitions.len() < self.accumulator.partition_queues(topic_index);
                     failed |= topic.partitions.iter().any(|partition| partition.leader.is_none());
                     self.accumulator.put_topic(topic);
                 }
                 Err(error) if error.is_retriable() => failed = true,
-                Err(error) => self.fail_topic(place, &error),
+                Err(error) => self.fail_topic(topic_index, &error),
             }
         }
         self.refresh.failures = if failed { self.refresh.failures + 1 } else { 0 };
@@ -72,11 +73,11 @@ impl Sender {
         true
     }
 
-    /// Retries rejected batches at their new leaders, without backoff. `places` has the accumulator index of each
+    /// Retries rejected batches at their new leaders, without backoff. `topic_indexes` has the accumulator index of each
     /// hint's topic.
     pub(super) fn follow_leader_hints(
         &mut self,
-        places: &[usize],
+        topic_indexes: &[usize],
         hints: &[LeaderHint],
         response: &ProduceResponse<'_>,
     ) {
@@ -84,10 +85,10 @@ impl Sender {
         let endpoints: Vec<_> =
             endpoints.map(|node| Broker::new(node.node_id, &node.host, node.port, node.rack.as_deref())).collect();
         let known = self.client.apply_leader_hints(hints, &endpoints);
-        for (place, hint) in places.iter().zip(hints) {
+        for (topic_index, hint) in topic_indexes.iter().zip(hints) {
             let Some(topic) = known.topic(&hint.topic.name) else { continue };
             self.accumulator.put_topic(Arc::clone(topic));
-            self.partitions.entry((*place, hint.partition)).or_default().not_before = None;
+            self.partitions.entry((*topic_index, hint.partition)).or_default().not_before = None;
         }
     }
 }

@@ -5,18 +5,18 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 
 use crate::producer::batch::SealedBatch;
-use crate::producer::sequences::{Identity, Sequences};
+use crate::producer::sequences::{ProducerIdAndEpoch, Sequences};
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
     /// Batches to retry, in their original order.
-    pub(super) again: VecDeque<SealedBatch>,
+    pub(super) retry_queue: VecDeque<SealedBatch>,
     /// The end of the retry backoff.
     pub(super) not_before: Option<Instant>,
     /// Consecutive failures.
     pub(super) failures: u32,
     /// The number of in-flight batches. They all go to `broker`.
-    on_their_way: usize,
+    in_flight: usize,
     broker: i32,
     pub(super) sequences: Sequences,
 }
@@ -24,50 +24,50 @@ pub(super) struct Partition {
 impl Partition {
     /// Whether a batch may be sent to this broker. Retries go first, once the partition has nothing in flight. A new
     /// leader gets no batches until the requests to the old one have completed.
-    pub(super) fn may_send(&self, broker: i32, again: bool, now: Instant) -> bool {
-        let idle = self.on_their_way == 0;
-        if again {
+    pub(super) fn may_send(&self, broker: i32, is_retry: bool, now: Instant) -> bool {
+        let idle = self.in_flight == 0;
+        if is_retry {
             return idle && self.not_before.is_none_or(|not_before| not_before <= now);
         }
-        self.again.is_empty() && (idle || self.broker == broker)
+        self.retry_queue.is_empty() && (idle || self.broker == broker)
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.on_their_way == 0
+        self.in_flight == 0
     }
 
     /// Records that a batch is in flight to this broker.
     pub(super) fn sending(&mut self, broker: i32) {
-        self.on_their_way += 1;
+        self.in_flight += 1;
         self.broker = broker;
     }
 
     /// Records that the oldest in-flight batch has returned.
-    pub(super) fn came_back(&mut self) {
-        self.on_their_way -= 1;
+    pub(super) fn request_completed(&mut self) {
+        self.in_flight -= 1;
     }
 
     /// Whether a returned batch precedes all batches that wait for a retry.
     pub(super) fn is_first(&self, batch: &SealedBatch) -> bool {
-        self.again.front().is_none_or(|first| batch.order < first.order)
+        self.retry_queue.front().is_none_or(|first| batch.order < first.order)
     }
 
     /// Queues a batch for a retry, in its original order.
-    pub(super) fn send_again(&mut self, batch: SealedBatch) {
-        let place = self.again.partition_point(|other| other.order < batch.order);
-        self.again.insert(place, batch);
+    pub(super) fn enqueue_retry(&mut self, batch: SealedBatch) {
+        let index = self.retry_queue.partition_point(|other| other.order < batch.order);
+        self.retry_queue.insert(index, batch);
     }
 
     /// Repairs the sequence numbers while nothing is in flight. Returns `false` if that needs a new epoch.
-    pub(super) fn settle(&mut self, current: Identity) -> bool {
-        if self.sequences.needs_epoch(self.again.is_empty()) && self.sequences.identity() == Some(current) {
+    pub(super) fn settle(&mut self, current: ProducerIdAndEpoch) -> bool {
+        if self.sequences.needs_epoch(self.retry_queue.is_empty()) && self.sequences.identity() == Some(current) {
             return false;
         }
         if self.sequences.needs_renumbering(current) {
             self.sequences.restart(current);
-            for batch in &mut self.again {
+            for batch in &mut self.retry_queue {
                 let sequence = self.sequences.assign(batch.records);
-                batch.place(current, sequence);
+                batch.set_producer_state(current, sequence);
             }
         }
         true

@@ -24,7 +24,7 @@ const ZSTD: i16 = 7;
 
 /// The response for one partition.
 #[derive(Debug, Clone)]
-pub(super) struct Answered {
+pub(super) struct PartitionResult {
     pub(super) code: ErrorCode,
     pub(super) base_offset: i64,
     pub(super) append_time: i64,
@@ -35,7 +35,7 @@ pub(super) struct Answered {
 }
 
 /// First version in which a transactional batch adds its partition to the transaction implicitly.
-const JOINS: i16 = 12;
+const IMPLICIT_ADD_FROM: i16 = 12;
 
 /// The Produce version to use with a broker. `version_2` is whether the cluster uses transaction version 2.
 pub(super) fn version(
@@ -47,8 +47,8 @@ pub(super) fn version(
     let mut first = if config.compression == Compression::Zstd { ZSTD } else { 3 };
     let mut last = if ids { i16::MAX } else { TOPIC_IDS - 1 };
     match (config.transactional_id.is_some(), version_2) {
-        (true, true) => first = JOINS,
-        (true, false) => last = JOINS - 1,
+        (true, true) => first = IMPLICIT_ADD_FROM,
+        (true, false) => last = IMPLICIT_ADD_FROM - 1,
         (false, _) => {}
     }
     versions.highest(ApiKey::PRODUCE, &(first..=last))
@@ -83,29 +83,29 @@ pub(super) fn encode(
     }
     let mut writer = Writer::new();
     request.encode_request(&mut writer, correlation, Some(client_id), version)?;
-    let places = writer.gaps.iter().map(|gap| gap.at);
-    let gaps = places.zip(batches.iter().map(|(_, batch)| batch.bytes.clone())).collect();
+    let positions = writer.gaps.iter().map(|gap| gap.at);
+    let gaps = positions.zip(batches.iter().map(|(_, batch)| batch.bytes.clone())).collect();
     Ok(RequestFrame { bytes: writer.buf, gaps })
 }
 
-/// Collects a response's results by topic index and partition. `place` maps a topic's name or id to its index.
-pub(super) fn answers(
+/// Collects a response's results by topic index and partition. `topic_index` maps a topic's name or id to its index.
+pub(super) fn results(
     response: &ProduceResponse<'_>,
-    place: impl Fn(&str, Uuid) -> Option<usize>,
-) -> FxHashMap<(usize, i32), Answered> {
-    let mut answers = FxHashMap::default();
+    topic_index: impl Fn(&str, Uuid) -> Option<usize>,
+) -> FxHashMap<(usize, i32), PartitionResult> {
+    let mut results = FxHashMap::default();
     for topic in &response.responses {
-        let Some(place) = place(&topic.name, topic.topic_id) else { continue };
+        let Some(topic_index) = topic_index(&topic.name, topic.topic_id) else { continue };
         for partition in &topic.partition_responses {
-            answers.insert((place, partition.index), answered(partition));
+            results.insert((topic_index, partition.index), partition_result(partition));
         }
     }
-    answers
+    results
 }
 
-fn answered(partition: &PartitionProduceResponse<'_>) -> Answered {
+fn partition_result(partition: &PartitionProduceResponse<'_>) -> PartitionResult {
     let text = |text: &Option<milena_protocol::Str<'_>>| text.as_deref().map(Into::into);
-    Answered {
+    PartitionResult {
         code: ErrorCode(partition.error_code),
         base_offset: partition.base_offset,
         append_time: partition.log_append_time_ms,

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Sender;
 use super::link::InFlight;
-use super::request::{self, Answered};
+use super::request::{self, PartitionResult};
 use crate::connection::decode;
 use crate::error::Error;
 use crate::metadata::{LeaderHint, Topic};
@@ -22,44 +22,45 @@ use crate::producer::delivery::Outcome;
 
 impl Sender {
     /// Handles a request's response or failure.
-    pub(super) fn answered(&mut self, request: InFlight, answer: Result<Bytes, Error>) {
+    pub(super) fn handle_response(&mut self, request: InFlight, result: Result<Bytes, Error>) {
         let InFlight { version, batches, throttle, .. } = request;
-        let frame = match answer {
+        let frame = match result {
             Ok(frame) => frame,
-            Err(error) => return self.unanswered(batches, &error),
+            Err(error) => return self.handle_unknown_result(batches, &error),
         };
         if self.config.acks.code() == 0 {
             for (_, batch) in batches {
-                self.came_back(&batch);
+                self.request_completed(&batch);
                 self.written(batch, None, None);
             }
             return;
         }
-        let places: FxHashMap<&str, usize> = batches.iter().map(|(topic, batch)| (&*topic.name, batch.key.0)).collect();
+        let topic_indexes: FxHashMap<&str, usize> =
+            batches.iter().map(|(topic, batch)| (&*topic.name, batch.key.0)).collect();
         let ids: FxHashMap<Uuid, usize> = batches.iter().map(|(topic, batch)| (topic.id, batch.key.0)).collect();
         let response = match decode::<ProduceRequest<'_>>(&frame, version) {
             Ok(response) => response,
-            Err(error) => return self.unanswered(batches, &error),
+            Err(error) => return self.handle_unknown_result(batches, &error),
         };
         if let Some(wait) = throttle.record(&response) {
             self.accumulator.metrics.produce_throttle_time_ms.record(ms(wait));
         }
-        let mut answers = request::answers(&response, |name, id| {
-            if name.is_empty() { ids.get(&id).copied() } else { places.get(name).copied() }
+        let mut results = request::results(&response, |name, id| {
+            if name.is_empty() { ids.get(&id).copied() } else { topic_indexes.get(name).copied() }
         });
         let (mut hinted, mut hints) = (Vec::new(), Vec::new());
         for (topic, batch) in batches {
-            let Some(answer) = answers.remove(&batch.key) else {
-                self.unanswered(vec![(topic, batch)], &ErrorCode::UNKNOWN_SERVER_ERROR.into());
+            let Some(result) = results.remove(&batch.key) else {
+                self.handle_unknown_result(vec![(topic, batch)], &ErrorCode::UNKNOWN_SERVER_ERROR.into());
                 continue;
             };
-            if is_about_leaders(answer.code)
-                && let Some(hint) = LeaderHint::new(&topic, batch.key.1, answer.leader.0, answer.leader.1)
+            if is_stale_metadata(result.code)
+                && let Some(hint) = LeaderHint::new(&topic, batch.key.1, result.leader.0, result.leader.1)
             {
                 hinted.push(batch.key.0);
                 hints.push(hint);
             }
-            self.settle(&topic, batch, answer);
+            self.settle(&topic, batch, result);
         }
         if !hints.is_empty() {
             self.follow_leader_hints(&hinted, &hints, &response);
@@ -67,11 +68,11 @@ impl Sender {
     }
 
     /// Handles batches whose result is unknown. Retries them if the error is retriable.
-    fn unanswered(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
+    fn handle_unknown_result(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
         for (topic, mut batch) in batches {
             self.refresh.request(batch.key.0, &topic);
             batch.in_doubt = true;
-            self.came_back(&batch);
+            self.request_completed(&batch);
             self.retry_or_fail(batch, error.clone(), error.is_retriable());
         }
     }
@@ -79,23 +80,23 @@ impl Sender {
     /// Handles batches that were not sent.
     pub(super) fn not_sent(&mut self, batches: Vec<(Arc<Topic>, SealedBatch)>, error: &Error) {
         for (_, batch) in batches {
-            self.came_back(&batch);
+            self.request_completed(&batch);
             self.retry_or_fail(batch, error.clone(), error.is_retriable());
         }
     }
 
-    fn came_back(&mut self, batch: &SealedBatch) {
-        self.partitions.entry(batch.key).or_default().came_back();
+    fn request_completed(&mut self, batch: &SealedBatch) {
+        self.partitions.entry(batch.key).or_default().request_completed();
     }
 
     /// Handles the broker's response for one batch.
-    fn settle(&mut self, topic: &Topic, batch: SealedBatch, answer: Answered) {
-        self.came_back(&batch);
-        let error = || Error::Broker { code: answer.code, message: answer.message.clone() };
-        match answer.code {
+    fn settle(&mut self, topic: &Topic, batch: SealedBatch, result: PartitionResult) {
+        self.request_completed(&batch);
+        let error = || Error::Broker { code: result.code, message: result.message.clone() };
+        match result.code {
             ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
                 let known = |number: i64| (number >= 0).then_some(number);
-                self.written(batch, known(answer.base_offset), known(answer.append_time));
+                self.written(batch, known(result.base_offset), known(result.append_time));
             }
             ErrorCode::MESSAGE_TOO_LARGE if batch.records > 1 && !batch.completion.is_done() => self.split(batch),
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID if self.config.idempotence => {
@@ -113,14 +114,14 @@ impl Sender {
                 self.retry_or_fail(batch, error(), false);
             }
             code => {
-                if is_about_leaders(code) {
+                if is_stale_metadata(code) {
                     self.refresh.request(batch.key.0, topic);
                 }
-                let failed = if answer.records.is_empty() {
+                let failed = if result.records.is_empty() {
                     Outcome::Failed { error: error(), records: None }
                 } else {
                     let message = Some("other records of the batch are invalid".into());
-                    let records = Some(Arc::new(own_reasons(&answer)));
+                    let records = Some(Arc::new(record_errors(&result)));
                     Outcome::Failed { error: Error::Broker { code, message }, records }
                 };
                 self.retry_or(batch, failed, code.is_retriable());
@@ -140,26 +141,26 @@ impl Sender {
         self.accumulator.finished(batch.number, batch.memory);
     }
 
-    fn retry_or_fail(&mut self, batch: SealedBatch, error: Error, can_help: bool) {
-        self.retry_or(batch, Outcome::Failed { error, records: None }, can_help);
+    fn retry_or_fail(&mut self, batch: SealedBatch, error: Error, retriable: bool) {
+        self.retry_or(batch, Outcome::Failed { error, records: None }, retriable);
     }
 
-    /// Retries a batch if `can_help` and it has retries and time left. Otherwise fails it.
-    fn retry_or(&mut self, batch: SealedBatch, failed: Outcome, can_help: bool) {
+    /// Retries a batch if `retriable` and it has retries and time left. Otherwise fails it.
+    fn retry_or(&mut self, batch: SealedBatch, failed: Outcome, retriable: bool) {
         let partition = self.partitions.entry(batch.key).or_default();
-        if can_help && batch.sent <= self.config.retries && !batch.completion.is_done() {
+        if retriable && batch.sent <= self.config.retries && !batch.completion.is_done() {
             self.accumulator.metrics.record_retry_total.increment(batch.records.unsigned_abs().into());
             partition.failures += 1;
             let wait = self.client.retry_delay(partition.failures);
             partition.not_before = Some(Instant::now() + wait);
-            self.again.insert(batch.key);
-            partition.send_again(batch);
+            self.retry_queue.insert(batch.key);
+            partition.enqueue_retry(batch);
             return;
         }
         if batch.in_doubt {
-            partition.sequences.given_up();
+            partition.sequences.abandoned();
         } else if batch.sent > 0 {
-            partition.sequences.refused();
+            partition.sequences.rejected();
         }
         self.batch_failed(&failed, batch.records);
         self.finish(batch, failed);
@@ -179,7 +180,7 @@ impl Sender {
     fn split(&mut self, batch: SealedBatch) {
         self.accumulator.metrics.batch_split_total.increment(1);
         tracing::debug!(bytes = batch.bytes.len(), "a batch is too large for the broker and is split");
-        self.accumulator.forget_ratio(batch.key.0);
+        self.accumulator.reset_ratio(batch.key.0);
         let (key, mut sequence) = (batch.key, batch.sequence);
         let parts = batch.split(&self.accumulator, &self.template, self.config.batch_size, &mut self.compressor);
         let partition = self.partitions.entry(key).or_default();
@@ -187,12 +188,12 @@ impl Sender {
             Ok(parts) => {
                 for mut part in parts {
                     if let Some(identity) = partition.sequences.identity().filter(|_| self.config.idempotence) {
-                        part.place(identity, sequence);
+                        part.set_producer_state(identity, sequence);
                         sequence = add_sequence(sequence, part.records);
                     }
-                    partition.send_again(part);
+                    partition.enqueue_retry(part);
                 }
-                self.again.insert(key);
+                self.retry_queue.insert(key);
             }
             Err(failed) => self.retry_or_fail(failed.0, failed.1, false),
         }
@@ -206,34 +207,34 @@ impl Sender {
             self.fail_open(open, error.clone());
         }
         let mut expired = Vec::new();
-        for key in &self.again {
+        for key in &self.retry_queue {
             let Some(partition) = self.partitions.get_mut(key) else { continue };
-            while partition.again.front().is_some_and(|batch| batch.begun <= oldest) {
-                expired.extend(partition.again.pop_front());
+            while partition.retry_queue.front().is_some_and(|batch| batch.created_at <= oldest) {
+                expired.extend(partition.retry_queue.pop_front());
             }
         }
         for batch in expired {
             self.retry_or_fail(batch, error.clone(), false);
         }
         // In-flight batches fail now, but stay tracked until their requests complete.
-        let on_their_way = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
-        for (_, batch) in on_their_way.filter(|(_, batch)| batch.begun <= oldest) {
+        let in_flight = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
+        for (_, batch) in in_flight.filter(|(_, batch)| batch.created_at <= oldest) {
             batch.completion.complete(Outcome::Failed { error: error.clone(), records: None });
         }
     }
 
     /// When the next batch expires.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
-        let on_their_way = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
-        let on_their_way = on_their_way.map(|(_, batch)| batch).filter(|batch| !batch.completion.is_done());
-        let again = self.again.iter().filter_map(|key| self.partitions.get(key)?.again.front());
-        let oldest = on_their_way.chain(again).map(|batch| batch.begun).chain(self.accumulator.oldest()).min();
-        oldest.map(|begun| begun + self.config.delivery_timeout)
+        let in_flight = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
+        let in_flight = in_flight.map(|(_, batch)| batch).filter(|batch| !batch.completion.is_done());
+        let retry_queue = self.retry_queue.iter().filter_map(|key| self.partitions.get(key)?.retry_queue.front());
+        let oldest = in_flight.chain(retry_queue).map(|batch| batch.created_at).chain(self.accumulator.oldest()).min();
+        oldest.map(|created_at| created_at + self.config.delivery_timeout)
     }
 
     /// When the next retry is due.
     pub(super) fn next_retry(&self, now: Instant) -> Option<Instant> {
-        let due = self.again.iter().filter_map(|key| self.partitions.get(key)?.not_before);
+        let due = self.retry_queue.iter().filter_map(|key| self.partitions.get(key)?.not_before);
         due.filter(|at| *at > now).min()
     }
 
@@ -247,9 +248,9 @@ impl Sender {
     }
 
     /// Fails the queued batches of a topic that cannot be written to.
-    pub(super) fn fail_topic(&mut self, place: usize, error: &Error) {
-        let open = self.accumulator.take_where(|key| key.0 == place);
-        self.fail_waiting(open, |key| key.0 == place, error);
+    pub(super) fn fail_topic(&mut self, topic_index: usize, error: &Error) {
+        let open = self.accumulator.take_where(|key| key.0 == topic_index);
+        self.fail_waiting(open, |key| key.0 == topic_index, error);
     }
 
     /// Fails all batches that are not in flight.
@@ -264,7 +265,7 @@ impl Sender {
             return;
         }
         if let Some(transactional) = &self.transactional {
-            transactional.shared.fail_for_ever(error);
+            transactional.shared.fail_fatally(error);
         }
         self.accumulator.end(error.clone());
         self.fail_unsent(error);
@@ -274,10 +275,10 @@ impl Sender {
         for open in open {
             self.fail_open(open, error.clone());
         }
-        let keys: Vec<_> = self.again.iter().copied().filter(|key| which(key)).collect();
+        let keys: Vec<_> = self.retry_queue.iter().copied().filter(|key| which(key)).collect();
         for key in keys {
             let Some(partition) = self.partitions.get_mut(&key) else { continue };
-            for batch in std::mem::take(&mut partition.again) {
+            for batch in std::mem::take(&mut partition.retry_queue) {
                 self.retry_or_fail(batch, error.clone(), false);
             }
         }
@@ -296,7 +297,7 @@ fn is_fatal_for_batch(error: &Error) -> bool {
 }
 
 /// Whether the code indicates stale metadata: another leader, or a changed topic.
-fn is_about_leaders(code: ErrorCode) -> bool {
+fn is_stale_metadata(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -312,10 +313,10 @@ fn is_about_leaders(code: ErrorCode) -> bool {
 }
 
 /// The per-record errors of a rejected batch. Its other records failed only because of these.
-fn own_reasons(answer: &Answered) -> FxHashMap<i32, Error> {
+fn record_errors(result: &PartitionResult) -> FxHashMap<i32, Error> {
     let error = |message: &Option<Arc<str>>| {
-        let message = message.clone().or_else(|| answer.message.clone());
-        Error::Broker { code: answer.code, message }
+        let message = message.clone().or_else(|| result.message.clone());
+        Error::Broker { code: result.code, message }
     };
-    answer.records.iter().map(|(index, message)| (*index, error(message))).collect()
+    result.records.iter().map(|(index, message)| (*index, error(message))).collect()
 }

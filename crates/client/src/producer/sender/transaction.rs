@@ -16,7 +16,7 @@ use crate::coordinators::CoordinatorKind;
 use crate::downgrade;
 use crate::error::{Error, check};
 use crate::producer::accumulator::Key;
-use crate::producer::sequences::Identity;
+use crate::producer::sequences::ProducerIdAndEpoch;
 use crate::producer::transaction::{Phase, Transactions, is_fatal};
 
 /// The last version of AddPartitionsToTxn that clients send.
@@ -29,7 +29,7 @@ const FEATURE: &str = "transaction.version";
 /// The partitions of an AddPartitionsToTxn request, and its result.
 type Added = (Vec<Key>, Result<(), Error>);
 /// The result of EndTxn: the identity for the next transaction, if the coordinator returns one.
-type Next = Result<Option<Identity>, Error>;
+type Next = Result<Option<ProducerIdAndEpoch>, Error>;
 
 /// The sender's part of a transactional producer.
 pub(super) struct Transactional {
@@ -44,7 +44,7 @@ pub(super) struct Transactional {
     /// Whether a failure requires a new epoch after the transaction is aborted.
     needs_epoch: bool,
     /// The previous identity, to send in the next InitProducerId.
-    before: Option<Identity>,
+    before: Option<ProducerIdAndEpoch>,
 }
 
 impl Transactional {
@@ -76,7 +76,11 @@ impl Transactional {
     }
 
     /// Requests the producer id and the next epoch. Also returns whether the cluster uses transaction version 2.
-    pub(super) fn identify(&self, client: &Client, timeout_ms: i32) -> Waiting<Result<(Identity, bool), Error>> {
+    pub(super) fn init_producer_id(
+        &self,
+        client: &Client,
+        timeout_ms: i32,
+    ) -> Waiting<Result<(ProducerIdAndEpoch, bool), Error>> {
         let (client, id, before) = (client.clone(), self.id.clone(), self.before);
         Box::pin(async move {
             let target = Target::Coordinator(CoordinatorKind::Transaction, &id);
@@ -89,7 +93,7 @@ impl Transactional {
             };
             let identity = client.call(target, &request).downgrade(downgrade::init_producer_id).read(|response| {
                 check(response.error_code, None)?;
-                Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
+                Ok(ProducerIdAndEpoch { id: response.producer_id, epoch: response.producer_epoch })
             });
             let identity = identity.await?;
             let version = client.connection(target).await?.versions().feature(FEATURE);
@@ -100,7 +104,7 @@ impl Transactional {
 
 impl Sender {
     /// Starts the transaction's next step.
-    pub(super) fn go_on_with_transaction(&mut self, now: Instant) {
+    pub(super) fn advance_transaction(&mut self, now: Instant) {
         let Some(transactional) = &mut self.transactional else { return };
         if transactional.adding.is_none() && !transactional.to_add.is_empty() {
             let keys: Vec<Key> = transactional.to_add.drain().collect();
@@ -172,7 +176,7 @@ impl Sender {
             let target = Target::Coordinator(CoordinatorKind::Transaction, &id);
             let ended = client.call(target, &request).versions(versions).read(|response| {
                 check(response.error_code, None)?;
-                let next = Identity { id: response.producer_id, epoch: response.producer_epoch };
+                let next = ProducerIdAndEpoch { id: response.producer_id, epoch: response.producer_epoch };
                 Ok((next.id >= 0).then_some(next))
             });
             ended.await
@@ -202,7 +206,7 @@ impl Sender {
             transactional.before = self.identity.take();
         }
         if let Some(identity) = self.identity {
-            transactional.shared.goes_on_as(identity);
+            transactional.shared.set_identity(identity);
         }
         transactional.shared.ended(self.identity.is_some());
     }
@@ -210,27 +214,27 @@ impl Sender {
     /// Polls the in-flight transaction requests. Returns whether one has completed.
     pub(super) fn poll_transaction(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(transactional) = &mut self.transactional else { return false };
-        let mut happened = false;
+        let mut progressed = false;
         if let Some(adding) = &mut transactional.adding
             && let Poll::Ready((keys, added)) = adding.as_mut().poll(cx)
         {
             transactional.adding = None;
-            happened = true;
+            progressed = true;
             match added {
                 Ok(()) => transactional.added.extend(keys),
                 Err(error) => self.fail_transaction(&error, is_fatal(&error)),
             }
         }
-        let Some(transactional) = &mut self.transactional else { return happened };
+        let Some(transactional) = &mut self.transactional else { return progressed };
         if let Some((commit, ending)) = &mut transactional.ending
             && let Poll::Ready(ended) = ending.as_mut().poll(cx)
         {
             let commit = *commit;
             transactional.ending = None;
-            happened = true;
+            progressed = true;
             self.ended(commit, ended);
         }
-        happened
+        progressed
     }
 
     /// Prevents the transaction from committing. A `fatal` error also makes the producer unusable.

@@ -18,8 +18,8 @@ use milena_records::Batch;
 
 use rustc_hash::FxHashSet;
 
-use super::{FakeBroker, Fate, PARTITIONS, TOPIC, client, versions};
-use crate::test_peer::{Came, Peer};
+use super::{FakeBroker, Fault, PARTITIONS, TOPIC, client, versions};
+use crate::test_peer::{Peer, ReceivedRequest};
 use crate::{Error, Producer, Record};
 
 /// The state of the only producer, with its pending and committed records.
@@ -62,50 +62,50 @@ impl Coordinator {
     }
 
     fn end(&mut self, request: &EndTxnRequest<'_>) -> EndTxnResponse {
-        let told = |error_code, epoch| EndTxnResponse {
+        let reported = |error_code, epoch| EndTxnResponse {
             error_code,
             producer_id: if epoch < 0 { -1 } else { 7 },
             producer_epoch: epoch,
             ..Default::default()
         };
-        let again = !self.open && self.committed_last == Some(request.committed);
+        let retried = !self.open && self.committed_last == Some(request.committed);
         let before = if self.version_2 { self.epoch - 1 } else { self.epoch };
-        if again && request.producer_epoch == before {
-            return told(0, if self.version_2 { self.epoch } else { -1 });
+        if retried && request.producer_epoch == before {
+            return reported(0, if self.version_2 { self.epoch } else { -1 });
         }
         if request.producer_epoch != self.epoch {
-            return told(ErrorCode::PRODUCER_FENCED.0, -1);
+            return reported(ErrorCode::PRODUCER_FENCED.0, -1);
         }
         if !self.open && (request.committed || !self.version_2) {
-            return told(ErrorCode::INVALID_TXN_STATE.0, -1);
+            return reported(ErrorCode::INVALID_TXN_STATE.0, -1);
         }
         self.finish(request.committed);
         if self.version_2 {
             self.epoch += 1;
         }
-        told(0, if self.version_2 { self.epoch } else { -1 })
+        reported(0, if self.version_2 { self.epoch } else { -1 })
     }
 }
 
 impl FakeBroker {
     /// Handles every request but Produce. Returns `false` to close the connection.
-    pub(super) async fn coordinate(&self, id: i32, came: &Came, peer: &mut Peer) -> bool {
-        let fate = match came.api {
-            ApiKey::API_VERSIONS | ApiKey::METADATA | ApiKey::FIND_COORDINATOR => Fate::Sound,
-            _ => self.fate(),
+    pub(super) async fn coordinate(&self, id: i32, received: &ReceivedRequest, peer: &mut Peer) -> bool {
+        let fault = match received.api {
+            ApiKey::API_VERSIONS | ApiKey::METADATA | ApiKey::FIND_COORDINATOR => Fault::None,
+            _ => self.fault(),
         };
-        if fate == Fate::LostBefore {
+        if fault == Fault::RequestLost {
             return false;
         }
-        let refused = matches!(fate, Fate::Refused(_) | Fate::Moved).then_some(ErrorCode::CONCURRENT_TRANSACTIONS);
-        let code = refused.map_or(0, |code| code.0);
-        let lost = fate == Fate::LostAfter;
-        match came.api {
-            ApiKey::API_VERSIONS => peer.answer(came.id, came.version, &self.features()).await,
-            ApiKey::METADATA => peer.answer(came.id, came.version, &self.metadata()).await,
-            ApiKey::FIND_COORDINATOR => peer.answer(came.id, came.version, &found(came, id)).await,
+        let rejected = matches!(fault, Fault::Rejected(_) | Fault::Moved).then_some(ErrorCode::CONCURRENT_TRANSACTIONS);
+        let code = rejected.map_or(0, |code| code.0);
+        let lost = fault == Fault::ResponseLost;
+        match received.api {
+            ApiKey::API_VERSIONS => peer.respond(received.id, received.version, &self.features()).await,
+            ApiKey::METADATA => peer.respond(received.id, received.version, &self.metadata()).await,
+            ApiKey::FIND_COORDINATOR => peer.respond(received.id, received.version, &found(received, id)).await,
             ApiKey::INIT_PRODUCER_ID => {
-                let epoch = self.init(refused.is_none());
+                let epoch = self.init(rejected.is_none());
                 let response = InitProducerIdResponse {
                     error_code: code,
                     producer_id: 7,
@@ -113,23 +113,23 @@ impl FakeBroker {
                     ..Default::default()
                 };
                 if !lost {
-                    peer.answer(came.id, came.version, &response).await;
+                    peer.respond(received.id, received.version, &response).await;
                 }
             }
             ApiKey::ADD_PARTITIONS_TO_TXN => {
-                let response = self.add(came, code);
+                let response = self.add(received, code);
                 if !lost {
-                    peer.answer(came.id, came.version, &response).await;
+                    peer.respond(received.id, received.version, &response).await;
                 }
             }
             ApiKey::END_TXN => {
-                let request: EndTxnRequest<'_> = came.body();
-                let response = match refused {
+                let request: EndTxnRequest<'_> = received.body();
+                let response = match rejected {
                     Some(code) => EndTxnResponse { error_code: code.0, ..Default::default() },
                     None => self.0.lock().coordinator.as_mut().unwrap().end(&request),
                 };
                 if !lost {
-                    peer.answer(came.id, came.version, &response).await;
+                    peer.respond(received.id, received.version, &response).await;
                 }
             }
             other => panic!("{other} is not served"),
@@ -152,18 +152,18 @@ impl FakeBroker {
     }
 
     /// Bumps the epoch, which aborts an open transaction.
-    fn init(&self, sound: bool) -> i16 {
+    fn init(&self, succeeds: bool) -> i16 {
         let mut state = self.0.lock();
         let coordinator = state.coordinator.as_mut().unwrap();
-        if sound {
+        if succeeds {
             coordinator.finish(false);
             (coordinator.committed_last, coordinator.epoch) = (None, coordinator.epoch + 1);
         }
         coordinator.epoch
     }
 
-    fn add(&self, came: &Came, error_code: i16) -> AddPartitionsToTxnResponse<'static> {
-        let request: AddPartitionsToTxnRequest<'_> = came.body();
+    fn add(&self, received: &ReceivedRequest, error_code: i16) -> AddPartitionsToTxnResponse<'static> {
+        let request: AddPartitionsToTxnRequest<'_> = received.body();
         let mut state = self.0.lock();
         let coordinator = state.coordinator.as_mut().unwrap();
         assert!(!coordinator.version_2);
@@ -182,8 +182,8 @@ impl FakeBroker {
     }
 }
 
-fn found(came: &Came, id: i32) -> FindCoordinatorResponse<'static> {
-    let request: FindCoordinatorRequest<'_> = came.body();
+fn found(received: &ReceivedRequest, id: i32) -> FindCoordinatorResponse<'static> {
+    let request: FindCoordinatorRequest<'_> = received.body();
     let key = request.coordinator_keys[0].to_string().into();
     let found = Found { key, node_id: id, host: "pipe".into(), port: id, ..Default::default() };
     FindCoordinatorResponse { coordinators: vec![found], ..Default::default() }
@@ -219,7 +219,7 @@ async fn run(seed: u64, coordinator: Coordinator) {
     let broker = FakeBroker::new(seed, seed as u32 % 40, usize::MAX);
     broker.0.lock().coordinator = Some(coordinator);
     // Non-retriable errors make transactions fail.
-    broker.0.lock().harsh = true;
+    broker.0.lock().fatal_faults = true;
     let builder = client(&broker).producer().transactional_id("id").batch_size(100);
     let producer = builder.build().unwrap();
     let mut random = Rng::with_seed(seed);
@@ -238,21 +238,21 @@ async fn run(seed: u64, coordinator: Coordinator) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_committed_is_what_the_producer_says_whatever_goes_wrong() {
+async fn reported_commits_match_the_log_despite_faults() {
     for seed in 0..40 * milena_testkit::rounds() {
         run(seed, Coordinator { version_2: true, ..Default::default() }).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn so_it_is_with_transactions_of_version_1() {
+async fn reported_commits_match_the_log_with_transaction_version_1() {
     for seed in 0..40 * milena_testkit::rounds() {
         run(seed, Coordinator::default()).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_producer_goes_on_after_a_failed_transaction_on_kafka_2_1() {
+async fn a_producer_continues_after_a_failed_transaction_on_kafka_2_1() {
     for seed in 35..40 {
         run(seed, Coordinator { is_old: true, ..Default::default() }).await;
     }

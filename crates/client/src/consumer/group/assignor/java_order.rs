@@ -14,7 +14,7 @@ pub(super) fn hash_partition(topic: &str, partition: i32) -> i32 {
 }
 
 /// The bucket for `hash` in a table of `capacity` buckets, a power of two.
-pub(super) fn place(hash: i32, capacity: usize) -> usize {
+pub(super) fn bucket(hash: i32, capacity: usize) -> usize {
     let hash = hash.cast_unsigned();
     (hash ^ (hash >> 16)) as usize & (capacity - 1)
 }
@@ -31,8 +31,8 @@ pub(super) fn capacity(elements: usize) -> usize {
 /// Returns the indexes of `texts` in the iteration order of a table into which they were inserted in the given order.
 pub(super) fn of_texts<'a>(texts: impl ExactSizeIterator<Item = &'a str>) -> Vec<usize> {
     let capacity = capacity(texts.len());
-    let mut order: Vec<_> = texts.map(|text| place(hash_text(text), capacity)).enumerate().collect();
-    order.sort_by_key(|(_, place)| *place);
+    let mut order: Vec<_> = texts.map(|text| bucket(hash_text(text), capacity)).enumerate().collect();
+    order.sort_by_key(|(_, bucket)| *bucket);
     order.into_iter().map(|(index, _)| index).collect()
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Participant, Placed, by_instance, rack, racks_decide, topics_of};
+use super::{Participant, Placements, by_instance, is_rack_aware, rack, topics_of};
 
 /// The assignment state of one topic.
 struct Topic<'a> {
@@ -19,7 +19,7 @@ struct Topic<'a> {
     quota: usize,
     /// Subscribers that still get one extra partition.
     extra: usize,
-    racks_decide: bool,
+    is_rack_aware: bool,
 }
 
 impl<'a> Topic<'a> {
@@ -33,89 +33,92 @@ impl<'a> Topic<'a> {
             free: vec![true; partitions],
             quota: partitions.checked_div(count).unwrap_or(0),
             extra: partitions.checked_rem(count).unwrap_or(0),
-            racks_decide: racks_decide(&known, racks.iter()),
+            is_rack_aware: is_rack_aware(&known, racks.iter()),
             members,
         }
     }
 
-    /// How many more partitions the subscriber at index `place` may get.
-    fn room(&self, place: usize) -> usize {
-        (self.quota + usize::from(self.extra > 0)).saturating_sub(self.counts[place])
+    /// How many more partitions the subscriber at index `member_index` may get.
+    fn remaining_quota(&self, member_index: usize) -> usize {
+        (self.quota + usize::from(self.extra > 0)).saturating_sub(self.counts[member_index])
     }
 
     /// Whether the member has no rack, or its rack has a replica of the partition.
-    fn matches(&self, place: usize, partition: usize) -> bool {
-        self.members[place].1.is_none_or(|rack| self.racks[partition].contains(rack))
+    fn matches(&self, member_index: usize, partition: usize) -> bool {
+        self.members[member_index].1.is_none_or(|rack| self.racks[partition].contains(rack))
     }
 
-    fn give(&mut self, place: usize, partitions: &[usize], placed: &mut Placed) {
+    fn assign_to(&mut self, member_index: usize, partitions: &[usize], placements: &mut Placements) {
         for partition in partitions {
             self.free[*partition] = false;
-            placed.push((self.members[place].0, self.index, *partition));
+            placements.push((self.members[member_index].0, self.index, *partition));
         }
-        self.counts[place] += partitions.len();
-        if self.counts[place] > self.quota {
+        self.counts[member_index] += partitions.len();
+        if self.counts[member_index] > self.quota {
             self.extra = self.extra.saturating_sub(1);
         }
     }
 
     /// Fills each member's quota from the unassigned partitions. With `matching`, uses only partitions that match its
     /// rack.
-    fn give_ranges(&mut self, matching: bool, placed: &mut Placed) {
-        for place in 0..self.members.len() {
+    fn assign_ranges(&mut self, matching: bool, placements: &mut Placements) {
+        for member_index in 0..self.members.len() {
             let free = (0..self.free.len()).filter(|partition| self.free[*partition]);
-            let suitable = free.filter(|partition| !matching || self.matches(place, *partition));
-            let given: Vec<usize> = suitable.take(self.room(place)).collect();
+            let suitable = free.filter(|partition| !matching || self.matches(member_index, *partition));
+            let given: Vec<usize> = suitable.take(self.remaining_quota(member_index)).collect();
             if !given.is_empty() {
-                self.give(place, &given, placed);
+                self.assign_to(member_index, &given, placements);
             }
         }
     }
 }
 
-pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Participant]) -> Placed {
+pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Participant]) -> Placements {
     let (order, topics_of) = (by_instance(members), topics_of(members));
     let subscribed = |name: &str| {
-        let of_topic = order.iter().filter(|place| topics_of[**place].contains(name));
-        of_topic.map(|place| (*place, rack(&members[*place]))).collect()
+        let of_topic = order.iter().filter(|member_index| topics_of[**member_index].contains(name));
+        of_topic.map(|member_index| (*member_index, rack(&members[*member_index]))).collect()
     };
     let mut states: Vec<_> =
         topics.iter().enumerate().map(|(index, (name, racks))| Topic::new(index, racks, subscribed(name))).collect();
-    let mut placed = Placed::new();
-    if states.iter().any(|topic| topic.racks_decide) {
-        give_within_racks(&mut states, &mut placed);
+    let mut placements = Placements::new();
+    if states.iter().any(|topic| topic.is_rack_aware) {
+        assign_within_racks(&mut states, &mut placements);
     }
     for topic in &mut states {
-        topic.give_ranges(false, &mut placed);
+        topic.assign_ranges(false, &mut placements);
     }
-    placed
+    placements
 }
 
-fn give_within_racks(states: &mut [Topic<'_>], placed: &mut Placed) {
+fn assign_within_racks(states: &mut [Topic<'_>], placements: &mut Placements) {
     // Group co-partitioned topics. If no member has a rack, Kafka ignores the partition count.
-    let mut alike = BTreeMap::<_, Vec<&mut Topic<'_>>>::new();
+    let mut co_partitioned = BTreeMap::<_, Vec<&mut Topic<'_>>>::new();
     for topic in states {
         let counted = topic.members.iter().any(|(_, rack)| rack.is_some());
         let partitions = if counted { topic.racks.len() } else { 0 };
-        alike.entry((topic.members.clone(), partitions)).or_default().push(topic);
+        co_partitioned.entry((topic.members.clone(), partitions)).or_default().push(topic);
     }
-    for ((members, partitions), mut topics) in alike {
+    for ((members, partitions), mut topics) in co_partitioned {
         if let [topic] = &mut topics[..] {
-            if topic.racks_decide {
-                topic.give_ranges(true, placed);
+            if topic.is_rack_aware {
+                topic.assign_ranges(true, placements);
             }
             continue;
         }
         let mut remaining: Vec<usize> = (0..members.len()).collect();
         for partition in 0..partitions {
-            let suits =
-                |place: &usize| topics.iter().all(|topic| topic.matches(*place, partition) && topic.room(*place) > 0);
-            let Some(place) = remaining.iter().copied().find(suits) else { continue };
+            let rack_matches = |member_index: &usize| {
+                topics
+                    .iter()
+                    .all(|topic| topic.matches(*member_index, partition) && topic.remaining_quota(*member_index) > 0)
+            };
+            let Some(member_index) = remaining.iter().copied().find(rack_matches) else { continue };
             for topic in &mut topics {
-                topic.give(place, &[partition], placed);
+                topic.assign_to(member_index, &[partition], placements);
             }
-            if topics.iter().all(|topic| topic.room(place) == 0) {
-                remaining.retain(|other| *other != place);
+            if topics.iter().all(|topic| topic.remaining_quota(member_index) == 0) {
+                remaining.retain(|other| *other != member_index);
             }
         }
     }

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::{Participant, Placed, by_instance, topics_of};
+use super::{Participant, Placements, by_instance, topics_of};
 
-pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Participant]) -> Placed {
+pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Participant]) -> Placements {
     let (order, topics_of) = (by_instance(members), topics_of(members));
-    let mut placed = Placed::new();
+    let mut placements = Placements::new();
     let mut turn = 0;
     for (index, (name, racks)) in topics.iter().enumerate() {
         for partition in 0..racks.len() {
             let subscribed = |turn: &usize| topics_of[order[turn % order.len()]].contains(name);
             // Always found, because topics without subscribers were filtered out.
             let Some(next) = (turn..turn + order.len()).find(subscribed) else { continue };
-            placed.push((order[next % order.len()], index, partition));
+            placements.push((order[next % order.len()], index, partition));
             turn = next % order.len() + 1;
         }
     }
-    placed
+    placements
 }

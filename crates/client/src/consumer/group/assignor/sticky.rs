@@ -10,7 +10,7 @@ mod movements;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Participant, Placed, Subscription, java_order, rack};
+use super::{Participant, Placements, Subscription, java_order, rack};
 use crate::admin::TopicPartition;
 use crate::consumer::group::wire;
 
@@ -46,8 +46,8 @@ impl Claim {
                 ),
             },
             Kind::Cooperative => {
-                let told = user_data.map(|data| wire::generation(data).unwrap_or(NO_GENERATION));
-                Self { partitions: subscription.owned.clone(), generation: subscription.generation.or(told) }
+                let user_generation = user_data.map(|data| wire::generation(data).unwrap_or(NO_GENERATION));
+                Self { partitions: subscription.owned.clone(), generation: subscription.generation.or(user_generation) }
             }
         }
     }
@@ -73,10 +73,11 @@ impl<'a> Input<'a> {
     fn new(topics: &'a [(&'a str, &'a [BTreeSet<String>])], given: &'a [Participant], kind: Kind) -> Self {
         let mut members: Vec<&Participant> = given.iter().collect();
         members.sort_by(|a, b| a.id.cmp(&b.id));
-        let place =
-            |id: &str| members.binary_search_by(|member| member.id.as_str().cmp(id)).expect("it is one of them");
+        let position = |id: &str| {
+            members.binary_search_by(|member| member.id.as_str().cmp(id)).expect("the member is in the list")
+        };
         let order = java_order::of_texts(given.iter().map(|member| member.id.as_str()));
-        let order = order.into_iter().map(|index| place(&given[index].id)).collect();
+        let order = order.into_iter().map(|index| position(&given[index].id)).collect();
         let claims: Vec<_> = members.iter().map(|member| Claim::of(&member.subscription, kind)).collect();
         let highest_generation = claims.iter().filter_map(|claim| claim.generation).fold(NO_GENERATION, i32::max);
         let mut first = Vec::with_capacity(topics.len());
@@ -93,9 +94,9 @@ impl<'a> Input<'a> {
     }
 
     /// The partition's index, if it exists.
-    fn partition(&self, wanted: &TopicPartition) -> Option<usize> {
-        let topic = self.topic(&wanted.topic)?;
-        let number = usize::try_from(wanted.partition).ok()?;
+    fn partition(&self, target: &TopicPartition) -> Option<usize> {
+        let topic = self.topic(&target.topic)?;
+        let number = usize::try_from(target.partition).ok()?;
         (number < self.topics[topic].1.len()).then(|| self.first[topic] + number)
     }
 
@@ -171,7 +172,7 @@ impl<'a> Racks<'a> {
             return Self { of_members, consumers: None, decide: false };
         }
         let partitions = 0..input.partitions();
-        let decide = super::racks_decide(&known, partitions.clone().map(|partition| input.racks(partition)));
+        let decide = super::is_rack_aware(&known, partitions.clone().map(|partition| input.racks(partition)));
         let near =
             |partition| of_members.iter().flatten().filter(|rack| input.racks(partition).contains(**rack)).count();
         let consumers = Some(partitions.map(near).collect());
@@ -197,9 +198,9 @@ struct Outcome {
     moving: Option<BTreeMap<usize, usize>>,
 }
 
-pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Participant], kind: Kind) -> Placed {
+pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Participant], kind: Kind) -> Placements {
     if members.is_empty() {
-        return Placed::new();
+        return Placements::new();
     }
     let input = Input::new(topics, members, kind);
     let owned = Owned::of(&input);
@@ -210,18 +211,18 @@ pub(super) fn assign(topics: &[(&str, &[BTreeSet<String>])], members: &[Particip
         general::assign(&input, &racks, owned)
     };
     if kind == Kind::Cooperative {
-        for (partition, member) in moving.unwrap_or_else(|| changing_hands(&input, &assignment)) {
+        for (partition, member) in moving.unwrap_or_else(|| transferred_partitions(&input, &assignment)) {
             remove(&mut assignment[member], partition);
         }
     }
     let given: BTreeMap<&str, usize> =
         members.iter().enumerate().map(|(at, member)| (member.id.as_str(), at)).collect();
-    let mut placed = Placed::new();
+    let mut placements = Placements::new();
     for (member, partitions) in assignment.into_iter().enumerate() {
         let at = given[input.members[member].id.as_str()];
-        placed.extend(partitions.into_iter().map(|p| (at, input.topic_of[p], input.number(p))));
+        placements.extend(partitions.into_iter().map(|p| (at, input.topic_of[p], input.number(p))));
     }
-    placed
+    placements
 }
 
 /// Whether all members subscribe to the same topics. Empty subscriptions before the first non-empty one are ignored.
@@ -239,17 +240,17 @@ fn are_equal(input: &Input<'_>) -> bool {
 }
 
 /// Maps each partition that moves away from a member that reports it as owned to its new owner.
-fn changing_hands(input: &Input<'_>, assignment: &[Vec<usize>]) -> BTreeMap<usize, usize> {
+fn transferred_partitions(input: &Input<'_>, assignment: &[Vec<usize>]) -> BTreeMap<usize, usize> {
     let mut added = BTreeMap::new();
-    let mut given_up = BTreeSet::new();
+    let mut revoked = BTreeSet::new();
     for (member, assigned) in assignment.iter().enumerate() {
         let assigned: BTreeSet<usize> = assigned.iter().copied().collect();
         let owned = &input.members[member].subscription.owned;
         let owned: BTreeSet<usize> = owned.iter().filter_map(|partition| input.partition(partition)).collect();
         added.extend(assigned.difference(&owned).map(|partition| (*partition, member)));
-        given_up.extend(owned.difference(&assigned).copied());
+        revoked.extend(owned.difference(&assigned).copied());
     }
-    added.retain(|partition, _| given_up.contains(partition));
+    added.retain(|partition, _| revoked.contains(partition));
     added
 }
 

@@ -5,12 +5,12 @@ use super::*;
 
 const RECORDED: &str = include_str!("../../../../data/assignments.txt");
 
-fn there(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     (text != "~").then(|| text.to_owned())
 }
 
 fn list(text: &str) -> Vec<String> {
-    there(text).map_or_else(Vec::new, |text| text.split('+').map(str::to_owned).collect())
+    non_empty(text).map_or_else(Vec::new, |text| text.split('+').map(str::to_owned).collect())
 }
 
 fn partitions(text: &str) -> Vec<TopicPartition> {
@@ -39,17 +39,17 @@ fn member(text: &str) -> Participant {
     let generation: i32 = generation.parse().unwrap();
     let subscription = Subscription {
         topics: list(topics),
-        user_data: there(data).map(|hex| bytes(&hex)),
+        user_data: non_empty(data).map(|hex| bytes(&hex)),
         owned: partitions(owned),
         generation: (generation >= 0).then_some(generation),
-        rack: there(rack),
+        rack: non_empty(rack),
     };
-    Participant { id: id.to_owned(), instance: there(instance), subscription }
+    Participant { id: id.to_owned(), instance: non_empty(instance), subscription }
 }
 
 #[test]
 fn assignments_are_those_of_kafkas_classes() {
-    let mut seen = BTreeMap::<&str, usize>::new();
+    let mut counts = BTreeMap::<&str, usize>::new();
     for line in RECORDED.lines() {
         let [name, topics, members, expected] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
         let assignor = Assignor::from_name(name).unwrap();
@@ -58,14 +58,14 @@ fn assignments_are_those_of_kafkas_classes() {
         let expected = expected.split(';').map(|text| text.split_once('=').unwrap());
         let expected: Assignment = expected.map(|(member, text)| (member.to_owned(), partitions(text))).collect();
         assert_eq!(assign(assignor, &topics, &members), expected, "{line}");
-        *seen.entry(assignor.name()).or_default() += 1;
+        *counts.entry(assignor.name()).or_default() += 1;
     }
-    assert_eq!(seen.len(), 4, "{seen:?}");
-    assert!(seen.values().all(|cases| *cases >= 100), "{seen:?}");
+    assert_eq!(counts.len(), 4, "{counts:?}");
+    assert!(counts.values().all(|cases| *cases >= 100), "{counts:?}");
 }
 
 #[test]
-fn an_assignor_is_known_by_its_name_and_by_kafkas_class() {
+fn an_assignor_is_parsed_from_its_name_or_java_class() {
     let all =
         parse("partition.assignment.strategy", "range, org.apache.kafka.clients.consumer.CooperativeStickyAssignor");
     assert_eq!(all.unwrap(), [Assignor::Range, Assignor::CooperativeSticky]);
@@ -74,13 +74,13 @@ fn an_assignor_is_known_by_its_name_and_by_kafkas_class() {
 }
 
 #[test]
-fn what_a_member_had_of_a_topic_that_has_fewer_partitions_now_is_not_given_to_anybody() {
+fn owned_partitions_that_no_longer_exist_are_not_assigned() {
     let owned = vec![TopicPartition::new("a", 0), TopicPartition::new("a", 7)];
-    let had = Subscription { topics: vec!["a".to_owned()], owned, generation: Some(3), ..Default::default() };
+    let previous = Subscription { topics: vec!["a".to_owned()], owned, generation: Some(3), ..Default::default() };
     let new = Subscription { topics: vec!["a".to_owned()], ..Default::default() };
     let member = |id: &str, subscription| Participant { id: id.to_owned(), instance: None, subscription };
     let topics = Topics::from([("a".to_owned(), vec![BTreeSet::new(); 2])]);
-    let assignment = assign(Assignor::CooperativeSticky, &topics, &[member("x", had), member("y", new)]);
+    let assignment = assign(Assignor::CooperativeSticky, &topics, &[member("x", previous), member("y", new)]);
     let expected =
         [("x", 0), ("y", 1)].map(|(id, partition)| (id.to_owned(), vec![TopicPartition::new("a", partition)]));
     assert_eq!(assignment, Assignment::from(expected));

@@ -34,8 +34,8 @@ fn test(settings: &[(&str, &str)]) -> Test {
     }
     let now = Instant::now();
     let backoff = Backoff { first: SECOND, max: SECOND };
-    let duties = Duties::new(config.max_poll_interval, backoff, fastrand::Rng::with_seed(0), now);
-    Test { member: Classic::new(Arc::new(config), duties, topics(&["t"]), now), now }
+    let common = MemberCore::new(config.max_poll_interval, backoff, fastrand::Rng::with_seed(0), now);
+    Test { member: Classic::new(Arc::new(config), common, topics(&["t"]), now), now }
 }
 
 impl Test {
@@ -79,12 +79,12 @@ impl Test {
             members: members.collect(),
             ..Default::default()
         };
-        self.member.received(&Answer::Join(response), self.now);
+        self.member.received(&GroupResponse::Join(response), self.now);
     }
 
     fn synced(&mut self, assigned: &[(&str, i32)]) {
         let assignment = wire::write_assignment(&partitions(assigned)).unwrap().into();
-        self.member.received(&Answer::Sync(SyncGroupResponse { assignment, ..Default::default() }), self.now);
+        self.member.received(&GroupResponse::Sync(SyncGroupResponse { assignment, ..Default::default() }), self.now);
     }
 
     /// Makes the member a stable follower in this generation, with the assignment applied.
@@ -93,44 +93,44 @@ impl Test {
         self.joined(generation, assignor, false, &[]);
         self.sync();
         self.synced(assigned);
-        while self.member.duties.change().is_some() {
-            self.member.duties.acknowledge();
+        while self.member.common.change().is_some() {
+            self.member.common.acknowledge();
         }
     }
 
-    fn refuse_heartbeat(&mut self, code: ErrorCode) {
+    fn reject_heartbeat(&mut self, code: ErrorCode) {
         self.heartbeat();
-        let answer = Answer::Heartbeat(HeartbeatResponse { error_code: code.0, ..Default::default() });
-        self.member.received(&answer, self.now);
+        let outcome = GroupResponse::Heartbeat(HeartbeatResponse { error_code: code.0, ..Default::default() });
+        self.member.received(&outcome, self.now);
     }
 
-    fn refuse_join(&mut self, code: ErrorCode) {
+    fn reject_join(&mut self, code: ErrorCode) {
         self.join();
         let response = JoinGroupResponse { error_code: code.0, member_id: "me".into(), ..Default::default() };
-        self.member.received(&Answer::Join(response), self.now);
+        self.member.received(&GroupResponse::Join(response), self.now);
     }
 
     fn take(&mut self) -> Option<Change> {
-        let change = self.member.duties.change().cloned();
-        self.member.duties.acknowledge();
+        let change = self.member.common.change().cloned();
+        self.member.common.acknowledge();
         change
     }
 }
 
-fn told(request: &JoinGroupRequest<'_>, assignor: &str) -> Subscription {
+fn subscription_in(request: &JoinGroupRequest<'_>, assignor: &str) -> Subscription {
     let protocol = request.protocols.iter().find(|protocol| protocol.name == assignor).unwrap();
     wire::read_subscription(&protocol.metadata).unwrap()
 }
 
 #[test]
-fn a_member_joins_with_the_id_that_it_is_given_and_takes_its_assignment() {
+fn a_member_joins_with_its_assigned_id_and_applies_its_assignment() {
     let mut test = test(&[]);
     let first = test.join();
     assert_eq!((first.member_id.as_ref(), first.session_timeout_ms, first.rebalance_timeout_ms), ("", 45_000, 300_000));
-    assert_eq!(told(&first, "range").rack.as_deref(), Some("r"));
+    assert_eq!(subscription_in(&first, "range").rack.as_deref(), Some("r"));
     let response =
         JoinGroupResponse { error_code: ErrorCode::MEMBER_ID_REQUIRED.0, member_id: "me".into(), ..Default::default() };
-    test.member.received(&Answer::Join(response), test.now);
+    test.member.received(&GroupResponse::Join(response), test.now);
     assert_eq!(test.join().member_id, "me");
     test.joined(3, "range", false, &[]);
     assert_eq!(test.sync().generation_id, 3);
@@ -143,15 +143,15 @@ fn a_member_joins_with_the_id_that_it_is_given_and_takes_its_assignment() {
 }
 
 #[test]
-fn a_leader_learns_all_topics_of_the_group_and_divides_again_when_they_grow() {
+fn a_leader_watches_all_topics_of_the_group_and_rebalances_when_they_grow() {
     let mut test = test(&[]);
     test.join();
     let subscribed =
         |names: &[&str]| Subscription { topics: topics(names).into_iter().collect(), ..Default::default() };
     test.joined(1, "range", true, &[("me", subscribed(&["t"])), ("you", subscribed(&["t", "u"]))]);
-    assert!(matches!(test.next(), Step::Learn(_)));
+    assert!(matches!(test.next(), Step::FetchMetadata(_)));
     assert_eq!(test.member.watched(), topics(&["t", "u"]));
-    test.member.learnt(&known(&[("t", 2), ("u", 1), ("other", 7)]));
+    test.member.on_metadata(&known(&[("t", 2), ("u", 1), ("other", 7)]));
     let sync = test.sync();
     let given: Vec<_> =
         sync.assignments.iter().map(|to| (to.member_id.as_ref(), wire::read_assignment(&to.assignment))).collect();
@@ -159,34 +159,34 @@ fn a_leader_learns_all_topics_of_the_group_and_divides_again_when_they_grow() {
     assert_eq!(given, [("me", Some(mine)), ("you", Some(yours))]);
     test.synced(&[("t", 0)]);
     test.take();
-    test.member.learnt(&known(&[("t", 2), ("u", 1)]));
+    test.member.on_metadata(&known(&[("t", 2), ("u", 1)]));
     assert!(matches!(test.next(), Step::Wait(_)));
-    test.member.learnt(&known(&[("t", 3), ("u", 1)]));
+    test.member.on_metadata(&known(&[("t", 3), ("u", 1)]));
     assert!(matches!(test.next(), Step::Wait(_)));
     assert_eq!(test.take(), Some(Change::Revoke(partitions(&[("t", 0)]))));
     assert_eq!(test.join().reason.as_deref(), Some("partitions of the group's topics have changed"));
 }
 
 #[test]
-fn a_leader_that_can_not_learn_the_topics_stays_alive_until_the_group_is_divided_anew() {
+fn a_leader_without_metadata_heartbeats_until_the_next_rebalance() {
     let mut test = test(&[]);
     test.join();
     let subscription = Subscription { topics: vec!["t".to_owned()], ..Default::default() };
     test.joined(1, "range", true, &[("me", subscription)]);
-    assert!(matches!(test.next(), Step::Learn(until) if until == test.now + 3 * SECOND));
+    assert!(matches!(test.next(), Step::FetchMetadata(until) if until == test.now + 3 * SECOND));
     test.heartbeat();
-    test.member.received(&Answer::Heartbeat(HeartbeatResponse::default()), test.now);
-    assert!(matches!(test.next(), Step::Learn(_)));
+    test.member.received(&GroupResponse::Heartbeat(HeartbeatResponse::default()), test.now);
+    assert!(matches!(test.next(), Step::FetchMetadata(_)));
     test.heartbeat();
-    test.member.received(&Answer::Failed(Error::timeout("Heartbeat", SECOND, None)), test.now);
+    test.member.received(&GroupResponse::Failed(Error::timeout("Heartbeat", SECOND, None)), test.now);
     test.now += 2 * SECOND;
-    assert!(matches!(test.next(), Step::Learn(_)));
-    test.refuse_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
+    assert!(matches!(test.next(), Step::FetchMetadata(_)));
+    test.reject_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
     assert_eq!(test.join().member_id, "me");
 }
 
 #[test]
-fn a_leader_of_who_wants_nothing_needs_no_topics() {
+fn a_leader_needs_no_metadata_for_empty_subscriptions() {
     let mut test = test(&[]);
     test.join();
     test.joined(1, "range", true, &[("me", Subscription::default())]);
@@ -194,7 +194,7 @@ fn a_leader_of_who_wants_nothing_needs_no_topics() {
 }
 
 #[test]
-fn a_static_leader_that_comes_back_leaves_the_assignment_as_it_is() {
+fn a_returning_static_leader_skips_the_assignment() {
     let mut test = test(&[("group.instance.id", "i")]);
     test.join();
     let response = JoinGroupResponse {
@@ -205,30 +205,30 @@ fn a_static_leader_that_comes_back_leaves_the_assignment_as_it_is() {
         skip_assignment: true,
         ..Default::default()
     };
-    test.member.received(&Answer::Join(response), test.now);
+    test.member.received(&GroupResponse::Join(response), test.now);
     assert!(test.sync().assignments.is_empty());
 }
 
 #[test]
-fn an_eager_member_gives_up_everything_before_it_joins_again_and_stays_alive_meanwhile() {
+fn an_eager_member_heartbeats_while_it_revokes_everything_before_rejoining() {
     let mut test = test(&[]);
     test.stable(1, "range", &[("t", 0), ("t", 1)]);
-    test.refuse_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
+    test.reject_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
     assert!(matches!(test.next(), Step::Wait(_)));
     test.heartbeat();
-    test.member.received(&Answer::Heartbeat(HeartbeatResponse::default()), test.now);
+    test.member.received(&GroupResponse::Heartbeat(HeartbeatResponse::default()), test.now);
     assert_eq!(test.take(), Some(Change::Revoke(partitions(&[("t", 0), ("t", 1)]))));
     let request = test.join();
-    assert_eq!((request.member_id.as_ref(), told(&request, "range").owned), ("me", Vec::new()));
+    assert_eq!((request.member_id.as_ref(), subscription_in(&request, "range").owned), ("me", Vec::new()));
 }
 
 #[test]
-fn a_cooperative_member_keeps_what_it_has_and_joins_again_after_it_gave_up_what_others_get() {
+fn a_cooperative_member_revokes_only_moved_partitions_and_then_rejoins() {
     let mut test = test(&[("partition.assignment.strategy", "cooperative-sticky")]);
     test.stable(1, "cooperative-sticky", &[("t", 0), ("t", 1)]);
-    test.refuse_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
+    test.reject_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
     let request = test.join();
-    let subscription = told(&request, "cooperative-sticky");
+    let subscription = subscription_in(&request, "cooperative-sticky");
     assert_eq!(subscription.owned, partitions(&[("t", 0), ("t", 1)]));
     assert_eq!(subscription.generation, Some(1));
     test.joined(2, "cooperative-sticky", false, &[]);
@@ -238,40 +238,40 @@ fn a_cooperative_member_keeps_what_it_has_and_joins_again_after_it_gave_up_what_
     assert_eq!(test.take(), Some(Change::Revoke(partitions(&[("t", 0)]))));
     assert_eq!(test.take(), Some(Change::Assign(partitions(&[("t", 2)]))));
     let again = test.join();
-    assert_eq!(told(&again, "cooperative-sticky").owned, partitions(&[("t", 1), ("t", 2)]));
+    assert_eq!(subscription_in(&again, "cooperative-sticky").owned, partitions(&[("t", 1), ("t", 2)]));
 }
 
 #[test]
-fn the_sticky_assignor_is_told_what_the_member_had() {
+fn the_sticky_assignor_receives_the_previous_assignment() {
     let mut test = test(&[("partition.assignment.strategy", "sticky")]);
-    assert_eq!(told(&test.join(), "sticky").user_data, None);
+    assert_eq!(subscription_in(&test.join(), "sticky").user_data, None);
     test.joined(1, "sticky", false, &[]);
     test.sync();
     test.synced(&[("t", 4)]);
     test.take();
-    test.refuse_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
+    test.reject_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
     test.next();
     test.take();
-    let had = wire::previous_assignment(&told(&test.join(), "sticky").user_data.unwrap());
-    assert_eq!(had, Some((partitions(&[("t", 4)]), Some(1))));
+    let previous = wire::previous_assignment(&subscription_in(&test.join(), "sticky").user_data.unwrap());
+    assert_eq!(previous, Some((partitions(&[("t", 4)]), Some(1))));
 }
 
 #[test]
-fn a_member_that_is_not_known_any_more_has_lost_what_it_had() {
+fn an_unknown_member_loses_its_partitions() {
     for (code, id) in [(ErrorCode::UNKNOWN_MEMBER_ID, ""), (ErrorCode::ILLEGAL_GENERATION, "me")] {
         let mut test = test(&[("partition.assignment.strategy", "cooperative-sticky")]);
         test.stable(1, "cooperative-sticky", &[("t", 0)]);
-        test.refuse_heartbeat(code);
+        test.reject_heartbeat(code);
         assert!(matches!(test.next(), Step::Wait(_)));
         assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));
         let request = test.join();
-        let subscription = told(&request, "cooperative-sticky");
+        let subscription = subscription_in(&request, "cooperative-sticky");
         assert_eq!((request.member_id.as_ref(), subscription.owned, subscription.generation), (id, Vec::new(), None));
     }
 }
 
 #[test]
-fn what_another_try_can_heal_is_tried_again_after_a_while() {
+fn retriable_errors_are_retried_after_a_backoff() {
     let codes = [
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -280,7 +280,7 @@ fn what_another_try_can_heal_is_tried_again_after_a_while() {
     ];
     for code in codes {
         let mut test = test(&[]);
-        test.refuse_join(code);
+        test.reject_join(code);
         assert!(matches!(test.next(), Step::Wait(Some(_))), "{code:?}");
         test.now += 2 * SECOND;
         test.join();
@@ -288,13 +288,13 @@ fn what_another_try_can_heal_is_tried_again_after_a_while() {
     let mut test = test(&[]);
     test.join();
     let lost = Error::timeout("JoinGroup", SECOND, None);
-    test.member.received(&Answer::Failed(lost), test.now);
+    test.member.received(&GroupResponse::Failed(lost), test.now);
     test.now += 2 * SECOND;
     test.join();
 }
 
 #[test]
-fn what_no_try_can_heal_is_told() {
+fn non_retriable_errors_are_reported() {
     let codes = [
         ErrorCode::GROUP_AUTHORIZATION_FAILED,
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
@@ -304,10 +304,10 @@ fn what_no_try_can_heal_is_told() {
     ];
     for code in codes {
         let mut test = test(&[]);
-        test.refuse_join(code);
+        test.reject_join(code);
         assert!(matches!(test.next(), Step::Wait(None)));
-        let told = test.member.duties.take_error(test.now);
-        assert_eq!(told.and_then(|error| error.code()), Some(code));
+        let subscription_in = test.member.common.take_error(test.now);
+        assert_eq!(subscription_in.and_then(|error| error.code()), Some(code));
         assert!(matches!(test.next(), Step::Wait(Some(_))));
         test.now += 2 * SECOND;
         test.join();
@@ -321,35 +321,35 @@ fn a_sync_that_fails_leads_to_a_new_join() {
     test.joined(1, "range", false, &[]);
     test.sync();
     let code = ErrorCode::REBALANCE_IN_PROGRESS.0;
-    test.member.received(&Answer::Sync(SyncGroupResponse { error_code: code, ..Default::default() }), test.now);
+    test.member.received(&GroupResponse::Sync(SyncGroupResponse { error_code: code, ..Default::default() }), test.now);
     assert_eq!(test.join().member_id, "me");
 }
 
 #[test]
-fn who_does_not_ask_for_records_in_time_leaves_until_it_asks_again() {
+fn a_member_that_exceeds_the_poll_interval_leaves_until_the_next_poll() {
     let mut test = test(&[("max.poll.interval.ms", "10000")]);
     test.stable(1, "range", &[("t", 0)]);
     test.now += 10 * SECOND;
     let Step::Send(Request::Leave(request)) = test.next() else { panic!("{:?}", test.member) };
     assert_eq!(request.members[0].member_id, "me");
-    test.member.received(&Answer::Leave(LeaveGroupResponse::default()), test.now);
+    test.member.received(&GroupResponse::Leave(LeaveGroupResponse::default()), test.now);
     assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));
     assert!(matches!(test.next(), Step::Wait(None)));
-    assert!(test.member.duties.polls(true, test.now));
+    assert!(test.member.common.polls(true, test.now));
     assert_eq!(test.join().member_id, "");
 }
 
 #[test]
-fn who_waits_for_records_that_do_not_come_stays_a_member() {
+fn a_consumer_blocked_in_poll_stays_a_member() {
     let mut test = test(&[("max.poll.interval.ms", "10000")]);
     test.stable(1, "range", &[("t", 0)]);
-    test.member.duties.polls(true, test.now);
+    test.member.common.polls(true, test.now);
     test.now += 60 * SECOND;
     test.heartbeat();
-    test.member.received(&Answer::Heartbeat(HeartbeatResponse::default()), test.now);
+    test.member.received(&GroupResponse::Heartbeat(HeartbeatResponse::default()), test.now);
     let until = test.now + 3 * SECOND;
     assert!(matches!(test.next(), Step::Wait(Some(at)) if at == until));
-    test.member.duties.polls(false, test.now);
+    test.member.common.polls(false, test.now);
     test.now += 10 * SECOND;
     assert!(matches!(test.next(), Step::Send(Request::Leave(_))));
 }
@@ -369,43 +369,43 @@ fn a_member_leaves_once_and_a_static_one_stays() {
 }
 
 #[test]
-fn what_fails_while_a_member_is_to_leave_does_not_keep_it() {
+fn a_failed_request_does_not_prevent_leaving() {
     let mut test = test(&[]);
     test.stable(1, "range", &[]);
-    test.refuse_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
+    test.reject_heartbeat(ErrorCode::REBALANCE_IN_PROGRESS);
     test.join();
     test.member.leave();
-    test.member.received(&Answer::Failed(Error::timeout("JoinGroup", SECOND, None)), test.now);
+    test.member.received(&GroupResponse::Failed(Error::timeout("JoinGroup", SECOND, None)), test.now);
     assert!(matches!(test.next(), Step::Send(Request::Leave(_))));
     assert!(matches!(test.next(), Step::End));
 }
 
 #[test]
-fn another_subscription_gives_up_what_is_not_in_it_and_joins_again() {
+fn a_new_subscription_revokes_unsubscribed_partitions_and_rejoins() {
     let mut test = test(&[("partition.assignment.strategy", "cooperative-sticky")]);
     test.stable(1, "cooperative-sticky", &[("t", 0)]);
-    test.member.subscribe(Wanted::Topics(topics(&["u"])));
+    test.member.subscribe(TopicSubscription::Topics(topics(&["u"])));
     assert!(matches!(test.next(), Step::Wait(_)));
     assert_eq!(test.take(), Some(Change::Revoke(partitions(&[("t", 0)]))));
-    assert_eq!(told(&test.join(), "cooperative-sticky").topics, ["u"]);
+    assert_eq!(subscription_in(&test.join(), "cooperative-sticky").topics, ["u"]);
     // The subscription changes again during the rebalance.
-    test.member.subscribe(Wanted::Topics(topics(&["v"])));
+    test.member.subscribe(TopicSubscription::Topics(topics(&["v"])));
     test.joined(2, "cooperative-sticky", false, &[]);
     test.sync();
     test.synced(&[("u", 0)]);
     assert_eq!(test.take(), None);
-    assert_eq!(told(&test.join(), "cooperative-sticky").topics, ["v"]);
+    assert_eq!(subscription_in(&test.join(), "cooperative-sticky").topics, ["v"]);
 }
 
 #[test]
-fn a_commit_that_the_group_refuses_has_the_member_join_again() {
+fn a_rejected_commit_triggers_a_rejoin() {
     let mut test = test(&[]);
     test.stable(1, "range", &[("t", 0)]);
     let earlier = GroupMetadata { generation: 0, ..test.member.identity() };
-    test.member.refused(ErrorCode::ILLEGAL_GENERATION, &earlier);
+    test.member.on_commit_error(ErrorCode::ILLEGAL_GENERATION, &earlier);
     assert_eq!(test.take(), None);
     let identity = test.member.identity();
-    test.member.refused(ErrorCode::ILLEGAL_GENERATION, &identity);
+    test.member.on_commit_error(ErrorCode::ILLEGAL_GENERATION, &identity);
     assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));
     test.join();
 }

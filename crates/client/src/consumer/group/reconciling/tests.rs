@@ -9,8 +9,8 @@ fn id(byte: u8) -> Uuid {
     Uuid::from_bytes([byte; 16])
 }
 
-fn wanted(names: &[&str]) -> Wanted {
-    Wanted::Topics(names.iter().map(|name| (*name).to_owned()).collect())
+fn topic_names(names: &[&str]) -> TopicSubscription {
+    TopicSubscription::Topics(names.iter().map(|name| (*name).to_owned()).collect())
 }
 
 fn partitions(of: &[(&str, i32)]) -> Vec<TopicPartition> {
@@ -22,20 +22,24 @@ struct Test {
     now: Instant,
 }
 
-fn test_of(settings: &[(&str, &str)], wanted: Wanted) -> Test {
+fn test_of(settings: &[(&str, &str)], topic_names: TopicSubscription) -> Test {
     let mut config = GroupConfig::default();
     (config.group, config.rack) = ("g".to_owned(), Some("r".to_owned()));
     for (key, value) in [("group.protocol", "consumer")].iter().chain(settings) {
         config.set(key, value).unwrap();
     }
     let now = Instant::now();
-    let duties =
-        Duties::new(config.max_poll_interval, Backoff { first: SECOND, max: SECOND }, fastrand::Rng::with_seed(0), now);
-    Test { member: Reconciling::new(Arc::new(config), duties, wanted, now), now }
+    let common = MemberCore::new(
+        config.max_poll_interval,
+        Backoff { first: SECOND, max: SECOND },
+        fastrand::Rng::with_seed(0),
+        now,
+    );
+    Test { member: Reconciling::new(Arc::new(config), common, topic_names, now), now }
 }
 
 fn test(settings: &[(&str, &str)]) -> Test {
-    test_of(settings, wanted(&["t"]))
+    test_of(settings, topic_names(&["t"]))
 }
 
 impl Test {
@@ -53,7 +57,7 @@ impl Test {
     }
 
     /// Delivers a heartbeat response with an epoch and, optionally, a new assignment.
-    fn answer(&mut self, epoch: i32, assigned: Option<&[(u8, &[i32])]>) {
+    fn respond(&mut self, epoch: i32, assigned: Option<&[(u8, &[i32])]>) {
         let topic = |(topic, partitions): &(u8, &[i32])| Assigned {
             topic_id: id(*topic),
             partitions: partitions.to_vec().into(),
@@ -65,31 +69,31 @@ impl Test {
             assignment,
             ..Default::default()
         };
-        self.member.received(&Answer::ConsumerHeartbeat(response), self.now);
+        self.member.received(&GroupResponse::ConsumerHeartbeat(response), self.now);
     }
 
-    fn refuse(&mut self, code: ErrorCode) {
+    fn reject(&mut self, code: ErrorCode) {
         let response = ConsumerGroupHeartbeatResponse { error_code: code.0, ..Default::default() };
-        self.member.received(&Answer::ConsumerHeartbeat(response), self.now);
+        self.member.received(&GroupResponse::ConsumerHeartbeat(response), self.now);
     }
 
     fn take(&mut self) -> Option<Change> {
-        let change = self.member.duties.change().cloned();
-        self.member.duties.acknowledge();
+        let change = self.member.common.change().cloned();
+        self.member.common.acknowledge();
         change
     }
 
     /// Assigns the member partitions of topic 1, named `t`.
     fn assigned(&mut self, epoch: i32, assigned: &[i32]) {
         self.heartbeat();
-        self.answer(epoch, Some(&[(1, assigned)]));
+        self.respond(epoch, Some(&[(1, assigned)]));
         self.take();
         assert!(matches!(self.next(), Step::Name(ids, _) if ids == [id(1)]));
         self.member.named(vec![(id(1), "t".to_owned())], self.now);
         assert!(self.is_waiting());
         assert!(matches!(self.take(), Some(Change::Assign(_))));
         assert_eq!(owned(&self.heartbeat()), Some(vec![(1, assigned.to_vec())]));
-        self.answer(epoch, None);
+        self.respond(epoch, None);
     }
 }
 
@@ -99,7 +103,7 @@ fn owned(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<Vec<(u8, Vec<i32
 }
 
 #[test]
-fn a_member_joins_with_an_id_of_its_own_and_tells_everything_once() {
+fn a_member_joins_with_its_own_id_and_sends_all_fields_once() {
     let mut test = test(&[("group.remote.assignor", "range"), ("max.poll.interval.ms", "7000")]);
     let request = test.heartbeat();
     assert_eq!((request.member_epoch, request.member_id.len()), (0, 22));
@@ -107,7 +111,7 @@ fn a_member_joins_with_an_id_of_its_own_and_tells_everything_once() {
     assert_eq!((request.rack_id.as_deref(), request.server_assignor.as_deref()), (Some("r"), Some("range")));
     assert_eq!((request.rebalance_timeout_ms, request.subscribed_topic_regex.as_deref()), (7000, None));
     assert_eq!(owned(&request), Some(Vec::new()));
-    test.answer(3, None);
+    test.respond(3, None);
     assert_eq!(test.take(), Some(Change::Assign(Vec::new())));
     assert!(test.is_waiting());
     test.now += 5 * SECOND;
@@ -122,21 +126,21 @@ fn a_member_joins_with_an_id_of_its_own_and_tells_everything_once() {
 }
 
 #[test]
-fn what_is_taken_is_given_up_and_told_before_anything_else() {
+fn revocation_is_completed_and_reported_first() {
     let mut test = test(&[]);
     test.assigned(1, &[0, 1]);
     test.now += 5 * SECOND;
     test.heartbeat();
-    test.answer(1, Some(&[(1, &[1])]));
+    test.respond(1, Some(&[(1, &[1])]));
     assert!(test.is_waiting());
     // The owned partitions are not reported until the consumer has applied the revocation.
     test.now += 5 * SECOND;
     assert_eq!(owned(&test.heartbeat()), None);
-    test.answer(1, None);
+    test.respond(1, None);
     assert_eq!(test.take(), Some(Change::Revoke(partitions(&[("t", 0)]))));
     assert_eq!(test.take(), Some(Change::Assign(Vec::new())));
     assert_eq!(owned(&test.heartbeat()), Some(vec![(1, vec![1])]));
-    test.answer(2, None);
+    test.respond(2, None);
     assert!(test.is_waiting());
     assert_eq!(test.member.identity().generation, 2);
 }
@@ -147,19 +151,19 @@ fn an_assignment_that_changes_nothing_is_acknowledged() {
     test.assigned(1, &[0]);
     test.now += 5 * SECOND;
     test.heartbeat();
-    test.answer(2, Some(&[(1, &[0])]));
+    test.respond(2, Some(&[(1, &[0])]));
     assert_eq!(owned(&test.heartbeat()), Some(vec![(1, vec![0])]));
     assert_eq!(test.take(), None);
 }
 
 #[test]
-fn a_member_that_is_not_known_any_more_has_lost_what_it_had_and_joins_again() {
+fn an_unknown_member_loses_its_partitions_and_rejoins() {
     for code in [ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID] {
         let mut test = test(&[]);
         test.assigned(4, &[0]);
         test.now += 5 * SECOND;
         let before = test.heartbeat().member_id;
-        test.refuse(code);
+        test.reject(code);
         assert!(test.is_waiting());
         assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));
         let request = test.heartbeat();
@@ -170,24 +174,24 @@ fn a_member_that_is_not_known_any_more_has_lost_what_it_had_and_joins_again() {
 }
 
 #[test]
-fn what_was_perhaps_not_heard_is_told_again() {
+fn all_fields_are_resent_after_a_failed_heartbeat() {
     let mut test = test(&[]);
     test.assigned(1, &[0]);
     test.now += 5 * SECOND;
     test.heartbeat();
-    test.member.received(&Answer::Failed(Error::timeout("it", SECOND, None)), test.now);
+    test.member.received(&GroupResponse::Failed(Error::timeout("it", SECOND, None)), test.now);
     assert!(test.is_waiting());
     test.now += 2 * SECOND;
     let request = test.heartbeat();
     assert_eq!((request.member_epoch, owned(&request)), (1, Some(vec![(1, vec![0])])));
     assert!(request.subscribed_topic_names.is_some());
-    test.refuse(ErrorCode::NOT_COORDINATOR);
+    test.reject(ErrorCode::NOT_COORDINATOR);
     test.now += 2 * SECOND;
     assert!(test.heartbeat().subscribed_topic_names.is_some());
 }
 
 #[test]
-fn what_no_try_can_heal_is_told() {
+fn non_retriable_errors_are_reported() {
     let codes = [
         ErrorCode::UNRELEASED_INSTANCE_ID,
         ErrorCode::FENCED_INSTANCE_ID,
@@ -199,10 +203,10 @@ fn what_no_try_can_heal_is_told() {
     for code in codes {
         let mut test = test(&[]);
         test.heartbeat();
-        test.refuse(code);
+        test.reject(code);
         assert!(matches!(test.next(), Step::Wait(None)));
-        let told = test.member.duties.take_error(test.now);
-        assert_eq!(told.and_then(|error| error.code()), Some(code));
+        let reported = test.member.common.take_error(test.now);
+        assert_eq!(reported.and_then(|error| error.code()), Some(code));
         assert!(matches!(test.next(), Step::Wait(Some(_))));
         test.now += 2 * SECOND;
         assert_eq!(test.heartbeat().member_epoch, 0);
@@ -210,23 +214,23 @@ fn what_no_try_can_heal_is_told() {
 }
 
 #[test]
-fn a_pattern_is_the_coordinators_to_match() {
-    let mut test = test_of(&[], Wanted::Pattern("t.*".to_owned()));
+fn the_coordinator_matches_a_pattern() {
+    let mut test = test_of(&[], TopicSubscription::Pattern("t.*".to_owned()));
     let request = test.heartbeat();
     assert_eq!(request.subscribed_topic_regex.as_deref(), Some("t.*"));
-    test.answer(1, None);
+    test.respond(1, None);
     test.take();
-    test.member.subscribe(wanted(&["u"]));
+    test.member.subscribe(topic_names(&["u"]));
     let request = test.heartbeat();
     assert_eq!(request.subscribed_topic_regex.as_deref(), Some(""));
     assert_eq!(request.subscribed_topic_names.as_deref(), Some(&["u".into()][..]));
 }
 
 #[test]
-fn a_topic_whose_name_is_not_known_waits_while_others_are_taken() {
+fn an_unresolved_topic_id_does_not_delay_other_topics() {
     let mut test = test(&[]);
     test.heartbeat();
-    test.answer(1, Some(&[(1, &[0]), (2, &[5])]));
+    test.respond(1, Some(&[(1, &[0]), (2, &[5])]));
     test.take();
     assert!(matches!(test.next(), Step::Name(..)));
     test.member.named(vec![(id(1), "t".to_owned())], test.now);
@@ -241,28 +245,28 @@ fn a_topic_whose_name_is_not_known_waits_while_others_are_taken() {
 }
 
 #[test]
-fn who_does_not_ask_for_records_in_time_leaves_until_it_asks_again() {
+fn a_member_that_exceeds_the_poll_interval_leaves_until_the_next_poll() {
     let mut test = test(&[("max.poll.interval.ms", "10000")]);
     test.assigned(1, &[0]);
     test.now += 10 * SECOND;
     assert_eq!(test.heartbeat().member_epoch, -1);
-    test.answer(-1, None);
+    test.respond(-1, None);
     assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));
     assert!(matches!(test.next(), Step::Wait(None)));
-    assert!(test.member.duties.polls(true, test.now));
+    assert!(test.member.common.polls(true, test.now));
     assert_eq!(test.heartbeat().member_epoch, 0);
 }
 
 #[test]
-fn the_answer_to_a_leave_is_not_taken_for_that_to_a_join() {
+fn a_leave_response_is_not_mistaken_for_a_join_response() {
     for (settings, epoch) in [(&[][..], -1), (&[("group.instance.id", "i")][..], -2)] {
         let mut test = test(&[&[("max.poll.interval.ms", "10000")], settings].concat());
         test.assigned(1, &[0]);
         test.now += 10 * SECOND;
         assert_eq!(test.heartbeat().member_epoch, epoch);
         // The consumer polls again before the response arrives.
-        assert!(test.member.duties.polls(true, test.now));
-        test.answer(epoch, None);
+        assert!(test.member.common.polls(true, test.now));
+        test.respond(epoch, None);
         assert_eq!(test.take(), Some(Change::Lost(partitions(&[("t", 0)]))));
         let request = test.heartbeat();
         assert_eq!((request.member_epoch, owned(&request)), (0, Some(Vec::new())));
@@ -270,10 +274,10 @@ fn the_answer_to_a_leave_is_not_taken_for_that_to_a_join() {
 }
 
 #[test]
-fn heartbeats_go_out_while_names_of_topics_can_not_be_had() {
+fn heartbeats_continue_while_topic_ids_are_unresolved() {
     let mut test = test(&[]);
     test.heartbeat();
-    test.answer(1, Some(&[(1, &[0])]));
+    test.respond(1, Some(&[(1, &[0])]));
     test.take();
     let until = test.now + 5 * SECOND;
     assert!(matches!(test.next(), Step::Name(_, at) if at == until));
@@ -282,22 +286,22 @@ fn heartbeats_go_out_while_names_of_topics_can_not_be_had() {
 }
 
 #[test]
-fn topics_that_the_member_may_not_describe_are_told_and_it_stays() {
+fn a_topic_authorization_error_is_reported_and_the_member_stays() {
     let mut test = test(&[]);
     test.assigned(1, &[0]);
     for _ in 0..2 {
         test.now += 5 * SECOND;
         test.heartbeat();
-        test.refuse(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        let told = test.member.duties.take_error(test.now);
-        assert_eq!(told.and_then(|error| error.code()), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+        test.reject(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        let reported = test.member.common.take_error(test.now);
+        assert_eq!(reported.and_then(|error| error.code()), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     }
     test.now += 2 * SECOND;
     assert_eq!((test.heartbeat().member_epoch, test.take()), (1, None));
 }
 
 #[test]
-fn a_member_leaves_and_a_static_one_leaves_for_a_while() {
+fn a_member_leaves_and_a_static_one_leaves_temporarily() {
     for (settings, epoch) in [(&[][..], -1), (&[("group.instance.id", "i")][..], -2)] {
         let mut test = test(settings);
         test.assigned(1, &[0]);

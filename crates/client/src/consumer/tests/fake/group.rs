@@ -10,7 +10,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use super::{Came, TOPIC_ID};
+use super::{ReceivedRequest, TOPIC_ID};
 use crate::test_peer::Peer;
 
 #[derive(Debug, Default)]
@@ -41,30 +41,30 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    pub(super) async fn send(&self, peer: &mut Peer, came: &Came) {
-        let (id, version) = (came.id, came.version);
+    pub(super) async fn send(&self, peer: &mut Peer, received: &ReceivedRequest) {
+        let (id, version) = (received.id, received.version);
         match self {
-            Self::Consumer(response) => peer.answer(id, version, response).await,
-            Self::Join(response) => peer.answer(id, version, response).await,
-            Self::Sync(response) => peer.answer(id, version, response).await,
-            Self::Heartbeat(response) => peer.answer(id, version, response).await,
-            Self::Leave(response) => peer.answer(id, version, response).await,
+            Self::Consumer(response) => peer.respond(id, version, response).await,
+            Self::Join(response) => peer.respond(id, version, response).await,
+            Self::Sync(response) => peer.respond(id, version, response).await,
+            Self::Heartbeat(response) => peer.respond(id, version, response).await,
+            Self::Leave(response) => peer.respond(id, version, response).await,
         }
     }
 }
 
 impl Group {
-    pub(super) fn reply(&mut self, came: &Came) -> Option<Reply> {
-        Some(match came.api {
-            ApiKey::CONSUMER_GROUP_HEARTBEAT => Reply::Consumer(self.consumer_heartbeat(&came.body())),
-            ApiKey::JOIN_GROUP => Reply::Join(self.join(&came.body())),
-            ApiKey::SYNC_GROUP => Reply::Sync(sync(&came.body())),
+    pub(super) fn reply(&mut self, received: &ReceivedRequest) -> Option<Reply> {
+        Some(match received.api {
+            ApiKey::CONSUMER_GROUP_HEARTBEAT => Reply::Consumer(self.consumer_heartbeat(&received.body())),
+            ApiKey::JOIN_GROUP => Reply::Join(self.join(&received.body())),
+            ApiKey::SYNC_GROUP => Reply::Sync(sync(&received.body())),
             ApiKey::HEARTBEAT => {
                 let error_code = self.codes.pop().map_or(0, |code| code.0);
                 Reply::Heartbeat(HeartbeatResponse { error_code, throttle_time_ms: self.throttle_time_ms })
             }
             ApiKey::LEAVE_GROUP => {
-                let request: LeaveGroupRequest<'_> = came.body();
+                let request: LeaveGroupRequest<'_> = received.body();
                 self.left.extend(request.members.iter().map(|member| member.member_id.to_string()));
                 Reply::Leave(LeaveGroupResponse::default())
             }

@@ -12,14 +12,14 @@ struct Builder<'a> {
     assignment: Vec<Vec<usize>>,
     assigned: Vec<bool>,
     /// The previous owner of each partition that may be revoked.
-    given_up: BTreeMap<usize, usize>,
+    revoked: BTreeMap<usize, usize>,
     moving: BTreeMap<usize, usize>,
     /// Members with less than the quota.
     below: Vec<usize>,
     /// Members with the quota, some of which get one more.
     at_quota: VecDeque<usize>,
     quota: usize,
-    most: usize,
+    max_count: usize,
     /// How many members get more than the quota, and how many already have.
     above: usize,
     above_now: usize,
@@ -33,12 +33,12 @@ pub(super) fn assign(input: &Input<'_>, racks: &Racks<'_>, owned: Owned) -> Outc
         disputed: owned.disputed,
         assignment: vec![Vec::new(); members],
         assigned: vec![false; partitions],
-        given_up: BTreeMap::new(),
+        revoked: BTreeMap::new(),
         moving: BTreeMap::new(),
         below: Vec::new(),
         at_quota: VecDeque::new(),
         quota: partitions / members,
-        most: partitions.div_ceil(members),
+        max_count: partitions.div_ceil(members),
         above: partitions % members,
         above_now: 0,
     };
@@ -64,7 +64,7 @@ impl Builder<'_> {
         let mut kept = Vec::new();
         for &partition in owned {
             if self.racks.mismatch(self.input, member, partition) {
-                self.given_up.insert(partition, member);
+                self.revoked.insert(partition, member);
             } else if !self.disputed.contains(&partition) {
                 kept.push(partition);
             }
@@ -73,12 +73,12 @@ impl Builder<'_> {
         let keep = if kept.len() < self.quota {
             self.below.push(member);
             kept.len()
-        } else if kept.len() >= self.most && self.above_now < self.above {
+        } else if kept.len() >= self.max_count && self.above_now < self.above {
             self.above_now += 1;
             if self.above_now == self.above {
                 self.at_quota.clear();
             }
-            self.most
+            self.max_count
         } else {
             if self.above_now < self.above {
                 self.at_quota.push_back(member);
@@ -86,7 +86,7 @@ impl Builder<'_> {
             self.quota
         };
         for partition in kept.split_off(keep) {
-            self.given_up.insert(partition, member);
+            self.revoked.insert(partition, member);
         }
         for partition in kept {
             self.assigned[partition] = true;
@@ -98,17 +98,17 @@ impl Builder<'_> {
     fn fill_within_racks(&mut self, free: &mut Vec<usize>) {
         let mut turn = 0;
         free.retain(|&partition| {
-            let taker = match self.next_near(partition, self.below.iter().copied(), turn) {
+            let receiver = match self.next_in_rack(partition, self.below.iter().copied(), turn) {
                 Some(at) => Some(self.take_below(at, &mut turn)),
                 None => {
-                    let near = self.next_near(partition, self.at_quota.iter().copied(), 0);
+                    let near = self.next_in_rack(partition, self.at_quota.iter().copied(), 0);
                     near.and_then(|at| self.take_at_quota(at))
                 }
             };
-            if let Some(member) = taker {
-                self.give(partition, member);
+            if let Some(member) = receiver {
+                self.assign_to(partition, member);
             }
-            taker.is_none()
+            receiver.is_none()
         });
     }
 
@@ -119,7 +119,7 @@ impl Builder<'_> {
         let mut next = at;
         if count >= self.quota {
             self.below.remove(at);
-            if count < self.most && self.above_now < self.above {
+            if count < self.max_count && self.above_now < self.above {
                 self.at_quota.push_back(member);
             }
         } else {
@@ -132,7 +132,7 @@ impl Builder<'_> {
     /// Reserves one more partition for the member at index `at` of `at_quota`.
     fn take_at_quota(&mut self, at: usize) -> Option<usize> {
         let member = *self.at_quota.get(at)?;
-        if self.assignment[member].len() + 1 == self.most {
+        if self.assignment[member].len() + 1 == self.max_count {
             self.at_quota.remove(at);
             self.above_now += 1;
             if self.above_now == self.above {
@@ -143,10 +143,10 @@ impl Builder<'_> {
     }
 
     /// The index of the first member whose rack has a replica, starting at `turn` and wrapping around.
-    fn next_near(&self, partition: usize, list: impl ExactSizeIterator<Item = usize>, turn: usize) -> Option<usize> {
+    fn next_in_rack(&self, partition: usize, list: impl ExactSizeIterator<Item = usize>, turn: usize) -> Option<usize> {
         let list: Vec<usize> = list.collect();
-        let places = (0..list.len()).map(|step| (turn + step) % list.len());
-        places.into_iter().find(|place| self.racks.match_(self.input, list[*place], partition))
+        let indexes = (0..list.len()).map(|step| (turn + step) % list.len());
+        indexes.into_iter().find(|index| self.racks.match_(self.input, list[*index], partition))
     }
 
     /// Assigns the remaining partitions round-robin, to members below the quota first.
@@ -158,9 +158,9 @@ impl Builder<'_> {
             }
             let below = self.below.get(turn).copied();
             // The quotas cover all partitions. The least loaded member is only a fallback.
-            let least = || (0..self.assignment.len()).min_by_key(|member| self.assignment[*member].len());
-            let Some(member) = below.or_else(|| self.at_quota.pop_front()).or_else(least) else { return };
-            self.give(partition, member);
+            let least_loaded = || (0..self.assignment.len()).min_by_key(|member| self.assignment[*member].len());
+            let Some(member) = below.or_else(|| self.at_quota.pop_front()).or_else(least_loaded) else { return };
+            self.assign_to(partition, member);
             if below.is_none() {
                 continue;
             }
@@ -173,9 +173,9 @@ impl Builder<'_> {
         }
     }
 
-    fn give(&mut self, partition: usize, member: usize) {
+    fn assign_to(&mut self, partition: usize, member: usize) {
         self.assignment[member].push(partition);
-        let from_another = self.given_up.get(&partition).is_some_and(|before| *before != member);
+        let from_another = self.revoked.get(&partition).is_some_and(|before| *before != member);
         if from_another || self.disputed.contains(&partition) {
             self.moving.insert(partition, member);
         }

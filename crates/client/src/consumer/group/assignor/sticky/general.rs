@@ -11,7 +11,7 @@ struct Builder<'a> {
     input: &'a Input<'a>,
     racks: &'a Racks<'a>,
     /// The subscribers of each topic.
-    takers: Vec<Vec<usize>>,
+    receivers: Vec<Vec<usize>>,
     /// The subscribed topics of each member.
     topics: Vec<Vec<usize>>,
     assignment: Vec<Vec<usize>>,
@@ -26,27 +26,27 @@ struct Builder<'a> {
 
 pub(super) fn assign(input: &Input<'_>, racks: &Racks<'_>, owned: Owned) -> Outcome {
     let mut builder = Builder::new(input, racks, owned);
-    let gave_up = builder.keep();
+    let revoked_any = builder.keep();
     // Topics with the fewest subscribers first.
     let mut topics: Vec<usize> = (0..input.topics.len()).collect();
-    topics.sort_by_key(|topic| builder.takers[*topic].len());
+    topics.sort_by_key(|topic| builder.receivers[*topic].len());
     let all =
         topics.into_iter().flat_map(|topic| (0..input.topics[topic].1.len()).map(move |at| input.first[topic] + at));
     let all: Vec<usize> = all.collect();
     let kept: BTreeSet<usize> = builder.assignment.iter().flatten().copied().collect();
     let free: Vec<usize> = all.iter().copied().filter(|partition| !kept.contains(partition)).collect();
     builder.sorted = (0..input.members.len()).map(|member| (builder.assignment[member].len(), member)).collect();
-    builder.balance(all, free, gave_up);
+    builder.balance(all, free, revoked_any);
     Outcome { assignment: builder.assignment, moving: None }
 }
 
 impl<'a> Builder<'a> {
     fn new(input: &'a Input<'a>, racks: &'a Racks<'a>, owned: Owned) -> Self {
-        let mut takers = vec![Vec::new(); input.topics.len()];
+        let mut receivers = vec![Vec::new(); input.topics.len()];
         let mut topics = vec![Vec::new(); input.members.len()];
         for &member in &input.order {
             for topic in input.members[member].subscription.topics.iter().filter_map(|name| input.topic(name)) {
-                takers[topic].push(member);
+                receivers[topic].push(member);
                 topics[member].push(topic);
             }
         }
@@ -57,39 +57,39 @@ impl<'a> Builder<'a> {
             }
         }
         let (assignment, sorted, movements) = (owned.partitions, BTreeSet::new(), Movements::default());
-        Self { input, racks, takers, topics, assignment, owner, sorted, earlier: earlier(input), movements }
+        Self { input, racks, receivers, topics, assignment, owner, sorted, earlier: earlier(input), movements }
     }
 
     /// Revokes partitions that their owners are no longer eligible for. Returns whether there were any.
     fn keep(&mut self) -> bool {
-        let mut gave_up = false;
+        let mut revoked_any = false;
         for member in 0..self.assignment.len() {
             let (input, racks, topics) = (self.input, self.racks, &self.topics[member]);
             let before = self.assignment[member].len();
             self.assignment[member].retain(|partition| {
                 topics.contains(&input.topic_of[*partition]) && !racks.mismatch(input, member, *partition)
             });
-            gave_up |= self.assignment[member].len() < before;
+            revoked_any |= self.assignment[member].len() < before;
         }
-        gave_up
+        revoked_any
     }
 
-    fn balance(&mut self, mut all: Vec<usize>, mut free: Vec<usize>, gave_up: bool) {
-        let initializing = self.sorted.last().is_none_or(|(most, _)| *most == 0);
+    fn balance(&mut self, mut all: Vec<usize>, mut free: Vec<usize>, revoked_any: bool) {
+        let initializing = self.sorted.last().is_none_or(|(max_count, _)| *max_count == 0);
         let mut rest = free.clone();
         if self.racks.decide {
-            rest.retain(|partition| !self.give(*partition, true));
+            rest.retain(|partition| !self.assign_to(*partition, true));
         }
         for partition in rest {
-            self.give(partition, false);
+            self.assign_to(partition, false);
         }
-        let (takers, topic_of) = (&self.takers, &self.input.topic_of);
-        let movable = |partition: &usize| takers[topic_of[*partition]].len() >= 2;
+        let (receivers, topic_of) = (&self.receivers, &self.input.topic_of);
+        let movable = |partition: &usize| receivers[topic_of[*partition]].len() >= 2;
         all.retain(movable);
         free.retain(movable);
         self.sorted = self.sorted.iter().copied().filter(|(_, member)| self.may_change(*member)).collect();
         let before = (self.assignment.clone(), self.score());
-        if !gave_up {
+        if !revoked_any {
             self.reassign_all(&free);
         }
         let reassigned = self.reassign_all(&all);
@@ -107,7 +107,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Assigns a partition to its least loaded subscriber. With `near`, skips members whose rack has no replica.
-    fn give(&mut self, partition: usize, near: bool) -> bool {
+    fn assign_to(&mut self, partition: usize, near: bool) -> bool {
         let topic = self.input.topic_of[partition];
         let may = |member: usize| {
             self.topics[member].contains(&topic) && !(near && self.racks.mismatch(self.input, member, partition))
@@ -121,7 +121,7 @@ impl<'a> Builder<'a> {
     }
 
     /// How many partitions the member could have at most.
-    fn most(&self, member: usize) -> usize {
+    fn max_count(&self, member: usize) -> usize {
         let topics = &self.topics[member];
         if topics.len() == self.input.topics.len() {
             return self.input.partitions();
@@ -132,14 +132,16 @@ impl<'a> Builder<'a> {
     /// Whether the member could gain a partition, or owns one that could move.
     fn may_change(&self, member: usize) -> bool {
         let assigned = &self.assignment[member];
-        let movable = |partition: &usize| self.takers[self.input.topic_of[*partition]].len() >= 2;
-        assigned.len() < self.most(member) || assigned.iter().any(movable)
+        let movable = |partition: &usize| self.receivers[self.input.topic_of[*partition]].len() >= 2;
+        assigned.len() < self.max_count(member) || assigned.iter().any(movable)
     }
 
     /// Whether no partition could move to a member that has at least two fewer partitions than its owner.
     fn is_balanced(&self) -> bool {
-        let (Some((least, _)), Some((most, _))) = (self.sorted.first(), self.sorted.last()) else { return true };
-        if least + 1 >= *most {
+        let (Some((least_loaded, _)), Some((max_count, _))) = (self.sorted.first(), self.sorted.last()) else {
+            return true;
+        };
+        if least_loaded + 1 >= *max_count {
             return true;
         }
         self.sorted.iter().all(|(count, member)| {
@@ -151,7 +153,7 @@ impl<'a> Builder<'a> {
                 let owner = self.owner[partition].filter(|owner| owner != member);
                 owner.is_some_and(|owner| count + 1 < self.assignment[owner].len())
             };
-            *count == self.most(*member) || !partitions.into_iter().any(better)
+            *count == self.max_count(*member) || !partitions.into_iter().any(better)
         })
     }
 
@@ -176,15 +178,15 @@ impl<'a> Builder<'a> {
     fn reassign(&mut self, partition: usize) -> bool {
         let Some(owner) = self.owner[partition] else { return false };
         let count = self.assignment[owner].len();
-        let fuller_than = |member: usize| count > self.assignment[member].len() + 1;
+        let is_more_loaded = |member: usize| count > self.assignment[member].len() + 1;
         if let Some(&(member, _)) = self.earlier.get(&partition)
-            && fuller_than(member)
+            && is_more_loaded(member)
         {
             self.move_to(partition, member);
             return true;
         }
         let topic = self.input.topic_of[partition];
-        if !self.takers[topic].iter().any(|member| fuller_than(*member)) {
+        if !self.receivers[topic].iter().any(|member| is_more_loaded(*member)) {
             return false;
         }
         let may = |member: usize| self.topics[member].contains(&topic);
@@ -199,13 +201,13 @@ impl<'a> Builder<'a> {
         let Some(from) = self.owner[partition] else { return };
         let partition = self.movements.actual(self.input, partition, from, to);
         let Some(from) = self.owner[partition] else { return };
-        let takes_part = [from, to].map(|member| self.sorted.remove(&(self.assignment[member].len(), member)));
+        let is_sorted = [from, to].map(|member| self.sorted.remove(&(self.assignment[member].len(), member)));
         self.movements.record(self.input.topic_of[partition], partition, from, to);
         remove(&mut self.assignment[from], partition);
         self.assignment[to].push(partition);
         self.owner[partition] = Some(to);
-        for (member, takes_part) in [from, to].into_iter().zip(takes_part) {
-            if takes_part {
+        for (member, is_sorted) in [from, to].into_iter().zip(is_sorted) {
+            if is_sorted {
                 self.sorted.insert((self.assignment[member].len(), member));
             }
         }

@@ -14,23 +14,23 @@ type Pair = (usize, usize);
 struct HashSet {
     partitions: Vec<usize>,
     /// The peak size, because Java's tables do not shrink.
-    most: usize,
+    max_count: usize,
 }
 
 impl HashSet {
     fn insert(&mut self, partition: usize) {
         self.partitions.push(partition);
-        self.most = self.most.max(self.partitions.len());
+        self.max_count = self.max_count.max(self.partitions.len());
     }
 
     fn first(&self, input: &Input<'_>) -> Option<usize> {
-        let capacity = java_order::capacity(self.most);
-        let place = |partition: &usize| {
+        let capacity = java_order::capacity(self.max_count);
+        let bucket = |partition: &usize| {
             let topic = input.topics[input.topic_of[*partition]].0;
             let hash = java_order::hash_partition(topic, partition_number(input.number(*partition)));
-            java_order::place(hash, capacity)
+            java_order::bucket(hash, capacity)
         };
-        self.partitions.iter().copied().min_by_key(place)
+        self.partitions.iter().copied().min_by_key(bucket)
     }
 }
 

@@ -11,15 +11,15 @@ use crate::error::Error;
 
 /// A task handle that aborts the task on drop. Resolves to [`Error::Closed`] if the runtime has shut down.
 #[derive(Debug)]
-pub(crate) struct UnlessDropped<T>(JoinHandle<Result<T, Error>>);
+pub(crate) struct AbortOnDrop<T>(JoinHandle<Result<T, Error>>);
 
-impl<T: Send + 'static> UnlessDropped<T> {
+impl<T: Send + 'static> AbortOnDrop<T> {
     pub(crate) fn spawn(work: impl Future<Output = Result<T, Error>> + Send + 'static) -> Self {
         Self(tokio::spawn(work.in_current_span()))
     }
 }
 
-impl<T> Future for UnlessDropped<T> {
+impl<T> Future for AbortOnDrop<T> {
     type Output = Result<T, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -27,7 +27,7 @@ impl<T> Future for UnlessDropped<T> {
     }
 }
 
-impl<T> Drop for UnlessDropped<T> {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -7,9 +7,9 @@ use crate::varint::unzigzag64;
 /// Maximum bytes of a length, count or offset delta on the fast path, so values are below 2^20.
 const NUMBER: usize = 3;
 /// Maximum bytes of a timestamp delta on the fast path: 69 years in either direction.
-const STAMP: usize = 6;
+const MAX_TIMESTAMP_BYTES: usize = 6;
 /// Maximum bytes before the key: length, attributes, timestamp delta, offset delta and key length.
-const HEAD: usize = NUMBER + 1 + STAMP + 2 * NUMBER;
+const HEAD: usize = NUMBER + 1 + MAX_TIMESTAMP_BYTES + 2 * NUMBER;
 
 /// Visits the fast-path records at the start of `rest`, from record `index` up to record `count`. Returns the remaining
 /// bytes and the index of the next record.
@@ -43,7 +43,7 @@ fn record(bytes: &[u8], index: i32, max_size: i32) -> Option<(RecordShape, &[u8]
     let (record, after) = bytes.split_at_checked(at + length)?;
     let attributes = head[at].cast_signed();
     at += 1;
-    let timestamp_delta = unzigzag64(bits(head, &mut at, STAMP)?);
+    let timestamp_delta = unzigzag64(bits(head, &mut at, MAX_TIMESTAMP_BYTES)?);
     let offset_delta = number(head, &mut at)?? as i32;
     let key_length = number(head, &mut at)?;
     at += key_length.unwrap_or(0);
@@ -81,14 +81,14 @@ fn number(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
     bits(bytes, at, NUMBER).map(|bits| (bits & 1 == 0).then_some(bits as usize >> 1))
 }
 
-/// Reads the raw bits of a varint of at most `most` bytes.
+/// Reads the raw bits of a varint of at most `max` bytes.
 #[inline(always)]
-fn bits(bytes: &[u8], at: &mut usize, most: usize) -> Option<u64> {
+fn bits(bytes: &[u8], at: &mut usize, max: usize) -> Option<u64> {
     let mut bits = 0;
-    for place in 0..most {
+    for index in 0..max {
         let byte = *bytes.get(*at)?;
         *at += 1;
-        bits |= u64::from(byte & 0x7f) << (7 * place);
+        bits |= u64::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
             return Some(bits);
         }

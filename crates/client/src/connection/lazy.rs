@@ -11,12 +11,12 @@ type Connecting = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>
 
 /// An open connection, a connection attempt, or neither.
 #[derive(Default)]
-pub(crate) struct KeptConnection {
+pub(crate) struct LazyConnection {
     open: Option<Connection>,
     connecting: Option<Connecting>,
 }
 
-impl KeptConnection {
+impl LazyConnection {
     /// The connection, if it is open.
     pub(crate) fn open(&self) -> Option<&Connection> {
         self.open.as_ref().filter(|connection| !connection.is_closed())

@@ -12,7 +12,7 @@ use crate::error::Error;
 
 /// The leader's state until the next generation. Empty for other members.
 #[derive(Debug, Default)]
-pub(super) struct Lead {
+pub(super) struct LeaderState {
     /// The topics that any member subscribes to.
     topics: BTreeSet<String>,
     /// The metadata of `topics`, or `None` if it has not been fetched in this generation.
@@ -32,7 +32,7 @@ pub(super) fn participants(response: &JoinGroupResponse<'_>) -> Vec<Participant>
     response.members.iter().map(participant).collect()
 }
 
-impl Lead {
+impl LeaderState {
     pub(super) fn begin(&mut self, members: &[Participant]) {
         self.topics = members.iter().flat_map(|member| member.subscription.topics.iter().cloned()).collect();
         (self.known, self.assigned) = (self.topics.is_empty().then(Topics::new), None);
@@ -51,7 +51,7 @@ impl Lead {
     }
 
     /// Stores new topic metadata. Returns whether the assignment is now out of date.
-    pub(super) fn learn(&mut self, topics: &Topics) -> bool {
+    pub(super) fn refresh(&mut self, topics: &Topics) -> bool {
         let of_group = topics.iter().filter(|(name, _)| self.topics.contains(*name));
         let known: Topics = of_group.map(|(name, racks)| (name.clone(), racks.clone())).collect();
         let changed = self.assigned.as_ref().is_some_and(|assigned| *assigned != known);
