@@ -110,6 +110,8 @@ struct State {
     fatal_faults: bool,
     /// The throttle time in Produce responses.
     throttle_time_ms: i32,
+    /// The time from appending a batch to responding.
+    produce_delay: Duration,
     /// The arrival times of the Produce requests.
     received: Vec<Instant>,
 }
@@ -149,6 +151,7 @@ impl FakeBroker {
             coordinator: None,
             fatal_faults: false,
             throttle_time_ms: 0,
+            produce_delay: Duration::ZERO,
             received: Vec::new(),
         };
         Self(Arc::new(Mutex::new(state)))
@@ -182,6 +185,10 @@ impl FakeBroker {
                     let response = self.produce(id, &received, fault);
                     if fault == Fault::ResponseLost {
                         return;
+                    }
+                    let delay = self.0.lock().produce_delay;
+                    if !delay.is_zero() {
+                        tokio::time::sleep(delay).await;
                     }
                     peer.respond(received.id, received.version, &response).await;
                 }

@@ -218,8 +218,14 @@ impl Sender {
         }
         // In-flight batches fail now, but stay tracked until their requests complete.
         let in_flight = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
-        for (_, batch) in in_flight.filter(|(_, batch)| batch.created_at <= oldest) {
+        let mut any_expired = false;
+        for (_, batch) in in_flight.filter(|(_, batch)| batch.created_at <= oldest && !batch.completion.is_done()) {
             batch.completion.complete(Outcome::Failed { error: error.clone(), records: None });
+            any_expired = true;
+        }
+        // The broker may still write them, and a commit must not include records that were reported as failed.
+        if any_expired {
+            self.fail_transaction(&error, false);
         }
     }
 

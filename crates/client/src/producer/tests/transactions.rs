@@ -257,3 +257,32 @@ async fn a_producer_continues_after_a_failed_transaction_on_kafka_2_1() {
         run(seed, Coordinator { is_old: true, ..Default::default() }).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_expires_in_flight_aborts_its_transaction_even_if_it_is_written() {
+    let seconds = Duration::from_secs;
+    for version_2 in [true, false] {
+        let broker = FakeBroker::new(0, 0, usize::MAX);
+        broker.0.lock().coordinator = Some(Coordinator { version_2, ..Default::default() });
+        broker.0.lock().produce_delay = seconds(20);
+        let builder = client(&broker).producer().transactional_id("id").batch_size(1);
+        let producer = builder.delivery_timeout(seconds(35)).build().unwrap();
+        let committed = || broker.0.lock().coordinator.as_ref().unwrap().committed.clone();
+        let record = |value: &'static str| Record::to(TOPIC).partition(0).value(value);
+
+        // The second batch waits for the first, so it is in flight from 20 s to 40 s.
+        let transaction = producer.begin().await.unwrap();
+        let first = transaction.send(&record("1")).await.unwrap();
+        let second = transaction.send(&record("2")).await.unwrap();
+        first.await.unwrap();
+        assert!(matches!(second.await, Err(Error::Timeout { .. })));
+        let result = transaction.commit().await;
+        assert!(matches!(result, Err(Error::Transaction { fatal: false, .. })), "{result:?}");
+        assert_eq!((broker.values(0), committed()), (vec![1, 2], vec![]));
+
+        let transaction = producer.begin().await.unwrap();
+        transaction.send(&record("3")).await.unwrap();
+        transaction.commit().await.unwrap();
+        assert_eq!(committed(), [3]);
+    }
+}
