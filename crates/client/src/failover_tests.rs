@@ -400,3 +400,12 @@ async fn admin_calls_fall_back_to_the_versions_of_kafka_2_1() {
         assert_eq!((created.partitions, created.replication_factor), (expected, 2));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_is_named_twice_is_described_twice_on_kafka_2_1() {
+    let cluster = Cluster::new(&[1, 2]);
+    cluster.state().is_2_1 = true;
+    let described = cluster.client(&[]).admin().describe_topics(&[TOPIC.to_owned(), TOPIC.to_owned()]).await.unwrap();
+    let counts: Vec<_> = described.into_iter().map(|(_, topic)| topic.unwrap().partitions.len()).collect();
+    assert_eq!(counts, [2, 2]);
+}

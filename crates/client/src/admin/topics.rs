@@ -149,23 +149,24 @@ impl Admin {
     /// # Errors
     /// When no broker responds. An unknown topic is reported in its own result.
     pub async fn describe_topics(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
-        let found = match self.describe_paginated(names).await {
-            Err(Error::UnsupportedVersion { .. }) => self.describe_by_metadata(names).await?,
+        let mut distinct = names.to_vec();
+        distinct.sort();
+        distinct.dedup();
+        let found = match self.describe_paginated(&distinct).await {
+            Err(Error::UnsupportedVersion { .. }) => self.describe_by_metadata(&distinct).await?,
             other => other?,
         };
-        let mut found: BTreeMap<String, Result<TopicDescription, Error>> = found.into_iter().collect();
+        let found: BTreeMap<String, Result<TopicDescription, Error>> = found.into_iter().collect();
         let missing = || Err(Error::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-        Ok(names.iter().map(|name| (name.clone(), found.remove(name).unwrap_or_else(missing))).collect())
+        Ok(names.iter().map(|name| (name.clone(), found.get(name).cloned().unwrap_or_else(missing))).collect())
     }
 
-    /// Pages through DescribeTopicPartitions, which also reports eligible leader replicas.
-    async fn describe_paginated(&self, names: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
-        let mut sorted: Vec<&String> = names.iter().collect();
-        sorted.sort();
+    /// Pages through DescribeTopicPartitions, which also reports eligible leader replicas. The names must be sorted.
+    async fn describe_paginated(&self, sorted: &[String]) -> Result<Outcomes<String, TopicDescription>, Error> {
         let mut found: Outcomes<String, TopicDescription> = Vec::new();
         let mut cursor: Option<(String, i32)> = None;
         loop {
-            let remaining = sorted.iter().filter(|name| cursor.as_ref().is_none_or(|(topic, _)| **name >= topic));
+            let remaining = sorted.iter().filter(|name| cursor.as_ref().is_none_or(|(topic, _)| *name >= topic));
             let request = DescribeTopicPartitionsRequest {
                 topics: remaining.map(|name| TopicRequest { name: name.as_str().into() }).collect(),
                 response_partition_limit: PARTITIONS_PER_PAGE,

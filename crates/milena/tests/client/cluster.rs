@@ -141,3 +141,15 @@ async fn auto_creating_a_topic_does_not_recreate_deleted_ones() {
     let names: Vec<String> = client.admin().list_topics().await.unwrap().into_iter().map(|topic| topic.name).collect();
     assert!(names.contains(&new) && !names.contains(&gone), "{names:?}");
 }
+
+#[tokio::test]
+async fn a_topic_that_is_named_twice_is_described_twice() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let (topic, missing) = (create_topic(&client, 2, &[]).await, unique("missing"));
+    eventually(async || client.topic(&topic, false).await).await;
+    let described = client.admin().describe_topics(&[topic.clone(), missing, topic]).await.unwrap();
+    let counts: Vec<_> =
+        described.into_iter().map(|(_, topic)| topic.ok().map(|topic| topic.partitions.len())).collect();
+    assert_eq!(counts, [Some(2), None, Some(2)]);
+}
