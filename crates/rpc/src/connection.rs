@@ -4,6 +4,8 @@
 mod driver;
 mod frames;
 mod handshake;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::sync::Arc;

@@ -1,0 +1,98 @@
+//! The contract between a connection and the caller that spawns its driver. The client's tests cover the rest.
+
+use metrics::{Counter, Histogram};
+use milena_protocol::framing::{decode_request_header, encode_response};
+use milena_protocol::messages::api_versions_response::ApiVersion;
+use milena_protocol::messages::{ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
+use milena_protocol::{ApiKey, ErrorCode, Message};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+use super::*;
+use crate::transport::{Connecting, plain_transport};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Hands out one prepared stream.
+#[derive(Debug)]
+struct Pipe(Mutex<Option<DuplexStream>>);
+
+impl Connector for Pipe {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
+        assert_eq!((host, port), ("node", 1));
+        Box::pin(async { Ok(plain_transport(self.0.lock().take().expect("there is one attempt"))) })
+    }
+}
+
+fn no_metrics() -> ConnectionMetrics {
+    ConnectionMetrics {
+        connection_creation_total: Counter::noop(),
+        connection_close_total: Counter::noop(),
+        request_total: Counter::noop(),
+        response_total: Counter::noop(),
+        outgoing_byte_total: Counter::noop(),
+        incoming_byte_total: Counter::noop(),
+        request_latency_ms: Histogram::noop(),
+        throttle_time_ms: Histogram::noop(),
+    }
+}
+
+/// Reads one request and responds in its version.
+async fn respond<'a>(peer: &mut DuplexStream, response: &impl Message<'a>) {
+    let mut frame = vec![0; peer.read_u32().await.unwrap() as usize];
+    peer.read_exact(&mut frame).await.unwrap();
+    let (header, _) = decode_request_header(&frame).unwrap();
+    assert_eq!(header.client_id.as_deref(), Some("test"));
+    let mut writer = Writer::new();
+    encode_response(&mut writer, header.correlation_id, header.request_api_version, response).unwrap();
+    peer.write_all(&writer.into_bytes()).await.unwrap();
+}
+
+/// Opens a connection to a peer that supports ListGroups up to version 3.
+async fn open(code: ErrorCode) -> (Result<(Connection, impl Future<Output = RpcError>), RpcError>, DuplexStream) {
+    let (ours, mut peer) = duplex(1 << 16);
+    let pipe = Pipe(Mutex::new(Some(ours)));
+    let config = ConnectionConfig {
+        client_id: "test",
+        setup_timeout: TIMEOUT,
+        max_idle: 10 * TIMEOUT,
+        max_response: 1000,
+        max_throttle: TIMEOUT,
+    };
+    let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 0, max_version: 3 }];
+    let versions = ApiVersionsResponse { error_code: code.0, api_keys, ..Default::default() };
+    let opened = tokio::join!(Connection::open(&pipe, "node", 1, config, &no_metrics), respond(&mut peer, &versions)).0;
+    (opened, peer)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_driver_serves_requests_and_returns_the_timeout_that_closed_it() {
+    let (opened, mut peer) = open(ErrorCode::NONE).await;
+    let (connection, driver) = opened.unwrap();
+    let driver = tokio::spawn(driver);
+    let version = connection.versions().highest(ApiKey::LIST_GROUPS, &(0..=i16::MAX)).unwrap();
+    assert_eq!(version, 3);
+    let request = ListGroupsRequest::default();
+    let first = connection.send(&request, version, TIMEOUT).await.unwrap();
+    let second = connection.send(&request, version, TIMEOUT).await.unwrap();
+    respond(&mut peer, &ListGroupsResponse { error_code: 7, ..Default::default() }).await;
+    assert_eq!(first.await.unwrap().decode().unwrap().error_code, 7);
+    assert!(matches!(second.await, Err(RpcError::Timeout { after: TIMEOUT, .. })));
+    assert!(matches!(driver.await.unwrap(), RpcError::Timeout { address, .. } if &*address == "node:1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_the_driver_closes_the_connection_and_fails_pending_requests() {
+    let (opened, mut peer) = open(ErrorCode::NONE).await;
+    let (connection, driver) = opened.unwrap();
+    let pending = connection.send(&ListGroupsRequest::default(), 0, TIMEOUT).await.unwrap();
+    drop(driver);
+    assert!(matches!(pending.await, Err(RpcError::Disconnected { .. })));
+    assert!(connection.is_closed() && peer.read_u8().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_code_in_api_versions_fails_the_handshake() {
+    let (opened, _peer) = open(ErrorCode::INVALID_REQUEST).await;
+    assert!(matches!(opened, Err(RpcError::Code(ErrorCode::INVALID_REQUEST))));
+}
