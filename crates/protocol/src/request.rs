@@ -34,6 +34,7 @@ macro_rules! requests {
 
             type Response<'r> = messages::$response $(<$rt>)?;
 
+            #[inline]
             fn encode_request(
                 &self,
                 w: &mut Writer,

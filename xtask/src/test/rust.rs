@@ -25,10 +25,11 @@ pub(super) fn cargo_test(args: &[&str]) -> Command {
 
 /// Every command selects the whole workspace, because fewer packages would change the dependencies' features and cause
 /// a rebuild. Clippy is the compiler of the workspace's crates, which saves a second type check of all of them.
-/// Incremental compilation only slows down a build that starts from nothing.
+/// Incremental compilation and debug information only slow down a build that starts from nothing.
 fn with_test_build(mut command: Command, args: &[&str]) -> Command {
     command.args(["--workspace", "--locked"]).args(args);
-    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CARGO_INCREMENTAL", "0").env("RUST_BACKTRACE", "0");
+    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("RUST_BACKTRACE", "0");
+    command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     command
 }
 
