@@ -12,13 +12,13 @@ use crate::engine::Ticket;
 impl Transactions {
     pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut TransactionCx<'_, '_>) {
         let now_ms = cx.now().wall_ms;
-        let check_classic_join = |id: &str, known: &Transaction| {
+        let matches = |id: &str, known: &Transaction| {
             (filter.states.is_empty() || filter.states.contains(known.state.name()))
                 && (filter.producer_ids.is_empty() || filter.producer_ids.contains(&known.producer.id))
                 && (filter.longer_than_ms < 0 || now_ms.saturating_sub(known.started_ms) > filter.longer_than_ms)
-                && (filter.check_classic_join)(id)
+                && (filter.matches_id)(id)
         };
-        let listed = self.all.iter().filter(|(id, known)| check_classic_join(id, known)).map(|(id, known)| Listed {
+        let listed = self.all.iter().filter(|(id, known)| matches(id, known)).map(|(id, known)| Listed {
             transactional_id: id.to_string().into(),
             producer_id: known.producer.id,
             transaction_state: known.state.name().into(),

@@ -70,7 +70,7 @@ pub struct ListFilter<'r> {
     /// Matches transactions that have run longer than this, ms. A negative value matches all.
     pub longer_than_ms: i64,
     /// Predicate on the transactional id.
-    pub check_classic_join: &'r dyn Fn(&str) -> bool,
+    pub matches_id: &'r dyn Fn(&str) -> bool,
 }
 
 /// A request to one partition's transactions.
