@@ -5,9 +5,11 @@ use std::path::Path;
 
 use milena_config::{BrokerConfig, Settings};
 use milena_metadata::{Broker, Image, VersionRange};
+use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::register_broker_record::BrokerFeature;
-use milena_protocol::messages::{FeatureLevelRecord, RegisterBrokerRecord};
+use milena_protocol::messages::{CreateTopicsRequest, FeatureLevelRecord, RegisterBrokerRecord};
 use milena_protocol::{MetadataRecord, Uuid};
+use milena_types::Offset;
 
 use crate::view::View;
 
@@ -76,21 +78,27 @@ pub(crate) fn config(lines: &str) -> BrokerConfig {
     BrokerConfig::load(&settings).unwrap()
 }
 
+/// A request for one topic with the default replication factor.
+pub(crate) fn create_request(name: &str, num_partitions: i32) -> CreateTopicsRequest<'_> {
+    let topic = CreatableTopic { name: name.into(), num_partitions, replication_factor: -1, ..Default::default() };
+    CreateTopicsRequest { topics: vec![topic], ..Default::default() }
+}
+
 /// One node with its configuration.
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) image: Image,
     pub(crate) config: BrokerConfig,
     pub(crate) kraft_version: i16,
 }
 
-impl Node {
+impl TestNode {
     /// A cluster of only node 1, with the default test config.
     pub(crate) fn new() -> Self {
         Self { image: image([broker(1)]), config: config(""), kraft_version: 0 }
     }
 
     pub(crate) fn view(&self) -> View<'_> {
-        View { image: &self.image, kraft_version: self.kraft_version, config: &self.config }
+        View { image: &self.image, kraft_version: self.kraft_version, config: &self.config, next_offset: Offset(100) }
     }
 
     /// Applies records to the image.

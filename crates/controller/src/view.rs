@@ -1,20 +1,33 @@
 //! The state that every request handler reads, and the records it returns with its response.
 
 use milena_config::BrokerConfig;
-use milena_metadata::Image;
-use milena_protocol::MetadataRecord;
+use milena_metadata::{Broker, Image};
+use milena_protocol::{ErrorCode, MetadataRecord};
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 
-/// Records to append to the metadata log in one batch, in this order. Each is written in the record version that the
-/// image's metadata version requires, and sets only fields of that version.
-pub type Records = Vec<MetadataRecord<'static>>;
+/// Records to append to the metadata log, in this order. Each is written in the record version that the image's
+/// metadata version requires, and sets only fields of that version.
+pub(crate) type Records = Vec<MetadataRecord<'static>>;
 
-/// The state that a request is handled against.
+/// The state that a request is handled against. It includes the records of all earlier requests, committed or not.
 #[derive(Clone, Copy)]
-pub struct View<'a> {
-    /// The cluster metadata, including the records of all earlier requests.
-    pub image: &'a Image,
+pub(crate) struct View<'a> {
+    pub(crate) image: &'a Image,
     /// The level of `kraft.version`, which is not part of the image.
-    pub kraft_version: i16,
+    pub(crate) kraft_version: i16,
     /// This node's config, including dynamic settings. Supplies topic defaults, group limits and enabled operations.
-    pub config: &'a BrokerConfig,
+    pub(crate) config: &'a BrokerConfig,
+    /// The offset that the request's first record gets.
+    pub(crate) next_offset: Offset,
+}
+
+impl<'a> View<'a> {
+    /// The registration of the broker that sent a request.
+    ///
+    /// # Errors
+    /// STALE_BROKER_EPOCH when the broker is not registered, or has another epoch.
+    pub(crate) fn broker(&self, id: BrokerId, epoch: BrokerEpoch) -> Result<&'a Broker, ErrorCode> {
+        let broker = self.image.cluster().broker(id.0).filter(|broker| broker.epoch == epoch.0);
+        broker.map(|broker| &**broker).ok_or(ErrorCode::STALE_BROKER_EPOCH)
+    }
 }

@@ -125,7 +125,7 @@ impl Directories {
         rng: &mut dyn Rng,
         now_ms: i64,
     ) -> Result<Self, DirectoryError> {
-        let mut found = Found::read(disk, dirs)?;
+        let mut found = DirectoryScan::read(disk, dirs)?;
         if let Some(at) = found.failed.iter().position(|(dir, _)| dir == metadata_dir) {
             return Err(found.failed.swap_remove(at).1.into());
         }
@@ -141,14 +141,14 @@ impl Directories {
         let cluster_id = found.verify(None, node_id)?.unwrap_or_default();
         let failed = std::mem::take(&mut found.failed);
         let mut ids: Vec<(PathBuf, Uuid)> = Vec::new();
-        let mut unnamed = Vec::new();
+        let mut without_id = Vec::new();
         for (dir, properties) in found.formatted {
             match directory_id(&dir, &properties)? {
                 Some(id) => ids.push((dir, id)),
-                None => unnamed.push((dir, properties)),
+                None => without_id.push((dir, properties)),
             }
         }
-        for (dir, properties) in unnamed {
+        for (dir, properties) in without_id {
             let id = Uuid::random(|bytes| rng.fill(bytes));
             let properties = MetaProperties { directory_id: Some(id.to_string()), ..properties };
             LogDirectory::unlocked(disk.clone(), &dir).write_meta_properties(&properties, now_ms)?;
@@ -165,7 +165,7 @@ impl Directories {
 }
 
 /// The result of reading `meta.properties` in each directory.
-pub(crate) struct Found {
+pub(crate) struct DirectoryScan {
     pub(crate) formatted: Vec<(PathBuf, MetaProperties)>,
     /// Missing directories, and those without the file.
     pub(crate) empty: Vec<PathBuf>,
@@ -173,7 +173,7 @@ pub(crate) struct Found {
     pub(crate) failed: Vec<(PathBuf, LogError)>,
 }
 
-impl Found {
+impl DirectoryScan {
     pub(crate) fn read(disk: &Arc<dyn Disk>, dirs: &[PathBuf]) -> Result<Self, DirectoryError> {
         let mut found = Self { formatted: Vec::new(), empty: Vec::new(), failed: Vec::new() };
         for (index, dir) in dirs.iter().enumerate() {

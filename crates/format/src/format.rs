@@ -13,7 +13,7 @@ use milena_protocol::{MetadataRecord, Uuid};
 use milena_quorum::{KRAFT_VERSIONS, QuorumError, create_dir, write_bootstrap_snapshot};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 
-use crate::directories::{DirectoryError, Found};
+use crate::directories::{DirectoryError, DirectoryScan};
 use crate::quorum_mode::{InitialController, QuorumMode, QuorumModeError};
 
 /// Options of `storage format`.
@@ -104,7 +104,7 @@ pub fn format(
     if !options.scram.is_empty() && !version.supports_scram() {
         return Err(FormatError::Scram);
     }
-    let mut found = Found::read(disk, &options.dirs)?;
+    let mut found = DirectoryScan::read(disk, &options.dirs)?;
     if let Some((_, error)) = found.failed.pop() {
         return Err(DirectoryError::from(error).into());
     }

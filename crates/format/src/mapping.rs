@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn dependencies_are_told_as_kafka_tells_them() {
+    fn dependencies_are_printed_as_in_kafka() {
         assert_eq!(
             dependencies(&[("eligible.leader.replicas.version", 1), ("group.version", 1), ("metadata.version", 33)]),
             Ok("eligible.leader.replicas.version=1 requires:\n    metadata.version=23 (4.0-IV1)\n\

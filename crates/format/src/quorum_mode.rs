@@ -118,8 +118,8 @@ impl QuorumMode {
     }
 
     /// Checks a requested `kraft.version` against the mode.
-    pub(crate) fn check_kraft_version(&self, asked: Option<i16>) -> Result<(), QuorumModeError> {
-        match asked {
+    pub(crate) fn check_kraft_version(&self, requested: Option<i16>) -> Result<(), QuorumModeError> {
+        match requested {
             Some(0) if self.kraft_version() > 0 => Err(QuorumModeError::KRaftVersionTooLow),
             Some(level) if level > self.kraft_version() => Err(QuorumModeError::KRaftVersionTooHigh(level)),
             _ => Ok(()),
@@ -187,26 +187,24 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused_with_kafkas_messages() {
-        let refused = |change: fn(&mut QuorumArguments<'static>)| choose(change).unwrap_err();
+    fn contradictions_are_rejected_with_kafkas_messages() {
+        let error = |change: fn(&mut QuorumArguments<'static>)| choose(change).unwrap_err();
+        assert!(error(|_| ()).starts_with("Because controller.quorum.voters is not set on this controller, you must"));
         assert!(
-            refused(|_| ()).starts_with("Because controller.quorum.voters is not set on this controller, you must")
-        );
-        assert!(
-            refused(|a| (a.static_voters, a.standalone) = (true, Some(endpoint())))
+            error(|a| (a.static_voters, a.standalone) = (true, Some(endpoint())))
                 .starts_with("You cannot specify controller.quorum.voters and format the node with")
         );
         assert_eq!(
-            refused(|a| (a.is_controller, a.standalone) = (false, Some(endpoint()))),
+            error(|a| (a.is_controller, a.standalone) = (false, Some(endpoint()))),
             "You can only use --standalone on a controller."
         );
-        assert_eq!(refused(|a| a.initial_controllers = Some("foo")), "No @ found in dynamic voter string.");
+        assert_eq!(error(|a| a.initial_controllers = Some("foo")), "No @ found in dynamic voter string.");
         assert_eq!(
-            refused(|a| a.initial_controllers = Some("1@127.0.0.1:29093")),
+            error(|a| a.initial_controllers = Some("1@127.0.0.1:29093")),
             "No colon following port could be found."
         );
         assert_eq!(
-            refused(|a| a.initial_controllers = Some("1@h:1:VUK78uoJyllVz-GqkcCBCA,1@h:2:VUK78uoJyllVz-GqkcCBCB")),
+            error(|a| a.initial_controllers = Some("1@h:1:VUK78uoJyllVz-GqkcCBCA,1@h:2:VUK78uoJyllVz-GqkcCBCB")),
             "Node id 1 was specified more than once."
         );
     }

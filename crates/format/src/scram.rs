@@ -164,15 +164,15 @@ fn decode(what: &str, text: &str) -> Result<Vec<u8>, ScramError> {
 }
 
 fn check_iterations(mechanism: ScramMechanism, iterations: i32) -> Result<NonZeroU32, ScramError> {
-    let refuse = |bound: String| {
+    let error = |bound: String| {
         let name = mechanism.constant();
         ScramError(format!("The 'iterations' value must be {bound} for add-scram using {name}"))
     };
     if iterations < MIN_ITERATIONS {
-        return Err(refuse(format!(">= {MIN_ITERATIONS}")));
+        return Err(error(format!(">= {MIN_ITERATIONS}")));
     }
     if iterations > MAX_ITERATIONS {
-        return Err(refuse(format!("<= {MAX_ITERATIONS}")));
+        return Err(error(format!("<= {MAX_ITERATIONS}")));
     }
     Ok(NonZeroU32::new(iterations.unsigned_abs()).expect("at least the minimum"))
 }
@@ -220,31 +220,31 @@ mod tests {
     }
 
     #[test]
-    fn bad_arguments_are_refused_with_kafkas_messages() {
-        let refused = |argument| parse(argument).unwrap_err();
-        assert_eq!(refused("x"), "Failed to find equals sign in SCRAM argument 'x'");
-        assert_eq!(refused("SCRAM-FOO=[name=a]"), "The add-scram mechanism SCRAM-FOO is not supported.");
-        assert_eq!(refused("SCRAM-SHA-256=name=a]"), "Expected configuration string to start with [");
-        assert_eq!(refused("SCRAM-SHA-256=[name=a"), "Expected configuration string to end with ]");
-        assert_eq!(refused("SCRAM-SHA-256=[password=a]"), "You must supply 'name' to add-scram");
-        assert_eq!(refused("SCRAM-SHA-256=[name]"), "No equals sign found in SCRAM component: name");
+    fn bad_arguments_are_rejected_with_kafkas_messages() {
+        let error = |argument| parse(argument).unwrap_err();
+        assert_eq!(error("x"), "Failed to find equals sign in SCRAM argument 'x'");
+        assert_eq!(error("SCRAM-FOO=[name=a]"), "The add-scram mechanism SCRAM-FOO is not supported.");
+        assert_eq!(error("SCRAM-SHA-256=name=a]"), "Expected configuration string to start with [");
+        assert_eq!(error("SCRAM-SHA-256=[name=a"), "Expected configuration string to end with ]");
+        assert_eq!(error("SCRAM-SHA-256=[password=a]"), "You must supply 'name' to add-scram");
+        assert_eq!(error("SCRAM-SHA-256=[name]"), "No equals sign found in SCRAM component: name");
         assert_eq!(
-            refused("SCRAM-SHA-256=[name=a]"),
+            error("SCRAM-SHA-256=[name=a]"),
             "You must supply one of 'password' or 'saltedpassword' to add-scram"
         );
         assert_eq!(
-            refused("SCRAM-SHA-256=[name=a,password=b,iterations=100]"),
+            error("SCRAM-SHA-256=[name=a,password=b,iterations=100]"),
             "The 'iterations' value must be >= 4096 for add-scram using SCRAM_SHA_256"
         );
         assert_eq!(
-            refused("SCRAM-SHA-256=[name=a,password=b,iterations=100000]"),
+            error("SCRAM-SHA-256=[name=a,password=b,iterations=100000]"),
             "The 'iterations' value must be <= 16384 for add-scram using SCRAM_SHA_256"
         );
-        assert_eq!(refused("SCRAM-SHA-256=[name=a,password=b,foo=1]"), "Unknown SCRAM configurations: foo");
+        assert_eq!(error("SCRAM-SHA-256=[name=a,password=b,foo=1]"), "Unknown SCRAM configurations: foo");
     }
 
     #[test]
-    fn salts_are_drawn_when_not_given() {
+    fn salts_are_generated_when_not_given() {
         let mut rng = SimRng::new(1);
         let mut salt = || parse_scram("SCRAM-SHA-512=[name=a,password=b]", &mut rng).unwrap().salt.into_owned();
         let first = salt();

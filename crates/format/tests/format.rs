@@ -99,7 +99,7 @@ fn the_snapshots_of_the_other_modes_have_kafkas_sizes() {
 }
 
 #[test]
-fn the_lines_are_kafkas() {
+fn the_output_matches_kafkas() {
     let (_, disk) = sim();
     let dirs = [Path::new("/d"), Path::new("/e")];
     let mut format_options = options(&dirs, QuorumMode::StaticVoters);
@@ -153,50 +153,48 @@ fn load(disk: &Arc<dyn Disk>, dirs: &[&str], node_id: i32) -> Result<Directories
 }
 
 #[test]
-fn directories_that_do_not_belong_together_are_refused_with_kafkas_messages() {
+fn directories_that_do_not_belong_together_are_rejected_with_kafkas_messages() {
     let (_, disk) = sim();
-    let refused = |dirs: &[&str], node_id| load(&disk, dirs, node_id).unwrap_err().to_string();
+    let error = |dirs: &[&str], node_id| load(&disk, dirs, node_id).unwrap_err().to_string();
     assert_eq!(
-        refused(&["/d"], 1),
+        error(&["/d"], 1),
         "No readable meta.properties files found in /d (have you run `milena storage format` to format the directory?)"
     );
     format(&disk, &options(&[Path::new("/d")], QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
-    assert!(refused(&["/d", "/e"], 1).starts_with("No `meta.properties` found in /e (have you run `"));
-    assert!(
-        refused(&["/d"], 7).starts_with("Stored node id 1 doesn't match previous node id 7 in /d/meta.properties.")
-    );
+    assert!(error(&["/d", "/e"], 1).starts_with("No `meta.properties` found in /e (have you run `"));
+    assert!(error(&["/d"], 7).starts_with("Stored node id 1 doesn't match previous node id 7 in /d/meta.properties."));
     let mut other = options(&[Path::new("/e")], QuorumMode::StaticVoters);
     other.cluster_id = "other".to_owned();
     format(&disk, &other, &mut SimRng::new(2), NOW).unwrap();
     assert_eq!(
-        refused(&["/d", "/e"], 1),
+        error(&["/d", "/e"], 1),
         format!("Invalid cluster.id in: /e/meta.properties. Expected {CLUSTER}, but read other")
     );
     format(&disk, &options(&[Path::new("/f")], QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
-    assert!(refused(&["/d", "/f"], 1).starts_with("Found duplicate directory.id"));
-    assert_eq!(refused(&["/d", "/d"], 1), "/d is named more than once in the configuration");
+    assert!(error(&["/d", "/f"], 1).starts_with("Found duplicate directory.id"));
+    assert_eq!(error(&["/d", "/d"], 1), "/d is named more than once in the configuration");
     let reserved = InitialController { id: 1, directory_id: Uuid::ONE, endpoint: endpoint() };
     let mode = QuorumMode::InitialControllers(vec![reserved]);
     format(&disk, &options(&[Path::new("/g")], mode), &mut SimRng::new(1), NOW).unwrap();
-    assert_eq!(refused(&["/g"], 1), "Invalid reserved directory ID AAAAAAAAAAAAAAAAAAAAAQ found in /g");
+    assert_eq!(error(&["/g"], 1), "Invalid reserved directory ID AAAAAAAAAAAAAAAAAAAAAQ found in /g");
 }
 
 #[test]
-fn a_damaged_meta_properties_is_refused_and_left_as_it_is() {
+fn a_corrupt_meta_properties_is_rejected_and_not_changed() {
     let (_, disk) = sim();
     format(&disk, &options(&[Path::new("/d")], QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
     let file = disk.open(Path::new("/d/meta.properties"), OpenMode::Write).unwrap();
     for left in [vec![], b"#".to_vec(), b"node.id=1\n".to_vec()] {
         file.truncate(0).unwrap();
         file.write_at(&left, 0).unwrap();
-        let refused = load(&disk, &["/d"], 1).unwrap_err();
-        assert!(matches!(refused, DirectoryError::NotKRaft { .. }), "{refused}");
+        let error = load(&disk, &["/d"], 1).unwrap_err();
+        assert!(matches!(error, DirectoryError::NotKRaft { .. }), "{error}");
         assert_eq!(read(&disk, "/d/meta.properties"), left);
     }
 }
 
 #[test]
-fn a_directory_whose_file_can_not_be_understood_is_left_out_unless_it_is_that_of_the_metadata() {
+fn a_directory_with_a_malformed_file_is_skipped_unless_it_holds_the_metadata() {
     let (_, disk) = sim();
     let dirs = [Path::new("/d"), Path::new("/e")];
     format(&disk, &options(&dirs, QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
@@ -209,7 +207,7 @@ fn a_directory_whose_file_can_not_be_understood_is_left_out_unless_it_is_that_of
 }
 
 #[test]
-fn info_tells_what_kafka_tells() {
+fn info_prints_the_same_as_kafka() {
     let (_, disk) = sim();
     format(&disk, &options(&[Path::new("/d")], QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
     disk.create_dir_all(Path::new("/e")).unwrap();

@@ -28,21 +28,21 @@ pub(crate) enum ControlRecord {
 
 /// The decoded records of a batch.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Contents<'a> {
+pub(crate) enum BatchRecords<'a> {
     Control(Vec<ControlRecord>),
     Data(Vec<MetadataRecord<'a>>),
 }
 
 /// The base offset, leader epoch and timestamp of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Position {
+pub(crate) struct BatchPosition {
     pub(crate) base_offset: i64,
     pub(crate) epoch: i32,
     /// Timestamp of the batch and all its records, milliseconds since 1970.
     pub(crate) timestamp: i64,
 }
 
-impl Position {
+impl BatchPosition {
     fn builder(self) -> BatchBuilder {
         BatchBuilder::new().base_offset(self.base_offset).leader_epoch(self.epoch)
     }
@@ -60,7 +60,7 @@ pub(crate) fn encode_value(record: &VersionedRecord<'_>) -> Result<Vec<u8>, Quor
 }
 
 /// A batch of encoded records.
-pub(crate) fn data_batch(at: Position, values: &[Vec<u8>]) -> Result<Vec<u8>, QuorumError> {
+pub(crate) fn data_batch(at: BatchPosition, values: &[Vec<u8>]) -> Result<Vec<u8>, QuorumError> {
     let bytes: usize = values.iter().map(Vec::len).sum();
     if values.len() > MAX_BATCH_RECORDS || bytes > MAX_BATCH_BYTES {
         return Err(QuorumError::TooLarge { records: values.len(), bytes });
@@ -73,7 +73,7 @@ pub(crate) fn data_batch(at: Position, values: &[Vec<u8>]) -> Result<Vec<u8>, Qu
 }
 
 /// A batch of control records.
-pub(crate) fn control_batch(at: Position, records: &[ControlRecord]) -> Result<Vec<u8>, QuorumError> {
+pub(crate) fn control_batch(at: BatchPosition, records: &[ControlRecord]) -> Result<Vec<u8>, QuorumError> {
     let mut builder = at.builder().control(true);
     for record in records {
         let (kind, value) = record.encode().map_err(|e| QuorumError::Encode {
@@ -193,7 +193,7 @@ fn voter_from_wire(voter: &voters_record::Voter<'_>) -> Voter {
 
 /// Decodes the records of a batch. Unknown control record types are skipped, as in Kafka. Unknown metadata records are
 /// an error.
-pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<Contents<'a>, String> {
+pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<BatchRecords<'a>, String> {
     let records = batch.plain_records().map_err(|e| e.to_string())?;
     if batch.is_control() {
         let mut control = Vec::new();
@@ -203,14 +203,14 @@ pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<Contents<'a>, String> {
             let Some(kind) = ControlType::from_key(key) else { continue };
             control.extend(ControlRecord::decode(kind, record.value.unwrap_or_default())?);
         }
-        return Ok(Contents::Control(control));
+        return Ok(BatchRecords::Control(control));
     }
     let mut data = Vec::new();
     for record in records {
         let value = record.map_err(|e| e.to_string())?.value.ok_or("a record without a value")?;
         data.push(MetadataRecord::decode_framed(value).map_err(|e| e.to_string())?.0);
     }
-    Ok(Contents::Data(data))
+    Ok(BatchRecords::Data(data))
 }
 
 /// A voter from the static configuration. It has no directory id and supports only `kraft.version` 0.

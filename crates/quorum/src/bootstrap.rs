@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use milena_io::Disk;
-use milena_metadata::VersionedRecord;
+use milena_metadata::{ConfigResourceType, Image, METADATA_VERSION, MetadataVersion, VersionedRecord};
+use milena_protocol::MetadataRecord;
+use milena_protocol::messages::{BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord};
 use milena_raft::VoterSet;
 
 use crate::batches::encode_value;
@@ -27,4 +29,35 @@ pub fn write_bootstrap_snapshot<'r>(
     create_dir(disk, &dir)?;
     let quorum = QuorumRecords { last_contained_log_timestamp: now_ms, kraft_version, voters };
     snapshot::write(disk, &dir, SnapshotId::BOOTSTRAP, &quorum, records.map(|record| encode_value(&record)), now_ms)
+}
+
+/// The first records of a new cluster's log, given the `encoded` records of its bootstrap snapshot.
+pub(crate) fn first_records(
+    encoded: &[Vec<u8>],
+    min_insync_replicas: i32,
+) -> Result<Vec<VersionedRecord<'_>>, QuorumError> {
+    let decoded = encoded.iter().map(|value| MetadataRecord::decode_framed(value).expect("this process encoded it"));
+    let mut records: Vec<_> = decoded.map(|(record, version)| VersionedRecord::new(record, version)).collect();
+    if records.is_empty() {
+        let feature_level = MetadataVersion::LATEST_PRODUCTION.level();
+        let record = FeatureLevelRecord { name: METADATA_VERSION.into(), feature_level };
+        records.push(VersionedRecord::new(MetadataRecord::FeatureLevel(record), 0));
+    }
+    let image = Image::default().apply(records.iter().map(|r| &r.record));
+    let (image, _) = image.map_err(|source| QuorumError::Replay { base_offset: 0, last_offset: 0, source })?;
+    if image.features().elr_enabled() {
+        let config = ConfigRecord {
+            resource_type: ConfigResourceType::BROKER.0,
+            resource_name: "".into(),
+            name: "min.insync.replicas".into(),
+            value: Some(min_insync_replicas.to_string().into()),
+        };
+        records.push(VersionedRecord::new(MetadataRecord::Config(config), 0));
+    }
+    if image.features().metadata_version().supports_transactions() {
+        let begin = BeginTransactionRecord { name: Some("Bootstrap records".into()) };
+        records.insert(0, VersionedRecord::new(MetadataRecord::BeginTransaction(begin), 0));
+        records.push(VersionedRecord::new(MetadataRecord::EndTransaction(EndTransactionRecord {}), 0));
+    }
+    Ok(records)
 }

@@ -7,8 +7,7 @@ use milena_log::LogError;
 use milena_metadata::ReplayError;
 use milena_raft::ElectionStateError;
 
-/// An error of the metadata log. All are fatal for a controller. Acknowledged records stay on disk, and the log must be
-/// reopened before anything else is acknowledged.
+/// An error of the metadata log. Committed records stay on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
     /// A disk operation failed.
@@ -46,11 +45,11 @@ pub enum QuorumError {
     },
     /// The log is corrupt before its last batch. Nothing was changed.
     #[error(
-        "{}: the batch at byte {position}, which should begin with offset {offset}, is damaged ({reason}), but records behind \
-         it are whole, so this is no interrupted write; restore the file from a copy, or remove what follows that byte to go \
-         on without it", path.display()
+        "{}: the batch at byte {position} (expected offset {offset}) is corrupt ({reason}), but valid batches follow it, so \
+         this is not a torn write; restore the file from a backup, or truncate it at that byte to start without the later \
+         records", path.display()
     )]
-    Damaged {
+    Corrupt {
         /// The segment.
         path: PathBuf,
         /// Byte position of the corrupt batch.
@@ -118,7 +117,7 @@ pub enum QuorumError {
         reason: String,
     },
     /// The log failed earlier and accepts no more writes.
-    #[error("the metadata log takes no more records: {reason}")]
+    #[error("the metadata log has failed and accepts no more records: {reason}")]
     Failed {
         /// The first error.
         reason: String,

@@ -1,5 +1,5 @@
 //! Distinguishes corruption from a torn write before the log is opened, because recovery would truncate both. Every
-//! append is flushed, so only the last batch can be torn. A bad batch followed by a valid one was acknowledged, as was
+//! batch is fsynced, so only the last batch can be torn. A bad batch followed by a valid one was acknowledged, as was
 //! the data after it, so truncating there would lose topics.
 
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::snapshot::{self, SnapshotId};
 const WINDOW: usize = 32 << 20;
 
 /// The first invalid batch of a segment.
-struct Bad {
+struct InvalidBatch {
     position: u64,
     /// The expected base offset of the batch.
     offset: i64,
@@ -25,7 +25,7 @@ struct Bad {
 
 /// The range of valid batches in the log's files.
 #[derive(Debug, Default)]
-pub(crate) struct Walked {
+pub(crate) struct ValidRange {
     /// Offset of the first batch.
     pub(crate) start: i64,
     /// Offset after the last valid batch.
@@ -37,47 +37,47 @@ pub(crate) struct Walked {
 /// Scans all batches for a bad one that is followed by a valid one. A missing log counts as empty.
 ///
 /// # Errors
-/// [`QuorumError::Damaged`]. No file is changed.
-pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<Walked, QuorumError> {
-    let mut walked = Walked::default();
-    if disk.metadata(dir).context("cannot look at", dir)?.is_none() {
-        return Ok(walked);
+/// [`QuorumError::Corrupt`]. No file is changed.
+pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<ValidRange, QuorumError> {
+    let mut range = ValidRange::default();
+    if disk.metadata(dir).context("cannot stat", dir)?.is_none() {
+        return Ok(range);
     }
     let segments = segments(disk, dir)?;
-    walked.start = segments.first().map_or(0, |(base_offset, _)| *base_offset);
-    walked.end = walked.start;
-    let mut bad: Option<(PathBuf, Bad)> = None;
+    range.start = segments.first().map_or(0, |(base_offset, _)| *base_offset);
+    range.end = range.start;
+    let mut bad: Option<(PathBuf, InvalidBatch)> = None;
     for (base_offset, path) in segments {
         let file = disk.open(&path, OpenMode::Read).context("cannot open", &path)?;
         let is_empty = file.len().context("cannot read", &path)? == 0;
         if let Some((path, bad)) = bad.take() {
             // A later segment gets records only after the previous one is complete and flushed.
-            return if is_empty { Ok(walked) } else { Err(damaged(path, bad)) };
+            return if is_empty { Ok(range) } else { Err(corrupt(path, bad)) };
         }
-        if base_offset != walked.end && !is_empty {
+        if base_offset != range.end && !is_empty {
             let reason = format!("the segment begins with {base_offset}");
-            return Err(damaged(path, Bad { position: 0, offset: walked.end, reason }));
+            return Err(corrupt(path, InvalidBatch { position: 0, offset: range.end, reason }));
         }
-        if let Some(found) = first_bad(&*file, &path, &mut walked)? {
-            if whole_batch_behind(&*file, &found, &path)? {
-                return Err(damaged(path, found));
+        if let Some(found) = first_invalid(&*file, &path, &mut range)? {
+            if has_valid_batch_after(&*file, &found, &path)? {
+                return Err(corrupt(path, found));
             }
             bad = Some((path, found));
         }
     }
-    Ok(walked)
+    Ok(range)
 }
 
 /// Passes the batches of a checked log to `sink`, starting with the one that contains `offset`.
 pub(crate) fn replay(
     disk: &dyn Disk,
     dir: &Path,
-    walked: &Walked,
+    range: &ValidRange,
     offset: i64,
     mut sink: impl FnMut(&Batch<'_>) -> Result<(), QuorumError>,
 ) -> Result<(), QuorumError> {
     let mut next = offset;
-    if next >= walked.end {
+    if next >= range.end {
         return Ok(());
     }
     for (_, path) in segments(disk, dir)? {
@@ -86,7 +86,7 @@ pub(crate) fn replay(
         loop {
             let bytes = window(&*file, position, &path)?;
             let mut used = 0;
-            for batch in batches(&bytes).map_while(Result::ok).take_while(|batch| batch.next_offset() <= walked.end) {
+            for batch in batches(&bytes).map_while(Result::ok).take_while(|batch| batch.next_offset() <= range.end) {
                 used += batch.size();
                 if batch.last_offset() >= next {
                     sink(&batch)?;
@@ -99,8 +99,8 @@ pub(crate) fn replay(
             position += used as u64;
         }
     }
-    if next < walked.end {
-        let reason = "the log holds nothing there".to_owned();
+    if next < range.end {
+        let reason = "the log has no batch at this offset".to_owned();
         return Err(QuorumError::Batch { path: dir.to_owned(), offset: next, reason });
     }
     Ok(())
@@ -113,7 +113,7 @@ pub(crate) fn replay(
 /// [`QuorumError::Io`].
 pub fn holds_no_metadata(disk: &dyn Disk, metadata_dir: &Path) -> Result<bool, QuorumError> {
     let dir = metadata_dir.join(METADATA_DIR);
-    if disk.metadata(&dir).context("cannot look at", &dir)?.is_none() {
+    if disk.metadata(&dir).context("cannot stat", &dir)?.is_none() {
         return Ok(true);
     }
     if snapshot::list(disk, &dir)?.iter().any(|id| *id != SnapshotId::BOOTSTRAP) {
@@ -129,8 +129,8 @@ pub fn holds_no_metadata(disk: &dyn Disk, metadata_dir: &Path) -> Result<bool, Q
     Ok(true)
 }
 
-fn damaged(path: PathBuf, bad: Bad) -> QuorumError {
-    QuorumError::Damaged { path, position: bad.position, offset: bad.offset, reason: bad.reason }
+fn corrupt(path: PathBuf, bad: InvalidBatch) -> QuorumError {
+    QuorumError::Corrupt { path, position: bad.position, offset: bad.offset, reason: bad.reason }
 }
 
 /// The segment files, ascending by base offset.
@@ -152,7 +152,7 @@ fn window(file: &dyn File, position: u64, path: &Path) -> Result<Vec<u8>, Quorum
 }
 
 /// Finds the first batch of a segment that is invalid or has an unexpected base offset.
-fn first_bad(file: &dyn File, path: &Path, walked: &mut Walked) -> Result<Option<Bad>, QuorumError> {
+fn first_invalid(file: &dyn File, path: &Path, range: &mut ValidRange) -> Result<Option<InvalidBatch>, QuorumError> {
     let mut position = 0;
     loop {
         let bytes = window(file, position, path)?;
@@ -163,9 +163,9 @@ fn first_bad(file: &dyn File, path: &Path, walked: &mut Walked) -> Result<Option
         for batch in batches(&bytes) {
             let batch = batch.and_then(|batch| batch.verify_crc().map(|()| batch));
             let reason = match batch {
-                Ok(batch) if batch.base_offset() == walked.end => {
+                Ok(batch) if batch.base_offset() == range.end => {
                     used += batch.size();
-                    (walked.end, walked.epoch) = (batch.next_offset(), batch.partition_leader_epoch());
+                    (range.end, range.epoch) = (batch.next_offset(), batch.partition_leader_epoch());
                     continue;
                 }
                 Ok(batch) => format!("its base offset is {}", batch.base_offset()),
@@ -173,14 +173,14 @@ fn first_bad(file: &dyn File, path: &Path, walked: &mut Walked) -> Result<Option
                 Err(BatchError::Truncated { .. }) if used > 0 && bytes.len() == WINDOW => break,
                 Err(error) => error.to_string(),
             };
-            return Ok(Some(Bad { position: position + used as u64, offset: walked.end, reason }));
+            return Ok(Some(InvalidBatch { position: position + used as u64, offset: range.end, reason }));
         }
         position += used as u64;
     }
 }
 
 /// Whether a valid batch with a later offset starts at any position after a bad one.
-fn whole_batch_behind(file: &dyn File, bad: &Bad, path: &Path) -> Result<bool, QuorumError> {
+fn has_valid_batch_after(file: &dyn File, bad: &InvalidBatch, path: &Path) -> Result<bool, QuorumError> {
     let mut position = bad.position + 1;
     loop {
         let bytes = window(file, position, path)?;

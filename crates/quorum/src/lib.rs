@@ -1,17 +1,18 @@
-//! Drives the quorum over a directory: metadata log, snapshots, quorum state.
+//! The metadata log on disk: the Raft log, snapshots, the quorum state, and the loader of committed batches.
 //!
-//! This crate does the disk I/O. The logic is elsewhere: leader election in `raft`, the meaning of records in
-//! `metadata`, and the choice of records to write in `controller`.
+//! This crate does the disk I/O. The logic is elsewhere: leader election and commit in `raft`, the meaning of records
+//! in `metadata`, and the choice of records to write in `controller`.
 
 mod batches;
 mod bootstrap;
-mod election;
 mod error;
 mod files;
 mod integrity;
-mod lifecycle;
-mod load;
+mod loader;
 mod metadata_log;
+mod options;
+mod raft_log;
+mod recovery;
 mod retention;
 mod snapshot;
 
@@ -19,6 +20,6 @@ pub use bootstrap::write_bootstrap_snapshot;
 pub use error::QuorumError;
 pub use files::create_dir;
 pub use integrity::holds_no_metadata;
-pub use lifecycle::{Assignment, BrokerRegistration, ControllerRegistration, TopicDefaults};
-pub use metadata_log::{CommittedRecords, KRAFT_VERSIONS, MetadataLog, MetadataLogOptions};
+pub use metadata_log::{KRAFT_VERSIONS, MetadataLog};
+pub use options::MetadataLogOptions;
 pub use snapshot::SnapshotId;

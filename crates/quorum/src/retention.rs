@@ -6,7 +6,7 @@ use std::path::Path;
 use milena_io::{Disk, OpenMode};
 use milena_records::batches;
 
-use crate::batches::{Contents, ControlRecord, decode};
+use crate::batches::{BatchRecords, ControlRecord, decode};
 use crate::error::{IoContext, QuorumError};
 use crate::snapshot::{self, SnapshotId};
 
@@ -15,7 +15,7 @@ const HEADER_BYTES: usize = 4096;
 
 /// The retention limits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct RetentionLimits {
     /// `metadata.max.retention.bytes`: maximum total size of the log and the snapshots; negative for no limit.
     pub(crate) bytes: i64,
     /// `metadata.max.retention.ms`: maximum age of a snapshot's last record; negative for no limit.
@@ -27,10 +27,10 @@ pub(crate) fn clean(
     disk: &dyn Disk,
     dir: &Path,
     log_bytes: u64,
-    limits: Limits,
+    limits: RetentionLimits,
     now_ms: i64,
 ) -> Result<usize, QuorumError> {
-    snapshot::remove_remains(disk, dir)?;
+    snapshot::remove_leftovers(disk, dir)?;
     let mut ids = snapshot::list(disk, dir)?;
     ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
     ids.pop();
@@ -43,9 +43,9 @@ pub(crate) fn clean(
     let mut removed = 0;
     for (id, size) in ids.into_iter().zip(sizes) {
         let path = dir.join(id.file_name());
-        let too_many = u64::try_from(limits.bytes).is_ok_and(|limit| total > limit);
+        let too_large = u64::try_from(limits.bytes).is_ok_and(|limit| total > limit);
         let too_old = limits.ms >= 0 && now_ms.saturating_sub(last_timestamp(disk, &path)?) > limits.ms;
-        if !too_many && !too_old {
+        if !too_large && !too_old {
             break;
         }
         disk.remove_file(&path).context("cannot remove", &path)?;
@@ -62,7 +62,7 @@ fn last_timestamp(disk: &dyn Disk, path: &Path) -> Result<i64, QuorumError> {
     let mut bytes = vec![0; HEADER_BYTES];
     let read = file.read_at(&mut bytes, 0).context("cannot read", path)?;
     let Some(Ok(batch)) = batches(&bytes[..read]).next() else { return Ok(i64::MAX) };
-    let Ok(Contents::Control(records)) = decode(&batch) else { return Ok(i64::MAX) };
+    let Ok(BatchRecords::Control(records)) = decode(&batch) else { return Ok(i64::MAX) };
     let timestamp = |record: &ControlRecord| match record {
         ControlRecord::SnapshotHeader { last_contained_log_timestamp } => Some(*last_contained_log_timestamp),
         _ => None,

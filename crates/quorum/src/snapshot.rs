@@ -10,13 +10,13 @@ use milena_protocol::MetadataRecord;
 use milena_raft::VoterSet;
 use milena_records::batches;
 
-use crate::batches::{Contents, ControlRecord, MAX_BATCH_BYTES, Position, control_batch, data_batch, decode};
+use crate::batches::{BatchPosition, BatchRecords, ControlRecord, MAX_BATCH_BYTES, control_batch, data_batch, decode};
 use crate::error::{IoContext, QuorumError};
 
 /// Maximum number of records per batch in a snapshot.
 const BATCH_RECORDS: usize = 1024;
 /// Largest snapshot that is read, bytes.
-const MAX_SNAPSHOT: u64 = 4 << 30;
+const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 
 const SUFFIX: &str = ".checkpoint";
 const PART_SUFFIX: &str = ".checkpoint.part";
@@ -100,16 +100,16 @@ pub(crate) fn write(
         writer.data(&pending)?;
     }
     writer.control(&[ControlRecord::SnapshotFooter])?;
-    writer.file.sync_all().context("cannot sync", &part)?;
+    writer.file.sync_all().context("cannot fsync", &part)?;
     disk.set_read_only(&part).context("cannot make read-only", &part)?;
     disk.rename(&part, &path).context("cannot rename to", &path)?;
-    disk.sync_dir(dir).context("cannot sync", dir)
+    disk.sync_dir(dir).context("cannot fsync", dir)
 }
 
 struct SnapshotWriter<'a> {
     file: std::sync::Arc<dyn milena_io::File>,
     path: &'a Path,
-    at: Position,
+    at: BatchPosition,
     size: u64,
 }
 
@@ -121,7 +121,7 @@ impl<'a> SnapshotWriter<'a> {
             _ => {}
         }
         let file = disk.open(path, OpenMode::CreateNew).context("cannot create", path)?;
-        Ok(Self { file, path, at: Position { base_offset: 0, epoch, timestamp }, size: 0 })
+        Ok(Self { file, path, at: BatchPosition { base_offset: 0, epoch, timestamp }, size: 0 })
     }
 
     fn control(&mut self, records: &[ControlRecord]) -> Result<(), QuorumError> {
@@ -147,13 +147,13 @@ pub(crate) struct Snapshot {
 }
 
 /// Why a snapshot cannot be used: an I/O error or invalid content.
-pub(crate) enum Unreadable {
+pub(crate) enum SnapshotReadError {
     Io(QuorumError),
     Content(String),
 }
 
 /// Reads a snapshot into an image. Its provenance is the snapshot's end.
-pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapshot, Unreadable> {
+pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapshot, SnapshotReadError> {
     let mut builder = ImageBuilder::new(&Image::default());
     let quorum = read_records(disk, dir, id, |record| builder.replay(record).map_err(|e| e.to_string()))?;
     let provenance = Provenance {
@@ -161,7 +161,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapsh
         last_contained_epoch: id.epoch,
         last_contained_timestamp: quorum.last_contained_log_timestamp,
     };
-    let (image, _) = builder.finish(provenance).map_err(|e| Unreadable::Content(e.to_string()))?;
+    let (image, _) = builder.finish(provenance).map_err(|e| SnapshotReadError::Content(e.to_string()))?;
     Ok(Snapshot { quorum, image })
 }
 
@@ -171,11 +171,11 @@ pub(crate) fn read_records(
     dir: &Path,
     id: SnapshotId,
     sink: impl FnMut(&MetadataRecord<'_>) -> Result<(), String>,
-) -> Result<QuorumRecords, Unreadable> {
+) -> Result<QuorumRecords, SnapshotReadError> {
     let path = dir.join(id.file_name());
-    let file = disk.open(&path, OpenMode::Read).context("cannot open", &path).map_err(Unreadable::Io)?;
-    let bytes = file.read_all(MAX_SNAPSHOT).context("cannot read", &path).map_err(Unreadable::Io)?;
-    parse(&bytes, sink).map_err(Unreadable::Content)
+    let file = disk.open(&path, OpenMode::Read).context("cannot open", &path).map_err(SnapshotReadError::Io)?;
+    let bytes = file.read_all(MAX_SNAPSHOT_BYTES).context("cannot read", &path).map_err(SnapshotReadError::Io)?;
+    parse(&bytes, sink).map_err(SnapshotReadError::Content)
 }
 
 /// Parses a snapshot. Verifies every batch's checksum, and that the header comes first and the footer last.
@@ -192,7 +192,7 @@ pub(crate) fn parse(
             return Err("a batch follows the footer".to_owned());
         }
         match decode(&batch)? {
-            Contents::Control(records) => {
+            BatchRecords::Control(records) => {
                 for record in records {
                     match record {
                         ControlRecord::SnapshotHeader { last_contained_log_timestamp } => {
@@ -206,8 +206,8 @@ pub(crate) fn parse(
                     }
                 }
             }
-            Contents::Data(_) if !header => return Err("there is no header".to_owned()),
-            Contents::Data(records) => records.iter().try_for_each(&mut sink)?,
+            BatchRecords::Data(_) if !header => return Err("there is no header".to_owned()),
+            BatchRecords::Data(records) => records.iter().try_for_each(&mut sink)?,
         }
     }
     match (header, footer) {
@@ -227,10 +227,10 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, Quoru
 }
 
 /// Removes the files left by interrupted snapshot writes and deletions.
-pub(crate) fn remove_remains(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
+pub(crate) fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
     let entries = disk.list(dir).context("cannot list", dir)?;
-    let remains = |name: &str| name.ends_with(PART_SUFFIX) || name.ends_with(".checkpoint.deleted");
-    for entry in entries.iter().filter(|entry| !entry.is_dir && remains(&entry.name)) {
+    let is_leftover = |name: &str| name.ends_with(PART_SUFFIX) || name.ends_with(".checkpoint.deleted");
+    for entry in entries.iter().filter(|entry| !entry.is_dir && is_leftover(&entry.name)) {
         let path: PathBuf = dir.join(&entry.name);
         disk.remove_file(&path).context("cannot remove", &path)?;
     }

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_content_is_refused() {
+    fn unusable_content_is_rejected() {
         let error = |text| ElectionState::from_json(text).unwrap_err();
         assert!(matches!(error(""), ElectionStateError::Json(_)));
         assert!(matches!(error("[]"), ElectionStateError::Json(_)));

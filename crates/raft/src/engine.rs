@@ -119,7 +119,7 @@ impl Quorum {
     /// # Panics
     /// When this replica is not in the new set.
     pub fn change_voters(&mut self, voters: VoterSet) {
-        assert!(voters.contains(self.local), "{:?} is none of {voters:?}", self.local);
+        assert!(voters.contains(self.local), "{:?} is not in {voters:?}", self.local);
         self.voters = voters;
     }
 
@@ -156,12 +156,12 @@ impl Quorum {
         } else {
             State::Unattached { epoch: stored.epoch }
         };
-        if self.voters.is_only_voter(self.local) { self.stand() } else { Vec::new() }
+        if self.voters.is_only_voter(self.local) { self.become_candidate() } else { Vec::new() }
     }
 
     /// Becomes a candidate in the next epoch. The vote for itself must be on disk before it counts.
-    fn stand(&mut self) -> Vec<Effect> {
-        let epoch = self.state.epoch().checked_add(1).expect("2^31 elections take longer than any machine lives");
+    fn become_candidate(&mut self) -> Vec<Effect> {
+        let epoch = self.state.epoch().checked_add(1).expect("the epoch cannot overflow in practice");
         self.state = State::Candidate { epoch };
         vec![Effect::Persist(ElectionState { epoch, leader_id: None, voted: Some(self.local) })]
     }
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_can_know_a_later_epoch_than_a_lost_quorum_state() {
+    fn without_a_quorum_state_the_epoch_comes_from_the_log() {
         let mut q = quorum(&[1]);
         let effects = q.on(Event::Start { stored: None, log_epoch: 9 });
         assert!(matches!(effects[..], [Effect::Persist(ElectionState { epoch: 10, .. })]));

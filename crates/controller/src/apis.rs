@@ -1,0 +1,153 @@
+//! The controller's APIs: the handler of each, and its response when the whole request fails.
+
+use std::time::Duration;
+
+use milena_io::Rng;
+use milena_protocol::messages::{
+    AllocateProducerIdsResponse, AlterPartitionReassignmentsRequest, AlterPartitionResponse,
+    AssignReplicasToDirsResponse, BrokerHeartbeatResponse, BrokerRegistrationResponse, ControllerRegistrationResponse,
+    ElectLeadersRequest, ListPartitionReassignmentsResponse,
+};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message};
+
+use crate::cluster::sessions::BrokerSessions;
+use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
+use crate::configs::alter;
+use crate::error::ApiError;
+use crate::limits::check_response_size;
+use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
+use crate::request::{Request, RequestError};
+use crate::topics::{create, create_partitions, delete};
+use crate::view::{Records, View};
+
+/// Everything that a handler may use.
+pub(crate) struct Context<'a> {
+    pub(crate) view: View<'a>,
+    pub(crate) cluster_id: &'a str,
+    pub(crate) sessions: &'a mut BrokerSessions,
+    pub(crate) rng: &'a mut dyn Rng,
+    pub(crate) now: Duration,
+}
+
+/// The records of a request, and the encoded response to send once they are committed.
+pub(crate) type Decision = (Records, Vec<u8>);
+
+/// Whether a request's records must be committed in one batch. A broker's request can change any number of partitions,
+/// and the broker repeats it if only a prefix of the records is committed.
+pub(crate) fn is_atomic(key: ApiKey) -> bool {
+    !matches!(
+        key,
+        ApiKey::BROKER_REGISTRATION
+            | ApiKey::BROKER_HEARTBEAT
+            | ApiKey::ALTER_PARTITION
+            | ApiKey::ASSIGN_REPLICAS_TO_DIRS
+    )
+}
+
+pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision, RequestError> {
+    let Context { view, cluster_id, sessions, rng, now } = context;
+    let version = request.version;
+    match request.key {
+        ApiKey::CREATE_TOPICS => encode(request, create::create_topics(view, &request.decode()?, rng)),
+        ApiKey::DELETE_TOPICS => encode(request, delete::delete_topics(view, &request.decode()?, version)),
+        ApiKey::CREATE_PARTITIONS => {
+            encode(request, create_partitions::create_partitions(view, &request.decode()?, rng))
+        }
+        ApiKey::ALTER_CONFIGS => encode(request, alter::alter_configs(view, &request.decode()?)),
+        ApiKey::INCREMENTAL_ALTER_CONFIGS => {
+            encode(request, alter::incremental_alter_configs(view, &request.decode()?))
+        }
+        ApiKey::ELECT_LEADERS => {
+            let body: ElectLeadersRequest<'_> = request.decode()?;
+            check_response_size(body.topic_partitions.iter().flatten().map(|t| (&*t.topic, t.partitions.len())))?;
+            encode(request, elect_leaders::elect_leaders(view, &body, version))
+        }
+        ApiKey::ALTER_PARTITION_REASSIGNMENTS => {
+            let body: AlterPartitionReassignmentsRequest<'_> = request.decode()?;
+            check_response_size(body.topics.iter().map(|t| (&*t.name, t.partitions.len())))?;
+            encode(request, reassignments::alter_partition_reassignments(view, &body))
+        }
+        ApiKey::LIST_PARTITION_REASSIGNMENTS => encode(
+            request,
+            (Records::new(), reassignments::list_partition_reassignments(view.image, &request.decode()?)),
+        ),
+        ApiKey::UPDATE_FEATURES => encode(request, features::update_features(view, &request.decode()?, version)),
+        ApiKey::UNREGISTER_BROKER => encode(request, unregister_broker::unregister_broker(view, &request.decode()?)),
+        ApiKey::UNREGISTER_CONTROLLER => {
+            encode(request, unregister_controller::unregister_controller(view, &request.decode()?))
+        }
+        ApiKey::CONTROLLER_REGISTRATION => encode(request, registration::register_controller(view, &request.decode()?)),
+        ApiKey::BROKER_REGISTRATION => encode_or_reject(
+            request,
+            registration::register_broker(view, cluster_id, sessions, &request.decode()?, now),
+        ),
+        ApiKey::BROKER_HEARTBEAT => {
+            encode_or_reject(request, heartbeat::heartbeat(view, sessions, &request.decode()?, now))
+        }
+        ApiKey::ALTER_PARTITION => {
+            encode_or_reject(request, alter_partition::alter_partition(view, &request.decode()?, version))
+        }
+        ApiKey::ASSIGN_REPLICAS_TO_DIRS => {
+            encode_or_reject(request, directories::assign_replicas_to_dirs(view, &request.decode()?))
+        }
+        ApiKey::ALLOCATE_PRODUCER_IDS => {
+            encode_or_reject(request, producer_ids::allocate_producer_ids(view, &request.decode()?))
+        }
+        _ => Err(not_served(request)),
+    }
+}
+
+/// The response that fails every item of a request with `code`.
+pub(crate) fn reject(request: &Request, code: ErrorCode) -> Result<Vec<u8>, RequestError> {
+    let (error, error_code) = (ApiError::code(code), code.0);
+    macro_rules! top_level {
+        ($response:ident $(, $message:ident)?) => {
+            request.encode_response(&$response { error_code, $($message: None,)? ..Default::default() })
+        };
+    }
+    let response = match request.key {
+        ApiKey::CREATE_TOPICS => request.encode_response(&create::reject(request.decode()?, code)),
+        ApiKey::DELETE_TOPICS => request.encode_response(&delete::reject(request.decode()?, code)),
+        ApiKey::CREATE_PARTITIONS => request.encode_response(&create_partitions::reject(request.decode()?, code)),
+        ApiKey::ALTER_CONFIGS => request.encode_response(&alter::reject(request.decode()?, code)),
+        ApiKey::INCREMENTAL_ALTER_CONFIGS => {
+            request.encode_response(&alter::reject_incremental(request.decode()?, code))
+        }
+        ApiKey::ELECT_LEADERS => {
+            request.encode_response(&elect_leaders::reject(&request.decode()?, &error, request.version))
+        }
+        ApiKey::ALTER_PARTITION_REASSIGNMENTS => {
+            request.encode_response(&reassignments::reject(&request.decode()?, &error))
+        }
+        ApiKey::LIST_PARTITION_REASSIGNMENTS => top_level!(ListPartitionReassignmentsResponse, error_message),
+        ApiKey::UPDATE_FEATURES => request.encode_response(&features::reject(error)),
+        ApiKey::UNREGISTER_BROKER => request.encode_response(&unregister_broker::reject(error)),
+        ApiKey::UNREGISTER_CONTROLLER => request.encode_response(&unregister_controller::reject(error)),
+        ApiKey::CONTROLLER_REGISTRATION => top_level!(ControllerRegistrationResponse, error_message),
+        ApiKey::BROKER_REGISTRATION => top_level!(BrokerRegistrationResponse),
+        ApiKey::BROKER_HEARTBEAT => top_level!(BrokerHeartbeatResponse),
+        ApiKey::ALTER_PARTITION => top_level!(AlterPartitionResponse),
+        ApiKey::ASSIGN_REPLICAS_TO_DIRS => top_level!(AssignReplicasToDirsResponse),
+        ApiKey::ALLOCATE_PRODUCER_IDS => top_level!(AllocateProducerIdsResponse),
+        _ => return Err(not_served(request)),
+    };
+    Ok(response?)
+}
+
+fn encode<'r>(request: &Request, (records, response): (Records, impl Message<'r>)) -> Result<Decision, RequestError> {
+    Ok((records, request.encode_response(&response)?))
+}
+
+fn encode_or_reject<'r>(
+    request: &Request,
+    result: Result<(Records, impl Message<'r>), ErrorCode>,
+) -> Result<Decision, RequestError> {
+    match result {
+        Ok(decision) => encode(request, decision),
+        Err(code) => Ok((Records::new(), reject(request, code)?)),
+    }
+}
+
+fn not_served(request: &Request) -> RequestError {
+    DecodeError::UnsupportedVersion { message: request.key.name(), version: request.version }.into()
+}

@@ -1,0 +1,134 @@
+//! BrokerHeartbeat: unfencing, fencing, controlled shutdown, and the state of a broker's log directories. The records
+//! and their order match Kafka's controller. v1: offline directories. v2: cordoned directories.
+
+use std::time::Duration;
+
+use milena_metadata::{Broker, NO_LEADER, Partition};
+use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationChangeRecord};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_types::{BrokerEpoch, BrokerId, Offset};
+
+use super::sessions::BrokerSessions;
+use crate::partitions::change::{BrokerChange, elect_all};
+use crate::view::{Records, View};
+
+/// The values of `BrokerRegistrationChangeRecord.Fenced`.
+const FENCE: i8 = 1;
+const UNFENCE: i8 = -1;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BrokerState {
+    Fenced,
+    Unfenced,
+    ControlledShutdown,
+    /// Fenced, and allowed to stop.
+    ShutdownNow,
+}
+
+/// Handles a BrokerHeartbeat request. A heartbeat that changes nothing has no records.
+pub(crate) fn heartbeat(
+    view: View<'_>,
+    sessions: &mut BrokerSessions,
+    request: &BrokerHeartbeatRequest<'_>,
+    now: Duration,
+) -> Result<(Records, BrokerHeartbeatResponse), ErrorCode> {
+    let broker = view.broker(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
+    let session = sessions.touch(broker, now);
+    session.metadata_offset = Offset::from_wire(request.current_metadata_offset);
+    let is_caught_up = session.metadata_offset >= Some(session.registration_offset);
+    let next = if broker.in_controlled_shutdown && !broker.fenced {
+        let shutdown_offset = *session.shutdown_offset.get_or_insert(view.next_offset - 1);
+        shutdown_progress(view, sessions, shutdown_offset)
+    } else {
+        next_state(view, broker, request, is_caught_up)
+    };
+    let is_fenced = matches!(next, BrokerState::Fenced | BrokerState::ShutdownNow);
+    let mut records = match next {
+        _ if is_fenced && !broker.fenced => fence(view, broker),
+        BrokerState::Unfenced if broker.fenced => unfence(view, broker),
+        BrokerState::ControlledShutdown if !broker.in_controlled_shutdown => {
+            let records = begin_controlled_shutdown(view, broker);
+            sessions.touch(broker, now).shutdown_offset = Some(view.next_offset + (records.len() as i64 - 1));
+            records
+        }
+        _ => Records::new(),
+    };
+    fail_directories(view, broker, &request.offline_log_dirs, &mut records);
+    if let Some(cordoned) = request.cordoned_log_dirs.as_deref()
+        && view.image.features().metadata_version().supports_cordoned_directories()
+        && broker.cordoned_directories.as_deref() != Some(cordoned)
+    {
+        let cordoned_log_dirs = Some(cordoned.to_vec().into());
+        records.push(BrokerRegistrationChangeRecord { cordoned_log_dirs, ..change_of(broker) }.into());
+    }
+    let should_shut_down = next == BrokerState::ShutdownNow;
+    Ok((records, BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() }))
+}
+
+/// The next state of a broker that is fenced or active.
+fn next_state(
+    view: View<'_>,
+    broker: &Broker,
+    request: &BrokerHeartbeatRequest<'_>,
+    is_caught_up: bool,
+) -> BrokerState {
+    if request.want_shut_down {
+        let mut partitions = view.image.topics().iter().flat_map(|topic| &topic.partitions);
+        let must_hand_over = !broker.fenced && !request.want_fence && partitions.any(|p| p.leader == broker.id);
+        return if must_hand_over { BrokerState::ControlledShutdown } else { BrokerState::ShutdownNow };
+    }
+    let stays_fenced = broker.fenced && (!is_caught_up || broker.in_controlled_shutdown);
+    if request.want_fence || stays_fenced { BrokerState::Fenced } else { BrokerState::Unfenced }
+}
+
+/// A broker in controlled shutdown may stop once every active broker knows the new leaders.
+fn shutdown_progress(view: View<'_>, sessions: &BrokerSessions, shutdown_offset: Offset) -> BrokerState {
+    let mut active = view.image.cluster().brokers().filter(|broker| broker.is_active());
+    let all_informed = active
+        .all(|broker| sessions.get(broker).is_some_and(|session| session.metadata_offset >= Some(shutdown_offset)));
+    if all_informed { BrokerState::ShutdownNow } else { BrokerState::ControlledShutdown }
+}
+
+/// Removes a broker from every ISR and leadership, then fences it.
+pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
+    let mut records = leave_isr(view, broker, |_| true);
+    records.push(BrokerRegistrationChangeRecord { fenced: FENCE, ..change_of(broker) }.into());
+    records
+}
+
+/// Unfences a broker, then elects leaders for the leaderless partitions that can now have one.
+fn unfence(view: View<'_>, broker: &Broker) -> Records {
+    let mut records = vec![BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change_of(broker) }.into()];
+    records.extend(elect_all(view, BrokerChange::Unfenced(BrokerId(broker.id)), |p| p.leader == NO_LEADER));
+    records
+}
+
+fn begin_controlled_shutdown(view: View<'_>, broker: &Broker) -> Records {
+    let mut records = vec![BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change_of(broker) }.into()];
+    records.extend(leave_isr(view, broker, |_| true));
+    records
+}
+
+/// Takes the replicas in newly failed directories offline, and removes the directories from the registration.
+fn fail_directories(view: View<'_>, broker: &Broker, offline: &[Uuid], records: &mut Records) {
+    let (failed, online): (Vec<Uuid>, Vec<Uuid>) = broker.directories.iter().partition(|dir| offline.contains(dir));
+    if failed.is_empty() {
+        return;
+    }
+    // The same heartbeat may have elected this broker.
+    let (image, _) = view.image.apply(&*records).expect("the records were built from this image");
+    let in_failed = |p: &Partition| p.directory_of(broker.id).is_some_and(|dir| failed.contains(&dir));
+    records.extend(leave_isr(View { image: &image, ..view }, broker, in_failed));
+    // An empty list means "unchanged" in the record. A broker without directories stops.
+    if !online.is_empty() {
+        records.push(BrokerRegistrationChangeRecord { log_dirs: online.into(), ..change_of(broker) }.into());
+    }
+}
+
+fn leave_isr(view: View<'_>, broker: &Broker, affected: impl Fn(&Partition) -> bool) -> Records {
+    elect_all(view, BrokerChange::Leaving(BrokerId(broker.id)), |p| p.isr.contains(&broker.id) && affected(p))
+}
+
+fn change_of(broker: &Broker) -> BrokerRegistrationChangeRecord<'static> {
+    BrokerRegistrationChangeRecord { broker_id: broker.id, broker_epoch: broker.epoch, ..Default::default() }
+}

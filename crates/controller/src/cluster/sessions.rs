@@ -1,0 +1,104 @@
+//! Broker sessions: when each broker was last heard from, and how far it has read the metadata log. They are not
+//! recorded in the log, so a new active controller starts them all afresh.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_metadata::{Broker, Image};
+use milena_protocol::Uuid;
+use milena_types::{BrokerId, Offset};
+
+/// The session of one broker process.
+pub(crate) struct BrokerSession {
+    incarnation_id: Uuid,
+    /// `None` for the broker in this process, which cannot die without the controller.
+    expires_at: Option<Duration>,
+    /// Offset of the registration's record. A broker that has read it is caught up.
+    pub(crate) registration_offset: Offset,
+    /// The last metadata offset that the broker has reported.
+    pub(crate) metadata_offset: Option<Offset>,
+    /// Offset of the last record of its controlled shutdown, which all active brokers must read before it may stop.
+    pub(crate) shutdown_offset: Option<Offset>,
+}
+
+pub(crate) struct BrokerSessions {
+    /// This node's id and incarnation id.
+    local: (BrokerId, Uuid),
+    /// `broker.session.timeout.ms`.
+    timeout: Duration,
+    sessions: BTreeMap<BrokerId, BrokerSession>,
+}
+
+impl BrokerSessions {
+    /// Starts a session for every unfenced broker. A broker with this node's id but another incarnation id ran in this
+    /// process's predecessor and is known to be dead, so its session expires at once.
+    pub(crate) fn new(local: (BrokerId, Uuid), timeout: Duration, image: &Image, now: Duration) -> Self {
+        let mut sessions = Self { local, timeout, sessions: BTreeMap::new() };
+        sessions.restore(image, now);
+        if let Some(predecessor) = sessions.sessions.get_mut(&local.0).filter(|own| own.incarnation_id != local.1) {
+            predecessor.expires_at = Some(now);
+        }
+        sessions
+    }
+
+    /// Matches the sessions to `image` after uncommitted records were discarded. A broker whose fencing was among them
+    /// gets a new session, so the fencing is retried after one timeout.
+    pub(crate) fn restore(&mut self, image: &Image, now: Duration) {
+        for broker in image.cluster().brokers() {
+            if !broker.fenced && self.get(broker).is_none() {
+                self.touch(broker, now);
+            }
+            if let Some(session) = self.sessions.get_mut(&BrokerId(broker.id)) {
+                session.shutdown_offset = None;
+                if session.incarnation_id == broker.incarnation_id {
+                    session.registration_offset = Offset(broker.epoch);
+                }
+            }
+        }
+    }
+
+    /// Whether this is the broker in the controller's own process.
+    pub(crate) fn is_local(&self, id: BrokerId, incarnation_id: Uuid) -> bool {
+        (id, incarnation_id) == self.local
+    }
+
+    /// The session of a registered broker, unless it has expired.
+    pub(crate) fn get(&self, broker: &Broker) -> Option<&BrokerSession> {
+        self.sessions.get(&BrokerId(broker.id)).filter(|session| session.incarnation_id == broker.incarnation_id)
+    }
+
+    /// Starts the session of a broker whose registration is at `registration_offset`.
+    pub(crate) fn start(&mut self, id: BrokerId, incarnation_id: Uuid, registration_offset: Offset, now: Duration) {
+        let expires_at = (!self.is_local(id, incarnation_id)).then(|| now + self.timeout);
+        let session = BrokerSession {
+            incarnation_id,
+            expires_at,
+            registration_offset,
+            metadata_offset: None,
+            shutdown_offset: None,
+        };
+        self.sessions.insert(id, session);
+    }
+
+    /// Extends or starts the session of a registered broker.
+    pub(crate) fn touch(&mut self, broker: &Broker, now: Duration) -> &mut BrokerSession {
+        let id = BrokerId(broker.id);
+        if self.get(broker).is_none() {
+            self.start(id, broker.incarnation_id, Offset(broker.epoch), now);
+        }
+        let session = self.sessions.get_mut(&id).expect("the session was started above");
+        session.expires_at = session.expires_at.map(|_| now + self.timeout);
+        session
+    }
+
+    pub(crate) fn next_expiry(&self) -> Option<Duration> {
+        self.sessions.values().filter_map(|session| session.expires_at).min()
+    }
+
+    /// Ends one expired session and returns its broker's id.
+    pub(crate) fn take_expired(&mut self, now: Duration) -> Option<BrokerId> {
+        let (&id, _) = self.sessions.iter().find(|(_, session)| session.expires_at.is_some_and(|at| at <= now))?;
+        self.sessions.remove(&id);
+        Some(id)
+    }
+}

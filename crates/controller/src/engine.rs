@@ -1,0 +1,287 @@
+//! The controller's state machine.
+//!
+//! Requests are handled against the pending image, which includes uncommitted records, so that many decisions can share
+//! one fsync. Each response is deferred until every record that it has seen is committed. If the records cannot be
+//! committed, the pending image is reset to the committed one and the deferred requests fail.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_io::Rng;
+use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
+use milena_protocol::messages::NoOpRecord;
+use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
+use milena_types::{BrokerId, Offset};
+
+use crate::apis::{self, Context};
+use crate::cluster::heartbeat;
+use crate::cluster::sessions::BrokerSessions;
+use crate::configs::with_overrides;
+use crate::request::{Request, RequestError};
+use crate::view::{Records, View};
+
+/// A `kraft.version` upgrade takes two offsets: the KRaftVersion and Voters control records.
+const KRAFT_UPGRADE_RECORDS: i64 = 2;
+
+/// Matches a response to its request. The driver chooses it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestId(pub u64);
+
+/// The metadata log up to its high watermark.
+#[derive(Debug, Clone, Default)]
+pub struct Committed {
+    /// The image of the committed records.
+    pub image: Image,
+    /// The level of `kraft.version`, which is not part of the image.
+    pub kraft_version: i16,
+    /// The first uncommitted offset.
+    pub high_watermark: Offset,
+}
+
+/// An input to the engine.
+#[derive(Debug)]
+pub enum Event {
+    /// The high watermark has advanced.
+    Committed(Box<Committed>),
+    /// This node leads the quorum, and the whole log is committed.
+    LeadershipGained,
+    /// This node no longer leads. Deferred requests fail with NOT_CONTROLLER, although the next leader may still commit
+    /// their records.
+    LeadershipLost,
+    /// All uncommitted records were discarded. Deferred requests fail with KAFKA_STORAGE_ERROR.
+    WriteFailed,
+    /// A request. It gets exactly one [`Effect::Respond`].
+    Request(RequestId, Request),
+    /// The time of [`Engine::next_deadline`] may have come.
+    Tick,
+}
+
+/// An action for the driver. Effects must be executed in order. A step has at most one [`Effect::Append`].
+#[derive(Debug)]
+pub enum Effect {
+    /// Append records to the metadata log, then report [`Event::Committed`] or [`Event::WriteFailed`].
+    Append(Append),
+    /// Send the encoded response body.
+    Respond(RequestId, Result<Vec<u8>, RequestError>),
+}
+
+/// The records of one decision. They apply to the image of all earlier records.
+#[derive(Debug)]
+pub struct Append {
+    /// The log end offset before the append.
+    pub base_offset: Offset,
+    /// A level to raise `kraft.version` to, with the quorum's control records, before `records` are appended.
+    pub kraft_version: Option<i16>,
+    /// At least one record.
+    pub records: Vec<VersionedRecord<'static>>,
+    /// Whether the records must be in one batch.
+    pub atomic: bool,
+}
+
+/// The controller of one node, active or standby.
+pub struct Engine {
+    static_config: BrokerConfig,
+    cluster_id: String,
+    incarnation_id: Uuid,
+    rng: Box<dyn Rng>,
+    committed: Committed,
+    active: Option<Active>,
+}
+
+/// The state that only the leader has.
+struct Active {
+    pending: Pending,
+    sessions: BrokerSessions,
+    /// Ascending by offset. The driver bounds it, by limiting the requests that it passes in between commits.
+    deferred: VecDeque<DeferredResponse>,
+}
+
+/// The metadata log up to its end, including uncommitted records.
+struct Pending {
+    image: Image,
+    kraft_version: i16,
+    config: BrokerConfig,
+    end_offset: Offset,
+}
+
+struct DeferredResponse {
+    /// The high watermark that releases the response.
+    offset: Offset,
+    id: RequestId,
+    /// Kept to build an error response.
+    request: Request,
+    response: Vec<u8>,
+}
+
+impl Engine {
+    /// A standby controller with an empty image. `incarnation_id` identifies this process, also as a broker.
+    pub fn new(static_config: BrokerConfig, cluster_id: String, incarnation_id: Uuid, rng: Box<dyn Rng>) -> Self {
+        Self { static_config, cluster_id, incarnation_id, rng, committed: Committed::default(), active: None }
+    }
+
+    /// When to step with [`Event::Tick`], on the monotonic clock.
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.active.as_ref()?.sessions.next_expiry()
+    }
+
+    /// Handles an event at the monotonic time `now`.
+    ///
+    /// # Panics
+    /// When the high watermark moves backwards, or past the records that the active controller has appended.
+    pub fn step(&mut self, now: Duration, event: Event, effects: &mut Vec<Effect>) {
+        match event {
+            Event::Committed(committed) => self.on_committed(*committed, effects),
+            Event::LeadershipGained => {
+                assert!(self.active.is_none(), "the controller is already active");
+                let timeout_ms = u64::try_from(self.static_config.broker_session_timeout_ms()).unwrap_or(0);
+                let local = (BrokerId(self.static_config.node_id()), self.incarnation_id);
+                let sessions =
+                    BrokerSessions::new(local, Duration::from_millis(timeout_ms), &self.committed.image, now);
+                let pending = Pending::new(&self.committed, &self.static_config);
+                self.active = Some(Active { pending, sessions, deferred: VecDeque::new() });
+            }
+            Event::LeadershipLost => {
+                if let Some(mut active) = self.active.take() {
+                    active.fail_deferred(ErrorCode::NOT_CONTROLLER, effects);
+                }
+            }
+            Event::WriteFailed => {
+                if let Some(active) = &mut self.active {
+                    active.fail_deferred(ErrorCode::KAFKA_STORAGE_ERROR, effects);
+                    active.pending = Pending::new(&self.committed, &self.static_config);
+                    active.sessions.restore(&self.committed.image, now);
+                }
+            }
+            Event::Request(id, request) => self.on_request(now, id, request, effects),
+            Event::Tick => self.fence_expired_broker(now, effects),
+        }
+    }
+
+    fn on_committed(&mut self, committed: Committed, effects: &mut Vec<Effect>) {
+        let high_watermark = committed.high_watermark;
+        assert!(high_watermark >= self.committed.high_watermark, "the high watermark fell to {high_watermark}");
+        self.committed = committed;
+        let Some(Active { pending, deferred, .. }) = &mut self.active else { return };
+        assert!(high_watermark <= pending.end_offset, "{high_watermark} is past the log end {}", pending.end_offset);
+        if high_watermark == pending.end_offset {
+            // The two images are equal. Sharing one halves the memory.
+            pending.image = self.committed.image.clone();
+        }
+        let released = deferred.partition_point(|deferred| deferred.offset <= high_watermark);
+        effects.extend(deferred.drain(..released).map(|deferred| Effect::Respond(deferred.id, Ok(deferred.response))));
+    }
+
+    fn on_request(&mut self, now: Duration, id: RequestId, request: Request, effects: &mut Vec<Effect>) {
+        let reject = |code| Effect::Respond(id, apis::reject(&request, code));
+        let Some(Active { pending, sessions, deferred }) = &mut self.active else {
+            return effects.push(reject(ErrorCode::NOT_CONTROLLER));
+        };
+        let context =
+            Context { view: pending.view(), cluster_id: &self.cluster_id, sessions, rng: &mut *self.rng, now };
+        let (records, response) = match catch_unwind(AssertUnwindSafe(|| apis::handle(context, &request))) {
+            Ok(Ok(decision)) => decision,
+            Ok(Err(error)) => return effects.push(Effect::Respond(id, Err(error))),
+            Err(_) => {
+                tracing::error!(api = request.key.name(), "a controller request handler panicked; nothing was changed");
+                return effects.push(reject(ErrorCode::UNKNOWN_SERVER_ERROR));
+            }
+        };
+        if !records.is_empty() {
+            match pending.append(records, apis::is_atomic(request.key), &self.static_config) {
+                Ok(append) => effects.push(Effect::Append(append)),
+                Err(error) => {
+                    tracing::error!(api = request.key.name(), %error, "a request's records contradict the metadata");
+                    return effects.push(reject(ErrorCode::UNKNOWN_SERVER_ERROR));
+                }
+            }
+        }
+        if pending.end_offset == self.committed.high_watermark {
+            effects.push(Effect::Respond(id, Ok(response)));
+        } else {
+            deferred.push_back(DeferredResponse { offset: pending.end_offset, id, request, response });
+        }
+    }
+
+    /// Fences one broker per step, so that each leader election sees the result of the previous one.
+    fn fence_expired_broker(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
+        while let Some(id) = sessions.take_expired(now) {
+            let Some(broker) = pending.image.cluster().broker(id.0).filter(|broker| !broker.fenced) else { continue };
+            if id.0 != self.static_config.node_id() {
+                tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
+            }
+            let records = heartbeat::fence(pending.view(), broker);
+            let append = pending.append(records, false, &self.static_config);
+            return effects.push(Effect::Append(append.expect("the records were built from this image")));
+        }
+    }
+}
+
+impl Active {
+    fn fail_deferred(&mut self, code: ErrorCode, effects: &mut Vec<Effect>) {
+        let reject = |deferred: DeferredResponse| Effect::Respond(deferred.id, apis::reject(&deferred.request, code));
+        effects.extend(self.deferred.drain(..).map(reject));
+    }
+}
+
+impl Pending {
+    fn new(committed: &Committed, static_config: &BrokerConfig) -> Self {
+        Self {
+            image: committed.image.clone(),
+            kraft_version: committed.kraft_version,
+            config: with_overrides(static_config, &committed.image),
+            end_offset: committed.high_watermark,
+        }
+    }
+
+    fn view(&self) -> View<'_> {
+        View {
+            image: &self.image,
+            kraft_version: self.kraft_version,
+            config: &self.config,
+            next_offset: self.end_offset,
+        }
+    }
+
+    /// Applies records and assigns their offsets. Records that contradict the image change nothing, so they never reach
+    /// the log.
+    fn append(
+        &mut self,
+        mut records: Records,
+        atomic: bool,
+        static_config: &BrokerConfig,
+    ) -> Result<Append, ReplayError> {
+        let kraft_version = take_kraft_version(&mut records);
+        let version = self.image.features().metadata_version();
+        let (image, delta) = self.image.apply(&records)?;
+        self.image = image;
+        if delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER) {
+            self.config = with_overrides(static_config, &self.image);
+        }
+        let base_offset = self.end_offset;
+        if let Some(level) = kraft_version {
+            self.kraft_version = level;
+            self.end_offset += KRAFT_UPGRADE_RECORDS;
+        }
+        self.end_offset += records.len() as i64;
+        let records = records.into_iter().map(|record| VersionedRecord::at(record, version)).collect();
+        Ok(Append { base_offset, kraft_version, records, atomic })
+    }
+}
+
+/// Removes the record that sets `kraft.version`, which only control records store, and returns its level. A no-op
+/// record is added, so that the offset of the published image passes the upgrade.
+fn take_kraft_version(records: &mut Records) -> Option<i16> {
+    let (index, level) = records.iter().enumerate().find_map(|(index, record)| match record {
+        MetadataRecord::FeatureLevel(feature) if feature.name == KRAFT_VERSION => Some((index, feature.feature_level)),
+        _ => None,
+    })?;
+    records.remove(index);
+    records.push(NoOpRecord {}.into());
+    Some(level)
+}
+
+#[cfg(test)]
+mod tests;

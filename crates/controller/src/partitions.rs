@@ -1,0 +1,7 @@
+//! Changes to existing partitions: leader, ISR, replicas and their directories.
+
+pub(crate) mod alter_partition;
+pub(crate) mod change;
+pub(crate) mod directories;
+pub(crate) mod elect_leaders;
+pub(crate) mod reassignments;

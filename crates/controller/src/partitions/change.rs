@@ -1,0 +1,251 @@
+//! The one builder of `PartitionChangeRecord`. It elects the leader and keeps the ISR, the eligible leader replicas
+//! (ELR, KIP-966) and the last known leader consistent.
+
+use milena_metadata::{ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, Topic};
+use milena_protocol::Uuid;
+use milena_protocol::messages::PartitionChangeRecord;
+use milena_types::BrokerId;
+
+use crate::configs::records::MIN_INSYNC_REPLICAS;
+use crate::view::{Records, View};
+
+pub(crate) type PartitionChange = PartitionChangeRecord<'static>;
+
+/// How the leader is chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Election {
+    /// Keep a valid leader, or else elect the first valid replica. Unclean only if the topic allows it.
+    Online,
+    /// Elect the first replica if it is valid, or else keep the leader.
+    Preferred,
+    /// As `Online`, but unclean whatever the topic's config is.
+    Unclean,
+}
+
+/// A change of a broker that the image does not show yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BrokerChange {
+    /// It may lead.
+    Unfenced(BrokerId),
+    /// It leaves the ISR but keeps its data.
+    Leaving(BrokerId),
+    /// It may have lost data, so it leaves the ELR too.
+    UncleanShutdown(BrokerId),
+}
+
+/// Runs an election for every `affected` partition after a broker has changed.
+pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(&Partition) -> bool) -> Records {
+    let mut records = Records::new();
+    for topic in view.image.topics().iter() {
+        for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| affected(partition)) {
+            let builder = PartitionChangeBuilder::new(view, topic, index, partition).broker_change(change);
+            records.extend(builder.build().map(Into::into));
+        }
+    }
+    records
+}
+
+/// Builds the change of one partition. The leader stays unless an election is requested.
+pub(crate) struct PartitionChangeBuilder<'a> {
+    view: View<'a>,
+    topic: &'a Topic,
+    index: i32,
+    partition: &'a Partition,
+    election: Option<Election>,
+    broker_change: Option<BrokerChange>,
+    isr: Vec<i32>,
+    /// The replicas that end a reassignment.
+    replicas: Option<Vec<i32>>,
+    directory: Option<(BrokerId, Uuid)>,
+    recovery_state: LeaderRecoveryState,
+}
+
+impl<'a> PartitionChangeBuilder<'a> {
+    pub(crate) fn new(view: View<'a>, topic: &'a Topic, index: i32, partition: &'a Partition) -> Self {
+        Self {
+            view,
+            topic,
+            index,
+            partition,
+            election: None,
+            broker_change: None,
+            isr: partition.isr.clone(),
+            replicas: None,
+            directory: None,
+            recovery_state: partition.leader_recovery_state,
+        }
+    }
+
+    pub(crate) fn election(self, election: Election) -> Self {
+        Self { election: Some(election), ..self }
+    }
+
+    /// Takes a broker's change into account, with an online election.
+    pub(crate) fn broker_change(mut self, change: BrokerChange) -> Self {
+        if let BrokerChange::Leaving(id) | BrokerChange::UncleanShutdown(id) = change {
+            self.isr.retain(|member| *member != id.0);
+        }
+        Self { broker_change: Some(change), ..self }.election(Election::Online)
+    }
+
+    /// Sets the ISR and the recovery state that the leader has requested.
+    pub(crate) fn isr(self, isr: Vec<i32>, recovery_state: LeaderRecoveryState) -> Self {
+        Self { isr, recovery_state, ..self }
+    }
+
+    /// Keeps only these replicas, in this order, and ends any ongoing reassignment.
+    pub(crate) fn replicas(mut self, replicas: Vec<i32>) -> Self {
+        self.isr.retain(|id| replicas.contains(id));
+        Self { replicas: Some(replicas), ..self }
+    }
+
+    /// Moves a broker's replica to a log directory.
+    pub(crate) fn directory(self, broker: BrokerId, directory: Uuid) -> Self {
+        Self { directory: Some((broker, directory)), ..self }
+    }
+
+    /// The record, or `None` if nothing changes.
+    pub(crate) fn build(mut self) -> Option<PartitionChange> {
+        let (partition, features) = (self.partition, self.view.image.features());
+        let unchanged = PartitionChange { partition_id: self.index, topic_id: self.topic.id, ..Default::default() };
+        let mut record = unchanged.clone();
+        let mut elr = self.target_elr();
+        let leader = self.elect(&mut elr);
+        // Without ELR, the last member of the ISR is never removed.
+        if self.isr != partition.isr && (features.elr_enabled() || !self.isr.is_empty()) {
+            record.isr = Some(self.isr.clone().into());
+        }
+        let isr_shrinks = record.isr.is_some() && partition.isr.iter().any(|id| !self.isr.contains(id));
+        // A new leader epoch also fences the fetches of removed replicas.
+        let bumps_leader_epoch = partition.replicas.iter().any(|id| !self.target_replicas().contains(id))
+            || (isr_shrinks && features.metadata_version().bumps_leader_epoch_on_isr_shrink());
+        if leader != partition.leader || bumps_leader_epoch {
+            record.leader = leader;
+        }
+        if self.recovery_state != partition.leader_recovery_state {
+            record.leader_recovery_state = self.recovery_state.value();
+        }
+        if elr != partition.eligible_leader_replicas {
+            record.eligible_leader_replicas = Some(elr.into());
+        }
+        self.set_last_known_leader(&mut record);
+        self.set_assignment(&mut record);
+        (record != unchanged).then_some(record)
+    }
+
+    fn target_replicas(&self) -> &[i32] {
+        self.replicas.as_deref().unwrap_or(&self.partition.replicas)
+    }
+
+    /// While the ISR is below `min.insync.replicas` the high watermark stands still, so the replicas that leave it keep
+    /// all committed records.
+    fn target_elr(&self) -> Vec<i32> {
+        if !self.view.image.features().elr_enabled() || self.isr.len() >= self.min_isr() {
+            return Vec::new();
+        }
+        let is_eligible = |id: &i32| {
+            let lost_data = self.broker_change == Some(BrokerChange::UncleanShutdown(BrokerId(*id)));
+            !self.isr.contains(id) && !lost_data && self.target_replicas().contains(id)
+        };
+        let before = self.partition.eligible_leader_replicas.iter().chain(&self.partition.isr);
+        let mut elr: Vec<i32> = before.copied().filter(is_eligible).collect();
+        elr.sort_unstable();
+        elr.dedup();
+        elr
+    }
+
+    /// Returns the leader. One from outside the ISR becomes its only member.
+    fn elect(&mut self, elr: &mut Vec<i32>) -> i32 {
+        let (current, replicas) = (self.partition.leader, self.target_replicas());
+        let is_valid = |id: &i32| {
+            let has_committed_records = self.isr.contains(id) || (self.isr.is_empty() && elr.contains(id));
+            has_committed_records && self.may_lead(BrokerId(*id))
+        };
+        let clean = match self.election {
+            None => return current,
+            Some(Election::Preferred) => replicas.first().copied().filter(is_valid).or(Some(current)),
+            Some(_) => std::iter::once(current).chain(replicas.iter().copied()).find(is_valid),
+        };
+        if let Some(leader) = clean {
+            if leader != current && elr.contains(&leader) {
+                self.isr = vec![leader];
+                elr.retain(|id| *id != leader);
+            }
+            return leader;
+        }
+        let Some(leader) = self.unclean_leader(elr) else { return NO_LEADER };
+        self.isr = vec![leader];
+        self.recovery_state = LeaderRecoveryState::Recovering;
+        elr.clear();
+        leader
+    }
+
+    /// Picks a leader that may lack committed records: the last known leader if both ISR and ELR are empty, or else any
+    /// replica if an unclean election is allowed.
+    fn unclean_leader(&self, elr: &[i32]) -> Option<i32> {
+        if let [last] = self.partition.last_known_elr[..]
+            && self.view.image.features().elr_enabled()
+            && self.isr.is_empty()
+            && elr.is_empty()
+            && self.may_lead(BrokerId(last))
+        {
+            return Some(last);
+        }
+        let leader = self.target_replicas().iter().copied().find(|id| self.may_lead(BrokerId(*id)))?;
+        let enabled = self.topic_config("unclean.leader.election.enable");
+        let enabled = enabled.map_or(self.view.config.unclean_leader_election_enable(), |value| value == "true");
+        (enabled || self.election == Some(Election::Unclean)).then_some(leader)
+    }
+
+    fn may_lead(&self, id: BrokerId) -> bool {
+        let Some(broker) = self.view.image.cluster().broker(id.0) else { return false };
+        let is_active = match self.broker_change {
+            Some(BrokerChange::Unfenced(changed)) if changed == id => true,
+            Some(BrokerChange::Leaving(changed) | BrokerChange::UncleanShutdown(changed)) if changed == id => false,
+            _ => broker.is_active(),
+        };
+        is_active && self.partition.directory_of(id.0).is_none_or(|directory| broker.has_online(directory))
+    }
+
+    /// Records the last known leader when the ISR becomes empty, and clears it when there is a leader again.
+    fn set_last_known_leader(&self, record: &mut PartitionChange) {
+        let (known, before) = (&self.partition.last_known_elr, self.partition.leader);
+        let leader = if record.leader == NO_LEADER_CHANGE { before } else { record.leader };
+        let isr_emptied = record.isr.as_deref().is_some_and(<[i32]>::is_empty);
+        if isr_emptied && known[..] != [before] {
+            record.last_known_elr = Some(vec![before].into());
+        } else if !known.is_empty() && (leader != NO_LEADER || !self.view.image.features().elr_enabled()) {
+            record.last_known_elr = Some(Vec::new().into());
+        }
+    }
+
+    fn set_assignment(&self, record: &mut PartitionChange) {
+        let partition = self.partition;
+        let directory_of = |id: &i32| match self.directory {
+            Some((broker, directory)) if broker.0 == *id => Some(directory),
+            _ => partition.directory_of(*id),
+        };
+        let directories: Vec<Uuid> = self.target_replicas().iter().filter_map(directory_of).collect();
+        record.directories = (directories != partition.directories).then(|| directories.into());
+        if let Some(replicas) = &self.replicas {
+            let emptied = |list: &[i32]| (!list.is_empty()).then(|| Vec::new().into());
+            record.replicas = (*replicas != partition.replicas).then(|| replicas.clone().into());
+            record.removing_replicas = emptied(&partition.removing_replicas);
+            record.adding_replicas = emptied(&partition.adding_replicas);
+        }
+    }
+
+    /// The topic's `min.insync.replicas`, at most its replication factor.
+    fn min_isr(&self) -> usize {
+        let configured = self.topic_config(MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
+        let configured = configured.unwrap_or(self.view.config.min_insync_replicas());
+        usize::try_from(configured).unwrap_or(1).min(self.target_replicas().len())
+    }
+
+    /// The topic's dynamic config value, falling back to the cluster-wide default.
+    fn topic_config(&self, name: &str) -> Option<&str> {
+        let configs = self.view.image.configs();
+        let of_topic = configs.topic(&self.topic.name).and_then(|values| values.get(name)).map(String::as_str);
+        of_topic.or_else(|| configs.value(&ConfigResource::default_broker(), name))
+    }
+}

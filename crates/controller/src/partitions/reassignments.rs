@@ -1,0 +1,296 @@
+//! AlterPartitionReassignments and ListPartitionReassignments. No data is copied between brokers, so replicas can be
+//! reordered or removed, but not added.
+
+use std::borrow::Cow;
+
+use milena_metadata::{Image, Partition, Topic};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
+use milena_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use milena_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use milena_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use milena_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+};
+
+use super::change::{PartitionChange, PartitionChangeBuilder};
+use crate::error::{ApiError, MessageBudget, truncated};
+use crate::limits::{MAX_RECORDS, check_records};
+use crate::topics::assignment::check_manual;
+use crate::view::{Records, View};
+
+/// Handles an AlterPartitionReassignments request. Each partition succeeds or fails independently.
+pub(crate) fn alter_partition_reassignments<'a>(
+    view: View<'_>,
+    request: &AlterPartitionReassignmentsRequest<'a>,
+) -> (Records, AlterPartitionReassignmentsResponse<'a>) {
+    if request.topics.is_empty() {
+        return (Vec::new(), AlterPartitionReassignmentsResponse::default());
+    }
+    if request.timeout_ms <= 0 {
+        return (Vec::new(), reject(request, &ApiError::code(ErrorCode::REQUEST_TIMED_OUT)));
+    }
+    let same_factor = !request.allow_replication_factor_change;
+    let mut records = Records::new();
+    let responses = respond(request, |topic, partition| {
+        let change = alter(view, topic, partition, same_factor)?;
+        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
+        if records.len() <= MAX_RECORDS {
+            records.extend(change.map(Into::into));
+        }
+        Ok(())
+    });
+    if let Err(error) = check_records(&records) {
+        return (Vec::new(), reject(request, &error));
+    }
+    let allow_replication_factor_change = request.allow_replication_factor_change;
+    let response = AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change,
+        error_message: None,
+        responses,
+        ..Default::default()
+    };
+    (records, response)
+}
+
+/// Builds a response with this error at the top level and for every requested partition.
+pub(crate) fn reject<'a>(
+    request: &AlterPartitionReassignmentsRequest<'a>,
+    error: &ApiError,
+) -> AlterPartitionReassignmentsResponse<'a> {
+    AlterPartitionReassignmentsResponse {
+        error_code: error.code.0,
+        error_message: error.message.clone(),
+        responses: respond(request, |_, _| Err(error.clone())),
+        ..Default::default()
+    }
+}
+
+fn respond<'a>(
+    request: &AlterPartitionReassignmentsRequest<'a>,
+    mut outcome: impl FnMut(&str, &ReassignablePartition<'a>) -> Result<(), ApiError>,
+) -> Vec<ReassignableTopicResponse<'a>> {
+    let mut messages = MessageBudget::new();
+    let mut respond = |topic: &str, partition: &ReassignablePartition<'a>| {
+        let error = outcome(topic, partition).err();
+        ReassignablePartitionResponse {
+            partition_index: partition.partition_index,
+            error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code).0,
+            error_message: error.and_then(|error| messages.take(&error)),
+        }
+    };
+    let topics = request.topics.iter().map(|topic| ReassignableTopicResponse {
+        name: topic.name.clone(),
+        partitions: topic.partitions.iter().map(|partition| respond(&topic.name, partition)).collect(),
+    });
+    topics.collect()
+}
+
+/// Returns the record for the requested change, or `None` if nothing would change.
+fn alter(
+    view: View<'_>,
+    name: &str,
+    requested: &ReassignablePartition<'_>,
+    same_factor: bool,
+) -> Result<Option<PartitionChange>, ApiError> {
+    let image = view.image;
+    let unknown = |what: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, what);
+    let topic = image
+        .topics()
+        .get(name)
+        .ok_or_else(|| unknown(format!("Unable to find a topic named {}.", truncated(name))))?;
+    let index = requested.partition_index;
+    let partition = topic.partition(index);
+    let partition = partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
+    let to = match requested.replicas.as_deref() {
+        Some(target) => {
+            check_manual(image, target, None)?;
+            check_factor(partition, target, same_factor)?;
+            target.to_vec()
+        }
+        None => before(partition).ok_or(ApiError::code(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS))?,
+    };
+    let fail = |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+    if let Some(new) = to.iter().find(|id| !partition.replicas.contains(id)) {
+        return fail(format!("Replication is not supported, and broker {new} has no replica of {name}-{index}."));
+    }
+    if !to.contains(&partition.leader) {
+        return fail(format!("Replication is not supported, so the leader of {name}-{index} has to stay."));
+    }
+    Ok(PartitionChangeBuilder::new(view, topic, index, partition).replicas(to).build())
+}
+
+fn check_factor(partition: &Partition, target: &[i32], same_factor: bool) -> Result<(), ApiError> {
+    let current = before(partition).map_or(partition.replicas.len(), |before| before.len());
+    if !same_factor || current == target.len() {
+        return Ok(());
+    }
+    let message = format!("The replication factor is changed from {current} to {}", target.len());
+    Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message))
+}
+
+/// The replicas before the ongoing reassignment, or `None` if there is no reassignment.
+fn before(partition: &Partition) -> Option<Vec<i32>> {
+    let before = partition.replicas.iter().copied().filter(|id| !partition.adding_replicas.contains(id));
+    is_reassigning(partition).then(|| before.collect())
+}
+
+fn is_reassigning(partition: &Partition) -> bool {
+    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
+}
+
+/// Handles a ListPartitionReassignments request. A null list means all topics.
+pub(crate) fn list_partition_reassignments<'a>(
+    image: &'a Image,
+    request: &ListPartitionReassignmentsRequest<'a>,
+) -> ListPartitionReassignmentsResponse<'a> {
+    let topics = match &request.topics {
+        None => image.topics().iter().filter_map(|topic| ongoing(topic, 0..topic.partitions.len() as i32)).collect(),
+        Some(requested) => {
+            let of = |requested: &ListPartitionReassignmentsTopics<'_>| {
+                ongoing(image.topics().get(&requested.name)?, requested.partition_indexes.iter().copied())
+            };
+            requested.iter().filter_map(of).collect()
+        }
+    };
+    ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
+}
+
+/// The ongoing reassignments among these partitions of a topic, or `None` if there are none.
+fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> Option<OngoingTopicReassignment<'_>> {
+    let one = |partition_index| {
+        let partition = topic.partition(partition_index).filter(|partition| is_reassigning(partition))?;
+        Some(OngoingPartitionReassignment {
+            partition_index,
+            replicas: Cow::Borrowed(&partition.replicas),
+            adding_replicas: Cow::Borrowed(&partition.adding_replicas),
+            removing_replicas: Cow::Borrowed(&partition.removing_replicas),
+        })
+    };
+    let partitions: Vec<_> = indexes.filter_map(one).collect();
+    (!partitions.is_empty()).then(|| OngoingTopicReassignment { name: (&*topic.name).into(), partitions })
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
+    use milena_protocol::messages::{PartitionRecord, TopicRecord};
+    use milena_protocol::{MetadataRecord, Uuid};
+
+    use super::*;
+    use crate::testing::{TestNode, broker, image};
+
+    const INVALID: i16 = ErrorCode::INVALID_REPLICA_ASSIGNMENT.0;
+
+    /// Brokers 1, 2 and 3, with broker 1 leading all partitions of `t`. Each partition is `(replicas, n)`, where a
+    /// reassignment is adding the first `n` replicas.
+    fn node(partitions: &[(&[i32], usize)]) -> TestNode {
+        let mut node = TestNode { image: image([broker(1), broker(2), broker(3)]), ..TestNode::new() };
+        let topic_id = Uuid::from_bytes([7; 16]);
+        let mut records: Records = vec![TopicRecord { name: "t".into(), topic_id }.into()];
+        for (partition_id, (replicas, adding)) in (0..).zip(partitions) {
+            let directories: Vec<Uuid> = replicas.iter().map(|&id| broker(id).directories[0]).collect();
+            let record = PartitionRecord {
+                partition_id,
+                topic_id,
+                replicas: replicas.to_vec().into(),
+                isr: replicas.to_vec().into(),
+                adding_replicas: replicas[..*adding].to_vec().into(),
+                leader: 1,
+                leader_epoch: 0,
+                directories: directories.into(),
+                ..PartitionRecord::default()
+            };
+            records.push(record.into());
+        }
+        node.commit(&records);
+        node
+    }
+
+    fn alter(
+        node: &TestNode,
+        name: &'static str,
+        partition_index: i32,
+        target: Option<&[i32]>,
+        factor_may_change: bool,
+    ) -> (Records, i16, String) {
+        let replicas = target.map(|target| target.to_vec().into());
+        let partitions = vec![ReassignablePartition { partition_index, replicas }];
+        let topics = vec![ReassignableTopic { name: name.into(), partitions }];
+        let allow_replication_factor_change = factor_may_change;
+        let request = AlterPartitionReassignmentsRequest { topics, allow_replication_factor_change, timeout_ms: 1 };
+        let (records, response) = alter_partition_reassignments(node.view(), &request);
+        let response = response.responses.into_iter().next().unwrap().partitions.into_iter().next().unwrap();
+        (records, response.error_code, response.error_message.map(Cow::into_owned).unwrap_or_default())
+    }
+
+    fn listed(
+        node: &TestNode,
+        topics: Option<Vec<ListPartitionReassignmentsTopics<'static>>>,
+    ) -> Vec<(String, Vec<i32>)> {
+        let request = ListPartitionReassignmentsRequest { topics, timeout_ms: 1 };
+        let response = list_partition_reassignments(&node.image, &request);
+        let indexes =
+            |topic: &OngoingTopicReassignment<'_>| topic.partitions.iter().map(|p| p.partition_index).collect();
+        response.topics.iter().map(|topic| (topic.name.to_string(), indexes(topic))).collect()
+    }
+
+    #[test]
+    fn an_unchanged_assignment_writes_no_record() {
+        assert_eq!(alter(&node(&[(&[1], 0)]), "t", 0, Some(&[1]), true), (vec![], 0, String::new()));
+    }
+
+    #[test]
+    fn replicas_can_be_removed_and_reordered() {
+        let mut node = node(&[(&[2, 1, 3], 0)]);
+        let (records, code, message) = alter(&node, "t", 0, Some(&[1, 2]), true);
+        assert_eq!((records.len(), code, message), (1, 0, String::new()));
+        node.commit(&records);
+        let partition = node.image.topics().get("t").unwrap().partition(0).unwrap();
+        assert_eq!((&partition.replicas[..], &partition.isr[..], partition.leader), (&[1, 2][..], &[2, 1][..], 1));
+        assert_eq!(partition.directories, [broker(1).directories[0], broker(2).directories[0]]);
+        assert_eq!(partition.leader_epoch, 1);
+        assert_eq!(alter(&node, "t", 0, Some(&[1]), false).1, ErrorCode::INVALID_REPLICATION_FACTOR.0);
+        let (records, ..) = alter(&node, "t", 0, Some(&[2, 1]), false);
+        let MetadataRecord::PartitionChange(change) = &records[0] else { panic!("{records:?}") };
+        assert_eq!((change.replicas.as_deref(), change.leader, &change.isr), (Some(&[2, 1][..]), -2, &None));
+    }
+
+    #[test]
+    fn an_impossible_reassignment_is_rejected() {
+        let node = node(&[(&[1, 2], 0)]);
+        for (name, index, target, code, message) in [
+            ("no", 0, Some(&[1][..]), 3, "Unable to find a topic named no."),
+            ("t", 9, Some(&[1]), 3, "Unable to find partition t:9."),
+            ("t", 0, None, 85, ""),
+            ("t", 0, Some(&[]), INVALID, "The manual partition assignment includes an empty replica list."),
+            ("t", 0, Some(&[1, 3]), INVALID, "Replication is not supported, and broker 3 has no replica of t-0."),
+            ("t", 0, Some(&[2]), INVALID, "Replication is not supported, so the leader of t-0 has to stay."),
+        ] {
+            assert_eq!(alter(&node, name, index, target, true), (vec![], code, message.to_owned()));
+        }
+    }
+
+    #[test]
+    fn an_ongoing_reassignment_is_listed_until_it_is_cancelled() {
+        let mut node = node(&[(&[1], 0), (&[2, 1], 1), (&[3, 1], 1)]);
+        assert_eq!(listed(&node, None), [("t".to_owned(), vec![1, 2])]);
+        let requested = |name: &'static str, partitions: &[i32]| {
+            let partition_indexes = partitions.to_vec().into();
+            ListPartitionReassignmentsTopics { name: name.into(), partition_indexes }
+        };
+        let some = vec![requested("t", &[0, 2, 9]), requested("no", &[1])];
+        assert_eq!(listed(&node, Some(some)), [("t".to_owned(), vec![2])]);
+        let (records, code, _) = alter(&node, "t", 1, None, true);
+        assert_eq!((records.len(), code), (1, 0));
+        node.commit(&records);
+        let partition = node.image.topics().get("t").unwrap().partition(1).unwrap();
+        assert_eq!((&partition.replicas[..], &partition.isr[..]), (&[1][..], &[1][..]));
+        assert_eq!(listed(&node, None), [("t".to_owned(), vec![2])]);
+    }
+}

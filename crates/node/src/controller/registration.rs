@@ -1,0 +1,63 @@
+//! This node's identity as a controller and voter.
+
+use milena_config::BrokerConfig;
+use milena_controller::Request;
+use milena_metadata::{Endpoint, Image, features};
+use milena_protocol::messages::{ControllerRegistrationRequest, controller_registration_request};
+use milena_protocol::{ApiKey, Message, Uuid, Writer};
+use milena_raft::VoterEndpoint;
+use milena_types::BrokerId;
+
+use crate::roles::{controller_listener, endpoint};
+
+pub(super) struct LocalController {
+    pub(super) id: BrokerId,
+    incarnation_id: Uuid,
+    listeners: Vec<Endpoint>,
+}
+
+impl LocalController {
+    pub(super) fn new(config: &BrokerConfig, incarnation_id: Uuid) -> Self {
+        let mut listeners: Vec<Endpoint> = config.advertised_controller_listeners().iter().map(endpoint).collect();
+        if listeners.is_empty() {
+            listeners.push(controller_listener(config));
+        }
+        Self { id: BrokerId(config.node_id()), incarnation_id, listeners }
+    }
+
+    /// Whether the metadata version has controller registrations, and this process has none.
+    pub(super) fn must_register(&self, image: &Image) -> bool {
+        let registered = image.cluster().controller(self.id.0);
+        image.features().metadata_version().supports_controller_registration()
+            && registered.is_none_or(|controller| controller.incarnation_id != self.incarnation_id)
+    }
+
+    pub(super) fn registration(&self) -> Request {
+        let listeners = self.listeners.iter().map(|listener| controller_registration_request::Listener {
+            name: listener.name.as_str().into(),
+            host: listener.host.as_str().into(),
+            port: listener.port,
+            security_protocol: listener.security_protocol,
+        });
+        let features = features().iter().map(|feature| controller_registration_request::Feature {
+            name: feature.name.into(),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+        });
+        let request = ControllerRegistrationRequest {
+            controller_id: self.id.0,
+            incarnation_id: self.incarnation_id,
+            zk_migration_ready: false,
+            listeners: listeners.collect(),
+            features: features.collect(),
+        };
+        let mut body = Writer::new();
+        request.encode(&mut body, 0).expect("listener names and hosts fit a string field");
+        Request { key: ApiKey::CONTROLLER_REGISTRATION, version: 0, body: body.into_bytes().into() }
+    }
+
+    pub(super) fn voter_endpoints(&self) -> Vec<VoterEndpoint> {
+        let listeners = self.listeners.iter().cloned();
+        listeners.map(|Endpoint { name, host, port, .. }| VoterEndpoint { name, host, port }).collect()
+    }
+}
