@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use milena_broker::registry::markdown;
+use milena_broker::api_table;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
     let page = std::fs::read_to_string(&path)?;
-    std::fs::write(&path, markdown::refresh(&page).ok_or("the page has no markers for the table")?)?;
+    std::fs::write(&path, api_table::refresh(&page).ok_or("the page has no markers for the table")?)?;
     Ok(())
 }

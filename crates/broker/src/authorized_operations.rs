@@ -2,7 +2,7 @@
 //! operation is allowed.
 
 /// Returned when the client did not request authorized operations.
-pub const NOT_ASKED: i32 = i32::MIN;
+pub(crate) const NOT_REQUESTED: i32 = i32::MIN;
 /// All operations on a topic.
 const TOPIC: i32 = 3576;
 /// All operations on the cluster.
@@ -12,16 +12,16 @@ const CLUSTER: i32 = 8096;
 const GROUP: i32 = 3400;
 
 /// The authorized operations on a group, if the client requested them.
-pub fn group(asked: bool) -> i32 {
-    if asked { GROUP } else { NOT_ASKED }
+pub(crate) fn group(requested: bool) -> i32 {
+    if requested { GROUP } else { NOT_REQUESTED }
 }
 
 /// The authorized operations on a topic, if the client requested them.
-pub fn topic(asked: bool) -> i32 {
-    if asked { TOPIC } else { NOT_ASKED }
+pub(crate) fn topic(requested: bool) -> i32 {
+    if requested { TOPIC } else { NOT_REQUESTED }
 }
 
 /// The authorized operations on the cluster, if the client requested them.
-pub fn cluster(asked: bool) -> i32 {
-    if asked { CLUSTER } else { NOT_ASKED }
+pub(crate) fn cluster(requested: bool) -> i32 {
+    if requested { CLUSTER } else { NOT_REQUESTED }
 }

@@ -1,152 +1,160 @@
 //! Automatic topic creation. The client does not wait for the creation: it retries.
 
+mod internal;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use milena_controller::{ApiError, MAX_RECORDS, Records, View, create_topics_automatically};
-use milena_io::RealRng;
+use milena_config::BrokerConfig;
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::create_topics_request::CreatableTopic;
+use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
-use crate::controller::ControllerHandle;
+use crate::controller_channel::ControllerChannel;
+use crate::metadata_cache::MetadataCache;
+use crate::publisher::PublisherHandle;
 
-/// The distinct topics requested since the controller last created some.
-#[derive(Default)]
-pub struct AutoTopics {
-    wanted: Arc<Mutex<BTreeSet<String>>>,
-    refusals: Arc<Refusals>,
-}
-
+/// The controller's limit on the records of one request. A topic takes one, and one for each partition.
+const MAX_RECORDS: usize = 10_000;
 /// How long a repeated error is suppressed: a client requests a missing topic many times a second.
-const QUIET: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Limit on remembered errors, because clients can name any number of topics.
-const MAX_REFUSALS: usize = 100;
+const MAX_LOGGED_ERRORS: usize = 100;
+const CREATE_TOPICS_VERSION: i16 = 7;
+const CREATE_TIMEOUT_MS: i32 = 30_000;
 
-/// When each creation error was logged, by topic name and error code.
+/// The distinct topics that clients have asked for since the last CreateTopics request.
 #[derive(Default)]
-struct Refusals {
-    told: Mutex<BTreeMap<(String, i16), Instant>>,
-}
-
-impl Refusals {
-    /// Logs why a topic was not created, in Kafka's wording.
-    fn tell(&self, name: &str, refusal: &ApiError, now: Instant) {
-        if let Some(line) = self.line(name, refusal, now) {
-            tracing::warn!("{line}");
-        }
-    }
-
-    /// The log line, unless it was logged recently or too many errors are remembered. TOPIC_ALREADY_EXISTS is not
-    /// logged: the topic was created for another client.
-    fn line(&self, name: &str, refusal: &ApiError, now: Instant) -> Option<String> {
-        if refusal.code == ErrorCode::TOPIC_ALREADY_EXISTS {
-            return None;
-        }
-        let key = (name.to_owned(), refusal.code.0);
-        let mut told = self.told.lock();
-        told.retain(|_, at| now.duration_since(*at) < QUIET);
-        if told.contains_key(&key) || told.len() >= MAX_REFUSALS {
-            return None;
-        }
-        told.insert(key, now);
-        let message = refusal.message.as_deref().unwrap_or_default();
-        Some(format!("Auto topic creation failed for {name} with error '{}': {message}", refusal.code.name()))
-    }
+pub(crate) struct AutoTopics {
+    names: Mutex<BTreeSet<String>>,
+    added: Notify,
 }
 
 impl AutoTopics {
-    /// Asks the controller to create missing topics. Errors are logged, not returned, and the topic stays unknown.
-    pub fn create<'n>(&self, names: impl IntoIterator<Item = &'n str>, controller: &ControllerHandle) {
-        let mut wanted = self.wanted.lock();
-        let is_told = !wanted.is_empty();
-        add(&mut wanted, names);
-        if is_told || wanted.is_empty() {
-            return;
+    /// Has missing topics created. Errors are logged, not returned, and the topic stays unknown. Names beyond the limit
+    /// of one request are dropped until clients ask for them again.
+    pub(crate) fn create<'n>(&self, names: impl IntoIterator<Item = &'n str>) {
+        let mut names = names.into_iter().peekable();
+        if names.peek().is_some() {
+            let mut queued = self.names.lock();
+            let free = MAX_RECORDS.saturating_sub(queued.len());
+            queued.extend(names.take(free).map(str::to_owned));
+            self.added.notify_one();
         }
-        let (named, refusals) = (Arc::clone(&self.wanted), Arc::clone(&self.refusals));
-        let change = move |view: View<'_>| {
-            let names = std::mem::take(&mut *named.lock());
-            records(view, &names, &refusals)
-        };
-        if !controller.try_change(change) {
-            wanted.clear();
+    }
+
+    /// Sends the queued names to the controller, for ever.
+    pub(crate) async fn run(&self, channel: &ControllerChannel, metadata: &MetadataCache, publisher: &PublisherHandle) {
+        let mut errors = LoggedErrors::default();
+        loop {
+            self.added.notified().await;
+            let names = std::mem::take(&mut *self.names.lock());
+            for topics in requests(&names, &Arc::clone(&metadata.config())) {
+                let request = CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+                // After a failure the client asks again.
+                let Ok(response) = channel.call(CREATE_TOPICS_VERSION, request).await else { continue };
+                let topics = response.decode().map_or_else(|_| Vec::new(), |it: CreateTopicsResponse<'_>| it.topics);
+                for topic in topics {
+                    let (code, message) = (ErrorCode(topic.error_code), topic.error_message.unwrap_or_default());
+                    if let Some(line) = errors.line(&topic.name, code, &message, Instant::now()) {
+                        tracing::warn!("{line}");
+                    }
+                }
+            }
+            // Clients can then not create topics faster than this broker creates their partitions.
+            publisher.sync().await;
         }
     }
 }
 
-/// Adds names up to the limit of one commit. The rest are dropped until clients request them again.
-fn add<'n>(wanted: &mut BTreeSet<String>, names: impl IntoIterator<Item = &'n str>) {
-    let room = MAX_RECORDS.saturating_sub(wanted.len());
-    wanted.extend(names.into_iter().take(room).map(str::to_owned));
+/// The topics of each request. An internal topic has its own, so that no other can make it fail. The others share one,
+/// as many as fit.
+fn requests<'n>(names: &'n BTreeSet<String>, config: &BrokerConfig) -> Vec<Vec<CreatableTopic<'n>>> {
+    let mut requests: Vec<_> =
+        names.iter().filter_map(|name| internal::topic(name, config)).map(|it| vec![it]).collect();
+    let fitting = (MAX_RECORDS / (1 + usize::try_from(config.num_partitions()).unwrap_or(0))).max(1);
+    let others = names.iter().filter(|name| !milena_metadata::is_internal(name)).take(fitting);
+    let with_defaults = |name: &'n String| CreatableTopic {
+        name: name.as_str().into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    requests.push(others.map(with_defaults).collect());
+    requests.retain(|topics| !topics.is_empty());
+    requests
 }
 
-/// The records of the topics that may be created, as many as fit in one commit.
-fn records(view: View<'_>, names: &BTreeSet<String>, refusals: &Refusals) -> Records {
-    let (records, refused) = create_topics_automatically(view, names.iter().map(String::as_str), &mut RealRng);
-    for (name, refusal) in refused {
-        refusals.tell(name, &refusal, Instant::now());
+/// When each creation error was logged, by topic name and error code.
+#[derive(Default)]
+struct LoggedErrors(BTreeMap<(String, i16), Instant>);
+
+impl LoggedErrors {
+    /// The log line in Kafka's wording, unless it was logged recently or too many errors are remembered.
+    /// TOPIC_ALREADY_EXISTS is not logged: the topic was created for another client.
+    fn line(&mut self, name: &str, code: ErrorCode, message: &str, now: Instant) -> Option<String> {
+        if matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
+            return None;
+        }
+        let key = (name.to_owned(), code.0);
+        self.0.retain(|_, at| now.duration_since(*at) < REPEAT_INTERVAL);
+        if self.0.contains_key(&key) || self.0.len() >= MAX_LOGGED_ERRORS {
+            return None;
+        }
+        self.0.insert(key, now);
+        Some(format!("Auto topic creation failed for {name} with error '{}': {message}", code.name()))
     }
-    records
 }
 
 #[cfg(test)]
 mod tests {
-    use milena_config::{BrokerConfig, Settings};
-    use milena_protocol::MetadataRecord;
-
     use super::*;
-    use crate::test_image::{broker, image};
 
-    fn made(settings: &str, names: &[&str]) -> (usize, usize) {
-        let mut file = Settings::new();
-        let node = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:1,CONTROLLER://:2\n\
-                    controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=h:2\n";
-        file.file("server.properties".as_ref(), &format!("{node}{settings}")).unwrap();
-        let (image, config) = (image([broker(1, false)]), BrokerConfig::load(&file).unwrap());
+    fn batches(settings: &[&str], names: &[&str]) -> Vec<String> {
+        let config = MetadataCache::for_test(Default::default(), settings).config();
         let names = names.iter().map(|&name| name.to_owned()).collect();
-        let view = View { image: &image, kraft_version: 0, config: &config };
-        let records = records(view, &names, &Refusals::default());
-        let topics = records.iter().filter(|record| matches!(record, MetadataRecord::Topic(_))).count();
-        (topics, records.len() - topics)
+        let joined = |topics: &Vec<CreatableTopic<'_>>| topics.iter().map(|it| &*it.name).collect::<Vec<_>>().join(" ");
+        requests(&names, &config).iter().map(joined).collect()
     }
 
     #[test]
-    fn topics_that_may_be_made_are_made_together() {
-        assert_eq!(made("num.partitions=3", &["a", "no/name", "b"]), (2, 6));
-        assert_eq!(made("", &["no/name"]), (0, 0));
+    fn topics_share_a_request_except_internal_ones() {
+        assert_eq!(batches(&[], &["a", "__consumer_offsets", "b"]), ["__consumer_offsets", "a b"]);
+        assert_eq!(batches(&[], &[]), [""; 0]);
     }
 
     #[test]
-    fn no_more_topics_are_made_together_than_can_be_committed_together() {
-        assert_eq!(made("num.partitions=4000", &["a", "b", "c"]), (2, 8000));
+    fn a_request_has_no_more_topics_than_the_controller_accepts() {
+        assert_eq!(batches(&["num.partitions=4000"], &["a", "b", "c"]), ["a b"]);
     }
 
     #[test]
-    fn why_a_topic_is_not_made_is_told_once_in_a_while() {
-        let (refusals, began) = (Refusals::default(), Instant::now());
-        let refusal = |code| ApiError::new(code, "Unable to replicate.");
-        let line = |name: &str, code, seconds| {
-            refusals.line(name, &refusal(code), began + Duration::from_secs(seconds)).is_some()
-        };
+    fn a_repeated_error_is_logged_once_a_minute() {
+        let (mut errors, start) = (LoggedErrors::default(), Instant::now());
+        let mut line =
+            |name: &str, code, seconds| errors.line(name, code, "", start + Duration::from_secs(seconds)).is_some();
         let (factor, name) = (ErrorCode::INVALID_REPLICATION_FACTOR, ErrorCode::INVALID_TOPIC_EXCEPTION);
         assert!(line("a", factor, 0) && !line("a", factor, 59) && line("a", name, 59) && line("b", factor, 59));
         assert!(line("a", factor, 60) && !line("b", factor, 60));
         assert!(!line("c", ErrorCode::TOPIC_ALREADY_EXISTS, 60));
-        let told = (0..2 * MAX_REFUSALS).filter(|topic| line(&topic.to_string(), factor, 200)).count();
-        assert_eq!(told, MAX_REFUSALS);
-        let text = Refusals::default().line("__consumer_offsets", &refusal(factor), began);
+        let logged = (0..2 * MAX_LOGGED_ERRORS).filter(|topic| line(&topic.to_string(), factor, 200)).count();
+        assert_eq!(logged, MAX_LOGGED_ERRORS);
+        let text = LoggedErrors::default().line("__consumer_offsets", factor, "Unable to replicate.", start);
         let expected = "Auto topic creation failed for __consumer_offsets with error 'INVALID_REPLICATION_FACTOR': \
                         Unable to replicate.";
         assert_eq!(text.unwrap(), expected);
     }
 
     #[test]
-    fn no_more_names_are_kept_than_topics_can_be_made_together() {
-        let mut wanted = BTreeSet::new();
+    fn the_queue_of_names_is_bounded() {
+        let topics = AutoTopics::default();
         let names: Vec<String> = (0..2 * MAX_RECORDS).map(|number| number.to_string()).collect();
-        add(&mut wanted, names.iter().map(String::as_str));
-        add(&mut wanted, ["another"]);
-        assert_eq!(wanted.len(), MAX_RECORDS);
+        topics.create(names.iter().map(String::as_str));
+        topics.create(["another"]);
+        assert_eq!(topics.names.lock().len(), MAX_RECORDS);
     }
 }

@@ -5,14 +5,14 @@ use milena_metadata::{Broker, Cluster, Endpoint, Partition};
 use milena_protocol::{ErrorCode, Uuid};
 
 /// The brokers of one image, with their addresses at one listener.
-pub struct ClusterView<'i> {
+pub(crate) struct ClusterView<'i> {
     /// Ascending by id.
     nodes: Vec<Node<'i>>,
 }
 
 /// A registered broker.
 #[derive(Clone, Copy)]
-pub struct Node<'i> {
+pub(crate) struct Node<'i> {
     /// The broker's registration.
     pub broker: &'i Broker,
     /// The broker's endpoint for the listener; `None` when it has no such listener.
@@ -21,23 +21,23 @@ pub struct Node<'i> {
 
 impl<'i> ClusterView<'i> {
     /// The cluster seen from the listener of that name.
-    pub fn new(cluster: &'i Cluster, listener: &str) -> Self {
+    pub(crate) fn new(cluster: &'i Cluster, listener: &str) -> Self {
         let node = |broker: &'i std::sync::Arc<Broker>| Node { broker, endpoint: broker.listener(listener) };
         Self { nodes: cluster.brokers().map(node).collect() }
     }
 
     /// Brokers that have the listener, fenced ones included, ascending by id.
-    pub fn reachable(&self) -> impl Iterator<Item = (&'i Broker, &'i Endpoint)> {
+    pub(crate) fn reachable(&self) -> impl Iterator<Item = (&'i Broker, &'i Endpoint)> {
         self.nodes.iter().filter_map(|node| Some((node.broker, node.endpoint?)))
     }
 
     /// Brokers that have the listener and are not fenced, ascending by id.
-    pub fn alive(&self) -> impl Iterator<Item = (&'i Broker, &'i Endpoint)> {
+    pub(crate) fn alive(&self) -> impl Iterator<Item = (&'i Broker, &'i Endpoint)> {
         self.reachable().filter(|(broker, _)| !broker.fenced)
     }
 
     /// The broker to report as the controller: `preferred` if it is alive, else the first live broker, else -1.
-    pub fn controller_id(&self, preferred: i32) -> i32 {
+    pub(crate) fn controller_id(&self, preferred: i32) -> i32 {
         match self.node(preferred) {
             Some(node) if !node.broker.fenced => preferred,
             _ => self.alive().next().map_or(-1, |(broker, _)| broker.id),
@@ -48,7 +48,7 @@ impl<'i> ClusterView<'i> {
     ///
     /// # Errors
     /// LEADER_NOT_AVAILABLE without one, LISTENER_NOT_FOUND when the client can't reach it by its listener.
-    pub fn leader(&self, partition: &Partition) -> Result<i32, ErrorCode> {
+    pub(crate) fn leader(&self, partition: &Partition) -> Result<i32, ErrorCode> {
         match self.node(partition.leader) {
             None => Err(ErrorCode::LEADER_NOT_AVAILABLE),
             Some(node) if node.endpoint.is_none() => Err(ErrorCode::LISTENER_NOT_FOUND),
@@ -57,13 +57,13 @@ impl<'i> ClusterView<'i> {
     }
 
     /// The replicas of a partition that are not available.
-    pub fn offline_replicas(&self, partition: &Partition) -> Vec<i32> {
+    pub(crate) fn offline_replicas(&self, partition: &Partition) -> Vec<i32> {
         let replicas = partition.replicas.iter().zip(&partition.directories);
         replicas.filter(|&(&id, &directory)| !self.holds(id, directory)).map(|(&id, _)| id).collect()
     }
 
     /// Whether a broker has the listener.
-    pub fn is_reachable(&self, id: i32) -> bool {
+    pub(crate) fn is_reachable(&self, id: i32) -> bool {
         self.node(id).is_some_and(|node| node.endpoint.is_some())
     }
 

@@ -1,10 +1,11 @@
-//! This broker's coordinators: one engine for each hosted partition of an internal topic. A request runs on the reactor
+//! This broker's coordinators: one engine for each partition of an internal topic that it leads. A request runs on the reactor
 //! that received it, under the engine's lock. The `coordinator` thread fires timers.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `coordinator` | all engines of one topic: routing by key, loading, unloading |
 //! | `shard` | one engine with its partition: requests, writes, responses |
+//! | `response` | a response that may come later |
 //! | `load` | replaying a partition into an engine |
 //! | `alarm` | waking the timer thread |
 //! | `groups` | the group coordinator's settings and metadata |
@@ -15,30 +16,33 @@ mod alarm;
 mod coordinator;
 mod groups;
 mod load;
+mod response;
 mod shard;
 mod transactions;
 mod verify;
 
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 use milena_coordinator::group::Groups;
-use milena_coordinator::transaction::Transactions;
-use milena_io::Clock;
+use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
+use milena_replica::replicas::{Replicas, Topics};
+use milena_runtime::{Env, Task};
 
-pub use coordinator::Coordinator;
-pub use shard::Answer;
-pub use transactions::MarkerWriter;
-pub use verify::{Begin, TransactionSupportedOperation};
+pub(crate) use coordinator::Coordinator;
+pub(crate) use response::CoordinatorResponse;
+pub(crate) use transactions::MarkerWriter;
+pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification};
 
-use crate::replicas::{Replicas, Topics};
-use crate::services::MetadataCache;
-use crate::storage::Failures;
-use crate::vital;
+use crate::metadata_cache::MetadataCache;
+use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
+use coordinator::CoordinatorEngine;
+
+/// The topic of the group coordinator.
+pub(crate) const GROUPS_TOPIC: &str = Groups::TOPIC;
 
 /// A coordinator's duties other than handling requests.
 trait HostedCoordinator: Send + Sync {
@@ -57,60 +61,73 @@ trait HostedCoordinator: Send + Sync {
 
 /// State shared by all engines.
 struct Shared {
-    live: Arc<MetadataCache>,
-    clock: Arc<dyn Clock>,
+    metadata: Arc<MetadataCache>,
+    env: Env,
     alarm: Alarm,
 }
 
 impl Shared {
     /// The monotonic clock that timers use, in ms.
     fn ticks_ms(&self) -> i64 {
-        i64::try_from(self.clock.monotonic().as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
     }
 }
 
 /// All coordinators.
-pub struct Coordinators {
+pub(crate) struct Coordinators {
     shared: Arc<Shared>,
     groups: Arc<Coordinator<Groups>>,
     markers: Arc<MarkerWriter>,
     transactions: Coordinator<Transactions>,
-}
-
-/// The running timer thread.
-pub struct CoordinatorThread {
-    coordinators: Arc<Coordinators>,
-    thread: JoinHandle<()>,
+    producer_ids: ProducerIds,
 }
 
 impl Coordinators {
     /// Creates coordinators without partitions.
-    pub fn new(live: Arc<MetadataCache>, clock: Arc<dyn Clock>, replicas: Arc<Replicas>) -> Self {
-        let shared = Arc::new(Shared { live, clock, alarm: Alarm::default() });
+    pub(crate) fn new(
+        env: &Env,
+        metadata: Arc<MetadataCache>,
+        replicas: Arc<Replicas>,
+        producer_ids: ProducerIds,
+    ) -> Arc<Self> {
+        let shared = Arc::new(Shared { metadata, env: env.clone(), alarm: Alarm::default() });
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
-        let perform = markers.perform();
-        Self { transactions: Coordinator::new(Arc::clone(&shared), perform), groups, markers, shared }
+        let transactions = Coordinator::new(Arc::clone(&shared), markers.perform());
+        Arc::new(Self { shared, groups, markers, transactions, producer_ids })
+    }
+
+    /// The wall clock, in ms since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.shared.env.now_ms()
+    }
+
+    /// Returns an unused producer id.
+    ///
+    /// # Errors
+    /// COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
+    pub(crate) async fn next_producer_id(&self) -> Result<i64, ErrorCode> {
+        self.producer_ids.next().await
     }
 
     /// The transaction coordinator.
-    pub fn transactions(&self) -> &Coordinator<Transactions> {
+    pub(crate) fn transactions(&self) -> &Coordinator<Transactions> {
         &self.transactions
     }
 
     /// The writer of transaction markers.
-    pub fn markers(&self) -> &MarkerWriter {
+    pub(crate) fn markers(&self) -> &MarkerWriter {
         &self.markers
     }
 
     /// The group coordinator, which also stores committed offsets.
-    pub fn groups(&self) -> &Coordinator<Groups> {
+    pub(crate) fn groups(&self) -> &Coordinator<Groups> {
         &self.groups
     }
 
     /// Whether the consumer group protocol is enabled.
-    pub fn speaks_consumer(&self) -> bool {
-        groups::speaks_consumer(&self.shared.live)
+    pub(crate) fn is_consumer_protocol_enabled(&self) -> bool {
+        groups::is_consumer_protocol_enabled(&self.shared.metadata)
     }
 
     /// Groups come first, because transaction markers are written to their partitions.
@@ -119,12 +136,12 @@ impl Coordinators {
     }
 
     /// Loads and unloads engines to match the hosted partitions. Only the thread that applies metadata calls this.
-    pub fn follow(&self, topics: &Topics, image: &Image) {
+    pub(crate) fn follow(&self, topics: &Topics, image: &Image) {
         self.all().into_iter().for_each(|coordinator| coordinator.follow(topics, image));
     }
 
     /// Notifies the engines of deleted topics.
-    pub fn topics_deleted(&self, names: &[String]) {
+    pub(crate) fn topics_deleted(&self, names: &[String]) {
         self.all().into_iter().for_each(|coordinator| coordinator.topics_deleted(names));
     }
 
@@ -132,27 +149,37 @@ impl Coordinators {
     ///
     /// # Errors
     /// When no thread can be started.
-    pub(crate) fn start(self: &Arc<Self>, failures: &Arc<Failures>) -> std::io::Result<CoordinatorThread> {
+    pub(crate) fn start(self: &Arc<Self>) -> std::io::Result<Task> {
         let coordinators = Arc::clone(self);
-        let run = move || {
-            let shared = &coordinators.shared;
-            while shared.alarm.begin() {
-                let next = coordinators.all().into_iter().filter_map(HostedCoordinator::fire).min();
-                shared.alarm.sleep(next.map(|at| at.saturating_sub(shared.ticks_ms())), next);
-            }
-        };
-        let thread = vital::spawn(failures, "coordinator", run)?;
-        Ok(CoordinatorThread { coordinators: Arc::clone(self), thread })
+        self.shared.env.spawn("coordinator", |shutdown| async move {
+            let both = async { tokio::join!(biased; coordinators.fire_timers(), coordinators.abort_with_new_ids()) };
+            shutdown.unless_requested(both).await;
+        })
     }
-}
 
-impl CoordinatorThread {
-    /// Stops the thread and all engines. Pending requests get NOT_COORDINATOR.
-    pub fn stop(self) {
-        self.coordinators.shared.alarm.stop();
-        // A panic in the thread has already been reported.
-        let _ = self.thread.join();
-        self.coordinators.all().into_iter().for_each(HostedCoordinator::stop);
+    async fn fire_timers(&self) {
+        loop {
+            self.shared.alarm.begin();
+            let next = self.all().into_iter().filter_map(HostedCoordinator::fire).min();
+            self.shared.alarm.sleep(next, self.shared.ticks_ms()).await;
+        }
+    }
+
+    /// Aborts the timed-out transactions whose producer epoch is exhausted, each with a new producer id. After a failure
+    /// the transaction stays open until the next check for timeouts.
+    async fn abort_with_new_ids(&self) {
+        loop {
+            for id in self.markers.next_aborts().await {
+                if let Ok(fresh_id) = self.producer_ids.next().await {
+                    self.transactions.request(&id, Request::Abort { id: &id, fresh_id });
+                }
+            }
+        }
+    }
+
+    /// Stops all engines for good. Pending requests get NOT_COORDINATOR.
+    pub(crate) fn stop(&self) {
+        self.all().into_iter().for_each(HostedCoordinator::stop);
     }
 }
 

@@ -1,52 +1,95 @@
-//! One file per API. Each opens with the API's version history and defines its registry entry.
+//! The broker listener's APIs. Each has one file, which opens with its version history and defines its registry entry.
 
-pub mod add_offsets_to_txn;
-pub mod add_partitions_to_txn;
-pub mod add_raft_voter;
-pub mod alter_configs;
-pub mod alter_partition_reassignments;
-pub mod alter_replica_log_dirs;
-pub mod api_versions;
-pub mod consumer_group_describe;
-pub mod consumer_group_heartbeat;
-pub mod create_partitions;
-pub mod create_topics;
-pub mod delete_groups;
-pub mod delete_records;
-pub mod delete_topics;
-pub mod describe_cluster;
-pub mod describe_configs;
-pub mod describe_groups;
-pub mod describe_log_dirs;
-pub mod describe_producers;
-pub mod describe_quorum;
-pub mod describe_topic_partitions;
-pub mod describe_transactions;
-pub mod elect_leaders;
-pub mod end_txn;
-pub mod fetch;
-pub mod find_coordinator;
-pub mod heartbeat;
-pub mod incremental_alter_configs;
-pub mod init_producer_id;
-pub mod join_group;
-pub mod leave_group;
-pub mod list_config_resources;
-pub mod list_groups;
-pub mod list_offsets;
-pub mod list_partition_reassignments;
-pub mod list_transactions;
-pub mod metadata;
-pub mod offset_commit;
-pub mod offset_delete;
-pub mod offset_fetch;
-pub mod offset_for_leader_epoch;
-pub mod produce;
-pub mod remove_raft_voter;
-pub mod security;
-pub mod sync_group;
-pub mod txn_offset_commit;
-pub mod unregister_broker;
-pub mod unregister_controller;
-pub mod update_features;
-pub mod write_txn_markers;
+mod admin;
+mod data;
+mod group;
+mod services;
+mod transaction;
+
+use milena_api::{ApiSpec, Route};
+
+pub(crate) use services::{Readers, Services};
+
+/// The registry, in the order of the API keys.
+pub(crate) fn routes() -> Vec<Route<Services>> {
+    vec![
+        data::produce::API.route(),
+        data::fetch::API.route(),
+        data::list_offsets::API.route(),
+        admin::metadata::API.route(),
+        group::offset_commit::API.route(),
+        group::offset_fetch::API.route(),
+        group::find_coordinator::API.route(),
+        group::join_group::API.route(),
+        group::heartbeat::API.route(),
+        group::leave_group::API.route(),
+        group::sync_group::API.route(),
+        group::describe_groups::API.route(),
+        group::list_groups::API.route(),
+        admin::security::SASL_HANDSHAKE.route(),
+        admin::api_versions::API.route(),
+        admin::forwarded::CREATE_TOPICS.route(),
+        admin::forwarded::DELETE_TOPICS.route(),
+        data::delete_records::API.route(),
+        transaction::init_producer_id::API.route(),
+        data::offset_for_leader_epoch::API.route(),
+        transaction::add_partitions_to_txn::API.route(),
+        transaction::add_offsets_to_txn::API.route(),
+        transaction::end_txn::API.route(),
+        transaction::write_txn_markers::API.route(),
+        group::txn_offset_commit::API.route(),
+        admin::security::DESCRIBE_ACLS.route(),
+        admin::security::CREATE_ACLS.route(),
+        admin::security::DELETE_ACLS.route(),
+        admin::describe_configs::API.route(),
+        admin::forwarded::ALTER_CONFIGS.route(),
+        admin::alter_replica_log_dirs::API.route(),
+        admin::describe_log_dirs::API.route(),
+        admin::security::SASL_AUTHENTICATE.route(),
+        admin::forwarded::CREATE_PARTITIONS.route(),
+        admin::security::CREATE_DELEGATION_TOKEN.route(),
+        admin::security::RENEW_DELEGATION_TOKEN.route(),
+        admin::security::EXPIRE_DELEGATION_TOKEN.route(),
+        admin::security::DESCRIBE_DELEGATION_TOKEN.route(),
+        group::delete_groups::API.route(),
+        admin::forwarded::ELECT_LEADERS.route(),
+        admin::forwarded::INCREMENTAL_ALTER_CONFIGS.route(),
+        admin::forwarded::ALTER_PARTITION_REASSIGNMENTS.route(),
+        admin::forwarded::LIST_PARTITION_REASSIGNMENTS.route(),
+        group::offset_delete::API.route(),
+        admin::forwarded::DESCRIBE_QUORUM.route(),
+        admin::forwarded::UPDATE_FEATURES.route(),
+        admin::describe_cluster::API.route(),
+        data::describe_producers::API.route(),
+        admin::forwarded::UNREGISTER_BROKER.route(),
+        transaction::describe_transactions::API.route(),
+        transaction::list_transactions::API.route(),
+        group::consumer_group_heartbeat::API.route(),
+        group::consumer_group_describe::API.route(),
+        admin::list_config_resources::API.route(),
+        admin::describe_topic_partitions::API.route(),
+        admin::forwarded::ADD_RAFT_VOTER.route(),
+        admin::forwarded::REMOVE_RAFT_VOTER.route(),
+        admin::forwarded::UNREGISTER_CONTROLLER.route(),
+    ]
+}
+
+/// The APIs that a broker serves, in the order of their keys.
+pub fn apis() -> Vec<ApiSpec> {
+    routes().into_iter().map(|route| route.spec).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_api::Access;
+    use milena_protocol::api_info;
+
+    #[test]
+    fn the_registry_agrees_with_the_schemas_on_listeners_and_forwarding() {
+        for api in super::apis() {
+            let info = api_info(api.key).unwrap();
+            assert!(info.on_broker, "{}", api.key);
+            assert!(api.access != Access::Forwarded || info.forwardable, "{}", api.key);
+        }
+    }
+}

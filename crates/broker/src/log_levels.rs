@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_logger_does_not_change_the_modules_of_other_loggers() {
         let levels = LogLevels::parse("info,kafka.server=trace");
-        assert!(has(&levels, "milena_broker=TRACE") && has(&levels, "milena_broker::request_log=INFO"));
+        assert!(has(&levels, "milena_broker=TRACE") && has(&levels, "milena_api::request_log=INFO"));
     }
 
     #[test]

@@ -2,41 +2,44 @@
 //! of a block is lost when the broker stops.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use milena_controller::{ProducerIdBlock, Records, allocate_producer_ids};
-use milena_metadata::Image;
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
+use milena_types::BrokerEpoch;
 use tokio::sync::Mutex;
 
-use crate::controller::ControllerHandle;
+use crate::controller_channel::{ControllerChannel, check};
 
 /// The ids this broker may give out.
-#[derive(Default)]
-pub struct ProducerIds {
+pub(crate) struct ProducerIds {
+    channel: Arc<ControllerChannel>,
     /// The unused ids of the current block. Stays locked while the next block is allocated, so other callers wait.
-    left: Mutex<Range<i64>>,
+    unused: Mutex<Range<i64>>,
 }
 
 impl ProducerIds {
-    /// Returns an unused producer id. `broker` is this broker's id.
+    pub(crate) fn new(channel: Arc<ControllerChannel>) -> Self {
+        Self { channel, unused: Mutex::default() }
+    }
+
+    /// Returns an unused producer id.
     ///
     /// # Errors
-    /// When a new block can't be allocated: COORDINATOR_LOAD_IN_PROGRESS if a retry may succeed.
-    pub async fn next(&self, broker: i32, controller: &ControllerHandle) -> Result<i64, ErrorCode> {
-        let mut left = self.left.lock().await;
-        if left.is_empty() {
-            let allocated = controller.change(move |view| next_block(view.image, broker)).await;
-            let block = allocated.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)??;
-            *left = block.first..block.first + block.length;
+    /// COORDINATOR_LOAD_IN_PROGRESS, which clients retry, when a new block can't be allocated.
+    pub(crate) async fn next(&self) -> Result<i64, ErrorCode> {
+        let mut unused = self.unused.lock().await;
+        if unused.is_empty() {
+            *unused = self.allocate().await.unwrap_or_default();
         }
-        left.next().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+        unused.next().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
-}
 
-fn next_block(image: &Image, broker: i32) -> (Records, Result<ProducerIdBlock, ErrorCode>) {
-    let epoch = image.cluster().broker(broker).map_or(-1, |registered| registered.epoch);
-    match allocate_producer_ids(image, broker, epoch) {
-        Ok((records, block)) => (records, Ok(block)),
-        Err(refusal) => (Vec::new(), Err(refusal.code)),
+    async fn allocate(&self) -> Result<Range<i64>, ErrorCode> {
+        let (broker_id, broker_epoch) = (self.channel.broker_id.0, BrokerEpoch::to_wire(self.channel.broker_epoch()));
+        let response = self.channel.call(0, AllocateProducerIdsRequest { broker_id, broker_epoch }).await?;
+        let block: AllocateProducerIdsResponse = response.decode()?;
+        check(block.error_code)?;
+        Ok(block.producer_id_start..block.producer_id_start.saturating_add(block.producer_id_len.into()))
     }
 }

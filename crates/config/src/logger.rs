@@ -10,9 +10,9 @@ const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 /// The name of the root logger.
 pub const ROOT: &str = "root";
 
-const SERVER: &[&str] = &["milena_broker"];
-const HANDLERS: &[&str] = &["milena_broker::dispatch", "milena_broker::handlers", "milena_broker::auto_topics"];
-const CONTROLLER: &[&str] = &["milena_controller", "milena_broker::controller"];
+const SERVER: &[&str] = &["milena_broker", "milena_node", "milena_replica", "milena_runtime"];
+const HANDLERS: &[&str] = &["milena_api", "milena_broker::handlers", "milena_broker::auto_topics"];
+const CONTROLLER: &[&str] = &["milena_controller", "milena_node::controller"];
 const GROUPS: &[&str] = &["milena_coordinator::group"];
 const TRANSACTIONS: &[&str] = &["milena_coordinator::transaction", "milena_broker::coordinators::transactions"];
 
@@ -20,27 +20,38 @@ const TRANSACTIONS: &[&str] = &["milena_coordinator::transaction", "milena_broke
 /// packages above these loggers, such as `kafka.server`, are loggers too.
 pub const LOGGERS: &[(&str, &[&str])] = &[
     ("kafka.authorizer.logger", &[]),
-    ("kafka.cluster.Partition", &["milena_broker::partition", "milena_broker::flusher"]),
+    ("kafka.cluster.Partition", &["milena_replica::partition"]),
     ("kafka.controller", &[]),
     ("kafka.coordinator.transaction.TransactionCoordinator", TRANSACTIONS),
-    ("kafka.log.LogManager", &["milena_broker::storage", "milena_broker::maintenance", "milena_broker::mover"]),
+    (
+        "kafka.log.LogManager",
+        &[
+            "milena_replica::storage",
+            "milena_replica::directory",
+            "milena_replica::maintenance",
+            "milena_replica::mover",
+        ],
+    ),
     ("kafka.network.RequestChannel$", &[]),
     ("kafka.network.SocketServer", &["milena_net"]),
-    ("kafka.request.logger", &["milena_broker::request_log"]),
+    ("kafka.request.logger", &["milena_api::request_log"]),
     ("kafka.server.BrokerServer", SERVER),
     ("kafka.server.KafkaApis", HANDLERS),
-    ("kafka.server.ReplicaManager", &["milena_broker::handlers::produce", "milena_broker::handlers::fetch"]),
+    (
+        "kafka.server.ReplicaManager",
+        &["milena_broker::handlers::data::produce", "milena_broker::handlers::data::fetch"],
+    ),
     ("org.apache.kafka.controller.QuorumController", CONTROLLER),
     ("org.apache.kafka.coordinator.common.runtime.CoordinatorRuntime", &["milena_broker::coordinators"]),
     ("org.apache.kafka.coordinator.group.GroupMetadataManager", GROUPS),
     ("org.apache.kafka.raft.KafkaRaftClient", &["milena_raft", "milena_quorum"]),
-    ("org.apache.kafka.storage.internals.log.LogCleaner", &["milena_broker::cleaner"]),
+    ("org.apache.kafka.storage.internals.log.LogCleaner", &["milena_replica::cleaner"]),
     ("org.apache.kafka.storage.internals.log.LogSegment", &["milena_broker::write_path::segment"]),
     (
         "org.apache.kafka.storage.internals.log.UnifiedLog",
-        &["milena_broker::write_path::log", "milena_broker::retention"],
+        &["milena_broker::write_path::log", "milena_replica::retention"],
     ),
-    ("state.change.logger", &["milena_broker::publisher", "milena_broker::replica_directories"]),
+    ("state.change.logger", &["milena_broker::publisher", "milena_broker::lifecycle"]),
 ];
 
 /// A logger's name, then those of the packages above it: `a.b.C`, `a.b`, `a`. It inherits its level in this order.

@@ -10,9 +10,9 @@
 
 use std::io;
 
-use milena_broker::broker::BrokerError;
 use milena_client::Error;
 use milena_log::LogError;
+use milena_node::NodeError;
 use milena_protocol::ErrorCode;
 
 use ErrorCode as E;
@@ -103,8 +103,8 @@ pub fn text(error: &anyhow::Error) -> String {
 
 /// A suggested fix for a startup error or a locked log directory.
 fn local_advice(error: &anyhow::Error) -> Option<String> {
-    let start = error.downcast_ref::<BrokerError>();
-    if start.is_some_and(BrokerError::is_address_in_use) {
+    let start = error.downcast_ref::<NodeError>();
+    if start.is_some_and(NodeError::is_address_in_use) {
         let advice =
             "Is a broker already running? Choose another address with --listen HOST:PORT or the listeners setting.";
         return Some(advice.to_owned());
@@ -112,7 +112,7 @@ fn local_advice(error: &anyhow::Error) -> Option<String> {
     if let Some(LogError::Locked { dir }) = error.downcast_ref() {
         return Some(format!("{}.", holder::advice(dir)));
     }
-    let dir = start.and_then(BrokerError::locked_dir)?;
+    let dir = start.and_then(NodeError::locked_dir)?;
     Some(format!("{}, or use another directory (--data-dir).", holder::advice(dir)))
 }
 
@@ -213,7 +213,7 @@ mod tests {
         let locked = || LogError::Locked { dir: dir.path().to_owned() };
         let advice = "\n  A broker is probably running on it: stop that broker first";
         assert!(text(&Any::from(locked())).ends_with(&format!("{advice}.\n")));
-        let at_startup = text(&Any::from(BrokerError::from(locked())));
+        let at_startup = text(&Any::from(NodeError::from(locked())));
         assert!(at_startup.ends_with(&format!("{advice}, or use another directory (--data-dir).\n")), "{at_startup}");
         let lock = std::fs::File::create(dir.path().join(".lock")).unwrap();
         assert_eq!(holder::holder(dir.path()), None);

@@ -20,10 +20,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_broker::broker::{Broker as Node, controller_listener};
 use milena_config::{BrokerConfig, Settings};
 use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng};
+use milena_node::{Node, controller_listener};
 use milena_raft::VoterEndpoint;
 use tempfile::TempDir;
 
@@ -130,7 +130,7 @@ impl Broker {
     /// The clean shutdown fails.
     pub fn stop(&mut self) {
         if let Some(node) = self.node.take() {
-            node.stop().unwrap_or_else(|error| panic!("the broker does not stop in order: {error}"));
+            node.stop_blocking().unwrap_or_else(|error| panic!("the broker does not shut down cleanly: {error}"));
         }
     }
 
@@ -140,8 +140,8 @@ impl Broker {
     /// As [`Options::start`].
     pub fn start_again(&mut self) {
         self.stop();
-        let node =
-            Node::start(self.config(), true).unwrap_or_else(|error| panic!("the broker does not start: {error}"));
+        let node = Node::start_blocking(self.config(), true)
+            .unwrap_or_else(|error| panic!("the broker does not start: {error}"));
         let addresses: Vec<SocketAddr> = node.addresses().map(|(_, address)| address).collect();
         self.listen = addresses[0].to_string();
         self.node = Some(node);
@@ -164,7 +164,7 @@ impl Broker {
         };
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
         let formatted = milena_format::format(&disk, &options, &mut RealRng, RealClock::new().now_ms());
-        formatted.unwrap_or_else(|error| panic!("no folder to start on: {error}"));
+        formatted.unwrap_or_else(|error| panic!("the data directory can't be formatted: {error}"));
     }
 
     fn config(&self) -> BrokerConfig {
@@ -185,7 +185,7 @@ impl Drop for Broker {
     fn drop(&mut self) {
         if let Some(node) = self.node.take() {
             // The directory is about to be removed, so a failed shutdown does not matter.
-            let _ = node.stop();
+            let _ = node.stop_blocking();
         }
     }
 }

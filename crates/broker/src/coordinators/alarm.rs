@@ -1,105 +1,71 @@
-//! Wakes the coordinators' timer thread. Setting a deadline no earlier than its wake-up time costs one atomic load.
+//! Wakes the coordinators' timer task. Setting a deadline no earlier than its wake-up time costs one atomic load.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use tokio::sync::Notify;
 
-/// The thread is scanning the timers, so it must be notified of every new deadline.
-const AWAKE: i64 = i64::MAX;
+/// The task is scanning the timers or has no deadline, so it must be notified of every new one.
+const ANY: i64 = i64::MAX;
 
-/// Wakes one thread.
+/// Wakes one task.
 pub(super) struct Alarm {
-    /// The thread's wake-up time, in ticks.
+    /// The task's wake-up time, in ticks.
     until: AtomicI64,
-    state: Mutex<State>,
-    changed: Condvar,
-}
-
-#[derive(Default)]
-struct State {
-    /// A deadline was set that the thread may not have seen.
-    rung: bool,
-    stopped: bool,
+    earlier: Notify,
 }
 
 impl Default for Alarm {
     fn default() -> Self {
-        Self { until: AtomicI64::new(AWAKE), state: Mutex::default(), changed: Condvar::new() }
+        Self { until: AtomicI64::new(ANY), earlier: Notify::new() }
     }
 }
 
 impl Alarm {
     /// Registers a deadline at `at` ticks.
     pub(super) fn ring(&self, at: i64) {
-        if at >= self.until.load(Ordering::Acquire) {
-            return;
-        }
-        self.state.lock().rung = true;
-        self.changed.notify_one();
-    }
-
-    /// Called before the thread scans the timers. Returns false if it should exit.
-    pub(super) fn begin(&self) -> bool {
-        self.until.store(AWAKE, Ordering::Release);
-        let mut state = self.state.lock();
-        state.rung = false;
-        !state.stopped
-    }
-
-    /// Sleeps for `delay_ms`, which ends at `until` ticks, or until an earlier deadline is set.
-    pub(super) fn sleep(&self, delay_ms: Option<i64>, until: Option<i64>) {
-        let mut state = self.state.lock();
-        if state.rung || state.stopped {
-            return;
-        }
-        self.until.store(until.unwrap_or(AWAKE), Ordering::Release);
-        match delay_ms {
-            Some(delay_ms) => {
-                let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0));
-                self.changed.wait_for(&mut state, delay);
-            }
-            None => self.changed.wait(&mut state),
+        if at < self.until.load(Ordering::Acquire) {
+            self.earlier.notify_one();
         }
     }
 
-    /// Makes the thread exit.
-    pub(super) fn stop(&self) {
-        self.state.lock().stopped = true;
-        self.changed.notify_one();
+    /// Called before the task scans the timers.
+    pub(super) fn begin(&self) {
+        self.until.store(ANY, Ordering::Release);
+    }
+
+    /// Sleeps until `until`, or until an earlier deadline is set. All times are in ticks.
+    pub(super) async fn sleep(&self, until: Option<i64>, now: i64) {
+        self.until.store(until.unwrap_or(ANY), Ordering::Release);
+        let delay = until.map(|until| Duration::from_millis(u64::try_from(until.saturating_sub(now)).unwrap_or(0)));
+        _ = tokio::time::timeout(delay.unwrap_or(Duration::MAX), self.earlier.notified()).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use super::*;
 
-    #[test]
-    fn what_rings_while_the_thread_looks_keeps_it_awake() {
+    #[tokio::test]
+    async fn a_deadline_set_during_the_scan_prevents_the_sleep() {
         let alarm = Alarm::default();
-        assert!(alarm.begin());
+        alarm.begin();
         alarm.ring(5);
-        // Would sleep for ever otherwise.
-        alarm.sleep(None, None);
-        assert!(alarm.begin());
-        alarm.stop();
-        alarm.sleep(None, None);
-        assert!(!alarm.begin());
+        alarm.sleep(None, 0).await;
     }
 
-    #[test]
-    fn only_an_earlier_deadline_wakes() {
-        let alarm = std::sync::Arc::new(Alarm::default());
-        assert!(alarm.begin());
-        let sleeper = std::sync::Arc::clone(&alarm);
-        let thread = std::thread::spawn(move || sleeper.sleep(Some(i64::MAX), Some(100)));
-        while alarm.until.load(Ordering::Acquire) == AWAKE {
-            std::thread::yield_now();
-        }
-        alarm.ring(100);
-        assert!(!alarm.state.lock().rung);
-        alarm.ring(99);
-        thread.join().unwrap();
-        assert!(alarm.state.lock().rung);
+    #[tokio::test]
+    async fn only_an_earlier_deadline_wakes() {
+        let (alarm, hour) = (Alarm::default(), 3_600_000);
+        let mut sleep = pin!(alarm.sleep(Some(hour), 0));
+        let mut has_woken = || sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
+        assert!(!has_woken());
+        alarm.ring(hour);
+        assert!(!has_woken());
+        alarm.ring(hour - 1);
+        assert!(has_woken());
     }
 }

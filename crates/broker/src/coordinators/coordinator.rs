@@ -1,31 +1,29 @@
 //! All engines of one internal topic: routing by key, loading and unloading.
 
-use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
-use milena_coordinator::{Engine, Loader, partition_for};
+use milena_coordinator::{Engine, partition_for};
 use milena_log::VerificationGuard;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
+use milena_runtime::ThreadPool;
 use parking_lot::Mutex;
 
-use super::shard::{Answer, Shard};
-use super::{HostedCoordinator, Shared, load};
-use crate::partition::Partition;
-use crate::replicas::Topics;
-use crate::services::MetadataCache;
+use super::shard::Shard;
+use super::{CoordinatorResponse, HostedCoordinator, Shared, load};
+use crate::metadata_cache::MetadataCache;
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Topics;
 
 /// Performs an engine's effect.
 pub(super) type Perform<E> = Arc<dyn Fn(&Shard<E>, <E as Engine>::Effect) + Send + Sync>;
 
 /// How long a request waits for records to be committed.
 #[derive(Debug, Clone, Copy)]
-pub struct CommitTimeout {
+pub(crate) struct CommitTimeout {
     /// In ms, counted from the start of that wait.
     pub ms: i32,
     /// The error returned on timeout.
@@ -33,7 +31,9 @@ pub struct CommitTimeout {
 }
 
 /// An engine as the broker hosts it.
-pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Send + 'static {
+pub(crate) trait CoordinatorEngine:
+    Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Send + 'static
+{
     /// The internal topic that stores the engine's state.
     const TOPIC: &'static str;
 
@@ -41,7 +41,7 @@ pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effec
     fn empty() -> Self;
 
     /// The engine's settings, from the current broker configuration and cluster metadata.
-    fn settings(live: &MetadataCache) -> Self::Settings;
+    fn settings(metadata: &MetadataCache) -> Self::Settings;
 
     /// The compression codec of the engine's records.
     fn compression(config: &BrokerConfig) -> Compression;
@@ -60,12 +60,13 @@ pub trait CoordinatorEngine: Engine<Reply: Send, Timer: Send, After: Send, Effec
 }
 
 /// The engines of one topic.
-pub struct Coordinator<E: CoordinatorEngine> {
+pub(crate) struct Coordinator<E: CoordinatorEngine> {
     shared: Arc<Shared>,
     perform: Perform<E>,
     shards: ArcSwap<Shards<E>>,
-    /// The loader threads.
-    loading: Mutex<Vec<JoinHandle<()>>>,
+    loaders: ThreadPool,
+    /// Locked while the engines are replaced.
+    stopped: Mutex<bool>,
 }
 
 /// A snapshot of the engines, by partition.
@@ -78,45 +79,45 @@ struct Shards<E: CoordinatorEngine> {
 impl<E: CoordinatorEngine> Coordinator<E> {
     pub(super) fn new(shared: Arc<Shared>, perform: Perform<E>) -> Self {
         let shards = ArcSwap::from_pointee(Shards { partitions: 0, by_partition: Vec::new() });
-        Self { shared, perform, shards, loading: Mutex::default() }
+        Self { loaders: shared.env.pool("load", 1), shared, perform, shards, stopped: Mutex::new(false) }
     }
 
     /// The partition that a key belongs to; `None` while the topic does not exist.
-    pub fn partition_of(&self, key: &str) -> Option<i32> {
+    pub(crate) fn partition_of(&self, key: &str) -> Option<i32> {
         let partitions = self.shards.load().partitions;
         (partitions > 0).then(|| partition_for(key, partitions))
     }
 
     /// The engines' settings, from the current broker configuration and metadata.
-    pub fn settings(&self) -> E::Settings {
-        E::settings(&self.shared.live)
+    pub(crate) fn settings(&self) -> E::Settings {
+        E::settings(&self.shared.metadata)
     }
 
     /// Sends a request to the engine that owns `key`.
-    pub fn request(&self, key: &str, request: E::Request<'_>) -> Answer<E::Reply> {
+    pub(crate) fn request(&self, key: &str, request: E::Request<'_>) -> CoordinatorResponse<E::Reply> {
         let shards = self.shards.load();
         match shards.by_partition.get(partition_for(key, shards.partitions) as usize) {
             Some(Some(shard)) => shard.request(request),
-            _ => Answer::Now(Err(ErrorCode::NOT_COORDINATOR)),
+            _ => CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
         }
     }
 
     /// Like [`request`](Self::request), with a verification guard for a request that begins a transaction in the
     /// partition.
-    pub fn request_verified(
+    pub(crate) fn request_verified(
         &self,
         key: &str,
         request: E::Request<'_>,
         guard: Option<VerificationGuard>,
-    ) -> Answer<E::Reply> {
+    ) -> CoordinatorResponse<E::Reply> {
         match self.shard(key) {
             Some(shard) => shard.request_verified(request, guard),
-            None => Answer::Now(Err(ErrorCode::NOT_COORDINATOR)),
+            None => CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
         }
     }
 
-    /// The partition that a key belongs to, if it is hosted here.
-    pub fn partition(&self, key: &str) -> Option<Arc<Partition>> {
+    /// The partition that a key belongs to, if this broker leads it.
+    pub(crate) fn partition(&self, key: &str) -> Option<Arc<Partition>> {
         self.shard(key).map(|shard| Arc::clone(&shard.partition))
     }
 
@@ -131,90 +132,51 @@ impl<E: CoordinatorEngine> Coordinator<E> {
     }
 
     /// Sends a request to every hosted engine.
-    pub fn request_all<'r>(&self, request: impl Fn() -> E::Request<'r>) -> Vec<Answer<E::Reply>> {
+    pub(crate) fn request_all<'r>(&self, request: impl Fn() -> E::Request<'r>) -> Vec<CoordinatorResponse<E::Reply>> {
         self.shards.load().by_partition.iter().flatten().map(|shard| shard.request(request())).collect()
     }
 
-    /// Returns the engines for the partitions in `topics`, reusing existing ones, and a list of the new ones.
-    fn shards_of(&self, topics: &Topics, partitions: i32) -> (Shards<E>, VecDeque<Arc<Shard<E>>>) {
+    /// Returns the engines for the partitions that this broker leads, and a list of the new ones. An engine is reused
+    /// only within its leader epoch.
+    fn shards_of(&self, topics: &Topics, partitions: i32) -> (Shards<E>, Vec<Arc<Shard<E>>>) {
         let before = self.shards.load();
-        let mut new = VecDeque::new();
+        let mut new = Vec::new();
         let mut shard_of = |at: usize, partition: &Arc<Partition>| {
             let known = before.by_partition.get(at).cloned().flatten();
-            known.filter(|shard| Arc::ptr_eq(&shard.partition, partition)).unwrap_or_else(|| {
+            known.filter(|shard| shard.is_current()).unwrap_or_else(|| {
                 let shard = Shard::new(Arc::clone(partition), Arc::clone(&self.shared), Arc::clone(&self.perform));
-                new.push_back(Arc::clone(&shard));
+                new.push(Arc::clone(&shard));
                 shard
             })
         };
         let hosted = topics.by_name(E::TOPIC);
-        let here = |at: i32| hosted.and_then(|topic| topic.partition(at));
-        let by_partition = (0..partitions).map(|at| here(at).map(|here| shard_of(at as usize, here))).collect();
+        let led = |at: i32| hosted.and_then(|topic| topic.leader(at).ok());
+        let by_partition = (0..partitions).map(|at| led(at).map(|led| shard_of(at as usize, led))).collect();
         (Shards { partitions, by_partition }, new)
     }
 
-    /// Loads engines on temporary threads, or on this thread if none can be started. An empty partition's engine is
-    /// ready at once.
-    fn load(&self, mut new: VecDeque<Arc<Shard<E>>>) {
-        new.retain(|shard| {
-            let has_records = load::has_records(&shard.partition);
-            if !has_records {
-                shard.loaded(|input| Loader::new(E::empty(), load::MAX_DECOMPRESSED_BYTES).finish(input));
-            }
-            has_records
-        });
-        if new.is_empty() {
-            return;
+    /// Loads an engine on a `load` thread. An empty partition's engine is ready at once.
+    fn load(&self, shard: Arc<Shard<E>>) {
+        if !load::has_records(&shard.partition) {
+            return load::load(&shard);
         }
-        let most = usize::try_from(self.shared.live.config.load().group_coordinator_threads()).unwrap_or(1);
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = most.min(cores).min(new.len()).max(1);
-        let queue = Mutex::new(new);
-        let run = move || {
-            while let Some(shard) = { queue.lock().pop_front() } {
-                load::load(&shard);
-            }
-        };
-        let spawn =
-            |number: usize, run: Run| std::thread::Builder::new().name(format!("load-{number}")).spawn(move || run());
-        let started = run_on_threads(threads, Arc::new(run), spawn);
-        self.loading.lock().extend(started);
+        let threads = usize::try_from(self.shared.metadata.config().group_coordinator_threads()).unwrap_or(1);
+        self.loaders.set_max_threads(threads.min(self.shared.env.cores()));
+        self.loaders.run(move || load::load(&shard));
     }
-}
-
-/// A job shared by several threads.
-type Run = Arc<dyn Fn() + Send + Sync>;
-
-/// Starts threads that call `run`. If none can be started, calls it on this thread.
-fn run_on_threads(
-    threads: usize,
-    run: Run,
-    spawn: impl Fn(usize, Run) -> io::Result<JoinHandle<()>>,
-) -> Vec<JoinHandle<()>> {
-    let started = (0..threads).map(|number| spawn(number, Arc::clone(&run)));
-    let failed = |error: &io::Error| tracing::error!(%error, "no thread can be started to load a coordinator");
-    let started: Vec<_> = started.filter_map(|thread| thread.inspect_err(failed).ok()).collect();
-    if started.is_empty() {
-        run();
-    }
-    started
 }
 
 impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
     fn follow(&self, topics: &Topics, image: &Image) {
-        let partitions = image.topics().get(E::TOPIC).map_or(0, |topic| topic.partitions.len());
-        let (shards, new) = self.shards_of(topics, i32::try_from(partitions).unwrap_or(0));
-        if new.is_empty() && shards.partitions == self.shards.load().partitions {
+        let stopped = self.stopped.lock();
+        if *stopped {
             return;
         }
+        let partitions = image.topics().get(E::TOPIC).map_or(0, |topic| topic.partitions.len());
+        let (shards, new) = self.shards_of(topics, i32::try_from(partitions).unwrap_or(0));
         let before = self.shards.swap(Arc::new(shards));
-        for shard in before.by_partition.iter().flatten().filter(|shard| shard.partition.is_retired()) {
-            shard.end();
-        }
-        self.load(new);
-        if let Some(at) = self.fire() {
-            self.shared.alarm.ring(at);
-        }
+        before.by_partition.iter().flatten().filter(|shard| !shard.is_current()).for_each(|shard| shard.end());
+        new.into_iter().for_each(|shard| self.load(shard));
     }
 
     fn topics_deleted(&self, names: &[String]) {
@@ -222,38 +184,16 @@ impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
     }
 
     fn fire(&self) -> Option<i64> {
-        self.shards.load().by_partition.iter().flatten().filter_map(|shard| shard.fire()).min()
+        let shards = self.shards.load();
+        let shards = shards.by_partition.iter().flatten();
+        shards.clone().filter(|shard| shard.take_due_retry()).for_each(|shard| self.load(Arc::clone(shard)));
+        shards.filter_map(|shard| shard.fire()).min()
     }
 
     fn stop(&self) {
-        self.shards.load().by_partition.iter().flatten().for_each(|shard| shard.end());
-        for thread in self.loading.lock().drain(..) {
-            // A panic in the thread has already been printed.
-            let _ = thread.join();
-        }
-        self.shards.store(Arc::new(Shards { partitions: 0, by_partition: Vec::new() }));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use super::*;
-
-    #[test]
-    fn what_no_thread_can_be_started_for_is_done_here() {
-        let done = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&done);
-        let run: Run = Arc::new(move || {
-            counted.fetch_add(1, Ordering::SeqCst);
-        });
-        let none = |_, _| Err(io::ErrorKind::OutOfMemory.into());
-        assert!(run_on_threads(2, Arc::clone(&run), none).is_empty());
-        assert_eq!(done.load(Ordering::SeqCst), 1);
-        let only_one =
-            |number, run: Run| if number == 0 { Ok(std::thread::spawn(move || run())) } else { none(number, run) };
-        run_on_threads(2, run, only_one).into_iter().for_each(|thread| thread.join().unwrap());
-        assert_eq!(done.load(Ordering::SeqCst), 2);
+        *self.stopped.lock() = true;
+        let before = self.shards.swap(Arc::new(Shards { partitions: 0, by_partition: Vec::new() }));
+        before.by_partition.iter().flatten().for_each(|shard| shard.end());
+        self.loaders.stop();
     }
 }

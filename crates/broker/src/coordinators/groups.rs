@@ -11,8 +11,8 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine};
-use crate::published::Published;
-use crate::services::MetadataCache;
+use crate::metadata_cache::MetadataCache;
+use crate::metadata_cache::Published;
 
 impl CoordinatorEngine for Groups {
     const TOPIC: &'static str = "__consumer_offsets";
@@ -21,8 +21,8 @@ impl CoordinatorEngine for Groups {
         Self::new()
     }
 
-    fn settings(live: &MetadataCache) -> GroupSettings {
-        let config = live.config.load_full();
+    fn settings(metadata: &MetadataCache) -> GroupSettings {
+        let config = Arc::clone(&metadata.config());
         let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
         GroupSettings {
             min_session_timeout_ms: config.group_min_session_timeout_ms(),
@@ -34,7 +34,7 @@ impl CoordinatorEngine for Groups {
             offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms(),
             consumer_max_size: limit(config.group_consumer_max_size()),
             migration: migration(&config),
-            metadata: Arc::new(Cluster { image: live.image.load_full(), config }),
+            metadata: Arc::new(Cluster { image: Arc::clone(&metadata.image()), config }),
         }
     }
 
@@ -67,8 +67,8 @@ impl CoordinatorEngine for Groups {
 }
 
 /// Whether the consumer group protocol is enabled, by both `group.version` and `group.coordinator.rebalance.protocols`.
-pub(super) fn speaks_consumer(live: &MetadataCache) -> bool {
-    let (config, image) = (live.config.load(), live.image.load());
+pub(super) fn is_consumer_protocol_enabled(metadata: &MetadataCache) -> bool {
+    let (config, image) = (metadata.config(), metadata.image());
     let known = image.features().iter().any(|(name, level)| name == "group.version" && level >= 1);
     known && config.list("group.coordinator.rebalance.protocols").iter().any(|name| name == "consumer")
 }

@@ -1,7 +1,8 @@
 //! Replays a whole partition into an engine.
 
+use milena_types::Offset;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use tokio::time::Instant;
 
 use milena_coordinator::{LoadError, Loader};
 use milena_io::FileExt;
@@ -10,13 +11,13 @@ use milena_records::{AnyBatch, Batch, BatchError, Decompressor, RebuildError, an
 
 use super::coordinator::CoordinatorEngine;
 use super::shard::Shard;
-use crate::partition::Partition;
+use milena_replica::partition::Partition;
 
 /// Limit on the decompressed size of a batch.
-pub(super) const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
+const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
 /// Backoff before retrying a load that ran out of file descriptors.
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MS: i64 = 100;
 
 /// Why a partition can't be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -54,36 +55,32 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 /// Loads a partition. Its engine then serves requests, or stops for good if the load fails.
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
-    let mut result = read(shard);
-    while result.as_ref().is_err_and(Failure::is_out_of_files) {
-        std::thread::sleep(RETRY_BACKOFF);
-        result = read(shard);
-    }
-    match result {
+    let end = partition.log().log_end_offset();
+    match read(shard, end) {
         Ok((loader, bytes)) => {
-            let took = started.elapsed();
-            tracing::info!(%partition, "loaded {} from {bytes} bytes in {took:.1?}", loader.engine().summary());
-            shard.loaded(|input| loader.finish(input));
+            if bytes > 0 {
+                let took = started.elapsed();
+                tracing::info!(%partition, "loaded {} from {bytes} bytes in {took:.1?}", loader.engine().summary());
+            }
+            shard.replayed(loader, Offset(end));
         }
+        Err(error) if error.is_out_of_files() => shard.retry_load(RETRY_BACKOFF_MS),
         Err(Failure::Ended) => {}
         Err(error) => {
-            tracing::error!(%partition, %error, "a coordinator can't be loaded; what belongs to it is not served");
+            tracing::error!(%partition, %error, "a coordinator can't be loaded; its groups or transactions are not served");
             shard.end();
         }
     }
 }
 
-fn read<E: CoordinatorEngine>(shard: &Shard<E>) -> Result<(Loader<E>, u64), Failure> {
+fn read<E: CoordinatorEngine>(shard: &Shard<E>, end: i64) -> Result<(Loader<E>, u64), Failure> {
     let partition = &shard.partition;
     let chunk = usize::try_from(shard.load_buffer_bytes()).unwrap_or(1);
     let mut loader = Loader::new(E::empty(), MAX_DECOMPRESSED_BYTES);
     let (mut buffer, mut decompressor) = (Vec::new(), Decompressor::new(MAX_DECOMPRESSED_BYTES));
-    let (mut offset, end, mut bytes) = {
-        let log = partition.log();
-        (log.log_start_offset(), log.log_end_offset(), 0)
-    };
+    let (mut offset, mut bytes) = (partition.log_start_offset(), 0);
     while offset < end {
-        if shard.has_ended() || partition.is_retired() {
+        if shard.has_ended() || !shard.is_current() {
             return Err(Failure::Ended);
         }
         let Some(slice) = partition.read_written(offset, chunk, end)? else { break };

@@ -4,71 +4,24 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use milena_coordinator::{Input, Now, Runtime, Ticket};
-use milena_io::{RealRng, Rng};
+use milena_coordinator::{Input, Loader, Now, Runtime, Ticket};
+use milena_io::Rng;
 use milena_log::{LogError, Marker, VerificationGuard};
-use milena_net::{Outgoing, Pipelining, Replies, Reply};
 use milena_protocol::ErrorCode;
+use milena_replica::partition::{AppendError, CommitListener, CommitTicket, Partition};
+use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
-use super::Shared;
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
-use super::marker_error;
-use crate::dispatch::frame;
-use crate::partition::{CommitListener, Partition};
-use crate::request::{Call, Header, RequestError};
+use super::{CoordinatorResponse, Shared, marker_error};
 
-/// A coordinator's response or error.
-pub enum Answer<R> {
-    /// Available immediately.
-    Now(Result<R, ErrorCode>),
-    /// Delivered later.
-    Later(oneshot::Receiver<Result<R, ErrorCode>>),
-}
-
-impl<R> Answer<R> {
-    /// Waits for the response.
-    ///
-    /// # Errors
-    /// The coordinator's error, or NOT_COORDINATOR if it stops before responding.
-    pub async fn get(self) -> Result<R, ErrorCode> {
-        match self {
-            Self::Now(answer) => answer,
-            Self::Later(answer) => answer.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)),
-        }
-    }
-
-    /// Sends the response as soon as it is available. Later requests on the connection wait until then.
-    ///
-    /// # Errors
-    /// Those of `write`.
-    pub fn send(
-        self,
-        call: &Call<'_>,
-        replies: &mut Replies<'_>,
-        write: impl FnOnce(&Header<'_>, Result<R, ErrorCode>, &mut Outgoing) -> Result<(), RequestError> + 'static,
-    ) -> Result<(), RequestError>
-    where
-        R: 'static,
-    {
-        if let Self::Now(answer) = self {
-            return replies.try_ready(|out| write(&call.header, answer, out));
-        }
-        let header = call.header.detached();
-        let reply = async move {
-            let answer = self.get().await;
-            frame(|out| write(&header, answer, out)).unwrap_or_else(|refusal| Reply::close(refusal.to_string()))
-        };
-        replies.later(reply, Pipelining::Hold);
-        Ok(())
-    }
-}
-
-/// One engine with its partition.
+/// One engine with its partition, for one leader epoch.
 pub(super) struct Shard<E: CoordinatorEngine> {
     pub(super) partition: Arc<Partition>,
+    /// Every append of the shard requires this epoch. It is also the coordinator epoch in transaction markers.
+    pub(super) leader_epoch: LeaderEpoch,
     shared: Arc<Shared>,
     /// Performs the engine's effects. Called with no lock held.
     perform: Perform<E>,
@@ -80,11 +33,19 @@ pub(super) struct Shard<E: CoordinatorEngine> {
 struct ShardListener<E: CoordinatorEngine>(Weak<Shard<E>>);
 
 enum State<E: CoordinatorEngine> {
-    /// The partition is being replayed. Holds the topics deleted in the meantime.
-    Loading(Vec<String>),
+    Loading(Loading<E>),
     Active(Box<Active<E>>),
-    /// The partition is gone, or can't be read or written.
+    /// The leadership has ended, or the partition can't be read or written.
     Ended,
+}
+
+struct Loading<E: CoordinatorEngine> {
+    /// The topics deleted in the meantime.
+    deleted: Vec<String>,
+    /// The replayed log and its end offset, while the high watermark is below that.
+    replayed: Option<Box<(Loader<E>, Offset)>>,
+    /// When to repeat a load that failed, in ticks.
+    retry_at: Option<i64>,
 }
 
 struct Active<E: CoordinatorEngine> {
@@ -97,7 +58,7 @@ struct Active<E: CoordinatorEngine> {
 
 /// A request that has no response yet.
 struct Waiter<R> {
-    answer: oneshot::Sender<Result<R, ErrorCode>>,
+    response: oneshot::Sender<Result<R, ErrorCode>>,
     timeout: CommitTimeout,
     /// The request's most recent deadline, in ticks.
     deadline: Option<i64>,
@@ -116,7 +77,7 @@ impl<E: CoordinatorEngine> Active<E> {
                 && let Some(waiter) = self.waiting.remove(&ticket)
             {
                 // The caller's connection may have closed.
-                let _ = waiter.answer.send(Err(waiter.timeout.error));
+                let _ = waiter.response.send(Err(waiter.timeout.error));
             }
         }
         if self.waiting.len() < waited {
@@ -127,10 +88,27 @@ impl<E: CoordinatorEngine> Active<E> {
 }
 
 impl<E: CoordinatorEngine> Shard<E> {
-    /// Creates a shard in the loading state.
+    /// Creates a shard in the loading state, for the partition's current leader epoch.
     pub(super) fn new(partition: Arc<Partition>, shared: Arc<Shared>, perform: Perform<E>) -> Arc<Self> {
-        let state = Mutex::new(State::Loading(Vec::new()));
-        Arc::new_cyclic(|me| Self { partition, shared, perform, state, me: Weak::clone(me) })
+        let state = Mutex::new(State::Loading(Loading { deleted: Vec::new(), replayed: None, retry_at: None }));
+        let leader_epoch = partition.leader_epoch();
+        Arc::new_cyclic(|me| Self { partition, leader_epoch, shared, perform, state, me: Weak::clone(me) })
+    }
+
+    /// Whether the leadership that this shard belongs to still lasts.
+    pub(super) fn is_current(&self) -> bool {
+        !self.partition.is_retired() && self.partition.leader_epoch() == self.leader_epoch
+    }
+
+    /// Whether the records below `end_offset` are committed; see [`Partition::commit_status`].
+    fn commit_status(&self, end_offset: Offset) -> Option<Result<(), ErrorCode>> {
+        self.partition.commit_status(CommitTicket { leader_epoch: self.leader_epoch, end_offset })
+    }
+
+    /// The high watermark, as far as it commits this shard's records: in another epoch it commits none.
+    fn high_watermark(&self) -> i64 {
+        let high_watermark = self.partition.high_watermark();
+        if self.partition.leader_epoch() == self.leader_epoch { high_watermark } else { 0 }
     }
 
     /// A weak reference to this shard.
@@ -138,27 +116,65 @@ impl<E: CoordinatorEngine> Shard<E> {
         Weak::clone(&self.me)
     }
 
-    /// Activates the shard with the loaded runtime that `finish` returns.
-    pub(super) fn loaded(&self, finish: impl FnOnce(&mut Input<'_, E::Settings>) -> Runtime<E>) {
+    /// Takes the result of replaying the log up to `end`. The shard becomes active once that is committed.
+    pub(super) fn replayed(&self, loader: Loader<E>, end: Offset) {
+        if let State::Loading(loading) = &mut *self.state.lock() {
+            loading.replayed = Some(Box::new((loader, end)));
+        }
+        self.partition.add_listener(Arc::new(ShardListener(self.weak())));
+        self.committed();
+    }
+
+    /// Has the load repeated after `backoff_ms`.
+    pub(super) fn retry_load(&self, backoff_ms: i64) {
+        if let State::Loading(loading) = &mut *self.state.lock() {
+            self.shared.alarm.ring(*loading.retry_at.insert(self.shared.ticks_ms() + backoff_ms));
+        }
+    }
+
+    /// Whether the caller must repeat the load now.
+    pub(super) fn take_due_retry(&self) -> bool {
+        let State::Loading(loading) = &mut *self.state.lock() else { return false };
+        loading.retry_at.take_if(|at| *at <= self.shared.ticks_ms()).is_some()
+    }
+
+    /// Advances the engine after the partition's commit status has changed.
+    fn committed(&self) {
         let mut state = self.state.lock();
-        let State::Loading(deleted) = &mut *state else { return };
-        let deleted = std::mem::take(deleted);
-        let runtime = self.with_input(finish);
+        let end = match &*state {
+            State::Loading(Loading { replayed: Some(replayed), .. }) => replayed.1,
+            State::Active(active) => Offset(active.runtime.end_offset()),
+            State::Loading(_) | State::Ended => return,
+        };
+        let effects = match (self.commit_status(end), &mut *state) {
+            (Some(Err(_)), _) => return *state = State::Ended,
+            (_, State::Active(active)) => self.step(active, None, |_, _| {}, |_, reply| Some(reply)),
+            (Some(Ok(())), State::Loading(loading)) => {
+                let (active, effects) = self.activate(loading);
+                *state = State::Active(active);
+                effects
+            }
+            _ => return,
+        };
+        drop(state);
+        self.perform(effects);
+    }
+
+    fn activate(&self, loading: &mut Loading<E>) -> (Box<Active<E>>, Vec<E::Effect>) {
+        let (deleted, (loader, _)) = (&loading.deleted, *loading.replayed.take().expect("the log was replayed"));
+        let runtime = self.with_input(|input| loader.finish(input));
         let mut active =
             Box::new(Active { runtime, waiting: FxHashMap::default(), deadlines: BTreeMap::new(), tickets: 0 });
-        self.partition.add_listener(Arc::new(ShardListener(self.weak())));
         // Runs before any request, because a request may refer to a new topic with a deleted topic's name.
         let catch_up = |runtime: &mut Runtime<E>, input: &mut Input<'_, E::Settings>| {
             if !deleted.is_empty()
-                && let Some(request) = E::topics_deleted(&deleted)
+                && let Some(request) = E::topics_deleted(deleted)
             {
                 runtime.request(input, Ticket(0), request);
             }
         };
         let effects = self.step(&mut active, None, catch_up, |_, reply| Some(reply));
-        *state = State::Active(active);
-        drop(state);
-        self.perform(effects);
+        (active, effects)
     }
 
     /// Stops the engine. Pending requests get NOT_COORDINATOR.
@@ -168,7 +184,7 @@ impl<E: CoordinatorEngine> Shard<E> {
 
     /// The size of each read while loading the partition, in bytes.
     pub(super) fn load_buffer_bytes(&self) -> i32 {
-        E::load_buffer_bytes(&self.shared.live.config.load())
+        E::load_buffer_bytes(&self.shared.metadata.config())
     }
 
     /// Whether the engine has been stopped.
@@ -177,7 +193,7 @@ impl<E: CoordinatorEngine> Shard<E> {
     }
 
     /// Runs a request.
-    pub(super) fn request(&self, request: E::Request<'_>) -> Answer<E::Reply> {
+    pub(super) fn request(&self, request: E::Request<'_>) -> CoordinatorResponse<E::Reply> {
         self.request_verified(request, None)
     }
 
@@ -186,53 +202,53 @@ impl<E: CoordinatorEngine> Shard<E> {
         &self,
         request: E::Request<'_>,
         guard: Option<VerificationGuard>,
-    ) -> Answer<E::Reply> {
+    ) -> CoordinatorResponse<E::Reply> {
         let mut state = self.state.lock();
-        if self.partition.is_retired() {
-            return Answer::Now(Err(ErrorCode::NOT_COORDINATOR));
+        if !self.is_current() {
+            return CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR));
         }
         let active = match &mut *state {
             State::Active(active) => active,
-            State::Loading(_) => return Answer::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
-            State::Ended => return Answer::Now(Err(ErrorCode::NOT_COORDINATOR)),
+            State::Loading(_) => return CoordinatorResponse::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
+            State::Ended => return CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
         };
         active.tickets += 1;
         let ticket = Ticket(active.tickets);
-        let timeout = active.runtime.engine().commit_timeout(&request, &self.shared.live.config.load());
+        let timeout = active.runtime.engine().commit_timeout(&request, &self.shared.metadata.config());
         let mut own = None;
         let effects = self.step(
             active,
             guard,
             |runtime, input| runtime.request(input, ticket, request),
-            |answered, reply| {
-                if answered == ticket {
+            |results, reply| {
+                if results == ticket {
                     own = Some(reply);
                     return None;
                 }
                 Some(reply)
             },
         );
-        let answer = match own {
-            Some(reply) => Answer::Now(Ok(reply)),
+        let response = match own {
+            Some(reply) => CoordinatorResponse::Now(Ok(reply)),
             None => self.wait(active, ticket, timeout),
         };
         drop(state);
         self.perform(effects);
-        answer
+        response
     }
 
     /// Registers a waiter for the response to `ticket`.
-    fn wait(&self, active: &mut Active<E>, ticket: Ticket, timeout: CommitTimeout) -> Answer<E::Reply> {
-        let (answer, receive) = oneshot::channel();
-        active.waiting.insert(ticket, Waiter { answer, timeout, deadline: None });
+    fn wait(&self, active: &mut Active<E>, ticket: Ticket, timeout: CommitTimeout) -> CoordinatorResponse<E::Reply> {
+        let (response, receive) = oneshot::channel();
+        active.waiting.insert(ticket, Waiter { response, timeout, deadline: None });
         self.set_deadline(active, ticket);
-        Answer::Later(receive)
+        CoordinatorResponse::Later(receive)
     }
 
     /// Makes a pending request time out unless all records written so far are committed in time.
     fn set_deadline(&self, active: &mut Active<E>, ticket: Ticket) {
         let end_offset = active.runtime.end_offset();
-        if end_offset > self.partition.high_watermark()
+        if end_offset > self.high_watermark()
             && let Some(waiter) = active.waiting.get_mut(&ticket)
         {
             let ticks_ms = self.shared.ticks_ms().saturating_add(waiter.timeout.ms.into());
@@ -242,21 +258,21 @@ impl<E: CoordinatorEngine> Shard<E> {
         }
     }
 
-    /// Appends a transaction marker to the partition and notifies the engine. Returns the offset after the marker.
+    /// Appends a transaction marker to the partition and notifies the engine.
     ///
     /// # Errors
     /// The error code for the WriteTxnMarkers response.
-    pub(super) fn append_marker(&self, marker: &Marker, now_ms: i64) -> Result<i64, ErrorCode> {
+    pub(super) fn append_marker(&self, marker: &Marker, now_ms: i64) -> Result<CommitTicket, ErrorCode> {
         let mut state = self.state.lock();
         if matches!(*state, State::Loading(_)) {
             return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
         }
-        let end = self.partition.append_marker(marker, now_ms).map_err(|_| self.partition.failure_error())?;
-        let end = end.map_err(marker_error)?;
+        let appended = self.partition.append_marker(marker, Some(self.leader_epoch), now_ms);
+        let ticket = appended.map_err(|error| self.partition.append_error(&error))?.map_err(marker_error)?;
         if let State::Active(active) = &mut *state {
-            active.runtime.transaction_ended(marker.producer_id, marker.end.committed, end);
+            active.runtime.transaction_ended(marker.producer_id, marker.end.committed, ticket.end_offset.0);
         }
-        Ok(end)
+        Ok(ticket)
     }
 
     fn perform(&self, effects: Vec<E::Effect>) {
@@ -265,8 +281,8 @@ impl<E: CoordinatorEngine> Shard<E> {
 
     /// Notifies the engine of deleted topics.
     pub(super) fn topics_deleted(&self, names: &[String]) {
-        if let State::Loading(deleted) = &mut *self.state.lock() {
-            return deleted.extend_from_slice(names);
+        if let State::Loading(loading) = &mut *self.state.lock() {
+            return loading.deleted.extend_from_slice(names);
         }
         if let Some(request) = E::topics_deleted(names) {
             // The result is ignored: if this fails, offset expiry cleans up later.
@@ -278,9 +294,13 @@ impl<E: CoordinatorEngine> Shard<E> {
     pub(super) fn fire(&self) -> Option<i64> {
         loop {
             let mut state = self.state.lock();
-            let State::Active(active) = &mut *state else { return None };
+            let active = match &mut *state {
+                State::Active(active) => active,
+                State::Loading(loading) => return loading.retry_at,
+                State::Ended => return None,
+            };
             let ticks_ms = self.shared.ticks_ms();
-            let timeout = active.time_out(ticks_ms, self.partition.high_watermark());
+            let timeout = active.time_out(ticks_ms, self.high_watermark());
             let next = active.runtime.next_deadline().into_iter().chain(timeout).min()?;
             if next > ticks_ms {
                 return Some(next);
@@ -304,14 +324,14 @@ impl<E: CoordinatorEngine> Shard<E> {
         mut take: impl FnMut(Ticket, E::Reply) -> Option<E::Reply>,
     ) -> Vec<E::Effect> {
         let runtime = &mut active.runtime;
-        let now_ms = self.shared.clock.now_ms();
+        let now_ms = self.shared.env.now_ms();
         self.with_input(|input| {
             event(runtime, input);
-            runtime.committed(input, self.partition.high_watermark());
+            runtime.committed(input, self.high_watermark());
             while let Some(batch) = runtime.next_write() {
                 let outcome = self.append(batch, guard, now_ms);
                 runtime.written(input, outcome);
-                runtime.committed(input, self.partition.high_watermark());
+                runtime.committed(input, self.high_watermark());
             }
         });
         for (ticket, reply) in runtime.take_replies() {
@@ -319,7 +339,7 @@ impl<E: CoordinatorEngine> Shard<E> {
                 && let Some(waiter) = active.waiting.remove(&ticket)
             {
                 // The caller's connection may have closed.
-                let _ = waiter.answer.send(Ok(reply));
+                let _ = waiter.response.send(Ok(reply));
                 if let Some(ticks_ms) = waiter.deadline {
                     active.deadlines.remove(&(ticks_ms, ticket));
                 }
@@ -335,45 +355,31 @@ impl<E: CoordinatorEngine> Shard<E> {
     }
 
     fn append(&self, batch: &mut [u8], guard: Option<VerificationGuard>, now_ms: i64) -> Result<(), ErrorCode> {
-        match self.partition.append_as_coordinator(batch, guard, now_ms) {
-            Ok(appended) => appended.unwritten.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
-            Err(_) if self.partition.is_retired() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            Err(LogError::BatchTooLarge { .. }) => Err(ErrorCode::RECORD_LIST_TOO_LARGE),
+        match self.partition.append_as_coordinator(batch, guard, self.leader_epoch, now_ms) {
+            Ok((appended, _)) => appended.unwritten.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
+            Err(_) if !self.is_current() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Err(AppendError::Log(LogError::BatchTooLarge { .. })) => Err(ErrorCode::RECORD_LIST_TOO_LARGE),
             Err(_) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }
 
     fn with_input<R>(&self, run: impl FnOnce(&mut Input<'_, E::Settings>) -> R) -> R {
-        let config = self.shared.live.config.load();
-        let settings = E::settings(&self.shared.live);
-        let now = Now { wall_ms: self.shared.clock.now_ms(), ticks_ms: self.shared.ticks_ms() };
+        let config = self.shared.metadata.config();
+        let settings = E::settings(&self.shared.metadata);
+        let now = Now { wall_ms: self.shared.env.now_ms(), ticks_ms: self.shared.ticks_ms() };
         run(&mut Input {
             now,
             settings: &settings,
             compression: E::compression(&config),
             max_batch_bytes: self.partition.settings().records.max_batch_bytes,
-            random: &mut |bytes| RealRng.fill(bytes),
+            random: &mut |bytes| self.shared.env.rng().fill(bytes),
         })
-    }
-}
-
-impl<E: CoordinatorEngine> Shard<E> {
-    fn committed(&self) {
-        let mut state = self.state.lock();
-        let State::Active(active) = &mut *state else { return };
-        if self.partition.commit_status(active.runtime.end_offset()).is_some_and(|answer| answer.is_err()) {
-            *state = State::Ended;
-            return;
-        }
-        let effects = self.step(active, None, |_, _| {}, |_, reply| Some(reply));
-        drop(state);
-        self.perform(effects);
     }
 }
 
 impl<E: CoordinatorEngine> CommitListener for ShardListener<E> {
     fn committed(&self) -> bool {
-        self.0.upgrade().map(|shard| shard.committed()).is_some()
+        self.0.upgrade().inspect(|shard| shard.committed()).is_some_and(|shard| !shard.has_ended())
     }
 }
 

@@ -2,7 +2,8 @@
 //! transaction appends the markers to the local partitions. If `flush.messages` requires a flush, the transaction
 //! completes after it.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 
 use milena_config::BrokerConfig;
 use milena_coordinator::group::Groups;
@@ -11,13 +12,14 @@ use milena_log::Marker;
 use milena_protocol::{ErrorCode, Str};
 use milena_records::{Compression, EndTransaction, TimestampType};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::coordinator::{CommitTimeout, Coordinator, CoordinatorEngine, Perform};
 use super::shard::Shard;
 use super::{Shared, marker_error};
-use crate::partition::{CommitListener, Partition};
-use crate::replicas::Replicas;
-use crate::services::{MetadataCache, Services};
+use crate::metadata_cache::MetadataCache;
+use milena_replica::partition::{CommitListener, CommitTicket, Partition};
+use milena_replica::replicas::Replicas;
 
 /// How long a read-only request waits for a commit, in ms. Kafka has no setting for this, because its reads do not
 /// wait.
@@ -30,8 +32,8 @@ impl CoordinatorEngine for Transactions {
         Self::new()
     }
 
-    fn settings(live: &MetadataCache) -> TransactionSettings {
-        let (config, image) = (live.config.load(), live.image.load());
+    fn settings(metadata: &MetadataCache) -> TransactionSettings {
+        let (config, image) = (metadata.config(), metadata.image());
         let feature = image.features().iter().find(|(name, _)| *name == "transaction.version");
         TransactionSettings {
             version: feature.map_or(0, |(_, level)| level),
@@ -64,24 +66,24 @@ impl CoordinatorEngine for Transactions {
 }
 
 /// Writes the markers that end transactions.
-pub struct MarkerWriter {
+pub(crate) struct MarkerWriter {
     shared: Arc<Shared>,
     replicas: Arc<Replicas>,
     groups: Arc<Coordinator<Groups>>,
-    /// The source of producer ids. Weak, because it holds a controller handle, and the controller thread exits only
-    /// when the last handle is dropped.
-    services: OnceLock<Weak<Services>>,
+    /// The transactional ids whose abort needs a new producer id.
+    aborts: Mutex<BTreeSet<Arc<str>>>,
+    abort_added: Notify,
 }
 
 impl MarkerWriter {
     pub(super) fn new(shared: Arc<Shared>, replicas: Arc<Replicas>, groups: Arc<Coordinator<Groups>>) -> Self {
-        Self { shared, replicas, groups, services: OnceLock::new() }
+        Self { shared, replicas, groups, aborts: Mutex::default(), abort_added: Notify::new() }
     }
 
-    /// Sets the source of producer ids.
-    pub fn take_producer_ids_from(&self, services: &Arc<Services>) {
-        // Set only once, at startup.
-        let _ = self.services.set(Arc::downgrade(services));
+    /// Waits for transactions whose abort needs a new producer id.
+    pub(super) async fn next_aborts(&self) -> BTreeSet<Arc<str>> {
+        self.abort_added.notified().await;
+        std::mem::take(&mut self.aborts.lock())
     }
 
     /// The function that performs the transaction coordinator's effects.
@@ -89,30 +91,38 @@ impl MarkerWriter {
         let writer = Arc::clone(self);
         Arc::new(move |shard, effect| match effect {
             Effect::WriteMarkers(ended) => writer.end(shard, ended),
-            Effect::ProducerIdWanted(id) => writer.give_producer_id(shard, id),
+            Effect::ProducerIdWanted(id) => {
+                writer.aborts.lock().insert(id);
+                writer.abort_added.notify_one();
+            }
         })
     }
 
-    /// Appends the marker that ends a transaction to a partition; returns the offset after it.
+    /// Appends the marker that ends a transaction to a partition.
     ///
     /// # Errors
     /// The error code for the WriteTxnMarkers response.
-    pub fn append(&self, topic: &str, partition: i32, marker: Marker) -> Result<(Arc<Partition>, i64), ErrorCode> {
+    pub(crate) fn append(
+        &self,
+        topic: &str,
+        partition: i32,
+        marker: Marker,
+    ) -> Result<(Arc<Partition>, CommitTicket), ErrorCode> {
         let topics = self.replicas.topics();
         let hosted = topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let to = hosted.served(partition)?;
+        let to = hosted.leader(partition)?;
         let log_append_time = to.settings().records.timestamp_type == TimestampType::LogAppendTime;
-        let (marker, now_ms) = (Marker { log_append_time, ..marker }, self.shared.clock.now_ms());
+        let (marker, now_ms) = (Marker { log_append_time, ..marker }, self.shared.env.now_ms());
         let shard = if topic == Groups::TOPIC { self.groups.shard_at(partition) } else { None };
-        let end = match shard.filter(|shard| Arc::ptr_eq(&shard.partition, to)) {
+        let ticket = match shard.filter(|shard| shard.is_current()) {
             Some(shard) => shard.append_marker(&marker, now_ms)?,
             None if topic == Groups::TOPIC => return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None => {
-                let appended = to.append_marker(&marker, now_ms).map_err(|_| to.failure_error())?;
+                let appended = to.append_marker(&marker, None, now_ms).map_err(|error| to.append_error(&error))?;
                 appended.map_err(marker_error)?
             }
         };
-        Ok((Arc::clone(to), end))
+        Ok((Arc::clone(to), ticket))
     }
 
     /// Writes a transaction's markers and reports the completed partitions to its coordinator.
@@ -120,17 +130,17 @@ impl MarkerWriter {
         let marker = Marker {
             producer_id: ended.producer.id,
             producer_epoch: ended.producer.epoch,
-            end: EndTransaction { committed: ended.committed, coordinator_epoch: shard.partition.leader_epoch() },
+            end: EndTransaction { committed: ended.committed, coordinator_epoch: shard.leader_epoch.0 },
             transaction_version: ended.version,
             log_append_time: false,
         };
         let (mut done, mut waiting) = (Vec::new(), Vec::new());
         for (topic, index) in &ended.partitions {
             match self.append(topic, *index, marker) {
-                Ok((partition, end)) => waiting.push(Awaited { at: (topic.clone(), *index), partition, end }),
+                Ok((partition, ticket)) => waiting.push(Awaited { at: (topic.clone(), *index), partition, ticket }),
                 Err(error) if self.needs_no_marker(topic, *index, error) => done.push((topic.clone(), *index)),
                 Err(error) => {
-                    tracing::warn!(id = %ended.id, %topic, index, ?error, "a marker can't be written; it is tried again");
+                    tracing::warn!(id = %ended.id, %topic, index, ?error, "a marker can't be written; it will be retried");
                 }
             }
         }
@@ -151,29 +161,12 @@ impl MarkerWriter {
     fn needs_no_marker(&self, topic: &str, partition: i32, error: ErrorCode) -> bool {
         match error {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-                let image = self.shared.live.image.load();
+                let image = self.shared.metadata.image();
                 image.topics().get(topic).and_then(|topic| topic.partition(partition)).is_none()
             }
             // The partition has seen a newer producer or coordinator epoch, so the transaction has ended there.
             ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::TRANSACTION_COORDINATOR_FENCED => true,
             _ => false,
-        }
-    }
-
-    /// Allocates the new producer id that a transaction needs in order to abort. Runs on its own thread, because it may
-    /// need a write to the metadata log.
-    fn give_producer_id(&self, shard: &Shard<Transactions>, id: Arc<str>) {
-        let (Some(services), shard) = (self.services.get().and_then(Weak::upgrade), shard.weak()) else { return };
-        let give = move || {
-            let waits = tokio::runtime::Builder::new_current_thread().build();
-            let fresh_id = waits.ok().and_then(|waits| waits.block_on(services.next_producer_id()).ok());
-            drop(services);
-            if let (Some(fresh_id), Some(shard)) = (fresh_id, shard.upgrade()) {
-                shard.request(Request::Abort { id: &id, fresh_id });
-            }
-        };
-        if let Err(error) = std::thread::Builder::new().name("producer-id".into()).spawn(give) {
-            tracing::error!(%error, "no thread can be started; an overdue transaction stays open until it is looked for again");
         }
     }
 }
@@ -182,7 +175,7 @@ impl MarkerWriter {
 struct Awaited {
     at: (String, i32),
     partition: Arc<Partition>,
-    end: i64,
+    ticket: CommitTicket,
 }
 
 /// Tracks a transaction's appended markers until all are committed.
@@ -205,7 +198,7 @@ impl CommitListener for MarkerWait {
         let done = {
             let mut state = self.state.lock();
             let Some(Progress { done, waiting }) = &mut *state else { return false };
-            waiting.retain_mut(|awaited| match awaited.partition.commit_status(awaited.end) {
+            waiting.retain_mut(|awaited| match awaited.partition.commit_status(awaited.ticket) {
                 None => true,
                 Some(outcome) => {
                     if outcome.is_ok() {

@@ -4,11 +4,11 @@
 use milena_coordinator::transaction::{Producer, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
 
-use super::{Answer, Coordinators};
+use super::{CoordinatorResponse, Coordinators};
 
 /// The transaction features that a client's version supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TransactionSupportedOperation {
+pub(crate) enum TransactionSupportedOperation {
     /// The client adds partitions itself and does not support TRANSACTION_ABORTABLE.
     Plain,
     /// The client adds partitions itself and supports TRANSACTION_ABORTABLE.
@@ -19,7 +19,7 @@ pub enum TransactionSupportedOperation {
 
 /// The transaction that wants to write.
 #[derive(Debug, Clone, Copy)]
-pub struct Begin<'r> {
+pub(crate) struct Begin<'r> {
     /// The transactional id.
     pub id: &'r str,
     /// The producer id and epoch.
@@ -31,13 +31,17 @@ pub struct Begin<'r> {
 /// The transaction version in which the broker adds partitions.
 const IMPLICIT_VERSION: i16 = 2;
 
+/// The coordinator's decision on a transaction's partitions. It comes later if it has to be committed first.
+pub(crate) struct Verification {
+    response: CoordinatorResponse<Reply>,
+    partitions: usize,
+    support: TransactionSupportedOperation,
+}
+
 impl Coordinators {
-    /// Whether a transaction may write to each of `partitions`, in their order.
-    pub fn verify(&self, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> Vec<ErrorCode> {
+    /// Verifies that a transaction may write to `partitions`.
+    pub(crate) fn verify(&self, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> Verification {
         let Begin { id, producer, support } = *begin;
-        if id.is_empty() {
-            return vec![ErrorCode::INVALID_REQUEST; partitions.len()];
-        }
         let request = match support {
             TransactionSupportedOperation::Implicit => {
                 Request::Add { id, producer, partitions, client_version: IMPLICIT_VERSION }
@@ -46,16 +50,45 @@ impl Coordinators {
                 Request::Verify { id, producer, partitions }
             }
         };
-        let verified = match self.transactions().request(id, request) {
-            Answer::Now(Ok(Reply::Verified(verified))) => verified,
-            Answer::Now(Ok(Reply::Done(outcome))) => vec![outcome.err().unwrap_or(ErrorCode::NONE); partitions.len()],
-            Answer::Now(Err(error)) => vec![error; partitions.len()],
-            // The response is waiting for a flush, so make the client retry.
-            Answer::Later(_) => vec![ErrorCode::CONCURRENT_TRANSACTIONS; partitions.len()],
-            Answer::Now(Ok(_)) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; partitions.len()],
+        let response = if id.is_empty() {
+            CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST))
+        } else {
+            self.transactions().request(id, request)
         };
-        verified.into_iter().map(|error| support.error(error)).collect()
+        Verification { response, partitions: partitions.len(), support }
     }
+}
+
+impl Verification {
+    /// An error code for each partition, in their order.
+    ///
+    /// # Errors
+    /// The verification itself, while it waits.
+    pub(crate) fn now(self) -> Result<Vec<ErrorCode>, Self> {
+        match self.response {
+            CoordinatorResponse::Now(reply) => Ok(errors(reply, self.partitions, self.support)),
+            CoordinatorResponse::Later(_) => Err(self),
+        }
+    }
+
+    /// Waits for an error code for each partition, in their order.
+    pub(crate) async fn get(self) -> Vec<ErrorCode> {
+        errors(self.response.get().await, self.partitions, self.support)
+    }
+}
+
+fn errors(
+    reply: Result<Reply, ErrorCode>,
+    partitions: usize,
+    support: TransactionSupportedOperation,
+) -> Vec<ErrorCode> {
+    let errors = match reply {
+        Ok(Reply::Verified(errors)) => errors,
+        Ok(Reply::Done(outcome)) => vec![outcome.err().unwrap_or(ErrorCode::NONE); partitions],
+        Ok(_) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; partitions],
+        Err(error) => vec![error; partitions],
+    };
+    errors.into_iter().map(|error| support.error(error)).collect()
 }
 
 impl TransactionSupportedOperation {
@@ -80,8 +113,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_told_in_words_that_the_client_knows() {
-        let told = |error| {
+    fn errors_are_mapped_to_codes_that_the_client_supports() {
+        let listed = |error| {
             [
                 TransactionSupportedOperation::Plain,
                 TransactionSupportedOperation::Abortable,
@@ -91,10 +124,10 @@ mod tests {
         };
         let (abortable, concurrent) = (ErrorCode::TRANSACTION_ABORTABLE, ErrorCode::CONCURRENT_TRANSACTIONS);
         let retry = ErrorCode::NOT_ENOUGH_REPLICAS;
-        assert_eq!(told(abortable), [ErrorCode::INVALID_TXN_STATE, abortable, abortable]);
-        assert_eq!(told(concurrent), [retry, retry, concurrent]);
-        assert_eq!(told(ErrorCode::NOT_COORDINATOR), [retry; 3]);
-        assert_eq!(told(ErrorCode::PRODUCER_FENCED), [ErrorCode::INVALID_PRODUCER_EPOCH; 3]);
-        assert_eq!(told(ErrorCode::INVALID_PRODUCER_ID_MAPPING), [ErrorCode::INVALID_PRODUCER_ID_MAPPING; 3]);
+        assert_eq!(listed(abortable), [ErrorCode::INVALID_TXN_STATE, abortable, abortable]);
+        assert_eq!(listed(concurrent), [retry, retry, concurrent]);
+        assert_eq!(listed(ErrorCode::NOT_COORDINATOR), [retry; 3]);
+        assert_eq!(listed(ErrorCode::PRODUCER_FENCED), [ErrorCode::INVALID_PRODUCER_EPOCH; 3]);
+        assert_eq!(listed(ErrorCode::INVALID_PRODUCER_ID_MAPPING), [ErrorCode::INVALID_PRODUCER_ID_MAPPING; 3]);
     }
 }

@@ -68,7 +68,7 @@ mod tests {
     use milena_protocol::messages::{ConfigRecord, RemoveTopicRecord};
 
     use super::*;
-    use crate::test_image::{id, image, topic};
+    use milena_replica::testing::image::{id, image, topic};
 
     fn config(kind: ConfigResourceType, resource: &str, name: &str, value: Option<&str>) -> MetadataRecord<'static> {
         let (resource_name, name) = (resource.to_owned().into(), name.to_owned().into());

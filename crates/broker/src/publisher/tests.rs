@@ -1,17 +1,29 @@
 use std::path::{Path, PathBuf};
 
-use arc_swap::ArcSwap;
-use milena_config::Settings;
 use milena_io::{Disk, Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_log::Checkpoint;
 use milena_protocol::MetadataRecord;
-use milena_protocol::messages::RemoveTopicRecord;
+use milena_protocol::messages::{PartitionChangeRecord, RemoveTopicRecord};
 use milena_records::BatchBuilder;
 
+use milena_replica::testing::partitions::{NODE, led_by};
+use milena_runtime::Env;
+use milena_types::BrokerEpoch;
+
 use super::*;
-use crate::test_image::{id, image, topic};
+use crate::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
+use crate::producer_ids::ProducerIds;
+use milena_replica::testing::image::{id, image, topic};
 
 const DIR: &str = "/data";
+
+struct Unreachable;
+
+impl ControllerTransport for Unreachable {
+    fn send(&self, _: Vec<u8>) -> TransportFuture<'_> {
+        Box::pin(async { Err(ErrorCode::NETWORK_EXCEPTION) })
+    }
+}
 
 /// A publisher over one directory of a simulated disk, which follows an image.
 struct Cluster {
@@ -27,28 +39,21 @@ impl Cluster {
     fn on(disk: SimDisk) -> Self {
         disk.create_dir_all(Path::new(DIR)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
-        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+        let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(disk.clone()));
         let directories = vec![(PathBuf::from(DIR), Ok(id(101)))];
-        let storage = Storage::lock(shared, Arc::new(SimClock::new(0)), directories, Path::new("/metadata")).unwrap();
-        let config = BrokerConfig::load(&Settings::new()).unwrap();
-        let live = MetadataCache {
-            image: ArcSwap::from_pointee(image([]).into()),
-            config: ArcSwap::from_pointee(config),
-            voting: Default::default(),
-        };
-        let live = Arc::new(live);
-        let (replicas, storage) = (Arc::default(), Arc::new(storage));
-        let clock = Arc::new(SimClock::new(0));
-        let coordinators = Arc::new(Coordinators::new(Arc::clone(&live), clock, Arc::clone(&replicas)));
-        let readers = ThreadPool::new("reader", 1);
-        let connections = milena_net::Server::bind(milena_net::NetConfig::default()).unwrap().limits();
-        let publisher = Publisher { node_id: 1, live, replicas, storage, coordinators, readers, connections };
+        let storage = Arc::new(Storage::lock(&env, NODE, directories, Path::new("/metadata")).unwrap());
+        let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::default());
+        let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(Unreachable), NODE));
+        let coordinators = Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids);
+        let (readers, recovered) = (env.pool("reader", 1), Arc::default());
+        let connections = milena_net::BoundServer::bind(milena_net::NetConfig::default(), &env).unwrap().limits();
+        let publisher = Publisher { metadata, replicas, storage, coordinators, readers, connections, recovered };
         Self { disk, publisher }
     }
 
     fn follow(&self, records: &[MetadataRecord<'static>]) {
-        let (image, delta) = self.publisher.live.image.load().apply(records).unwrap();
-        self.publisher.follow(vec![Loaded { image, delta }]);
+        let (image, delta) = self.publisher.metadata.image().apply(records).unwrap();
+        self.publisher.apply(Update { loaded: Loaded { image, delta }, kraft_version: 0 });
     }
 
     /// Creates the topic `t` with an id that ends with `last`.
@@ -122,7 +127,7 @@ fn a_deleted_topic_has_left_the_checkpoints_after_a_stop() {
     let cluster = checkpointed();
     cluster.delete(1);
     let Publisher { storage, replicas, .. } = cluster.publisher;
-    Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+    storage.close(&replicas, BrokerEpoch(7)).unwrap();
     let stopped = Cluster::on(cluster.disk);
     for which in Checkpoint::ALL {
         assert_eq!(stopped.lines(which), [""; 0], "{which:?}");
@@ -130,7 +135,7 @@ fn a_deleted_topic_has_left_the_checkpoints_after_a_stop() {
 }
 
 #[test]
-fn lines_that_could_not_be_taken_out_go_with_the_next_attempt() {
+fn stale_checkpoint_lines_are_removed_by_the_retry() {
     let cluster = checkpointed();
     cluster.fail(StepKind::Write, "offset-checkpoint");
     cluster.delete(1);
@@ -139,7 +144,7 @@ fn lines_that_could_not_be_taken_out_go_with_the_next_attempt() {
     assert_eq!(cluster.lines(Checkpoint::HighWatermark), ["t 0 9"]);
     assert!(cluster.partition(0).is_none(), "it would inherit the log start offset after a crash");
     cluster.disk.clear_faults();
-    cluster.publisher.make_missing();
+    cluster.publisher.retry_missing();
     assert!(cluster.partition(0).is_some());
     assert_eq!(cluster.lines(Checkpoint::HighWatermark), [""; 0]);
 }
@@ -150,11 +155,11 @@ fn a_start_removes_the_lines_of_an_earlier_topic_before_it_creates_a_partition()
     cluster.delete(1);
     cluster.disk.kill_process();
     let again = Cluster::on(cluster.disk.clone());
-    let settings = PartitionSettings::of_topic(&again.publisher.live.config.load(), &image([]), "t");
+    let settings = PartitionSettings::of_topic(&again.publisher.metadata.config(), &image([]), "t");
     let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(2) });
-    let wanted = crate::storage::Wanted { topic, index: 0, leader_epoch: 0, settings, directory: id(101) };
+    let requested = AssignedReplica { topic, index: 0, leadership: led_by(1, 0, &[1]), settings, directory: id(101) };
     again.publisher.storage.scan_log_dirs().unwrap();
-    again.publisher.storage.open_all(vec![wanted], 1).unwrap();
+    again.publisher.storage.open_all(vec![requested], 1).unwrap();
     assert_eq!(Checkpoint::ALL.map(|which| again.lines(which).len()), [0; 4]);
 }
 
@@ -169,7 +174,7 @@ fn deleting_a_topic_and_creating_another_writes_no_checkpoint() {
 }
 
 #[test]
-fn a_clean_stop_syncs_each_log_where_syncfs_does_nothing() {
+fn a_clean_stop_fsyncs_each_log_where_syncfs_does_nothing() {
     for seed in 0..20 {
         let cluster = Cluster::on(SimDisk::new(seed));
         cluster.disk.ignore_syncfs();
@@ -177,7 +182,7 @@ fn a_clean_stop_syncs_each_log_where_syncfs_does_nothing() {
         cluster.append(9);
         let size = cluster.partition(0).unwrap().log().size();
         let Publisher { storage, replicas, .. } = cluster.publisher;
-        Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+        storage.close(&replicas, BrokerEpoch(7)).unwrap();
         cluster.disk.restart();
         let read = |name: &str| milena_log::read_file(&cluster.disk, &Path::new(DIR).join(name)).unwrap();
         assert!(read(".kafka_cleanshutdown").is_some());
@@ -205,12 +210,12 @@ fn a_new_partition_is_synced_later_when_no_descriptor_is_free() {
     cluster.publisher.storage.sync_created();
     assert!(cluster.disk.trace()[steps..].iter().any(|step| step.ends_with(&format!("SyncDir {DIR}"))));
     let Publisher { storage, replicas, .. } = cluster.publisher;
-    Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+    storage.close(&replicas, BrokerEpoch(7)).unwrap();
     assert!(milena_log::read_file(&cluster.disk, &Path::new(DIR).join(".kafka_cleanshutdown")).unwrap().is_some());
 }
 
 #[test]
-fn a_partition_says_why_it_rejects_writes() {
+fn a_partition_reports_why_it_rejects_writes() {
     let cluster = Cluster::new();
     cluster.create(1, &[&[1]]);
     let partition = cluster.partition(0).unwrap();
@@ -237,7 +242,7 @@ fn marked_clean_after(fail: Option<StepKind>) -> bool {
     cluster.publisher.storage.sync_created();
     cluster.disk.clear_faults();
     let Publisher { storage, replicas, .. } = cluster.publisher;
-    Arc::into_inner(storage).unwrap().close(&replicas, 7).unwrap();
+    storage.close(&replicas, BrokerEpoch(7)).unwrap();
     let marker = Path::new(DIR).join(".kafka_cleanshutdown");
     milena_log::read_file(&cluster.disk, &marker).unwrap().is_some()
 }
@@ -250,34 +255,34 @@ fn a_directory_whose_new_partitions_could_not_be_synced_is_not_marked_clean() {
 }
 
 #[test]
-fn partitions_that_could_not_be_made_are_made_when_there_is_space() {
+fn partitions_that_could_not_be_created_are_created_when_there_is_space() {
     let cluster = Cluster::new();
     cluster.fail(StepKind::Write, "partition.metadata");
     cluster.create(1, &[&[1], &[1]]);
     assert!(cluster.partition(0).is_none() && cluster.publisher.storage.has_missing());
-    cluster.publisher.make_missing();
+    cluster.publisher.retry_missing();
     assert!(cluster.partition(0).is_none() && cluster.publisher.storage.has_missing());
     cluster.disk.clear_faults();
-    cluster.publisher.make_missing();
+    cluster.publisher.retry_missing();
     assert!(cluster.partition(0).is_some() && cluster.partition(1).is_some());
     assert!(!cluster.publisher.storage.has_missing());
     cluster.append(1);
 }
 
 #[test]
-fn partitions_of_a_topic_that_was_deleted_meanwhile_are_not_made() {
+fn partitions_of_a_topic_that_was_deleted_meanwhile_are_not_created() {
     let cluster = Cluster::new();
     cluster.fail(StepKind::Write, "partition.metadata");
     cluster.create(1, &[&[1]]);
     cluster.delete(1);
     cluster.disk.clear_faults();
-    cluster.publisher.make_missing();
+    cluster.publisher.retry_missing();
     assert!(cluster.partition(0).is_none() && !cluster.publisher.storage.has_missing());
     assert_eq!(cluster.disk.metadata(&Path::new(DIR).join("t-0")).unwrap(), None);
 }
 
 #[test]
-fn a_topic_made_again_has_no_records_of_one_whose_files_could_not_be_moved_away() {
+fn a_recreated_topic_has_no_records_of_one_whose_directory_could_not_be_renamed() {
     let cluster = Cluster::new();
     cluster.create(1, &[&[1]]);
     cluster.append(9);
@@ -290,7 +295,7 @@ fn a_topic_made_again_has_no_records_of_one_whose_files_could_not_be_moved_away(
 }
 
 #[test]
-fn a_topic_made_again_within_the_second_has_no_records_of_the_one_before_after_a_power_loss() {
+fn a_topic_recreated_just_before_a_power_loss_has_no_old_records() {
     for seed in 0..300 * milena_testkit::rounds() {
         let cluster = Cluster::on(SimDisk::new(seed));
         cluster.checkpoint();
@@ -300,11 +305,28 @@ fn a_topic_made_again_within_the_second_has_no_records_of_the_one_before_after_a
         cluster.create(2, &[&[1]]);
         cluster.disk.restart();
         let again = Cluster::on(cluster.disk.clone());
-        let settings = PartitionSettings::of_topic(&again.publisher.live.config.load(), &image([]), "t");
+        let settings = PartitionSettings::of_topic(&again.publisher.metadata.config(), &image([]), "t");
         let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(2) });
-        let wanted = crate::storage::Wanted { topic, index: 0, leader_epoch: 0, settings, directory: id(101) };
+        let requested =
+            AssignedReplica { topic, index: 0, leadership: led_by(1, 0, &[1]), settings, directory: id(101) };
         again.publisher.storage.scan_log_dirs().unwrap();
-        let opened = again.publisher.storage.open_all(vec![wanted], 1).unwrap();
+        let opened = again.publisher.storage.open_all(vec![requested], 1).unwrap();
         assert_eq!(opened.partitions[0].high_watermark(), 0, "seed {seed}");
     }
+}
+
+#[test]
+fn only_the_leader_serves_a_partition_and_others_point_away() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[1], &[2, 1], &[2]]);
+    let errors = || {
+        let topics = cluster.publisher.replicas.topics();
+        [0, 1, 2, 3].map(|index| topics.by_name("t").unwrap().leader(index).err())
+    };
+    let (elsewhere, unknown) = (Some(ErrorCode::NOT_LEADER_OR_FOLLOWER), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    assert_eq!(errors(), [None, elsewhere, elsewhere, unknown]);
+    let elect =
+        |partition_id, leader| PartitionChangeRecord { topic_id: id(1), partition_id, leader, ..Default::default() };
+    cluster.follow(&[elect(0, -1).into(), elect(1, 1).into()]);
+    assert_eq!(errors(), [elsewhere, None, elsewhere, unknown]);
 }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use milena_broker::broker::{Broker, check_supported};
+use milena_node::{Node, check_supported};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::usage;
@@ -30,7 +30,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if let Some(file) = &arguments.file {
         return Err(usage!("`{file}`: a file is given as `milena start --config {file}`"));
     }
-    let began = Instant::now();
+    let started = Instant::now();
     logging::init(std::env::var("MILENA_LOG").ok().as_deref())?;
     let (settings, config) = arguments.settings.load()?;
     check_supported(&config)?;
@@ -40,56 +40,59 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut signals =
         Signals::listen(&[Signal::Interrupt, Signal::Terminate, Signal::HangUp]).context("listening for signals")?;
     let data_dirs = config.log_dirs().join(", ");
-    take_open_files();
-    let broker = Broker::start(config, !settings.has_file())?;
-    tell(&broker, &data_dirs, began);
+    raise_open_files_limit();
+    let node = Node::start_blocking(config, !settings.has_file())?;
+    report_start(&node, &data_dirs, started);
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
-    let signal = signals.wait_unless(broker.failed())?.name();
-    say(format_args!("milena: {signal} received, stopping"));
-    broker.stop()?;
-    say(format_args!("milena: stopped in order; the next start has nothing to recover"));
+    let signal = signals.wait_unless(node.failed())?.name();
+    print_line(format_args!("milena: {signal} received, stopping"));
+    node.stop_blocking()?;
+    print_line(format_args!("milena: stopped in order; the next start has nothing to recover"));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Raises the soft limit on open files to the hard limit, as the JVM does. Every partition and connection needs a
 /// descriptor.
-fn take_open_files() {
+fn raise_open_files_limit() {
+    /// macOS reports no hard limit, and rejects a soft limit above its OPEN_MAX.
+    const OPEN_MAX: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
-    if limit.current.is_some() && limit.current != limit.maximum {
-        let all = Rlimit { current: limit.maximum, ..limit };
+    let target = limit.maximum.unwrap_or(OPEN_MAX);
+    if limit.current.is_some_and(|current| current < target) {
+        let all = Rlimit { current: Some(target), ..limit };
         if let Err(error) = setrlimit(Resource::Nofile, all) {
-            say(format_args!("milena: the limit of open files can't be raised: {error}"));
+            print_line(format_args!("milena: the limit of open files can't be raised: {error}"));
         }
     }
 }
 
 /// Logs the recovery summary, the listeners and readiness.
-fn tell(broker: &Broker, data_dirs: &str, began: Instant) {
-    let report = broker.report();
+fn report_start(node: &Node, data_dirs: &str, started: Instant) {
+    let report = node.report();
     if let Some(line) = report.formatted.last() {
-        say(format_args!("milena: {line}"));
+        print_line(format_args!("milena: {line}"));
     }
     let found = report.found;
     if found.partitions > 0 {
         let how = if report.clean { "stopped in order" } else { "not stopped in order" };
-        say(format_args!(
+        print_line(format_args!(
             "milena: {} partitions, {how} last time; {} checked, {} bytes cut",
             found.partitions, found.recovered, found.bytes_cut
         ));
     }
-    for (name, address) in broker.addresses() {
-        say(format_args!("milena: {name} listens on {address}"));
+    for (name, address) in node.addresses() {
+        print_line(format_args!("milena: {name} listens on {address}"));
     }
-    say(format_args!("milena: ready after {} ms, data in {data_dirs}", began.elapsed().as_millis()));
+    print_line(format_args!("milena: ready after {} ms, data in {data_dirs}", started.elapsed().as_millis()));
     // Tools and test containers wait for these Kafka log lines.
-    let id = broker.node_id();
-    say(format_args!(
+    let id = node.node_id();
+    print_line(format_args!(
         "[BrokerLifecycleManager id={id}] The broker has been unfenced. Transitioning from RECOVERY to RUNNING."
     ));
-    say(format_args!("[KafkaRaftServer nodeId={}] Kafka Server started", id));
+    print_line(format_args!("[KafkaRaftServer nodeId={}] Kafka Server started", id));
 }
 
 /// Writes a line to standard output. A closed pipe or a full disk does not stop the broker.
-fn say(line: fmt::Arguments<'_>) {
+fn print_line(line: fmt::Arguments<'_>) {
     let _ = logging::LogLine.write_all(format!("{line}\n").as_bytes());
 }

@@ -131,7 +131,7 @@ impl Format {
     }
 
     fn mode(&self, config: &BrokerConfig) -> Result<QuorumMode> {
-        let listener = milena_broker::broker::controller_listener(config);
+        let listener = milena_node::controller_listener(config);
         let endpoint = VoterEndpoint { name: listener.name.clone(), host: listener.host, port: listener.port };
         let arguments = QuorumArguments {
             is_controller: config.is_controller(),

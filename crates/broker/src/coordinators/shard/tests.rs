@@ -2,8 +2,6 @@ mod transactions;
 
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use milena_config::{BrokerConfig, Settings};
 use milena_coordinator::group::{Groups, Join, Reply, Request};
 use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_protocol::Uuid;
@@ -12,13 +10,14 @@ use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartit
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, SyncGroupRequest};
+use milena_runtime::Env;
 
-use super::{Answer, Arc, CoordinatorEngine, ErrorCode, Perform, Shard, Shared};
+use super::{Arc, CoordinatorEngine, CoordinatorResponse, ErrorCode, Perform, Shard, Shared};
 use crate::coordinators::alarm::Alarm;
 use crate::coordinators::load::load;
-use crate::services::MetadataCache;
-use crate::test_image::{id, image, topic};
-use crate::test_partitions::{settings, topic_on};
+use crate::metadata_cache::MetadataCache;
+use milena_replica::testing::image::{id, image, topic};
+use milena_replica::testing::partitions::{EPOCH, led_by, settings, topic_on};
 
 /// An engine on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
 struct World<E: CoordinatorEngine> {
@@ -29,18 +28,11 @@ struct World<E: CoordinatorEngine> {
 
 impl<E: CoordinatorEngine> World<E> {
     fn with(overrides: &[&str], perform: Perform<E>) -> Self {
-        let mut settings = Settings::new();
-        for text in overrides {
-            settings.override_flag(text).unwrap();
-        }
-        let live = Arc::new(MetadataCache {
-            image: ArcSwap::from_pointee(image(topic("t", 1, &[&[1]])).into()),
-            config: ArcSwap::from_pointee(BrokerConfig::load(&settings).unwrap()),
-            voting: Default::default(),
-        });
+        let metadata = MetadataCache::for_test(image(topic("t", 1, &[&[1]])), overrides);
         let (disk, clock) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)));
         let partition = topic_on(&disk, &[&[]]).topics().by_name("t").unwrap().partition(0).cloned().unwrap();
-        let shared = Arc::new(Shared { live, clock: Arc::<SimClock>::clone(&clock), alarm: Alarm::default() });
+        let shared =
+            Arc::new(Shared { metadata, env: Env::threaded(clock.clone(), disk.clone()), alarm: Alarm::default() });
         let shard = Shard::new(partition, shared, perform);
         load(&shard);
         Self { disk, clock, shard }
@@ -70,7 +62,7 @@ impl World<Groups> {
         Self::with(overrides, Arc::new(|_, never| match never {}))
     }
 
-    fn join(&self, group: &str) -> Answer<Reply> {
+    fn join(&self, group: &str) -> CoordinatorResponse<Reply> {
         let request = JoinGroupRequest {
             group_id: group.into(),
             session_timeout_ms: 10_000,
@@ -85,7 +77,7 @@ impl World<Groups> {
     }
 
     /// Sends the leader's SyncGroup, which assigns `a` to every member.
-    fn sync(&self, joined: &JoinGroupResponse<'_>) -> Answer<Reply> {
+    fn sync(&self, joined: &JoinGroupResponse<'_>) -> CoordinatorResponse<Reply> {
         let assignments = joined.members.iter().map(|member| SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),
             assignment: b"a"[..].into(),
@@ -99,14 +91,14 @@ impl World<Groups> {
         }))
     }
 
-    fn commit(&self, topic_id: Uuid, committed_offset: i64) -> Answer<Reply> {
+    fn commit(&self, topic_id: Uuid, committed_offset: i64) -> CoordinatorResponse<Reply> {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
         let topics = vec![OffsetCommitRequestTopic { name: "t".into(), topic_id, partitions }];
         let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
         self.shard.request(Request::Commit { request, version: 9 })
     }
 
-    fn fetch(&self) -> Answer<Reply> {
+    fn fetch(&self) -> CoordinatorResponse<Reply> {
         let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
         self.shard.request(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX })
     }
@@ -123,16 +115,16 @@ impl<E: CoordinatorEngine> Drop for World<E> {
     }
 }
 
-fn waits<R>(answer: &Answer<R>) -> bool {
-    matches!(answer, Answer::Later(answer) if answer.is_empty())
+fn waits<R>(response: &CoordinatorResponse<R>) -> bool {
+    matches!(response, CoordinatorResponse::Later(response) if response.is_empty())
 }
 
-fn get<R>(answer: Answer<R>) -> Result<R, ErrorCode> {
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(answer.get())
+fn get<R>(response: CoordinatorResponse<R>) -> Result<R, ErrorCode> {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(response.get())
 }
 
 #[test]
-fn who_asks_during_the_load_is_told_to_come_again() {
+fn a_request_during_the_load_gets_load_in_progress() {
     let mut world = World::new(&[]);
     world.commit(id(1), 5);
     world.unload();
@@ -148,6 +140,14 @@ fn a_load_that_finds_no_descriptor_is_retried() {
     world.commit(id(1), 5);
     world.unload();
     world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on: StepKind::Read, path_contains: ".log".into(), times: 2 });
+    for _ in 0..2 {
+        load(&world.shard);
+        assert_eq!(
+            (world.offset(), world.shard.take_due_retry()),
+            (Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), false)
+        );
+        assert!(world.advance(100).is_some() && world.shard.take_due_retry());
+    }
     load(&world.shard);
     assert_eq!(world.offset(), Ok(Some(5)));
 }
@@ -163,17 +163,17 @@ fn a_topic_that_is_deleted_during_the_load_loses_its_offsets() {
 }
 
 #[test]
-fn a_topic_that_was_made_anew_before_the_load_has_no_offsets() {
+fn a_topic_recreated_before_the_load_has_no_offsets() {
     let mut world = World::new(&[]);
     world.commit(id(1), 5);
     world.unload();
-    world.shard.shared.live.image.store(Arc::new(image(topic("t", 2, &[&[1]])).into()));
+    world.shard.shared.metadata.publish(image(topic("t", 2, &[&[1]])), 0);
     load(&world.shard);
     assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), 2));
 }
 
 #[test]
-fn who_waits_when_the_engine_ends_is_sent_elsewhere() {
+fn pending_requests_get_not_coordinator_when_the_engine_stops() {
     let world = World::new(&[]);
     world.stall();
     let waiting = world.commit(id(1), 5);
@@ -182,7 +182,7 @@ fn who_waits_when_the_engine_ends_is_sent_elsewhere() {
 }
 
 #[test]
-fn each_request_waits_for_a_stalled_sync_until_its_own_commit_timeout() {
+fn each_request_waits_for_a_stalled_fsync_until_its_own_commit_timeout() {
     let world = World::new(&["offsets.commit.timeout.ms=700"]);
     world.stall();
     let (early, read) = (world.commit(id(1), 5), world.fetch());
@@ -209,18 +209,37 @@ fn a_follower_that_waits_already_times_out_with_its_leader_and_the_assignment_co
     assert_eq!([&leads, &follows, &stranger].map(waits), [true; 3]);
     world.advance(1);
     assert_eq!([&leads, &follows, &stranger].map(waits), [false, false, true]);
-    assert_eq!([leads, follows].map(|answer| get(answer).err()), [Some(ErrorCode::COORDINATOR_NOT_AVAILABLE); 2]);
+    assert_eq!([leads, follows].map(|response| get(response).err()), [Some(ErrorCode::COORDINATOR_NOT_AVAILABLE); 2]);
     world.disk.release(StepKind::Sync);
     let Ok(Reply::Sync(synced)) = get(world.sync(&follower)) else { panic!("another answer") };
     assert_eq!((synced.error_code, &synced.assignment[..]), (0, &b"a"[..]));
 }
 
 #[test]
-fn offsets_are_kept_for_the_minutes_that_the_broker_says() {
+fn offsets_expire_after_offsets_retention_minutes() {
     let world = World::new(&["offsets.retention.minutes=2", "offsets.retention.check.interval.ms=1"]);
     world.commit(id(1), 5);
     world.advance(119_999);
     assert_eq!(world.offset(), Ok(Some(5)));
     world.advance(1);
     assert_eq!(world.offset(), Ok(None));
+}
+
+#[test]
+fn a_shard_ends_with_its_leader_epoch_and_the_next_one_waits_for_the_high_watermark() {
+    let mut world = World::new(&[]);
+    let partition = Arc::clone(&world.shard.partition);
+    partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
+    let commit = world.commit(id(1), 7);
+    assert!(matches!(commit, CoordinatorResponse::Later(_)), "broker 2 lacks the record");
+
+    partition.apply_leadership(&led_by(1, EPOCH + 1, &[1, 2])).unwrap();
+    assert_eq!(get(commit).err(), Some(ErrorCode::NOT_COORDINATOR));
+    assert_eq!(get(world.commit(id(1), 8)).err(), Some(ErrorCode::NOT_COORDINATOR));
+
+    world.unload();
+    load(&world.shard);
+    assert_eq!(world.offset(), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    partition.apply_leadership(&led_by(1, EPOCH + 1, &[1])).unwrap();
+    assert_eq!(world.offset(), Ok(Some(7)));
 }

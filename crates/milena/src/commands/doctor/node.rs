@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
-use milena_broker::broker::check_supported;
 use milena_config::BrokerConfig;
 use milena_io::{Disk, RealDisk};
 use milena_log::{DirKind, PartitionDirName};
+use milena_node::check_supported;
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
 

@@ -6,7 +6,7 @@ use milena_coordinator::transaction::{Effect, End, Init, Producer, Reply, Reques
 use milena_io::StepKind;
 use milena_protocol::ErrorCode;
 
-use super::{Answer, World, get, waits};
+use super::{CoordinatorResponse, World, get, waits};
 
 const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
 
@@ -19,31 +19,31 @@ impl World<Transactions> {
         (world, effects)
     }
 
-    fn init(&self, id: &str, timeout_ms: i32) -> Answer<Reply> {
+    fn init(&self, id: &str, timeout_ms: i32) -> CoordinatorResponse<Reply> {
         self.shard.request(Request::Init(Init { id, timeout_ms, expected: None, fresh_id: Some(PRODUCER.id) }))
     }
 
-    fn add(&self) -> Answer<Reply> {
+    fn add(&self) -> CoordinatorResponse<Reply> {
         let partitions = &[("t".into(), 0)];
         self.shard.request(Request::Add { id: "x", producer: PRODUCER, partitions, client_version: 0 })
     }
 
-    fn verify(&self) -> Answer<Reply> {
+    fn verify(&self) -> CoordinatorResponse<Reply> {
         self.shard.request(Request::Verify { id: "x", producer: PRODUCER, partitions: &[("t".into(), 0)] })
     }
 
-    fn end(&self, committed: bool) -> Answer<Reply> {
+    fn end(&self, committed: bool) -> CoordinatorResponse<Reply> {
         let end = End { id: "x", producer: PRODUCER, committed, client_version: 0, fresh_id: None };
         self.shard.request(Request::End(end))
     }
 
     #[track_caller]
-    fn times_out_in(&self, ms: u64, answer: Answer<Reply>) {
+    fn times_out_in(&self, ms: u64, response: CoordinatorResponse<Reply>) {
         self.advance(ms - 1);
-        assert!(waits(&answer), "answered too early");
+        assert!(waits(&response), "responded too early");
         self.advance(1);
-        assert!(!waits(&answer), "still waits");
-        assert_eq!(get(answer), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        assert!(!waits(&response), "still waits");
+        assert_eq!(get(response), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
     }
 
     /// The state of `x` when all is committed.
@@ -55,7 +55,7 @@ impl World<Transactions> {
 }
 
 #[test]
-fn a_producer_waits_for_the_timeout_that_it_asks_for_whoever_came_before() {
+fn a_producer_waits_for_its_own_transaction_timeout() {
     let (world, _) = World::initialized();
     world.stall();
     let (patient, hasty) = (world.init("x", 900), world.init("y", 200));
@@ -75,7 +75,7 @@ fn a_successor_waits_for_the_timeout_of_the_transaction_that_it_aborts() {
 }
 
 #[test]
-fn a_partition_whose_adding_timed_out_belongs_to_the_transaction_after_the_sync() {
+fn a_partition_whose_adding_timed_out_belongs_to_the_transaction_after_the_fsync() {
     let (world, _) = World::initialized();
     world.stall();
     world.times_out_in(700, world.add());
@@ -86,7 +86,7 @@ fn a_partition_whose_adding_timed_out_belongs_to_the_transaction_after_the_sync(
 }
 
 #[test]
-fn an_end_that_timed_out_stands_and_gets_its_markers_after_the_sync() {
+fn an_end_txn_that_timed_out_gets_its_markers_after_the_fsync() {
     let (world, effects) = World::initialized();
     world.add();
     world.stall();

@@ -1,0 +1,218 @@
+//! Routes frames to handlers: looks up the API, and checks the version and the access rule.
+
+use std::sync::Arc;
+
+use milena_net::{Frames, Outgoing, Peer, Replies, Service};
+use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
+use milena_protocol::{ApiKey, ErrorCode, reused};
+use milena_runtime::{Fatal, FatalErrors, ThreadPool};
+
+use crate::access::Authorizer;
+use crate::error::RequestError;
+use crate::header::{Header, write_response};
+use crate::registry::{ApiSpec, ListenerKind, Route, Serve};
+use crate::request::{Call, OwnedRequest};
+use crate::request_log;
+use crate::session::{Principal, Session};
+
+/// Limit on the requests that a batched handler gets together.
+const MAX_BATCHED_REQUESTS: usize = 256;
+
+/// Serves the requests of one kind of listener.
+pub struct Dispatch {
+    /// By API key.
+    apis: Vec<Option<BoundApi>>,
+    authorizer: Option<Arc<dyn Authorizer>>,
+    /// For large requests.
+    workers: ThreadPool,
+    fatal: FatalErrors,
+}
+
+struct BoundApi {
+    /// Its versions include the unstable one if that is enabled.
+    spec: ApiSpec,
+    is_batched: bool,
+    handler: Box<dyn Serve>,
+}
+
+impl Dispatch {
+    /// Gives each route's handler its state from `services`. `unstable` enables unstable API versions.
+    ///
+    /// # Panics
+    /// If a route is for another kind of listener, or two have the same key.
+    pub fn new<S>(
+        listener: ListenerKind,
+        routes: Vec<Route<S>>,
+        services: &S,
+        unstable: bool,
+        workers: ThreadPool,
+        fatal: FatalErrors,
+    ) -> Self {
+        let mut apis: Vec<Option<BoundApi>> = Vec::new();
+        for Route { mut spec, is_batched, bind } in routes {
+            let (key, index) = (spec.key, spec.key.0 as usize);
+            assert_eq!(spec.listener, listener, "{key} is in the wrong registry");
+            spec.versions = *spec.versions.start()..=spec.newest(unstable);
+            apis.resize_with(apis.len().max(index + 1), || None);
+            let earlier = apis[index].replace(BoundApi { spec, is_batched, handler: bind(services) });
+            assert!(earlier.is_none(), "{key} is registered twice");
+        }
+        Self { apis, authorizer: None, workers, fatal }
+    }
+
+    /// Checks the APIs' access rules with `authorizer`.
+    #[must_use]
+    pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
+        Self { authorizer: Some(authorizer), ..self }
+    }
+
+    /// Serves a request that has no connection of its own: one from this process, or from an Envelope. Only
+    /// [`Handler::Later`](crate::Handler::Later) APIs can be called so.
+    ///
+    /// # Errors
+    /// Those that would close a connection.
+    pub async fn call(&self, request: OwnedRequest) -> Result<Outgoing, RequestError> {
+        let Call { header: Header { key, version, .. }, session, .. } = request.call();
+        let api = self.admit(key, version, session)?;
+        api.handler.call(request).ok_or(RequestError::Unsupported { key: key.0, version })?.await
+    }
+
+    /// The API that serves a request. This is the only way to a handler.
+    #[inline]
+    fn admit(&self, key: ApiKey, version: i16, session: &Session) -> Result<&BoundApi, RequestError> {
+        let api = self.find(key).filter(|api| api.spec.versions.contains(&version));
+        match api {
+            Some(api) if api.spec.access.admits(session, self.authorizer.as_deref()) => Ok(api),
+            Some(_) => Err(RequestError::Denied(key)),
+            None => Err(RequestError::Unsupported { key: key.0, version }),
+        }
+    }
+
+    #[inline]
+    fn find(&self, key: ApiKey) -> Option<&BoundApi> {
+        self.apis.get(usize::try_from(key.0).ok()?)?.as_ref()
+    }
+
+    /// Serves the first frame, and with it the following ones of the same batched API.
+    fn serve_next(
+        &self,
+        frames: &mut Frames<'_>,
+        session: &Arc<Session>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError> {
+        let Some(frame) = frames.take() else { return Ok(()) };
+        let admitted = key_and_version(frame).map(|(key, version)| self.admit(key, version, session));
+        if let Some(Ok(api)) = admitted
+            && api.is_batched
+        {
+            let is_same = |(key, version)| key == api.spec.key && api.spec.versions.contains(&version);
+            let mut taken = reused!(&'static mut [u8]);
+            taken.push(frame);
+            while taken.len() < MAX_BATCHED_REQUESTS && frames.peek().and_then(key_and_version).is_some_and(is_same) {
+                taken.extend(frames.take());
+            }
+            return api.handler.serve_batch(&mut taken, session, replies);
+        }
+        let (mut header, body_at) = Header::parse(frame)?;
+        if request_log::is_enabled() {
+            header.logged = Some(header.begin_logging(frame.len(), session));
+        }
+        let call = Call { header, body: &frame[body_at..], session, claim: None };
+        match admitted.expect("a header has a key and a version") {
+            Ok(api) => api.handler.serve(&call, &self.workers, replies),
+            Err(error) => match self.find(call.header.key).filter(|api| api.spec.key == ApiKey::API_VERSIONS) {
+                Some(api) => replies.try_ready(|out| unsupported_api_versions(&call, &api.spec, out)),
+                None => Err(error),
+            },
+        }
+    }
+}
+
+#[inline]
+fn key_and_version(frame: &[u8]) -> Option<(ApiKey, i16)> {
+    let &[k0, k1, v0, v1] = frame.first_chunk()?;
+    Some((ApiKey(i16::from_be_bytes([k0, k1])), i16::from_be_bytes([v0, v1])))
+}
+
+/// Responds to an unsupported version of ApiVersions with a v0 response that lists only that API, so that the client can
+/// retry.
+fn unsupported_api_versions(call: &Call<'_>, spec: &ApiSpec, out: &mut Outgoing) -> Result<(), RequestError> {
+    let api = ApiVersion { api_key: spec.key.0, min_version: spec.advertised_min, max_version: *spec.versions.end() };
+    let response =
+        ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION.0, api_keys: vec![api], ..Default::default() };
+    write_response(&Header { version: 0, ..call.header.detached() }, out, &response).map(drop)
+}
+
+impl Service for Dispatch {
+    type Session = Arc<Session>;
+
+    fn connect(&self, peer: &Peer) -> Arc<Session> {
+        // Every listener is PLAINTEXT.
+        Arc::new(Session { peer: peer.clone(), principal: Some(Principal::ANONYMOUS) })
+    }
+
+    fn serve(&self, session: &mut Arc<Session>, frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
+        if let Err(error) = self.serve_next(frames, session, replies) {
+            replies.close(error.to_string());
+        }
+    }
+
+    fn disconnect(&self, _session: Arc<Session>) {}
+
+    fn reactor_failed(&self) {
+        self.fatal.report(Fatal::Panic { thread: "reactor".into() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_runtime::Env;
+
+    use super::*;
+    use crate::{Access, Api, Handler, Operation};
+
+    struct OnlyDescribe;
+
+    impl Authorizer for OnlyDescribe {
+        fn allows_on_cluster(&self, _: &Principal, operation: Operation) -> bool {
+            operation == Operation::Describe
+        }
+    }
+
+    fn dispatch() -> Dispatch {
+        let route = |key, access| {
+            let handler = Handler::Later(|_, ()| Box::pin(async { Ok(Outgoing::new()) }));
+            Api::new(key, 1..=1, ListenerKind::Broker, access, handler).route()
+        };
+        let batched = Handler::Batched(|_, _, (), _| Ok(()));
+        let routes = vec![
+            Api::new(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, Access::PerResource, batched).route(),
+            route(ApiKey::API_VERSIONS, Access::PreAuth),
+            route(ApiKey::DESCRIBE_LOG_DIRS, Access::Cluster(Operation::Describe)),
+            route(ApiKey::ALTER_REPLICA_LOG_DIRS, Access::Cluster(Operation::Alter)),
+        ];
+        let env = Env::real();
+        Dispatch::new(ListenerKind::Broker, routes, &(), false, env.pool("worker", 1), env.fatal().clone())
+    }
+
+    /// Which of the four APIs a principal is admitted to.
+    fn admitted(dispatch: &Dispatch, principal: Option<Principal>) -> [bool; 4] {
+        let address = ([127, 0, 0, 1], 1).into();
+        let peer = Peer { id: 0, listener: "L".into(), local: address, remote: address, reactor: 0 };
+        let session = Session { peer, principal };
+        [ApiKey::API_VERSIONS, ApiKey::PRODUCE, ApiKey::DESCRIBE_LOG_DIRS, ApiKey::ALTER_REPLICA_LOG_DIRS]
+            .map(|key| dispatch.admit(key, 1, &session).is_ok())
+    }
+
+    #[test]
+    fn before_authentication_only_pre_auth_apis_are_admitted_and_produce_is_not() {
+        assert_eq!(admitted(&dispatch(), None), [true, false, false, false]);
+    }
+
+    #[test]
+    fn cluster_operations_are_checked_if_there_is_an_authorizer() {
+        assert_eq!(admitted(&dispatch(), Some(Principal::ANONYMOUS)), [true; 4]);
+        let checked = dispatch().with_authorizer(Arc::new(OnlyDescribe));
+        assert_eq!(admitted(&checked, Some(Principal::ANONYMOUS)), [true, true, true, false]);
+    }
+}

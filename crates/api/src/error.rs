@@ -1,0 +1,43 @@
+//! Errors that close a connection.
+
+use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode};
+
+/// Why a request gets no response and its connection is closed.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// The bytes are not a request.
+    #[error("malformed request: {0}")]
+    Malformed(#[from] DecodeError),
+    /// The API or its version is not supported.
+    #[error("api key {key} version {version} is not supported")]
+    Unsupported {
+        /// The requested API key.
+        key: i16,
+        /// The requested version.
+        version: i16,
+    },
+    /// The response can't be represented in the request's version.
+    #[error("response can't be encoded: {0}")]
+    Encode(#[from] EncodeError),
+    /// The request has an ACL element of type UNKNOWN, which Apache Kafka can't parse.
+    #[error("an element of an ACL is UNKNOWN")]
+    UnknownElement,
+    /// The response would exceed the size limit.
+    #[error("the response would be larger than {limit} bytes")]
+    TooLong {
+        /// The limit, in bytes.
+        limit: usize,
+    },
+    /// A Produce request with acks=0 failed. Closing the connection is the only way to report it.
+    #[error("a produce request with acks=0 failed: {0}")]
+    SilentFailure(&'static str),
+    /// The handler's thread panicked, or the broker is stopping.
+    #[error("the request was abandoned")]
+    Abandoned,
+    /// The connection is not authenticated, or its principal may not use the API.
+    #[error("access to {0} is denied")]
+    Denied(ApiKey),
+    /// The controller did not handle a forwarded request.
+    #[error("the request can't be forwarded to the controller: {0}")]
+    Forwarding(ErrorCode),
+}

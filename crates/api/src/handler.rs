@@ -1,0 +1,83 @@
+//! The kinds of handlers, and how each gets the state that it uses.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use milena_net::{Outgoing, Pipelining, Replies, Reply};
+use milena_runtime::ThreadPool;
+
+use crate::error::RequestError;
+use crate::request::{Call, OwnedRequest};
+use crate::session::Session;
+
+/// The future of an asynchronous handler, with the response frame. It stays on its reactor.
+pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Outgoing, RequestError>>>>;
+
+type Respond<C> = fn(&Call<'_>, &C, &mut Outgoing) -> Result<(), RequestError>;
+type ServeBatch<C> = fn(&mut [&mut [u8]], &Arc<Session>, &C, &mut Replies<'_>) -> Result<(), RequestError>;
+
+/// How an API is served. `C` is the state that the handler uses.
+pub enum Handler<C> {
+    /// Responds immediately from memory, reading the frame in the receive buffer. A large request runs on a `worker`
+    /// thread.
+    Now(Respond<C>),
+    /// Asynchronous, with its own copy of the frame. Later requests on the connection wait.
+    Later(fn(OwnedRequest, C) -> HandlerFuture),
+    /// Responds immediately or later, as the handler decides.
+    MaybeDeferred(fn(&Call<'_>, &C, &mut Replies<'_>) -> Result<(), RequestError>),
+    /// Takes the frames of consecutive requests from one wake-up together, and gives each a reply.
+    Batched(ServeBatch<C>),
+}
+
+/// State that a handler takes from the listener's services `S`, once at startup. Tuples combine several.
+pub trait FromServices<S>: Clone + Send + Sync + 'static {
+    /// Takes the state.
+    fn from_services(services: &S) -> Self;
+}
+
+macro_rules! tuples {
+    ($(($($part:ident),*))*) => {$(
+        impl<S, $($part: FromServices<S>),*> FromServices<S> for ($($part,)*) {
+            #[allow(clippy::unused_unit, reason = "the empty tuple")]
+            fn from_services(_services: &S) -> Self {
+                ($($part::from_services(_services),)*)
+            }
+        }
+    )*};
+}
+
+tuples!(()(A, B)(A, B, C));
+
+/// Responds when `response` completes. Later requests on the connection wait until then.
+pub fn later(response: impl Future<Output = Result<Reply, RequestError>> + 'static, replies: &mut Replies<'_>) {
+    let reply = async move { response.await.unwrap_or_else(|error| Reply::close(error.to_string())) };
+    replies.later(reply, Pipelining::Hold);
+}
+
+/// Like [`later`], for a response that is a whole frame.
+pub fn defer(response: HandlerFuture, replies: &mut Replies<'_>) {
+    later(async move { response.await.map(Reply::frame) }, replies);
+}
+
+/// Runs a handler on one of `threads`, for a request that reads files, takes many locks or is large.
+pub fn run_on<C: Clone + Send + 'static>(
+    threads: &ThreadPool,
+    request: OwnedRequest,
+    state: &C,
+    respond: Respond<C>,
+) -> HandlerFuture {
+    let (threads, state) = (threads.clone(), state.clone());
+    Box::pin(async move {
+        let response = threads.call(move || frame(|out| respond(&request.call(), &state, out)));
+        response.await.ok_or(RequestError::Abandoned)?
+    })
+}
+
+/// Builds a deferred response.
+///
+/// # Errors
+/// Those of `write`.
+pub fn frame(write: impl FnOnce(&mut Outgoing) -> Result<(), RequestError>) -> Result<Outgoing, RequestError> {
+    let mut out = Outgoing::new();
+    write(&mut out).map(|()| out)
+}

@@ -1,0 +1,150 @@
+//! A listener's table of APIs. ApiVersions and dispatch read the same table, so the advertised APIs are the served ones.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use milena_net::Replies;
+use milena_protocol::ApiKey;
+use milena_runtime::ThreadPool;
+
+use crate::access::Access;
+use crate::error::RequestError;
+use crate::handler::{FromServices, Handler, HandlerFuture, defer, run_on};
+use crate::request::{Call, OwnedRequest};
+use crate::session::Session;
+
+/// The kind of listener that serves an API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListenerKind {
+    /// For clients and other brokers.
+    Broker,
+    /// One of `controller.listener.names`.
+    Controller,
+}
+
+/// Everything about an API but its handler.
+#[derive(Debug, Clone)]
+pub struct ApiSpec {
+    /// The API key.
+    pub key: ApiKey,
+    /// The stable versions that are served.
+    pub versions: RangeInclusive<i16>,
+    /// An unstable newest version, served only with `unstable.api.versions.enable`.
+    pub unstable: Option<i16>,
+    /// The lowest version that ApiVersions advertises. Differs from the served one only for Produce, where a higher
+    /// minimum makes old librdkafka versions disable compression.
+    pub advertised_min: i16,
+    /// Where it is served.
+    pub listener: ListenerKind,
+    /// Who may use it.
+    pub access: Access,
+}
+
+impl ApiSpec {
+    /// The newest served version. `unstable` is whether unstable versions are enabled.
+    pub fn newest(&self, unstable: bool) -> i16 {
+        self.unstable.filter(|_| unstable).unwrap_or(*self.versions.end())
+    }
+}
+
+/// One API with its handler, which uses the state `C`.
+pub struct Api<C> {
+    /// The API.
+    pub spec: ApiSpec,
+    handler: Handler<C>,
+}
+
+impl<C> Api<C> {
+    /// An API whose served versions are all stable and advertised.
+    pub const fn new(
+        key: ApiKey,
+        versions: RangeInclusive<i16>,
+        listener: ListenerKind,
+        access: Access,
+        handler: Handler<C>,
+    ) -> Self {
+        let advertised_min = *versions.start();
+        Self { spec: ApiSpec { key, versions, unstable: None, advertised_min, listener, access }, handler }
+    }
+
+    /// The same API with an unstable newest version.
+    pub const fn unstable(mut self, version: i16) -> Self {
+        self.spec.unstable = Some(version);
+        self
+    }
+
+    /// The same API, advertised from `min` on.
+    pub const fn advertised_from(mut self, min: i16) -> Self {
+        self.spec.advertised_min = min;
+        self
+    }
+
+    /// The API as a line in the registry of a listener with the services `S`.
+    pub fn route<S>(self) -> Route<S>
+    where
+        C: FromServices<S>,
+    {
+        let Self { spec, handler } = self;
+        let is_batched = matches!(handler, Handler::Batched(_));
+        Route { spec, is_batched, bind: Box::new(|services| Box::new((handler, C::from_services(services)))) }
+    }
+}
+
+type Bind<S> = Box<dyn FnOnce(&S) -> Box<dyn Serve>>;
+
+/// One line of a registry.
+pub struct Route<S> {
+    /// The API.
+    pub spec: ApiSpec,
+    pub(crate) is_batched: bool,
+    pub(crate) bind: Bind<S>,
+}
+
+/// A handler together with its state.
+pub(crate) trait Serve: Send + Sync {
+    /// Serves one request of a connection.
+    fn serve(&self, call: &Call<'_>, workers: &ThreadPool, replies: &mut Replies<'_>) -> Result<(), RequestError>;
+
+    /// Serves consecutive requests of a batched API.
+    fn serve_batch(
+        &self,
+        frames: &mut [&mut [u8]],
+        session: &Arc<Session>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError>;
+
+    /// Serves a request without a connection; `None` if the handler needs one.
+    fn call(&self, request: OwnedRequest) -> Option<HandlerFuture>;
+}
+
+impl<C: Clone + Send + Sync + 'static> Serve for (Handler<C>, C) {
+    fn serve(&self, call: &Call<'_>, workers: &ThreadPool, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+        let (handler, state) = self;
+        let response = match *handler {
+            Handler::Now(respond) if !call.is_long() => return replies.try_ready(|out| respond(call, state, out)),
+            Handler::MaybeDeferred(serve) => return serve(call, state, replies),
+            Handler::Now(respond) => run_on(workers, OwnedRequest::new(call, replies), state, respond),
+            Handler::Later(serve) => serve(OwnedRequest::new(call, replies), state.clone()),
+            Handler::Batched(_) => unreachable!("dispatch passes the requests of a batched API together"),
+        };
+        defer(response, replies);
+        Ok(())
+    }
+
+    fn serve_batch(
+        &self,
+        frames: &mut [&mut [u8]],
+        session: &Arc<Session>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError> {
+        let (Handler::Batched(serve), state) = self else { unreachable!("the API is not batched") };
+        serve(frames, session, state, replies)
+    }
+
+    fn call(&self, request: OwnedRequest) -> Option<HandlerFuture> {
+        match self {
+            (Handler::Later(serve), state) => Some(serve(request, state.clone())),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! ApiVersions. v1: throttle time. v3: flexible, client software, features. v4: features with minimum level 0. v5: the
+//! cluster and node that the client expects.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use milena_metadata::{Image, KRAFT_VERSION, features};
+use milena_net::Outgoing;
+use milena_protocol::messages::ApiVersionsRequest;
+use milena_protocol::messages::api_versions_response::{
+    ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+};
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
+
+use crate::metadata_cache::MetadataCache;
+use crate::metadata_cache::NodeIdentity;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, ApiSpec, Handler};
+use milena_api::{Call, RequestError};
+
+/// Lists the supported API versions and features.
+pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
+    Api::new(ApiKey::API_VERSIONS, 0..=5, ListenerKind::Broker, Access::PreAuth, Handler::Now(handle));
+
+/// First version with the client's software name and version.
+const FIRST_SOFTWARE_VERSION: i16 = 3;
+/// First version whose clients accept a feature with minimum level 0.
+const FIRST_LEVEL_0_VERSION: i16 = 4;
+
+fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: ApiVersionsRequest<'_> = call.request()?;
+    let version = call.header.version;
+    if let Err(error) = check(&request, version, &metadata.node) {
+        return call.respond(out, &ApiVersionsResponse { error_code: error.0, ..Default::default() });
+    }
+    let image = metadata.image();
+    let body = image.encoded_api_versions(version, || {
+        let unstable = metadata.config().unstable_api_versions_enable();
+        let mut writer = Writer::new();
+        response(version, &image, image.kraft_version, unstable).encode(&mut writer, version)?;
+        Ok(writer.into_bytes().into())
+    })?;
+    // The response header is just the correlation id, in every version.
+    out.bytes.extend_from_slice(&call.header.correlation_id.to_be_bytes());
+    out.bytes.extend_from_slice(body);
+    if let Some(logged) = &call.header.logged {
+        logged.responded(|visit| visit(ErrorCode::NONE.0));
+    }
+    Ok(())
+}
+
+/// Validates the client's software name and version, and the cluster and node it expects. The cluster id and node id
+/// must be both set or both unset.
+fn check(request: &ApiVersionsRequest<'_>, version: i16, node: &NodeIdentity) -> Result<(), ErrorCode> {
+    if version < FIRST_SOFTWARE_VERSION {
+        return Ok(());
+    }
+    if !is_software_word(&request.client_software_name) || !is_software_word(&request.client_software_version) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    match (&request.cluster_id, request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
+        (Some(cluster), id) if *cluster == node.cluster_id && id == node.id => Ok(()),
+        _ => Err(ErrorCode::REBOOTSTRAP_REQUIRED),
+    }
+}
+
+/// ASCII letters and digits, with `-` and `.` allowed except at either end.
+fn is_software_word(word: &str) -> bool {
+    let word = word.as_bytes();
+    let is_edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+    let is_inner = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    is_edge(word.first()) && is_edge(word.last()) && word.iter().all(is_inner)
+}
+
+fn response<'r>(version: i16, image: &'r Image, kraft_version: i16, unstable: bool) -> ApiVersionsResponse<'r> {
+    let finalized = |(name, level): (&'r str, i16)| FinalizedFeatureKey {
+        name: Cow::Borrowed(name),
+        max_version_level: level,
+        min_version_level: level,
+    };
+    let kraft = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
+    ApiVersionsResponse {
+        api_keys: crate::handlers::apis().iter().map(|api| advertised(api, unstable)).collect(),
+        supported_features: supported_features(version),
+        finalized_features_epoch: image.provenance().last_contained_offset,
+        finalized_features: image.features().iter().chain(kraft).map(finalized).collect(),
+        ..Default::default()
+    }
+}
+
+fn advertised(api: &ApiSpec, unstable: bool) -> ApiVersion {
+    ApiVersion { api_key: api.key.0, min_version: api.advertised_min, max_version: api.newest(unstable) }
+}
+
+/// Supported features. Older clients mistake a minimum level of 0 for a missing one and fail, so such features are
+/// omitted for them.
+fn supported_features(version: i16) -> Vec<SupportedFeatureKey<'static>> {
+    let is_listed = |min: i16| min > 0 || version >= FIRST_LEVEL_0_VERSION;
+    let listed = features().iter().filter(|feature| is_listed(feature.min));
+    listed
+        .map(|feature| SupportedFeatureKey {
+            name: Cow::Borrowed(feature.name),
+            min_version: feature.min,
+            max_version: feature.max,
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node() -> NodeIdentity {
+        NodeIdentity { id: 1, cluster_id: "c".into() }
+    }
+
+    fn request(software: &'static str, cluster: Option<&'static str>, node_id: i32) -> ApiVersionsRequest<'static> {
+        ApiVersionsRequest {
+            client_software_name: software.into(),
+            client_software_version: "1.0".into(),
+            cluster_id: cluster.map(Cow::Borrowed),
+            node_id,
+        }
+    }
+
+    #[test]
+    fn software_is_named_by_letters_digits_and_inner_dots_and_dashes() {
+        for good in ["a", "apache-kafka-java", "x.y", "9"] {
+            assert_eq!(check(&request(good, None, -1), 3, &node()), Ok(()), "{good}");
+        }
+        for bad in ["", "-a", "a.", "a b", "\u{e9}"] {
+            assert_eq!(check(&request(bad, None, -1), 3, &node()), Err(ErrorCode::INVALID_REQUEST), "{bad}");
+        }
+        assert_eq!(check(&request("", None, -1), 2, &node()), Ok(()));
+    }
+
+    #[test]
+    fn cluster_and_node_come_together_and_must_be_this_one() {
+        let check = |cluster, id| check(&request("a", cluster, id), 5, &node());
+        assert_eq!(check(Some("c"), 1), Ok(()));
+        assert_eq!(check(Some("c"), 2), Err(ErrorCode::REBOOTSTRAP_REQUIRED));
+        assert_eq!(check(Some("d"), 1), Err(ErrorCode::REBOOTSTRAP_REQUIRED));
+        assert_eq!(check(Some("c"), -1), Err(ErrorCode::INVALID_REQUEST));
+        assert_eq!(check(None, 1), Err(ErrorCode::INVALID_REQUEST));
+    }
+
+    #[test]
+    fn a_feature_of_level_0_is_listed_from_version_4_on() {
+        let names = |version| supported_features(version).iter().map(|f| f.name.to_string()).collect::<Vec<_>>();
+        assert_eq!(names(3), ["metadata.version"]);
+        assert_eq!(names(4).len(), features().len());
+    }
+
+    #[test]
+    fn every_api_is_listed_with_its_versions() {
+        let image = Image::default();
+        let response = response(4, &image, 1, false);
+        let listed = |key: ApiKey| {
+            response.api_keys.iter().find(|api| api.api_key == key.0).map(|a| (a.min_version, a.max_version))
+        };
+        assert_eq!(listed(ApiKey::PRODUCE), Some((0, 13)));
+        assert_eq!(listed(ApiKey::API_VERSIONS), Some((0, 5)));
+        assert!(response.api_keys.is_sorted_by_key(|api| api.api_key));
+        assert_eq!(response.finalized_features.len(), 1);
+    }
+}

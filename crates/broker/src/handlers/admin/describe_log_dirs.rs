@@ -1,0 +1,137 @@
+//! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use milena_api::run_on;
+use milena_log::Log;
+use milena_net::Outgoing;
+use milena_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use milena_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+use rustc_hash::FxHashSet;
+
+use crate::handlers::services::Readers;
+use milena_api::{Access, ListenerKind, Operation};
+use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Call, OwnedRequest, RequestError};
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
+use milena_replica::replicas::Topics;
+use milena_replica::storage::Storage;
+
+type State = (Arc<Replicas>, Arc<Storage>, Readers);
+
+/// Reports each log directory's space and the sizes of its replicas.
+pub(in crate::handlers) const API: Api<State> = Api::new(
+    ApiKey::DESCRIBE_LOG_DIRS,
+    1..=5,
+    ListenerKind::Broker,
+    Access::Cluster(Operation::Describe),
+    Handler::Later(serve),
+);
+
+/// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken.
+fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
+    let (.., Readers(readers)) = &state;
+    run_on(readers, request, &state, handle)
+}
+
+fn handle(call: &Call<'_>, (replicas, storage, _): &State, out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: DescribeLogDirsRequest<'_> = call.request()?;
+    let topics = replicas.topics();
+    let mut hosted = hosted_by_directory(&requested(request.topics.as_deref(), &topics), storage.directories().len());
+    let results = storage.directories().iter().zip(&mut hosted).map(|(directory, topics)| {
+        let mut result = describe(&directory.absolute_path(), directory.is_offline(), std::mem::take(topics));
+        result.is_cordoned = directory.is_cordoned();
+        result
+    });
+    call.respond(out, &DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
+}
+
+/// The requested partitions that this broker hosts. `None` requests all.
+fn requested<'t>(topics: Option<&[DescribableLogDirTopic<'_>]>, hosted: &'t Topics) -> Vec<&'t Arc<Partition>> {
+    let Some(topics) = topics else { return hosted.partitions().collect() };
+    let mut seen = FxHashSet::default();
+    let mut requested = Vec::new();
+    for topic in topics {
+        let Some(hosted) = hosted.by_name(&topic.topic) else { continue };
+        for &index in topic.partitions.iter() {
+            let new = hosted.partition(index).filter(|partition| seen.insert(Arc::as_ptr(partition)));
+            requested.extend(new);
+        }
+    }
+    requested
+}
+
+/// The partitions of one directory, by topic.
+type TopicsOfDirectory<'t> = BTreeMap<&'t str, Vec<DescribeLogDirsPartition>>;
+
+fn hosted_by_directory<'t>(partitions: &[&'t Arc<Partition>], directories: usize) -> Vec<TopicsOfDirectory<'t>> {
+    let mut hosted = vec![TopicsOfDirectory::new(); directories];
+    for &partition in partitions {
+        for (directory, measured) in measure(partition) {
+            if let Some(topics) = hosted.get_mut(directory) {
+                topics.entry(&partition.topic.name).or_default().push(measured);
+            }
+        }
+    }
+    hosted
+}
+
+/// Measures the partition's log and its future log, if any. Each comes with the index of its directory.
+fn measure(partition: &Partition) -> impl Iterator<Item = (usize, DescribeLogDirsPartition)> {
+    let log = partition.log();
+    let measured = |log: &Log, offset_lag, is_future_key| DescribeLogDirsPartition {
+        partition_index: partition.index,
+        partition_size: i64::try_from(log.size()).unwrap_or(i64::MAX),
+        offset_lag,
+        is_future_key,
+    };
+    let end = log.log_end_offset();
+    let here = (partition.directory().index(), measured(&log, (partition.high_watermark() - end).max(0), false));
+    let future = partition.future().map(|future| {
+        let copy = future.log();
+        (future.directory.index(), measured(&copy, end - copy.log_end_offset(), true))
+    });
+    std::iter::once(here).chain(future)
+}
+
+fn describe<'r>(dir: &Path, is_offline: bool, hosted: TopicsOfDirectory<'r>) -> DescribeLogDirsResult<'r> {
+    let log_dir = Cow::Owned(dir.to_string_lossy().into_owned());
+    let space = (!is_offline).then(|| space(dir).ok()).flatten();
+    let Some((total_bytes, usable_bytes)) = space else {
+        return DescribeLogDirsResult { error_code: ErrorCode::KAFKA_STORAGE_ERROR.0, log_dir, ..Default::default() };
+    };
+    let topics = hosted.into_iter().map(|(name, mut partitions)| {
+        partitions.sort_by_key(|partition| partition.partition_index);
+        DescribeLogDirsTopic { name: Cow::Borrowed(name), partitions }
+    });
+    DescribeLogDirsResult { log_dir, topics: topics.collect(), total_bytes, usable_bytes, ..Default::default() }
+}
+
+/// Total size of a directory's file system and the space available to unprivileged users, in bytes.
+fn space(dir: &Path) -> rustix::io::Result<(i64, i64)> {
+    let stat = rustix::fs::statvfs(dir)?;
+    let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(stat.f_frsize)).unwrap_or(i64::MAX);
+    Ok((bytes(stat.f_blocks), bytes(stat.f_bavail)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_has_free_space_and_a_missing_directory_is_an_error() {
+        let (total, usable) = space(Path::new("/")).unwrap();
+        assert!(total > 0 && usable <= total);
+        for (dir, is_offline) in [("/nowhere/at/all", false), ("/", true)] {
+            let missing = describe(Path::new(dir), is_offline, TopicsOfDirectory::new());
+            assert_eq!((missing.error_code, missing.total_bytes), (ErrorCode::KAFKA_STORAGE_ERROR.0, -1));
+        }
+    }
+}

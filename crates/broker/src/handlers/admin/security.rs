@@ -1,0 +1,194 @@
+//! Security APIs on a cluster without security. The responses match Apache Kafka's on a PLAINTEXT listener without an
+//! authorizer: no authentication, no ACLs and no delegation tokens.
+
+use std::borrow::Cow;
+
+use milena_net::Outgoing;
+use milena_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
+use milena_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsResponse};
+use milena_protocol::messages::{
+    CreateAclsRequest, CreateDelegationTokenRequest, CreateDelegationTokenResponse, DeleteAclsRequest,
+    DescribeAclsRequest, DescribeAclsResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
+    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, RenewDelegationTokenRequest,
+    RenewDelegationTokenResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use milena_api::{Access, ListenerKind, Operation};
+use milena_api::{Api, Handler};
+use milena_api::{Call, RequestError, ResponseBudget};
+
+/// SaslHandshake. Fails with ILLEGAL_SASL_STATE.
+pub(in crate::handlers) const SASL_HANDSHAKE: Api<()> =
+    Api::new(ApiKey::SASL_HANDSHAKE, 0..=1, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_handshake));
+/// DescribeAcls. Fails with SECURITY_DISABLED.
+pub(in crate::handlers) const DESCRIBE_ACLS: Api<()> = Api::new(
+    ApiKey::DESCRIBE_ACLS,
+    1..=3,
+    ListenerKind::Broker,
+    Access::Cluster(Operation::Describe),
+    Handler::Now(describe_acls),
+);
+/// CreateAcls. Fails each ACL with SECURITY_DISABLED.
+pub(in crate::handlers) const CREATE_ACLS: Api<()> = Api::new(
+    ApiKey::CREATE_ACLS,
+    1..=3,
+    ListenerKind::Broker,
+    Access::Cluster(Operation::Alter),
+    Handler::Now(create_acls),
+);
+/// DeleteAcls. Fails each filter with SECURITY_DISABLED.
+pub(in crate::handlers) const DELETE_ACLS: Api<()> = Api::new(
+    ApiKey::DELETE_ACLS,
+    1..=3,
+    ListenerKind::Broker,
+    Access::Cluster(Operation::Alter),
+    Handler::Now(delete_acls),
+);
+/// SaslAuthenticate. Fails with ILLEGAL_SASL_STATE.
+pub(in crate::handlers) const SASL_AUTHENTICATE: Api<()> =
+    Api::new(ApiKey::SASL_AUTHENTICATE, 0..=2, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_authenticate));
+/// CreateDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+pub(in crate::handlers) const CREATE_DELEGATION_TOKEN: Api<()> = Api::new(
+    ApiKey::CREATE_DELEGATION_TOKEN,
+    1..=3,
+    ListenerKind::Broker,
+    Access::PerResource,
+    Handler::Now(create_token),
+);
+/// RenewDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::new(
+    ApiKey::RENEW_DELEGATION_TOKEN,
+    1..=2,
+    ListenerKind::Broker,
+    Access::PerResource,
+    Handler::Now(renew_token),
+);
+/// ExpireDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::new(
+    ApiKey::EXPIRE_DELEGATION_TOKEN,
+    1..=2,
+    ListenerKind::Broker,
+    Access::PerResource,
+    Handler::Now(expire_token),
+);
+/// DescribeDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+pub(in crate::handlers) const DESCRIBE_DELEGATION_TOKEN: Api<()> = Api::new(
+    ApiKey::DESCRIBE_DELEGATION_TOKEN,
+    1..=3,
+    ListenerKind::Broker,
+    Access::PerResource,
+    Handler::Now(describe_tokens),
+);
+
+const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+/// The principal of every client on a PLAINTEXT listener.
+const PRINCIPAL: (&str, &str) = ("User", "ANONYMOUS");
+/// First version in which a token's owner can differ from the requester.
+const FIRST_OWNER_VERSION: i16 = 3;
+/// The timestamps in a response without a token.
+const NO_TIME: i64 = -1;
+/// Response budget charged per ACL or filter, in bytes.
+const RESULT_BYTES: usize = 128;
+
+fn sasl_handshake(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    call.request::<SaslHandshakeRequest<'_>>()?;
+    call.respond(out, &SaslHandshakeResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE.0, ..Default::default() })
+}
+
+fn sasl_authenticate(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    call.request::<SaslAuthenticateRequest<'_>>()?;
+    let message = "SaslAuthenticate request received after successful authentication";
+    let response = SaslAuthenticateResponse {
+        error_code: ErrorCode::ILLEGAL_SASL_STATE.0,
+        error_message: Some(message.into()),
+        ..Default::default()
+    };
+    call.respond(out, &response)
+}
+
+fn describe_acls(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: DescribeAclsRequest<'_> = call.request()?;
+    known([request.resource_type_filter, request.pattern_type_filter, request.operation, request.permission_type])?;
+    let response = DescribeAclsResponse {
+        error_code: ErrorCode::SECURITY_DISABLED.0,
+        error_message: Some("No Authorizer is configured on the broker".into()),
+        ..Default::default()
+    };
+    call.respond(out, &response)
+}
+
+fn create_acls(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: CreateAclsRequest<'_> = call.request()?;
+    let rules = &request.creations;
+    rules.iter().try_for_each(|rule| {
+        known([rule.resource_type, rule.resource_pattern_type, rule.operation, rule.permission_type])
+    })?;
+    ResponseBudget::default().take(rules.len().saturating_mul(RESULT_BYTES))?;
+    let rejected =
+        AclCreationResult { error_code: ErrorCode::SECURITY_DISABLED.0, error_message: Some(NO_AUTHORIZER.into()) };
+    call.respond(out, &CreateAclsResponse { results: vec![rejected; rules.len()], ..Default::default() })
+}
+
+fn delete_acls(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: DeleteAclsRequest<'_> = call.request()?;
+    let filters = &request.filters;
+    filters.iter().try_for_each(|filter| {
+        known([filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type])
+    })?;
+    ResponseBudget::default().take(filters.len().saturating_mul(RESULT_BYTES))?;
+    let rejected = DeleteAclsFilterResult {
+        error_code: ErrorCode::SECURITY_DISABLED.0,
+        error_message: Some(NO_AUTHORIZER.into()),
+        matching_acls: Vec::new(),
+    };
+    call.respond(out, &DeleteAclsResponse { filter_results: vec![rejected; filters.len()], ..Default::default() })
+}
+
+/// Rejects an UNKNOWN resource type, pattern type, operation or permission, which Apache Kafka fails to parse.
+fn known(codes: [i8; 4]) -> Result<(), RequestError> {
+    const UNKNOWN: i8 = 0;
+    if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { Ok(()) }
+}
+
+fn create_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: CreateDelegationTokenRequest<'_> = call.request()?;
+    let owner_name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
+    let (error, owner) = match (owner_name, request.owner_principal_type.as_deref()) {
+        (None, _) => (ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, PRINCIPAL),
+        (Some(name), Some(kind)) => (ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, (kind, name)),
+        (Some(_), None) => (ErrorCode::UNKNOWN_SERVER_ERROR, PRINCIPAL),
+    };
+    let requester = if call.header.version < FIRST_OWNER_VERSION { ("", "") } else { PRINCIPAL };
+    let response = CreateDelegationTokenResponse {
+        error_code: error.0,
+        principal_type: Cow::Borrowed(owner.0),
+        principal_name: Cow::Borrowed(owner.1),
+        token_requester_principal_type: requester.0.into(),
+        token_requester_principal_name: requester.1.into(),
+        issue_timestamp_ms: NO_TIME,
+        expiry_timestamp_ms: NO_TIME,
+        max_timestamp_ms: NO_TIME,
+        ..Default::default()
+    };
+    call.respond(out, &response)
+}
+
+fn renew_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    call.request::<RenewDelegationTokenRequest<'_>>()?;
+    let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
+    call.respond(out, &RenewDelegationTokenResponse { error_code, expiry_timestamp_ms: NO_TIME, ..Default::default() })
+}
+
+fn expire_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    call.request::<ExpireDelegationTokenRequest<'_>>()?;
+    let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
+    call.respond(out, &ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms: NO_TIME, ..Default::default() })
+}
+
+fn describe_tokens(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    call.request::<DescribeDelegationTokenRequest<'_>>()?;
+    let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
+    call.respond(out, &DescribeDelegationTokenResponse { error_code, ..Default::default() })
+}

@@ -1,0 +1,198 @@
+//! DeleteRecords. v2: flexible. Success is reported only after the new log start offsets are on disk.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+use milena_log::LogError;
+use milena_metadata::is_internal;
+use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
+use milena_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use milena_api::OwnedRequest;
+use milena_api::frame;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler, HandlerFuture};
+use milena_replica::maintenance::Maintenance;
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
+use milena_replica::replicas::Topics;
+
+type State = (Arc<Replicas>, Maintenance);
+
+/// Advances the log start offset of partitions.
+pub(in crate::handlers) const API: Api<State> =
+    Api::new(ApiKey::DELETE_RECORDS, 0..=2, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+
+/// Stands for the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+
+fn handle(request: OwnedRequest, (replicas, maintenance): State) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let requested: DeleteRecordsRequest<'_> = call.request()?;
+        let mut response = delete(&requested, &replicas.topics());
+        if responses(&mut response).any(|result| succeeded(result)) && !maintenance.checkpoint_log_start_offsets().await
+        {
+            responses(&mut response).filter(|result| succeeded(result)).for_each(|result| {
+                *result = failed(result.partition_index, ErrorCode::KAFKA_STORAGE_ERROR);
+            });
+        }
+        frame(|out| call.respond(out, &response))
+    })
+}
+
+fn responses<'r>(
+    response: &'r mut DeleteRecordsResponse<'_>,
+) -> impl Iterator<Item = &'r mut DeleteRecordsPartitionResult> {
+    response.topics.iter_mut().flat_map(|topic| &mut topic.partitions)
+}
+
+fn succeeded(result: &DeleteRecordsPartitionResult) -> bool {
+    result.error_code == ErrorCode::NONE.0
+}
+
+fn failed(partition_index: i32, error: ErrorCode) -> DeleteRecordsPartitionResult {
+    DeleteRecordsPartitionResult { partition_index, low_watermark: -1, error_code: error.0 }
+}
+
+/// One result per partition, grouped by topic. If a partition is named several times, the last offset wins.
+fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteRecordsResponse<'r> {
+    let mut requested: IndexMap<&str, IndexMap<i32, i64>> = IndexMap::new();
+    for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+        let offsets = topic.partitions.iter().map(|requested| (requested.partition_index, requested.offset));
+        requested.entry(&*topic.name).or_default().extend(offsets);
+    }
+    let results = requested.into_iter().map(|(name, offsets)| {
+        let hosted = topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let result = |(partition_index, offset)| {
+            let partition = hosted.and_then(|hosted| hosted.leader(partition_index));
+            match delete_from(name, partition.map(|partition| &**partition), offset) {
+                Ok(low_watermark) => DeleteRecordsPartitionResult { partition_index, low_watermark, error_code: 0 },
+                Err(error) => failed(partition_index, error),
+            }
+        };
+        DeleteRecordsTopicResult { name: Cow::Borrowed(name), partitions: offsets.into_iter().map(result).collect() }
+    });
+    DeleteRecordsResponse { topics: results.collect(), ..Default::default() }
+}
+
+/// Validates in Kafka's order, then advances the log start offset. The low watermark is that of the only replica.
+fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i64) -> Result<i64, ErrorCode> {
+    let partition = partition?;
+    if is_internal(topic) {
+        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+    }
+    if partition.is_retired() || partition.directory().is_offline() {
+        return Err(partition.retired_error());
+    }
+    let settings = partition.settings();
+    if settings.log.compact && !settings.log.delete {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    let deleted = partition.change_log_start(|log| {
+        let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { offset };
+        if !(0..=partition.high_watermark()).contains(&offset) {
+            let (start, end) = (log.log_start_offset(), log.log_end_offset());
+            return Err(LogError::OffsetOutOfRange { offset, start, end });
+        }
+        log.set_log_start_offset(offset)?;
+        Ok(log.log_start_offset())
+    });
+    deleted.map_err(|error| match error {
+        LogError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
+        _ => partition.failure_error(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+
+    use super::*;
+    use milena_replica::replicas::Replicas;
+    use milena_replica::settings::PartitionSettings;
+    use milena_replica::testing::partitions as test_partitions;
+
+    fn partition(partition_index: i32, offset: i64) -> DeleteRecordsPartition {
+        DeleteRecordsPartition { partition_index, offset }
+    }
+
+    /// A topic name, with the index, low watermark and error of each partition.
+    type TopicResult = (String, Vec<(i32, i64, i16)>);
+
+    fn send(replicas: &Replicas, topics: Vec<(&'static str, Vec<(i32, i64)>)>) -> Vec<TopicResult> {
+        let requested = topics.into_iter().map(|(name, partitions)| DeleteRecordsTopic {
+            name: name.into(),
+            partitions: partitions.into_iter().map(|(index, offset)| partition(index, offset)).collect(),
+        });
+        let request = DeleteRecordsRequest { topics: requested.collect(), timeout_ms: 0 };
+        let response = delete(&request, &replicas.topics());
+        let responses = response.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| (it.partition_index, it.low_watermark, it.error_code));
+            (topic.name.to_string(), partitions.collect())
+        });
+        responses.collect()
+    }
+
+    fn one(replicas: &Replicas, offset: i64) -> (i64, i16) {
+        let (_, low_watermark, error) = send(replicas, vec![("t", vec![(0, offset)])])[0].1[0];
+        (low_watermark, error)
+    }
+
+    #[test]
+    fn the_log_start_offset_is_raised_up_to_the_high_watermark_and_never_lowered() {
+        let replicas = test_partitions::topic(&[&[&[1, 2, 3], &[4, 5, 6]]]);
+        assert_eq!(one(&replicas, 0), (0, 0));
+        assert_eq!(one(&replicas, 4), (4, 0));
+        assert_eq!(one(&replicas, 2), (4, 0));
+        let out_of_range = (-1, ErrorCode::OFFSET_OUT_OF_RANGE.0);
+        assert_eq!((one(&replicas, 7), one(&replicas, -2)), (out_of_range, out_of_range));
+        let topics = replicas.topics();
+        let partition = topics.by_name("t").unwrap().partition(0).unwrap();
+        assert_eq!((partition.log_start_offset(), partition.log().leader_epochs()[0].start_offset), (4, 4));
+        assert_eq!(one(&replicas, -1), (6, 0));
+        assert_eq!(partition.log_start_offset(), 6);
+    }
+
+    #[test]
+    fn each_partition_has_one_result_and_its_last_offset_counts() {
+        let replicas = test_partitions::topic(&[&[&[1, 2, 3]], &[&[1]]]);
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+        let responses = send(
+            &replicas,
+            vec![("t", vec![(0, 3), (5, 0), (0, 1)]), ("u", vec![(0, 0)]), ("t", vec![(1, 1)]), ("v", vec![])],
+        );
+        let expected = [("t", vec![(0, 1, 0), (5, -1, unknown), (1, 1, 0)]), ("u", vec![(0, -1, unknown)])];
+        assert_eq!(responses, expected.map(|(name, partitions)| (name.to_owned(), partitions)));
+    }
+
+    #[test]
+    fn a_partition_that_is_only_compacted_keeps_its_records() {
+        let replicas = test_partitions::topic(&[&[&[1, 2, 3]]]);
+        let topics = replicas.topics();
+        let partition = topics.by_name("t").unwrap().partition(0).unwrap();
+        let with = |compact, delete| {
+            let log = milena_log::LogConfig { compact, delete, ..milena_log::LogConfig::default() };
+            let (records, compaction) = (partition.settings().records.clone(), partition.settings().compaction);
+            let settings = PartitionSettings { log: log.into(), file_delete_delay_ms: 0, records, compaction };
+            partition.set_settings(Arc::new(settings));
+            one(&replicas, 1)
+        };
+        assert_eq!(with(true, false), (-1, ErrorCode::POLICY_VIOLATION.0));
+        assert_eq!([with(true, true), with(false, false)], [(1, 0), (1, 0)]);
+    }
+
+    #[test]
+    fn internal_topics_keep_their_records() {
+        let replicas = test_partitions::topic(&[&[&[1]]]);
+        let topics = replicas.topics();
+        let partition = topics.by_name("t").unwrap().partition(0);
+        let of = |name| delete_from(name, Ok(partition.unwrap()), 1);
+        assert_eq!(of("__consumer_offsets"), Err(ErrorCode::INVALID_TOPIC_EXCEPTION));
+        assert_eq!(of("t"), Ok(1));
+    }
+}

@@ -1,0 +1,122 @@
+//! DescribeProducers. v0: flexible. A partition that rejects writes returns KAFKA_STORAGE_ERROR with the cause, which
+//! `milena doctor` reports.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use milena_log::ProducerState;
+use milena_metadata::validate_topic_name;
+use milena_net::Outgoing;
+use milena_protocol::messages::DescribeProducersRequest;
+use milena_protocol::messages::describe_producers_request::TopicRequest;
+use milena_protocol::messages::describe_producers_response::{
+    DescribeProducersResponse, PartitionResponse, ProducerState as DescribedProducer, TopicResponse,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler};
+use milena_api::{Call, RequestError, ResponseBudget};
+use milena_replica::replicas::Replicas;
+use milena_replica::replicas::Topics;
+
+/// Lists the active producers of partitions.
+pub(in crate::handlers) const API: Api<Arc<Replicas>> =
+    Api::new(ApiKey::DESCRIBE_PRODUCERS, 0..=0, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+
+fn handle(call: &Call<'_>, replicas: &Arc<Replicas>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: DescribeProducersRequest<'_> = call.request()?;
+    let topics = replicas.topics();
+    let mut budget = ResponseBudget::default();
+    let described =
+        request.topics.iter().map(|requested| topic(requested, &topics, &mut budget)).collect::<Result<_, _>>()?;
+    call.respond(out, &DescribeProducersResponse { topics: described, ..Default::default() })
+}
+
+fn topic<'r>(
+    requested: &'r TopicRequest<'r>,
+    topics: &Topics,
+    budget: &mut ResponseBudget,
+) -> Result<TopicResponse<'r>, RequestError> {
+    let hosted = topics.by_name(&requested.name);
+    let unknown = match validate_topic_name(&requested.name) {
+        Ok(()) => (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."),
+        Err(error) => (error.code, "no topic can have this name"),
+    };
+    let partition = |&partition_index: &i32| {
+        let mut response = PartitionResponse { partition_index, ..Default::default() };
+        match hosted.map(|topic| topic.replica(partition_index)) {
+            Some(Ok(partition)) => match partition.write_error() {
+                None => response.active_producers = partition.log().producers().map(producer).collect(),
+                Some(why) => {
+                    (response.error_code, response.error_message) =
+                        (ErrorCode::KAFKA_STORAGE_ERROR.0, Some(why.into()));
+                }
+            },
+            Some(Err(error)) => response.error_code = error.0,
+            None => {
+                let (error, message) = unknown;
+                (response.error_code, response.error_message) = (error.0, Some(message.into()));
+            }
+        }
+        budget.take(size_of_val(&response) + size_of_val(&*response.active_producers))?;
+        Ok(response)
+    };
+    let partitions = requested.partition_indexes.iter().map(partition).collect::<Result<_, RequestError>>()?;
+    Ok(TopicResponse { name: Cow::Borrowed(&requested.name), partitions })
+}
+
+fn producer(state: ProducerState) -> DescribedProducer {
+    DescribedProducer {
+        producer_id: state.producer_id,
+        producer_epoch: i32::from(state.epoch),
+        last_sequence: state.last_sequence,
+        last_timestamp: state.timestamp,
+        coordinator_epoch: state.coordinator_epoch,
+        current_txn_start_offset: state.current_txn_first_offset,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_records::BatchBuilder;
+
+    use super::*;
+    use milena_replica::testing::partitions as test_partitions;
+
+    fn send(topic_name: &'static str, partition: i32) -> PartitionResponse<'static> {
+        let replicas = test_partitions::topic(&[&[]]);
+        let topics = replicas.topics();
+        let mut batch = BatchBuilder::new().producer(7, 2, 5).transactional(true);
+        batch.push(1000, None, Some(b"v"), &[]);
+        let hosted = topics.by_name("t").unwrap().leader(0).unwrap();
+        let start = milena_log::VerificationStart {
+            producer_id: 7,
+            epoch: 2,
+            base_sequence: 5,
+            epoch_bumps: false,
+            now_ms: 1000,
+        };
+        let guard = hosted.log().begin_verification(&start).unwrap();
+        let mut bytes = batch.build().unwrap();
+        hosted.log().append(&mut [&mut bytes], &[guard], 0, 1000).unwrap();
+        let requested = TopicRequest { name: topic_name.into(), partition_indexes: vec![partition].into() };
+        let mut response = topic(&requested, &topics, &mut ResponseBudget::default()).unwrap();
+        let results = response.partitions.remove(0);
+        PartitionResponse { error_message: results.error_message.map(|text| text.into_owned().into()), ..results }
+    }
+
+    #[test]
+    fn a_producer_is_described_with_its_open_transaction() {
+        let listed = send("t", 0).active_producers.remove(0);
+        let numbers = (listed.producer_id, listed.producer_epoch, listed.last_sequence, listed.coordinator_epoch);
+        assert_eq!((numbers, listed.last_timestamp, listed.current_txn_start_offset), ((7, 2, 5, -1), 1000, 0));
+    }
+
+    #[test]
+    fn an_unknown_topic_or_partition_is_an_error() {
+        for (topic, partition) in [("none", 0), ("t", 9)] {
+            assert_eq!(send(topic, partition).error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+        }
+    }
+}

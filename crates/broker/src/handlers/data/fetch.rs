@@ -1,0 +1,100 @@
+//! Fetch. v5: log start offset. v7: sessions. v9: current leader epoch. v11: rack. v12: flexible, last fetched epoch,
+//! diverging epoch. v13: topics by id. v15: replica state. v16: node endpoints. v17: replica directory. v18: high
+//! watermark of the replica.
+//!
+//! A fetch reads each partition's offsets without its lock, returns file ranges rather than bytes, and waits only on
+//! the partitions that it names. Records that are not recent are read on another thread, so that the reactor does not
+//! block on the disk.
+
+mod context;
+mod read;
+mod reply;
+mod sessions;
+mod wait;
+
+use std::ops::ControlFlow::{Break, Continue};
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_api::{Access, Api, Call, FromServices, Handler, ListenerKind, OwnedRequest, RequestError, later};
+use milena_io::Rng;
+use milena_net::{Outgoing, Replies, Reply};
+use milena_protocol::ApiKey;
+use milena_replica::replicas::Replicas;
+use milena_runtime::ThreadPool;
+
+use crate::handlers::Services;
+use crate::metadata_cache::MetadataCache;
+use sessions::FetchSessions;
+
+/// Reads records from partitions.
+pub(in crate::handlers) const API: Api<Arc<FetchState>> =
+    Api::new(ApiKey::FETCH, 4..=18, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+
+/// How long a fetch session must be idle before a new one may evict it. Not configurable in Kafka either.
+const SESSION_EVICTION: Duration = Duration::from_secs(120);
+
+/// What fetches use.
+pub(in crate::handlers) struct FetchState {
+    replicas: Arc<Replicas>,
+    metadata: Arc<MetadataCache>,
+    sessions: FetchSessions,
+    readers: ThreadPool,
+    workers: ThreadPool,
+}
+
+impl FromServices<Services> for Arc<FetchState> {
+    fn from_services(services: &Services) -> Self {
+        let slots =
+            usize::try_from(services.metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
+        Self::new(FetchState {
+            replicas: Arc::clone(&services.replicas),
+            metadata: Arc::clone(&services.metadata),
+            sessions: FetchSessions::new(slots, SESSION_EVICTION, services.env.rng().next_u64()),
+            readers: services.readers.0.clone(),
+            workers: services.workers.clone(),
+        })
+    }
+}
+
+/// Serves one request. The response is deferred if there is not enough data yet or the read needs the disk.
+///
+/// # Errors
+/// If the request is malformed or the response is too large to encode.
+fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+    if call.is_long() {
+        later(serve_long(OwnedRequest::new(call, replies), Arc::clone(state)), replies);
+        return Ok(());
+    }
+    let fetch = context::open(call, state)?;
+    if fetch.has_invalid_isolation() {
+        return replies.try_ready(|out| reply::reject_isolation(call, out));
+    }
+    let mut read = read::read(&fetch, read::Reach::Memory);
+    if read.is_complete(&fetch) {
+        replies.try_ready(|out| reply::respond(&fetch, &mut read, &state.sessions, out))?;
+        fetch.recycle();
+        return Ok(());
+    }
+    later(wait::respond_later(fetch, Arc::clone(state)), replies);
+    Ok(())
+}
+
+/// Serves a large request on a `worker` thread, up to the point where it has to wait.
+async fn serve_long(request: OwnedRequest, state: Arc<FetchState>) -> Result<Reply, RequestError> {
+    let shared = Arc::clone(&state);
+    let served = state.workers.call(move || {
+        let call = request.call();
+        let fetch = context::open(&call, &shared)?;
+        if fetch.has_invalid_isolation() {
+            let mut out = Outgoing::new();
+            return reply::reject_isolation(&call, &mut out).map(|()| Break(out));
+        }
+        Ok(wait::respond_from_disk(&fetch, &shared, false)?.map_or(Continue(fetch), Break))
+    });
+    let served = served.await.ok_or(RequestError::Abandoned)??;
+    match served {
+        Break(response) => Ok(Reply::frame(response)),
+        Continue(fetch) => wait::respond_later(fetch, state).await,
+    }
+}

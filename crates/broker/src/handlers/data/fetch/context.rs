@@ -1,0 +1,268 @@
+//! The context of one Fetch request: its limits, session and partitions.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
+use parking_lot::Mutex;
+
+use super::FetchState;
+use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
+use milena_api::request_log::LoggedRequest;
+use milena_api::{Call, Header, RequestError};
+use milena_replica::partition::{Isolation, TopicIdentity};
+use milena_replica::replicas::{HostedTopic, Topics};
+
+/// First version with sessions.
+const FIRST_SESSION_VERSION: i16 = 7;
+/// First version that names topics by id.
+pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
+/// First version with a replica state instead of a replica id.
+const FIRST_REPLICA_STATE_VERSION: i16 = 15;
+
+/// Hard limit on record bytes per response, regardless of config, because the size prefix has 31 bits.
+const MAX_BYTES: i32 = 1 << 30;
+/// Memory limit for unknown partitions in a session or a waiting fetch, in bytes. Existing partitions are finite, but a
+/// client can invent any number of others.
+const MAX_UNKNOWN_BYTES: usize = 256 << 10;
+
+/// A decoded Fetch request that does not borrow from its frame.
+#[cfg_attr(test, derive(Default))]
+pub(super) struct Fetch {
+    /// Version of the request.
+    pub version: i16,
+    /// Echoed in the response.
+    pub correlation_id: i32,
+    /// Its entry in the request log.
+    pub logged: Option<Arc<LoggedRequest>>,
+    /// Maximum time to wait for `min_bytes`.
+    pub max_wait: Duration,
+    /// Record bytes to wait for.
+    pub min_bytes: i64,
+    /// Soft limit on record bytes in the response.
+    pub max_bytes: i64,
+    /// 0 is read uncommitted and 1 is read committed. Other values are rejected if any partition exists.
+    pub isolation: i8,
+    /// The fetching replica's id, or -1 for a consumer.
+    pub replica: i32,
+    /// The partitions to fetch.
+    pub partitions: Arc<Mutex<FetchPartitions>>,
+    /// How the request uses a fetch session.
+    pub session: SessionUse,
+}
+
+impl Fetch {
+    /// The header to respond with.
+    pub(super) fn header(&self) -> Header<'static> {
+        Header { logged: self.logged.clone(), ..Header::new(ApiKey::FETCH, self.version, self.correlation_id, None) }
+    }
+
+    /// Whether the isolation level is invalid. Kafka checks it only when there is a partition to read from.
+    pub(super) fn has_invalid_isolation(&self) -> bool {
+        !(0..=1).contains(&self.isolation) && self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
+    }
+
+    /// The requested isolation level.
+    pub(super) fn isolation(&self) -> Isolation {
+        if self.isolation == 0 { Isolation::Uncommitted } else { Isolation::Committed }
+    }
+
+    /// Call after responding. A sessionless fetch passes its memory on to the next one.
+    pub(super) fn recycle(self) {
+        if self.session == SessionUse::None {
+            FetchPartitions::recycle(self.partitions);
+        }
+    }
+}
+
+/// How a request uses a session.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum SessionUse {
+    /// No session.
+    #[default]
+    None,
+    /// The response creates a session.
+    Begin,
+    /// Continues a session. The response has only the partitions that changed.
+    Incremental {
+        /// The session's id.
+        id: i32,
+        /// Number of this request, see [`FetchPartitions::begin_request`].
+        request: u64,
+    },
+    /// The session can't be used. The response has only this error.
+    Rejected(ErrorCode),
+}
+
+/// A requested topic, and the hosted topic that it resolves to.
+type RequestedTopic<'r> = (&'r FetchTopic<'r>, Option<&'r Arc<HostedTopic>>);
+
+/// Decodes a request and opens its session.
+///
+/// # Errors
+/// If the request is malformed.
+pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
+    let mut request: FetchRequest<'_> = call.request()?;
+    let version = call.header.version;
+    let (partitions, session) = open_session(&mut request, version, &state.replicas.topics(), &state.sessions);
+    let replica =
+        if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
+    let max_bytes = request.max_bytes.min(state.metadata.config().fetch_max_bytes()).min(MAX_BYTES);
+    let fetch = Fetch {
+        version,
+        correlation_id: call.header.correlation_id,
+        logged: call.header.logged.clone(),
+        max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        min_bytes: i64::from(request.min_bytes.min(max_bytes)),
+        max_bytes: i64::from(max_bytes),
+        isolation: request.isolation_level,
+        replica,
+        partitions,
+        session,
+    };
+    request.recycle();
+    Ok(fetch)
+}
+
+/// A request with too many unknown partitions gets no session, as if the session cache were full, and does not wait.
+fn open_session(
+    request: &mut FetchRequest<'_>,
+    version: i16,
+    topics: &Topics,
+    sessions: &FetchSessions,
+) -> (Arc<Mutex<FetchPartitions>>, SessionUse) {
+    let by_id = version >= FIRST_TOPIC_ID_VERSION;
+    let find = |topic: &FetchTopic<'_>| if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.topic) };
+    let named = request.topics.iter().filter(|topic| !topic.partitions.is_empty());
+    let requested = reused!(RequestedTopic<'static>).with(named.map(|topic| (topic, find(topic))));
+    let unknown: usize = requested.iter().copied().map(unknown_bytes).sum();
+    let may_be_cached = unknown <= MAX_UNKNOWN_BYTES;
+    if !may_be_cached {
+        request.max_wait_ms = 0;
+    }
+    let full = |session| {
+        let partitions = if session == SessionUse::None { FetchPartitions::recycled() } else { Arc::default() };
+        add(&mut partitions.lock(), &requested, by_id);
+        (partitions, session)
+    };
+    if version < FIRST_SESSION_VERSION {
+        return full(SessionUse::None);
+    }
+    let (id, epoch) = (request.session_id, request.session_epoch);
+    if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
+        if id != 0 {
+            sessions.end(id);
+        }
+        return full(if epoch == INITIAL_EPOCH && may_be_cached { SessionUse::Begin } else { SessionUse::None });
+    }
+    match sessions.resume(id, epoch, by_id, Instant::now()) {
+        Ok(partitions) if unknown > 0 && unknown + cached_unknown_bytes(&partitions) > MAX_UNKNOWN_BYTES => {
+            sessions.end(id);
+            (Arc::default(), SessionUse::Rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
+        }
+        Ok(partitions) => match apply_incremental_fetch(&partitions, request, &requested, by_id, topics, sessions) {
+            Some(session) => (partitions, session),
+            None => full(SessionUse::None),
+        },
+        Err(error) => (Arc::default(), SessionUse::Rejected(error)),
+    }
+}
+
+/// Upper bound on the memory needed for the topic's requested partitions that are not served here.
+fn unknown_bytes((requested, found): RequestedTopic<'_>) -> usize {
+    let is_unknown = |it: &&FetchPartition| found.is_none_or(|topic| topic.replica(it.partition).is_err());
+    requested.partitions.iter().filter(is_unknown).count() * (size_of::<Slot>() + requested.topic.len())
+}
+
+/// Memory used by the unknown partitions that are already in a session.
+fn cached_unknown_bytes(partitions: &Mutex<FetchPartitions>) -> usize {
+    let mut partitions = partitions.lock();
+    let unknown = partitions.slots().iter().filter(|slot| slot.partition.is_err());
+    unknown.map(|slot| size_of::<Slot>() + slot.topic.name.len()).sum()
+}
+
+/// Applies an incremental request to its session. If no partitions remain, the session is closed and the request is
+/// served without one.
+fn apply_incremental_fetch(
+    partitions: &Mutex<FetchPartitions>,
+    request: &FetchRequest<'_>,
+    requested: &[RequestedTopic<'_>],
+    by_id: bool,
+    topics: &Topics,
+    sessions: &FetchSessions,
+) -> Option<SessionUse> {
+    let mut partitions = partitions.lock();
+    let size = partitions.slots().len();
+    add(&mut partitions, requested, by_id);
+    let forgotten = request.forgotten_topics_data.iter();
+    partitions
+        .forget(forgotten.map(|topic| (key(topic.topic_id, &topic.topic, by_id), topic.partitions.iter().copied())));
+    if partitions.is_empty() {
+        sessions.end(request.session_id);
+        return None;
+    }
+    if partitions.slots().len() != size {
+        sessions.resized(request.session_id, partitions.slots().len());
+    }
+    for slot in partitions.slots() {
+        refresh(slot, by_id, topics);
+    }
+    Some(SessionUse::Incremental { id: request.session_id, request: partitions.begin_request() })
+}
+
+fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {
+    if by_id { TopicKey::Id(id) } else { TopicKey::Name(name.into()) }
+}
+
+/// Adds the requested partitions, or updates those already present.
+fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id: bool) {
+    for &(topic, found) in requested {
+        let identity = match found {
+            Some(found) => Arc::clone(&found.identity),
+            None => Arc::new(TopicIdentity { name: topic.topic.to_string(), id: topic.topic_id }),
+        };
+        let key = if by_id { TopicKey::Id(topic.topic_id) } else { TopicKey::Name(TopicName(Arc::clone(&identity))) };
+        let mut slots = partitions.topic(key);
+        for partition in &topic.partitions {
+            let index = partition.partition;
+            let slot = slots.entry(index, || {
+                let unknown = if by_id && found.is_none() {
+                    ErrorCode::UNKNOWN_TOPIC_ID
+                } else {
+                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                };
+                let place = found.ok_or(unknown).and_then(|topic| topic.replica(index)).cloned();
+                Slot::new(Arc::clone(&identity), index, place)
+            });
+            update(slot, partition);
+        }
+    }
+}
+
+fn update(slot: &mut Slot, requested: &FetchPartition) {
+    slot.offset = requested.fetch_offset;
+    slot.max_bytes = requested.partition_max_bytes;
+    slot.current_leader_epoch = requested.current_leader_epoch;
+    slot.last_fetched_epoch = requested.last_fetched_epoch;
+}
+
+/// Resolves a partition again if it was unknown or has been removed. A session by id keeps its topic id, and reports
+/// INCONSISTENT_TOPIC_ID if another topic has taken the name. A session by name follows the name.
+fn refresh(slot: &mut Slot, by_id: bool, topics: &Topics) {
+    if slot.partition.as_ref().is_ok_and(|partition| !partition.is_retired()) {
+        return;
+    }
+    let is_resolved = !slot.topic.name.is_empty();
+    let found = if by_id && !is_resolved { topics.by_id(slot.topic.id) } else { topics.by_name(&slot.topic.name) };
+    slot.partition = match found {
+        Some(found) if by_id && found.identity.id != slot.topic.id => Err(ErrorCode::INCONSISTENT_TOPIC_ID),
+        Some(found) => {
+            slot.topic = Arc::clone(&found.identity);
+            found.replica(slot.index).cloned()
+        }
+        None if by_id && !is_resolved => Err(ErrorCode::UNKNOWN_TOPIC_ID),
+        None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+    };
+}

@@ -1,0 +1,422 @@
+//! Executes the reads of a Fetch. For each partition it locates a file range and does not load the records.
+
+use std::sync::Arc;
+
+use milena_log::{AbortedTxn, EpochEnd, LogError, Slice};
+use milena_protocol::reuse::Reused;
+use milena_protocol::{ErrorCode, reused};
+use milena_types::LeaderEpoch;
+
+use super::context::{Fetch, SessionUse};
+use super::sessions::Slot;
+use milena_replica::partition::{FetchedSlice, Partition};
+
+/// The read result of one partition.
+pub(super) struct PartitionRead {
+    /// The partition's error code.
+    pub error: ErrorCode,
+    /// Offset after the last record that the whole ISR has, or -1.
+    pub high_watermark: i64,
+    /// Offset of the first record of an open transaction, else the high watermark, or -1.
+    pub last_stable_offset: i64,
+    /// First offset of the log, or -1.
+    pub log_start: i64,
+    /// The epoch and end offset at which the client's log diverges from this one.
+    pub diverging: Option<(i32, i64)>,
+    /// File range of the records.
+    pub slice: Option<Slice>,
+    /// The partition that the records belong to.
+    pub partition: Option<Arc<Partition>>,
+    /// Aborted transactions in the range, for read-committed consumers.
+    pub aborted: Vec<AbortedTxn>,
+    /// The partition does not exist. This is known without reading, and does not end the wait.
+    pub unknown: bool,
+}
+
+impl PartitionRead {
+    fn failed(error: ErrorCode, unknown: bool) -> Self {
+        Self {
+            error,
+            high_watermark: -1,
+            last_stable_offset: -1,
+            log_start: -1,
+            diverging: None,
+            slice: None,
+            partition: None,
+            aborted: Vec::new(),
+            unknown,
+        }
+    }
+
+    /// Replaces the result with an error.
+    pub(super) fn fail(&mut self, error: ErrorCode) {
+        *self = Self::failed(error, false);
+    }
+
+    /// Bytes of records.
+    pub(super) fn len(&self) -> usize {
+        self.slice.as_ref().map_or(0, |slice| slice.len)
+    }
+}
+
+/// Whether a read may block on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Only recent records. Returns immediately.
+    Memory,
+    /// Any records. May block on the disk.
+    Disk,
+}
+
+/// The read results of all partitions, in the order of the fetch's slots.
+pub(super) struct Read {
+    /// One for each slot.
+    pub partitions: Reused<PartitionRead>,
+    bytes: i64,
+    ends_wait: bool,
+    nothing_to_wait_for: bool,
+    /// Some records are not in memory. This result is unusable, and the read must be repeated with [`Reach::Disk`].
+    pub wants_disk: bool,
+}
+
+impl Read {
+    /// Whether any partition has records.
+    pub(super) fn has_records(&self) -> bool {
+        self.bytes > 0
+    }
+
+    /// Whether this result completes the fetch without waiting for more data.
+    pub(super) fn is_complete(&self, fetch: &Fetch) -> bool {
+        if self.wants_disk {
+            return false;
+        }
+        fetch.max_wait.is_zero()
+            || self.ends_wait
+            || self.nothing_to_wait_for
+            || self.bytes >= fetch.min_bytes
+            || matches!(fetch.session, SessionUse::Rejected(_))
+    }
+}
+
+/// Reads all partitions within the limits of the request.
+pub(super) fn read(fetch: &Fetch, reach: Reach) -> Read {
+    let mut partitions = fetch.partitions.lock();
+    match reach {
+        Reach::Memory => read_slots(partitions.slots(), fetch, reach),
+        Reach::Disk => {
+            // Release the lock, so that the session's next request does not wait for the disk. Building the response
+            // detects such a request.
+            let slots = partitions.slots().to_vec();
+            drop(partitions);
+            read_slots(&slots, fetch, reach)
+        }
+    }
+}
+
+fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
+    let mut read = Read {
+        partitions: reused!(PartitionRead),
+        bytes: 0,
+        ends_wait: false,
+        nothing_to_wait_for: true,
+        wants_disk: false,
+    };
+    read.partitions.reserve(slots.len());
+    let mut left = fetch.max_bytes;
+    for slot in slots {
+        let is_on_disk = |partition: &Arc<Partition>| {
+            !partition.is_recent(slot.offset) && slot.offset < partition.readable_to(fetch.isolation())
+        };
+        if reach == Reach::Memory && slot.partition.as_ref().is_ok_and(is_on_disk) {
+            read.wants_disk = true;
+            break;
+        }
+        let part = read_slot(slot, fetch, left, read.bytes == 0);
+        read.nothing_to_wait_for &= part.unknown;
+        read.ends_wait |= (part.error != ErrorCode::NONE && !part.unknown) || part.diverging.is_some();
+        let len = part.len() as i64;
+        read.bytes += len;
+        if !part.unknown {
+            left = (left - len).max(0);
+        }
+        read.partitions.push(part);
+    }
+    read
+}
+
+fn read_slot(slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) -> PartitionRead {
+    let partition = match &slot.partition {
+        // The partition was deleted, or its log directory failed, while the fetch waited.
+        Ok(partition) if partition.is_retired() => return PartitionRead::failed(partition.retired_error(), false),
+        Ok(partition) => partition,
+        Err(error @ (ErrorCode::INCONSISTENT_TOPIC_ID | ErrorCode::NOT_LEADER_OR_FOLLOWER)) => {
+            return PartitionRead::failed(*error, false);
+        }
+        Err(error) => return PartitionRead::failed(*error, true),
+    };
+    read_partition(partition, slot, fetch, left, at_least_one)
+        .unwrap_or_else(|error| PartitionRead::failed(error, false))
+}
+
+fn read_partition(
+    partition: &Arc<Partition>,
+    slot: &Slot,
+    fetch: &Fetch,
+    left: i64,
+    at_least_one: bool,
+) -> Result<PartitionRead, ErrorCode> {
+    if slot.current_leader_epoch >= 0 {
+        partition.check_leader_epoch(LeaderEpoch(slot.current_leader_epoch))?;
+    }
+    if !partition.is_leader() {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    if fetch.replica >= 0 {
+        // There are no other replicas. If the fetcher sends an epoch, the metadata that makes it a replica may not have
+        // arrived yet.
+        let knows_epoch = slot.current_leader_epoch >= 0;
+        return Err(if knows_epoch { ErrorCode::UNKNOWN_LEADER_EPOCH } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
+    }
+    let last_stable_offset = partition.last_stable_offset();
+    let mut read = PartitionRead {
+        error: ErrorCode::NONE,
+        high_watermark: partition.high_watermark(),
+        last_stable_offset,
+        log_start: partition.log_start_offset(),
+        diverging: None,
+        slice: None,
+        partition: None,
+        aborted: Vec::new(),
+        unknown: false,
+    };
+    if slot.last_fetched_epoch >= 0 {
+        read.diverging = diverging(partition, slot)?;
+        if read.diverging.is_some() {
+            return Ok(read);
+        }
+    }
+    if !partition.reaches(slot.offset) {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    let isolation = fetch.isolation();
+    if slot.offset >= partition.readable_to(isolation) {
+        return Ok(read);
+    }
+    // Kafka rejects a negative limit only when it starts to read.
+    let limit = i64::from(slot.max_bytes).min(left);
+    let limit = usize::try_from(limit).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    if limit == 0 && !at_least_one {
+        return Ok(read);
+    }
+    let found = partition.read(slot.offset, limit, at_least_one, isolation);
+    if let Some(FetchedSlice { slice, aborted }) = found.map_err(|error| code_of(partition, &error))? {
+        (read.slice, read.partition, read.aborted) = (Some(slice), Some(Arc::clone(partition)), aborted);
+    }
+    Ok(read)
+}
+
+/// The epoch and end offset at which the client's log diverges from this one, if it does.
+fn diverging(partition: &Partition, slot: &Slot) -> Result<Option<(i32, i64)>, ErrorCode> {
+    let EpochEnd { epoch, end_offset: end } = partition.end_offset_for_epoch(slot.last_fetched_epoch);
+    if epoch < 0 || end < 0 {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    Ok((epoch < slot.last_fetched_epoch || end < slot.offset).then_some((epoch, end)))
+}
+
+fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
+    if matches!(error, LogError::OffsetOutOfRange { .. }) {
+        return ErrorCode::OFFSET_OUT_OF_RANGE;
+    }
+    tracing::error!(%partition, %error, "a read failed");
+    match error {
+        LogError::Corrupt { .. } => ErrorCode::CORRUPT_MESSAGE,
+        _ => partition.failure_error(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use milena_io::{SimDisk, StepKind};
+    use milena_log::{Marker, VerificationStart};
+    use milena_net::Outgoing;
+    use milena_records::{BatchBuilder, EndTransaction};
+    use parking_lot::Mutex;
+
+    use super::super::reply;
+    use super::*;
+    use crate::handlers::data::fetch::sessions::{FetchPartitions, FetchSessions, TopicKey};
+    use milena_replica::partition::Isolation;
+    use milena_replica::replicas::Replicas;
+    use milena_replica::testing::partitions::{append, topic_on};
+
+    /// Partition `t-0` with offsets 0 to 3. The first three were written before a restart.
+    fn partition(disk: &Arc<SimDisk>) -> Arc<Partition> {
+        topic_on(disk, &[&[&[1, 2], &[3]]]);
+        only(&topic_on(disk, &[&[&[4]]]))
+    }
+
+    fn only(replicas: &Replicas) -> Arc<Partition> {
+        Arc::clone(replicas.topics().by_name("t").unwrap().partition(0).unwrap())
+    }
+
+    fn fetch(partition: &Arc<Partition>, offset: i64) -> Fetch {
+        let mut partitions = FetchPartitions::default();
+        let slot = || Slot::new(Arc::clone(&partition.topic), 0, Ok(Arc::clone(partition)));
+        let mut slots = partitions.topic(TopicKey::Name("t".into()));
+        let slot = slots.entry(0, slot);
+        (slot.offset, slot.max_bytes, slot.current_leader_epoch, slot.last_fetched_epoch) = (offset, 1 << 20, -1, -1);
+        Fetch {
+            version: 12,
+            correlation_id: 1,
+            logged: None,
+            max_wait: Duration::from_secs(9),
+            min_bytes: 1,
+            max_bytes: 1 << 20,
+            isolation: 0,
+            replica: -1,
+            partitions: Arc::new(Mutex::new(partitions)),
+            session: SessionUse::None,
+        }
+    }
+
+    #[test]
+    fn only_recent_records_are_read_without_the_disk() {
+        let partition = partition(&Arc::new(SimDisk::new(0)));
+        assert_eq!(
+            [-1, 0, 2, 3, 4, 5].map(|offset| partition.is_recent(offset)),
+            [true, false, false, true, true, true]
+        );
+        for (offset, is_far) in [(0, true), (2, true), (3, false)] {
+            let fetch = fetch(&partition, offset);
+            let at_once = read(&fetch, Reach::Memory);
+            assert_eq!((at_once.wants_disk, at_once.is_complete(&fetch)), (is_far, !is_far));
+            let read = read(&fetch, Reach::Disk);
+            assert!(read.is_complete(&fetch));
+            let slice = read.partitions[0].slice.as_ref().unwrap();
+            assert_eq!((slice.cold, slice.position > 0), (is_far, offset > 1));
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_log_that_was_not_written_for_long_is_left_to_the_disk() {
+        let partition = partition(&Arc::new(SimDisk::new(0)));
+        let wants_disk = |offset| read(&fetch(&partition, offset), Reach::Memory).wants_disk;
+        partition.age_recent();
+        assert!(!wants_disk(3));
+        partition.age_recent();
+        assert_eq!([3, 4].map(wants_disk), [true, false]);
+        append(&partition, &[5]);
+        assert_eq!([3, 4].map(wants_disk), [true, false]);
+    }
+
+    #[test]
+    fn a_read_that_waits_for_the_disk_holds_no_append_up() {
+        let disk = Arc::new(SimDisk::new(0));
+        let partition = partition(&disk);
+        let fetch = fetch(&partition, 0);
+        disk.hold(StepKind::Read);
+        let read = std::thread::scope(|scope| {
+            let reading = scope.spawn(|| read(&fetch, Reach::Disk));
+            while disk.held(StepKind::Read) == 0 {
+                std::thread::yield_now();
+            }
+            append(&partition, &[5]);
+            disk.release(StepKind::Read);
+            reading.join().unwrap()
+        });
+        assert_eq!((read.partitions[0].high_watermark, partition.high_watermark()), (4, 5));
+        assert!(read.partitions[0].len() > 0);
+    }
+
+    #[test]
+    fn compacted_offsets_are_not_reported_missing_after_a_policy_change() {
+        let disk = Arc::new(SimDisk::new(0));
+        {
+            let partition = only(&topic_on(&disk, &[&[&[1]]]));
+            let mut builder = BatchBuilder::new().base_offset(10);
+            builder.push(2, None, Some(b"value"), &[]);
+            let mut log = partition.log();
+            log.append_as_follower(&builder.build().unwrap(), 0).unwrap();
+            log.close().unwrap();
+        }
+        let partition = only(&topic_on(&disk, &[&[]]));
+        let missing = || {
+            let found = partition.read(5, 1 << 20, true, Isolation::Uncommitted).unwrap().unwrap();
+            found.slice.missing.map(|missing| (missing.from, missing.to))
+        };
+        assert_eq!(missing(), Some((5, 10)));
+        for (cleaned_to, expected) in [(10, None), (6, None), (5, Some((5, 10)))] {
+            partition.set_cleaned_to(Some(cleaned_to));
+            assert_eq!(missing(), expected, "{cleaned_to}");
+        }
+    }
+
+    #[test]
+    fn collecting_aborted_transactions_does_not_block_appends() {
+        let disk = Arc::new(SimDisk::new(0));
+        {
+            let partition = only(&topic_on(&disk, &[&[&[1]]]));
+            let start = VerificationStart { producer_id: 7, epoch: 0, base_sequence: 0, epoch_bumps: false, now_ms: 0 };
+            let guard = partition.begin_verification(&start).unwrap();
+            let mut builder = BatchBuilder::new().producer(7, 0, 0).transactional(true);
+            builder.push(2, None, Some(b"value"), &[]);
+            partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[guard], 0).unwrap();
+            let marker = Marker {
+                producer_id: 7,
+                producer_epoch: 0,
+                end: EndTransaction { committed: false, coordinator_epoch: 0 },
+                transaction_version: 1,
+                log_append_time: false,
+            };
+            partition.append_marker(&marker, None, 0).unwrap().unwrap();
+            partition.log().close().unwrap();
+        }
+        let partition = only(&topic_on(&disk, &[&[&[4]]]));
+        let fetch = Fetch { isolation: 1, ..fetch(&partition, 0) };
+        disk.hold_where(StepKind::Read, ".txnindex");
+        let read = std::thread::scope(|scope| {
+            let reading = scope.spawn(|| read(&fetch, Reach::Disk));
+            while disk.held(StepKind::Read) == 0 {
+                std::thread::yield_now();
+            }
+            append(&partition, &[5]);
+            disk.release(StepKind::Read);
+            reading.join().unwrap()
+        });
+        assert_eq!(partition.high_watermark(), 5);
+        let aborted: Vec<_> = read.partitions[0].aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect();
+        assert_eq!(aborted, [(7, 1)]);
+    }
+
+    #[test]
+    fn a_session_can_be_gone_on_with_while_its_records_are_read() {
+        let disk = Arc::new(SimDisk::new(0));
+        let partition = partition(&disk);
+        let fetch = fetch(&partition, 0);
+        let while_held = |read: &(dyn Fn() + Sync)| {
+            disk.hold(StepKind::Read);
+            std::thread::scope(|scope| {
+                let reading = scope.spawn(read);
+                while disk.held(StepKind::Read) == 0 {
+                    std::thread::yield_now();
+                }
+                let is_free = fetch.partitions.try_lock().is_some();
+                disk.release(StepKind::Read);
+                reading.join().unwrap();
+                is_free
+            })
+        };
+        let found = Mutex::new(None);
+        assert!(while_held(&|| *found.lock() = Some(read(&fetch, Reach::Disk))));
+        // The records are copied into the response.
+        assert!(while_held(&|| {
+            let (sessions, mut out) = (FetchSessions::new(0, Duration::ZERO, 0), Outgoing::new());
+            reply::respond(&fetch, found.lock().as_mut().unwrap(), &sessions, &mut out).unwrap();
+            assert!(out.bytes.len() > 61);
+        }));
+    }
+}

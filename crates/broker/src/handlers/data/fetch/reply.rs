@@ -1,0 +1,311 @@
+//! Builds Fetch responses. Small slices of records are copied into the response buffer. Larger ones are sent from the
+//! file to the socket.
+
+use milena_types::BrokerId;
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+use milena_io::FileExt;
+use milena_log::{AbortedTxn, Slice};
+use milena_net::{FileOwner, FileRange, Outgoing};
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::messages::fetch_response::{
+    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
+};
+use milena_protocol::reuse::Reused;
+use milena_protocol::{ErrorCode, Records, reused};
+
+use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
+use super::read::{PartitionRead, Read};
+use super::sessions::{FetchSessions, Slot};
+use milena_api::{Call, RequestError, write_response};
+use milena_replica::partition::Partition;
+
+/// First version that returns the current leader with a leadership error.
+const FIRST_LEADER_VERSION: i16 = 16;
+/// Slices up to this many bytes are copied, because each file range costs a system call.
+const COPY_UP_TO: usize = 32 << 10;
+/// Maximum bytes copied per response. The rest is sent from the files.
+const MAX_COPIED: usize = 1 << 20;
+
+/// Writes the response to `out`, and records the reported offsets in the session.
+///
+/// # Errors
+/// If the response exceeds the maximum frame size.
+pub(super) fn respond(
+    fetch: &Fetch,
+    read: &mut Read,
+    sessions: &FetchSessions,
+    out: &mut Outgoing,
+) -> Result<(), RequestError> {
+    if let SessionUse::Rejected(error) = fetch.session {
+        return fail_all(fetch, 0, error, out);
+    }
+    // Copying may block on the disk, so it happens before the lock is taken.
+    let copied = Copied::small(&mut read.partitions);
+    let mut partitions = fetch.partitions.lock();
+    let incremental = match fetch.session {
+        SessionUse::Incremental { id, request } if request != partitions.newest_request() => {
+            return fail_all(fetch, id, ErrorCode::INVALID_FETCH_SESSION_EPOCH, out);
+        }
+        SessionUse::Incremental { .. } => true,
+        _ => false,
+    };
+    let session_id = session_id(fetch, partitions.slots().len(), sessions);
+    let listed = select_slots(partitions.slots(), &read.partitions, incremental);
+    let slots: &[Slot] = partitions.slots();
+    let response = FetchResponse {
+        session_id,
+        responses: topics(fetch, slots, &listed, &read.partitions, &copied),
+        ..Default::default()
+    };
+    let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
+    let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
+    put(fetch, out, &response, large)?;
+    response.recycle();
+    if incremental && read.has_records() {
+        partitions.rotate(|at| read.partitions[at].len() > 0);
+    }
+    Ok(())
+}
+
+/// Rejects an invalid isolation level with a top-level error. Versions without topic ids repeat the error for each
+/// requested partition.
+pub(super) fn reject_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: FetchRequest<'_> = call.request()?;
+    let error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0;
+    let partition = |partition: &FetchPartition| PartitionData {
+        partition_index: partition.partition,
+        error_code,
+        high_watermark: -1,
+        records: Some(Records::Bytes(&[])),
+        ..Default::default()
+    };
+    let by_name = request.topics.iter().filter(|_| call.header.version < FIRST_TOPIC_ID_VERSION);
+    let topic = |topic: &FetchTopic<'_>| FetchableTopicResponse {
+        topic: Cow::Owned(topic.topic.to_string()),
+        partitions: topic.partitions.iter().map(partition).collect(),
+        ..Default::default()
+    };
+    let responses = by_name.map(topic).collect();
+    let response = FetchResponse { error_code, session_id: request.session_id, responses, ..Default::default() };
+    write_response(&call.header, out, &response).map(drop)
+}
+
+/// Responds with only a top-level error.
+fn fail_all(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
+    put(fetch, out, &FetchResponse { error_code: error.0, session_id, ..Default::default() }, [])
+}
+
+fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
+    match fetch.session {
+        SessionUse::Begin => {
+            let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
+            sessions.begin(&fetch.partitions, size, by_id, Instant::now())
+        }
+        SessionUse::Incremental { id, .. } => id,
+        _ => 0,
+    }
+}
+
+/// Selects the slots to include in the response, and records the offsets reported for each. A full response has all
+/// slots. An incremental one has those with records, an error or changed offsets. Known partitions come first, then
+/// unknown topic ids, then other unknown partitions.
+fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reused<usize> {
+    let mut listed = reused!(usize);
+    let place = |read: &PartitionRead| match read.error {
+        ErrorCode::UNKNOWN_TOPIC_ID if read.unknown => 1,
+        _ => 2 * u8::from(read.unknown),
+    };
+    for rank in 0..=2 {
+        for (at, (slot, read)) in slots.iter_mut().zip(reads).enumerate() {
+            let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
+            let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.diverging.is_some();
+            if place(read) == rank && (changed || !incremental) {
+                (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
+                listed.push(at);
+            }
+        }
+    }
+    listed
+}
+
+thread_local! {
+    /// Buffer for small slices. It keeps its length, so that it is not zeroed for each response.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Small slices of records, copied from their files.
+struct Copied {
+    budget: Vec<u8>,
+    /// Bytes of `budget` in use.
+    len: usize,
+    ranges: Reused<Option<Range<usize>>>,
+}
+
+impl Copied {
+    fn small(reads: &mut [PartitionRead]) -> Self {
+        let mut copied = Self { budget: BUFFER.take(), len: 0, ranges: reused!(Option<Range<usize>>) };
+        for read in reads {
+            let range = copied.copy(read);
+            copied.ranges.push(range);
+        }
+        copied
+    }
+
+    fn copy(&mut self, read: &mut PartitionRead) -> Option<Range<usize>> {
+        let start = self.len;
+        let Some(slice) = &read.slice else { return Some(start..start) };
+        let end = start + slice.len;
+        if slice.len > COPY_UP_TO || end > MAX_COPIED {
+            return None;
+        }
+        self.budget.resize(self.budget.len().max(end), 0);
+        if let Err(error) = slice.file.read_exact_at(&mut self.budget[start..end], slice.position) {
+            tracing::error!(segment = slice.segment, position = slice.position, %error, "records can't be read");
+            if let Some(partition) = &read.partition {
+                partition.read_failed(slice.segment, error);
+            }
+            read.fail(ErrorCode::KAFKA_STORAGE_ERROR);
+            return Some(start..start);
+        }
+        self.len = end;
+        Some(start..end)
+    }
+}
+
+impl Drop for Copied {
+    fn drop(&mut self) {
+        BUFFER.set(std::mem::take(&mut self.budget));
+    }
+}
+
+fn topics<'r>(
+    fetch: &Fetch,
+    slots: &'r [Slot],
+    listed: &[usize],
+    reads: &[PartitionRead],
+    copied: &'r Copied,
+) -> Vec<FetchableTopicResponse<'r>> {
+    let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
+    let mut topics = FetchableTopicResponse::list();
+    let mut last = None;
+    for &at in listed {
+        let slot = &slots[at];
+        if last != Some(&slot.topic) {
+            last = Some(&slot.topic);
+            let name = if by_id { "" } else { slot.topic.name.as_str() };
+            topics.push(FetchableTopicResponse {
+                topic: Cow::Borrowed(name),
+                topic_id: slot.topic.id,
+                partitions: PartitionData::list(),
+            });
+        }
+        let records = match &copied.ranges[at] {
+            Some(range) => Records::Bytes(&copied.budget[range.clone()]),
+            None => Records::Gap(reads[at].len()),
+        };
+        let topic = topics.last_mut().expect("a topic was pushed for the first slot");
+        topic.partitions.push(partition(fetch, slot, &reads[at], records));
+    }
+    topics
+}
+
+fn partition<'r>(fetch: &Fetch, slot: &Slot, read: &PartitionRead, records: Records<'r>) -> PartitionData<'r> {
+    let was_read = read.error == ErrorCode::NONE && read.diverging.is_none();
+    let lists_aborted = read.unknown || (fetch.isolation != 0 && was_read);
+    let wrong = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH].contains(&read.error);
+    let led = slot.partition.as_ref().ok().filter(|_| wrong && fetch.version >= FIRST_LEADER_VERSION);
+    let leader = |led: &Arc<Partition>| LeaderIdAndEpoch {
+        leader_id: BrokerId::to_wire(led.leader()),
+        leader_epoch: led.leader_epoch().0,
+    };
+    PartitionData {
+        partition_index: slot.index,
+        error_code: read.error.0,
+        high_watermark: read.high_watermark,
+        last_stable_offset: read.last_stable_offset,
+        log_start_offset: read.log_start,
+        diverging_epoch: read
+            .diverging
+            .map_or_else(Default::default, |(epoch, end_offset)| EpochEndOffset { epoch, end_offset }),
+        current_leader: led.map_or_else(Default::default, leader),
+        aborted_transactions: lists_aborted.then(|| read.aborted.iter().map(aborted).collect()),
+        records: Some(records),
+        ..Default::default()
+    }
+}
+
+fn aborted(found: &AbortedTxn) -> AbortedTransaction {
+    AbortedTransaction { producer_id: found.producer_id, first_offset: found.first_offset }
+}
+
+/// Encodes the response and inserts file ranges into its gaps.
+fn put<'r>(
+    fetch: &Fetch,
+    out: &mut Outgoing,
+    response: &FetchResponse<'_>,
+    large: impl IntoIterator<Item = (&'r Slice, &'r Arc<Partition>)>,
+) -> Result<(), RequestError> {
+    let header = fetch.header();
+    let gaps = write_response(&header, out, response)?;
+    for (gap, (slice, partition)) in gaps.iter().zip(large) {
+        let file = Arc::clone(&slice.file);
+        let owner: Arc<dyn FileOwner> = Arc::<Partition>::clone(partition);
+        let (position, cold, owner) = (slice.position, slice.cold, Some(owner));
+        out.file_at(gap.at, FileRange { file, position, len: gap.len as u64, cold, owner });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use milena_protocol::{Message, Reader, Uuid};
+    use parking_lot::Mutex;
+
+    use super::super::read;
+    use super::*;
+    use crate::handlers::data::fetch::sessions::{FetchPartitions, TopicKey};
+    use milena_replica::partition::TopicIdentity;
+
+    const VERSION: i16 = 12;
+
+    fn add(partitions: &Mutex<FetchPartitions>, index: i32) {
+        let topic = Arc::new(TopicIdentity { name: "t".into(), id: Uuid::ZERO });
+        let slot = || Slot::new(topic, index, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        partitions.lock().topic(TopicKey::Name("t".into())).entry(index, slot);
+    }
+
+    #[test]
+    fn a_fetch_is_rejected_when_a_later_request_has_used_its_session() {
+        let partitions = Arc::<Mutex<FetchPartitions>>::default();
+        add(&partitions, 0);
+        let request = partitions.lock().begin_request();
+        let fetch = Fetch {
+            version: VERSION,
+            max_wait: Duration::ZERO,
+            min_bytes: 1,
+            max_bytes: 1,
+            isolation: 0,
+            replica: -1,
+            partitions: Arc::clone(&partitions),
+            session: SessionUse::Incremental { id: 7, request },
+            ..Default::default()
+        };
+        let mut read = read::read(&fetch, read::Reach::Memory);
+        add(&partitions, 1);
+        partitions.lock().begin_request();
+        let mut out = Outgoing::new();
+        respond(&fetch, &mut read, &FetchSessions::new(1, Duration::ZERO, 0), &mut out).unwrap();
+        // Skip the size, the correlation id and the empty tagged fields.
+        let response = FetchResponse::decode(&mut Reader::new(&out.bytes[9..]), VERSION).unwrap();
+        let rejected = (ErrorCode::INVALID_FETCH_SESSION_EPOCH.0, 7);
+        assert_eq!((response.error_code, response.session_id), rejected);
+        assert!(response.responses.is_empty());
+    }
+}

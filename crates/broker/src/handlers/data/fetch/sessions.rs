@@ -1,0 +1,368 @@
+//! Fetch sessions (KIP-227). The broker caches a client's partitions between requests, so that requests and responses
+//! carry only changes. Sessions keep resolved partitions.
+
+use milena_io::{Rng, SimRng};
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+use milena_net::spare;
+use milena_protocol::{ErrorCode, Uuid, reused};
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+
+use milena_replica::partition::{Partition, TopicIdentity};
+
+/// Epoch of a request that begins a session.
+pub(crate) const INITIAL_EPOCH: i32 = 0;
+/// Epoch of a request that wants no session, or ends one.
+pub(crate) const FINAL_EPOCH: i32 = -1;
+
+/// One partition that is fetched.
+#[derive(Clone)]
+pub(crate) struct Slot {
+    /// The topic: both name and id if it is known, else only the one that the request gave.
+    pub topic: Arc<TopicIdentity>,
+    /// The partition index.
+    pub index: i32,
+    /// The hosted partition, or the error to return for it.
+    pub partition: Result<Arc<Partition>, ErrorCode>,
+    /// Next offset to fetch.
+    pub offset: i64,
+    /// Limit on the bytes returned for this partition.
+    pub max_bytes: i32,
+    /// Leader epoch that the client knows, or negative.
+    pub current_leader_epoch: i32,
+    /// Epoch of the last record that the client has, or negative.
+    pub last_fetched_epoch: i32,
+    /// The high watermark last sent to the client.
+    pub sent_high_watermark: i64,
+    /// The log start offset last sent to the client.
+    pub sent_log_start: i64,
+    forgotten: bool,
+}
+
+impl Slot {
+    /// Creates a slot that has not been in a response yet.
+    pub(crate) fn new(topic: Arc<TopicIdentity>, index: i32, partition: Result<Arc<Partition>, ErrorCode>) -> Self {
+        Self {
+            topic,
+            index,
+            partition,
+            offset: 0,
+            max_bytes: 0,
+            current_leader_epoch: -1,
+            last_fetched_epoch: -1,
+            sent_high_watermark: -1,
+            sent_log_start: -1,
+            forgotten: false,
+        }
+    }
+
+    /// Whether the topic or partition is unknown.
+    pub(crate) fn is_unknown(&self) -> bool {
+        matches!(self.partition, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID))
+    }
+}
+
+/// Identifies a topic the way the session's requests do.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum TopicKey {
+    /// By topic id.
+    Id(Uuid),
+    /// By topic name.
+    Name(TopicName),
+}
+
+/// A topic compared and hashed by name only. An existing topic's name is shared instead of copied.
+#[derive(Clone, Debug, Eq)]
+pub(crate) struct TopicName(pub Arc<TopicIdentity>);
+
+impl From<&str> for TopicName {
+    fn from(name: &str) -> Self {
+        Self(Arc::new(TopicIdentity { name: name.to_owned(), id: Uuid::ZERO }))
+    }
+}
+
+impl PartialEq for TopicName {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.name == other.0.name
+    }
+}
+
+impl Hash for TopicName {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.name.hash(state);
+    }
+}
+
+/// The partitions of a fetch, in the order in which they are served.
+#[derive(Default)]
+pub(crate) struct FetchPartitions {
+    slots: Vec<Slot>,
+    /// A topic's name is stored and looked up once for all its partitions. Clients choose the keys, so the maps use
+    /// randomly seeded hashers.
+    topics: HashMap<TopicKey, FetchedTopic>,
+    /// Number of the topic that was added last.
+    last_topic: u64,
+    /// Each slot's index in `slots`.
+    positions: HashMap<SlotKey, usize>,
+    /// The number of slots removed from `positions` but still in `slots`.
+    forgotten: usize,
+    /// Counts the session's incremental requests.
+    request: u64,
+}
+
+impl FetchPartitions {
+    /// An empty set that reuses the memory of an earlier fetch. Not for a session, which would keep the excess
+    /// capacity.
+    pub(crate) fn recycled() -> Arc<Mutex<Self>> {
+        spare::take().unwrap_or_default()
+    }
+
+    /// Clears the partitions and keeps their memory for [`Self::recycled`], unless they are still shared.
+    pub(crate) fn recycle(mut partitions: Arc<Mutex<Self>>) {
+        let Some(Self { slots, topics, last_topic, positions, forgotten, request }) =
+            Arc::get_mut(&mut partitions).map(Mutex::get_mut)
+        else {
+            return;
+        };
+        slots.clear();
+        topics.clear();
+        positions.clear();
+        (*last_topic, *forgotten, *request) = (0, 0, 0);
+        let bytes = size_of::<Self>()
+            + slots.capacity() * size_of::<Slot>()
+            + topics.capacity() * size_of::<(TopicKey, FetchedTopic)>()
+            + positions.capacity() * size_of::<(SlotKey, usize)>();
+        spare::keep(partitions, bytes);
+    }
+
+    /// The partitions of a topic, for adding or updating slots.
+    pub(crate) fn topic(&mut self, key: TopicKey) -> TopicSlots<'_> {
+        let topic = self.topics.entry(key).or_insert_with(|| {
+            self.last_topic += 1;
+            FetchedTopic { number: self.last_topic, slots: 0 }
+        });
+        TopicSlots { topic, slots: &mut self.slots, positions: &mut self.positions }
+    }
+
+    /// Removes partitions.
+    pub(crate) fn forget(&mut self, topics: impl IntoIterator<Item = (TopicKey, impl IntoIterator<Item = i32>)>) {
+        for (key, partitions) in topics {
+            let Some(topic) = self.topics.get_mut(&key) else { continue };
+            for at in partitions.into_iter().filter_map(|index| self.positions.remove(&(topic.number, index))) {
+                self.slots[at].forgotten = true;
+                self.forgotten += 1;
+                topic.slots -= 1;
+            }
+            if topic.slots == 0 {
+                self.topics.remove(&key);
+            }
+        }
+        self.drop_forgotten();
+    }
+
+    /// All slots, in serving order.
+    pub(crate) fn slots(&mut self) -> &mut [Slot] {
+        &mut self.slots
+    }
+
+    /// Counts a new incremental request of the session and returns its number.
+    pub(crate) fn begin_request(&mut self) -> u64 {
+        self.request += 1;
+        self.request
+    }
+
+    /// The number of the newest request. An older request's results no longer apply to these slots.
+    pub(crate) fn newest_request(&self) -> u64 {
+        self.request
+    }
+
+    /// Whether there are no partitions.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Moves the slots for which `served` is true to the back, so that no partition starves.
+    pub(crate) fn rotate(&mut self, served: impl Fn(usize) -> bool) {
+        let mut new_positions = reused!(usize);
+        new_positions.resize(self.slots.len(), 0);
+        let waiting = (0..self.slots.len()).filter(|&at| !served(at)).count();
+        let (mut front, mut back) = (0, waiting);
+        for (at, place) in new_positions.iter_mut().enumerate() {
+            let next = if served(at) { &mut back } else { &mut front };
+            *place = *next;
+            *next += 1;
+        }
+        self.update_positions(&new_positions);
+        for at in 0..new_positions.len() {
+            while new_positions[at] != at {
+                let to = new_positions[at];
+                self.slots.swap(at, to);
+                new_positions.swap(at, to);
+            }
+        }
+    }
+
+    fn update_positions(&mut self, new_positions: &[usize]) {
+        for at in self.positions.values_mut() {
+            *at = new_positions[*at];
+        }
+    }
+
+    fn drop_forgotten(&mut self) {
+        if std::mem::take(&mut self.forgotten) == 0 {
+            return;
+        }
+        let mut kept = 0;
+        let new_positions: Vec<usize> = self
+            .slots
+            .iter()
+            .map(|slot| {
+                kept += usize::from(!slot.forgotten);
+                kept.saturating_sub(1)
+            })
+            .collect();
+        self.update_positions(&new_positions);
+        self.slots.retain(|slot| !slot.forgotten);
+        self.slots.shrink_to(2 * kept);
+        self.positions.shrink_to(2 * kept);
+    }
+}
+
+/// A topic with fetched partitions.
+struct FetchedTopic {
+    /// Identifies the topic in a [`SlotKey`].
+    number: u64,
+    /// The topic's slot count.
+    slots: usize,
+}
+
+/// A topic number and a partition index.
+type SlotKey = (u64, i32);
+
+/// The partitions of one topic that are fetched.
+pub(crate) struct TopicSlots<'p> {
+    topic: &'p mut FetchedTopic,
+    slots: &'p mut Vec<Slot>,
+    positions: &'p mut HashMap<SlotKey, usize>,
+}
+
+impl TopicSlots<'_> {
+    /// Returns a partition's slot, adding it if it is missing.
+    pub(crate) fn entry(&mut self, index: i32, new: impl FnOnce() -> Slot) -> &mut Slot {
+        let slots = &mut *self.slots;
+        let at = *self.positions.entry((self.topic.number, index)).or_insert_with(|| {
+            self.topic.slots += 1;
+            slots.push(new());
+            slots.len() - 1
+        });
+        &mut self.slots[at]
+    }
+}
+
+/// A cached fetch session.
+pub(crate) struct FetchSession {
+    /// The session id, never 0.
+    pub id: i32,
+    /// Whether its requests name topics by id.
+    pub(crate) uses_topic_ids: bool,
+    /// The session's partitions.
+    pub partitions: Arc<Mutex<FetchPartitions>>,
+    epoch: i32,
+    /// The partition count.
+    size: usize,
+    started: Instant,
+    used: Instant,
+}
+
+/// All sessions of the broker.
+pub(crate) struct FetchSessions {
+    max_sessions: usize,
+    eviction: Duration,
+    sessions: Mutex<FxHashMap<i32, FetchSession>>,
+    /// Draws session ids.
+    ids: Mutex<SimRng>,
+}
+
+impl FetchSessions {
+    /// Creates a cache of `max_sessions` sessions (`max.incremental.fetch.session.cache.slots`). A session that is idle for
+    /// longer than `eviction` may be evicted by any new session. A session in use for longer than that may be evicted
+    /// by a new one with more partitions.
+    pub(crate) fn new(max_sessions: usize, eviction: Duration, seed: u64) -> Self {
+        Self { max_sessions, eviction, sessions: Mutex::default(), ids: Mutex::new(SimRng::new(seed)) }
+    }
+
+    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full.
+    pub(crate) fn begin(
+        &self,
+        partitions: &Arc<Mutex<FetchPartitions>>,
+        size: usize,
+        uses_topic_ids: bool,
+        now: Instant,
+    ) -> i32 {
+        let mut sessions = self.sessions.lock();
+        if sessions.len() >= self.max_sessions && !self.evict_one(&mut sessions, size, now) {
+            return 0;
+        }
+        let id = loop {
+            let id = 1 + self.ids.lock().below(i32::MAX as u64) as i32;
+            if !sessions.contains_key(&id) {
+                break id;
+            }
+        };
+        let partitions = Arc::clone(partitions);
+        sessions.insert(id, FetchSession { id, uses_topic_ids, partitions, epoch: 1, size, started: now, used: now });
+        id
+    }
+
+    /// Updates a session's partition count.
+    pub(crate) fn resized(&self, id: i32, size: usize) {
+        self.sessions.lock().entry(id).and_modify(|session| session.size = size);
+    }
+
+    /// Ends a session.
+    pub(crate) fn end(&self, id: i32) {
+        self.sessions.lock().remove(&id);
+    }
+
+    /// Continues a session and returns its partitions.
+    ///
+    /// # Errors
+    /// FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR or INVALID_FETCH_SESSION_EPOCH, in Kafka's order.
+    pub(crate) fn resume(
+        &self,
+        id: i32,
+        epoch: i32,
+        uses_topic_ids: bool,
+        now: Instant,
+    ) -> Result<Arc<Mutex<FetchPartitions>>, ErrorCode> {
+        let mut sessions = self.sessions.lock();
+        let session = sessions.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        if session.epoch != epoch {
+            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        }
+        if session.uses_topic_ids != uses_topic_ids {
+            return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+        }
+        session.epoch = epoch.checked_add(1).unwrap_or(1);
+        session.used = now;
+        Ok(Arc::clone(&session.partitions))
+    }
+
+    /// Evicts a session in favour of a new one with `size` partitions. Returns false if none may be evicted.
+    fn evict_one(&self, sessions: &mut FxHashMap<i32, FetchSession>, size: usize, now: Instant) -> bool {
+        let stale = sessions.values().filter(|session| now - session.used > self.eviction);
+        let smaller =
+            sessions.values().filter(|session| session.size < size && session.used - session.started > self.eviction);
+        let evicted = stale.min_by_key(|session| session.used).or_else(|| smaller.min_by_key(|session| session.size));
+        let evicted = evicted.map(|session| session.id);
+        evicted.and_then(|id| sessions.remove(&id)).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests;

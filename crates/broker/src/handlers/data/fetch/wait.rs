@@ -1,0 +1,63 @@
+//! A delayed Fetch. It waits for a disk read of records that are not in memory, or until it has `min_bytes` or times
+//! out.
+
+use std::sync::Arc;
+
+use milena_net::{Outgoing, Reply};
+use tokio::time::Instant;
+
+use super::FetchState;
+use super::context::Fetch;
+use super::read::{Reach, read};
+use super::reply;
+use crate::purgatory::Waiting;
+use milena_api::RequestError;
+
+/// Responds when enough data has arrived, or after `max_wait` at the latest.
+pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> Result<Reply, RequestError> {
+    let deadline = Instant::now() + fetch.max_wait;
+    let mut waiting = {
+        let mut partitions = fetch.partitions.lock();
+        Waiting::join(partitions.slots().iter().filter_map(|slot| slot.partition.as_ref().ok()).cloned())
+    };
+    let mut is_late = false;
+    loop {
+        let mut read = read(&fetch, Reach::Memory);
+        let wants_disk = read.wants_disk;
+        if !wants_disk && (is_late || read.is_complete(&fetch)) {
+            return Ok(Reply::write(move |out| {
+                let results = reply::respond(&fetch, &mut read, &state.sessions, out);
+                fetch.recycle();
+                results.map_err(|rejection| rejection.to_string())
+            }));
+        }
+        // Free the read's memory for other fetches during the wait.
+        drop(read);
+        if wants_disk {
+            let shared = Arc::clone(&state);
+            let requested = state.readers.call(move || (respond_from_disk(&fetch, &shared, is_late), fetch));
+            let results;
+            (results, fetch) = requested.await.ok_or(RequestError::Abandoned)?;
+            if let Some(response) = results? {
+                fetch.recycle();
+                return Ok(Reply::frame(response));
+            }
+        }
+        is_late = !waiting.changed_before(deadline).await;
+    }
+}
+
+/// Blocks, so it must not run on a reactor. Returns `None` if there is not enough data, unless `is_late` is set.
+pub(super) fn respond_from_disk(
+    fetch: &Fetch,
+    state: &FetchState,
+    is_late: bool,
+) -> Result<Option<Outgoing>, RequestError> {
+    let mut read = read(fetch, Reach::Disk);
+    if !is_late && !read.is_complete(fetch) {
+        return Ok(None);
+    }
+    let mut out = Outgoing::new();
+    reply::respond(fetch, &mut read, &state.sessions, &mut out)?;
+    Ok(Some(out))
+}

@@ -1,0 +1,94 @@
+//! OffsetForLeaderEpoch. v3: replica id. v4: flexible.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use milena_net::Outgoing;
+use milena_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use milena_protocol::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+use milena_types::LeaderEpoch;
+
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler};
+use milena_api::{Call, RequestError};
+use milena_replica::replicas::Replicas;
+use milena_replica::replicas::{HostedTopic, Topics};
+
+/// Returns the end offset of a leader epoch.
+pub(in crate::handlers) const API: Api<Arc<Replicas>> =
+    Api::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+
+/// The client does not know the current leader epoch.
+const NO_EPOCH: i32 = -1;
+
+fn handle(call: &Call<'_>, replicas: &Arc<Replicas>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: OffsetForLeaderEpochRequest<'_> = call.request()?;
+    let topics = replicas.topics();
+    let results = request.topics.iter().map(|requested| topic(requested, &topics)).collect();
+    call.respond(out, &OffsetForLeaderEpochResponse { topics: results, ..Default::default() })
+}
+
+fn topic<'r>(requested: &'r OffsetForLeaderTopic<'r>, topics: &Topics) -> OffsetForLeaderTopicResult<'r> {
+    let hosted = topics.by_name(&requested.topic).map(|topic| &**topic);
+    OffsetForLeaderTopicResult {
+        topic: Cow::Borrowed(&requested.topic),
+        partitions: requested.partitions.iter().map(|requested| partition(requested, hosted)).collect(),
+    }
+}
+
+fn partition(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) -> EpochEndOffset {
+    let mut response = EpochEndOffset { partition: requested.partition, ..Default::default() };
+    match end_of_epoch(requested, topic) {
+        Ok((epoch, end)) => (response.leader_epoch, response.end_offset) = (epoch, end),
+        Err(error) => response.error_code = error.0,
+    }
+    response
+}
+
+fn end_of_epoch(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) -> Result<(i32, i64), ErrorCode> {
+    let partition = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.leader(requested.partition)?;
+    if requested.current_leader_epoch != NO_EPOCH {
+        partition.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
+    }
+    let end = partition.end_offset_for_epoch(requested.leader_epoch);
+    Ok((end.epoch, end.end_offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use milena_replica::testing::partitions::{self, EPOCH};
+
+    /// Error, epoch and end offset of one lookup in a partition with three records.
+    fn send(partition: i32, leader_epoch: i32, current_leader_epoch: i32) -> (i16, i32, i64) {
+        let replicas = partitions::topic(&[&[&[1, 2, 3]]]);
+        let topics = replicas.topics();
+        let requested = OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
+        let requested = OffsetForLeaderTopic { topic: "t".into(), partitions: vec![requested] };
+        let response = topic(&requested, &topics);
+        let end = &response.partitions[0];
+        (end.error_code, end.leader_epoch, end.end_offset)
+    }
+
+    #[test]
+    fn the_current_epoch_ends_at_the_log_end_older_ones_at_its_start_and_newer_ones_are_unknown() {
+        assert_eq!(send(0, EPOCH, NO_EPOCH), (0, EPOCH, 3));
+        assert_eq!(send(0, EPOCH - 1, NO_EPOCH), (0, EPOCH - 1, 0));
+        assert_eq!(send(0, -2, NO_EPOCH), (0, -2, 0));
+        assert_eq!(send(0, EPOCH + 1, NO_EPOCH), (0, -1, -1));
+        assert_eq!(send(0, -1, NO_EPOCH), (0, -1, -1));
+    }
+
+    #[test]
+    fn the_leader_epoch_of_the_client_must_be_the_current_one() {
+        assert_eq!(send(0, EPOCH, EPOCH), (0, EPOCH, 3));
+        assert_eq!(send(0, EPOCH, EPOCH + 1), (ErrorCode::UNKNOWN_LEADER_EPOCH.0, -1, -1));
+        assert_eq!(send(0, EPOCH, -2), (ErrorCode::FENCED_LEADER_EPOCH.0, -1, -1));
+        assert_eq!(send(9, EPOCH, NO_EPOCH), (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, -1, -1));
+    }
+}

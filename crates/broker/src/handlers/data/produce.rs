@@ -1,0 +1,108 @@
+//! Produce. v5: log start offset. v8: record errors and a message. v9: flexible. v10: current leader. v12: implicit
+//! transaction partitions. v13: topics by id.
+//!
+//! Consecutive Produce requests from one wake-up are processed together. Each batch is validated in the receive buffer,
+//! each partition appends all its batches in one write, and the responses are sent in request order. A rejected batch
+//! has no effect, and partitions fail or succeed independently. A response waits until its records are committed,
+//! and a batch that opens a transaction waits for verification first. Decompressed bytes are limited per request. When they exceed the reactor's budget, a `worker` thread
+//! continues the append.
+
+mod append;
+mod check;
+mod plan;
+mod records;
+mod repeats;
+mod reply;
+mod trace;
+mod verify;
+mod wait;
+
+use std::sync::Arc;
+
+use milena_api::{Access, Api, FromServices, Handler, Header, ListenerKind, RequestError, Session, request_log};
+use milena_io::Clock;
+use milena_net::Replies;
+use milena_protocol::ApiKey;
+use milena_replica::replicas::{Replicas, Topics};
+use milena_runtime::ThreadPool;
+
+use crate::coordinators::Coordinators;
+use crate::handlers::Services;
+use crate::metadata_cache::MetadataCache;
+use plan::Plan;
+use records::Effort;
+
+/// Appends record batches to partitions.
+pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
+    Api::new(ApiKey::PRODUCE, 3..=13, ListenerKind::Broker, Access::PerResource, Handler::Batched(serve))
+        .advertised_from(0);
+
+/// What Produce requests use.
+pub(in crate::handlers) struct ProduceState {
+    replicas: Arc<Replicas>,
+    metadata: Arc<MetadataCache>,
+    coordinators: Arc<Coordinators>,
+    workers: ThreadPool,
+    clock: Arc<dyn Clock>,
+}
+
+impl FromServices<Services> for Arc<ProduceState> {
+    fn from_services(services: &Services) -> Self {
+        Self::new(ProduceState {
+            replicas: Arc::clone(&services.replicas),
+            metadata: Arc::clone(&services.metadata),
+            coordinators: Arc::clone(&services.coordinators),
+            workers: services.workers.clone(),
+            clock: Arc::clone(services.env.clock()),
+        })
+    }
+}
+
+/// Serves consecutive Produce requests of one connection. Each frame is complete and has a Produce header.
+///
+/// # Errors
+/// The error of the first request that gets no response. Earlier requests get theirs. Requests after a malformed one
+/// are not processed. Requests after a failed acks=0 request may have been written without a response.
+fn serve(
+    frames: &mut [&mut [u8]],
+    session: &Arc<Session>,
+    state: &Arc<ProduceState>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
+    let (topics, now_ms) = (state.replicas.topics(), state.clock.now_ms());
+    let mut plan = Plan::take();
+    let checked = if request_log::is_enabled() {
+        frames.iter().try_for_each(|frame| check_logged(frame, session, &topics, &mut plan))
+    } else {
+        frames.iter().try_for_each(|frame| check::request(frame, &topics, &mut plan))
+    };
+    if plan.requests.iter().any(|request| request.transactional_id.is_some()) {
+        if let Some(pending) = verify::verify(frames, &mut plan, 0, state) {
+            wait::for_verification(frames, plan, pending, state, replies);
+            return checked;
+        }
+        check::transactional(frames, &mut plan);
+    }
+    if !append::append(frames, &mut plan, Effort::Short, now_ms) {
+        wait::for_worker(frames, plan, state, replies);
+        return checked;
+    }
+    if plan.parts.iter().any(|part| part.ticket.is_some()) {
+        wait::for_commit(plan, replies);
+        return checked;
+    }
+    for request in &plan.requests {
+        reply::respond(request, &plan, replies)?;
+    }
+    plan.put_back();
+    checked
+}
+
+/// Checks a request and begins its entry in the request log.
+#[cold]
+fn check_logged(frame: &[u8], session: &Arc<Session>, topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
+    let logged = Header::parse(frame)?.0.begin_logging(frame.len(), session);
+    check::request(frame, topics, plan)?;
+    plan.requests.last_mut().expect("the check has added the request").logged = Some(logged);
+    Ok(())
+}

@@ -1,0 +1,254 @@
+//! Validates a Produce request before anything is written, in Kafka's order: topic and partition, structure, acks,
+//! internal topics, batch header, size, checksum. Individual records are validated in `records`.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_metadata::is_internal;
+use milena_protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
+use milena_protocol::{ErrorCode, Message, Reader, Records};
+use milena_records::{Batch, BatchError, Compression, batches};
+
+use super::plan::{Plan, ProducePart, Request, Topic, TopicName};
+use super::repeats;
+use milena_api::{Header, RequestError};
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Topics;
+
+/// First version that may carry zstd.
+const FIRST_ZSTD_VERSION: i16 = 7;
+/// First version that names topics by id.
+pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
+
+/// An error for every partition of a request, with its message.
+type WholeRequestError = (ErrorCode, Option<&'static str>);
+
+/// Validates one request and adds it to the plan.
+///
+/// # Errors
+/// If the request is malformed, which closes the connection.
+pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
+    let (header, body_at) = Header::parse(frame)?;
+    let body = ProduceRequest::decode(&mut Reader::new(&frame[body_at..]), header.version)?;
+    let (first, first_topic) = (plan.parts.len(), plan.topics.len());
+    // A topic without partitions is omitted from the response.
+    let requested = body.topic_data.iter().filter(|topic| !topic.partition_data.is_empty());
+    let mut has_null_records = false;
+    for (response, topic) in requested.enumerate() {
+        has_null_records |= add_topic(topic, response, header.version, frame, topics, plan);
+    }
+    if repeats::are_in(&body.topic_data) {
+        repeats::mark(&mut plan.topics[first_topic..], &mut plan.parts);
+    }
+    let parts = &mut plan.parts[first..];
+    let checked = match check_leading_headers(parts, frame, body.transactional_id.is_some()) {
+        Ok(()) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
+        Ok(()) => check_parts(parts, frame, header.version, body.acks),
+        Err(error) => Err(error),
+    };
+    let is_transactional = checked.unwrap_or_else(|(error, message)| {
+        for part in parts {
+            (part.error, part.message, part.log_start_offset) = (error, message, -1);
+        }
+        false
+    });
+    plan.requests.push(Request {
+        version: header.version,
+        correlation_id: header.correlation_id,
+        acks: body.acks,
+        transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
+        topics: first_topic..plan.topics.len(),
+        logged: None,
+    });
+    body.recycle();
+    Ok(())
+}
+
+/// Resolves the partitions of one requested topic. `response` is the topic's index in the response. Returns true if a
+/// partition that is served here has null records.
+fn add_topic(
+    topic: &TopicProduceData<'_>,
+    response: usize,
+    version: i16,
+    frame: &[u8],
+    topics: &Topics,
+    plan: &mut Plan,
+) -> bool {
+    let by_id = version >= FIRST_TOPIC_ID_VERSION;
+    let found = if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.name) };
+    let unknown = if by_id { ErrorCode::UNKNOWN_TOPIC_ID } else { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
+    let (start, mut has_null_records) = (plan.parts.len(), false);
+    for data in &topic.partition_data {
+        let served = found.ok_or(unknown).and_then(|topic| topic.leader(data.index));
+        has_null_records |= data.records.is_none() && served.is_ok();
+        let batch = range_in_frame(frame, data.records.as_ref());
+        plan.parts.push(ProducePart::new(plan.requests.len(), batch, data.index, served.cloned()));
+    }
+    let name = match found {
+        Some(topic) => TopicName::Known(Arc::clone(&topic.identity)),
+        None => TopicName::Unknown(topic.name.to_string()),
+    };
+    plan.topics.push(Topic { name, id: topic.topic_id, parts: start..plan.parts.len(), response_index: response });
+    has_null_records
+}
+
+/// The byte range of a partition's records in the frame. It is empty for null or empty records.
+fn range_in_frame(frame: &[u8], records: Option<&Records<'_>>) -> Range<usize> {
+    records.filter(|records| !records.is_empty()).and_then(|records| records.range_in(frame)).unwrap_or(0..0)
+}
+
+/// Checks the partitions of a request; true when one has a transactional batch.
+///
+/// # Errors
+/// An error that fails the whole request.
+fn check_parts(parts: &mut [ProducePart], frame: &[u8], version: i16, acks: i16) -> Result<bool, WholeRequestError> {
+    let (mut is_transactional, mut producer) = (false, None);
+    for part in parts {
+        let Some(batch) = check_part(part, frame, version, acks)?.filter(Batch::is_transactional) else { continue };
+        is_transactional = true;
+        let own = (batch.producer_id(), batch.producer_epoch());
+        if batch.producer_id() >= 0 && *producer.get_or_insert(own) != own {
+            let message = "The transactional batches have more than one producer id or epoch";
+            return Err((ErrorCode::INVALID_PRODUCER_ID_MAPPING, Some(message)));
+        }
+    }
+    Ok(is_transactional)
+}
+
+/// Kafka reads the first header of each partition until one is transactional.
+///
+/// # Errors
+/// A header before that one is unreadable, or the request lacks a transactional id.
+fn check_leading_headers(
+    parts: &[ProducePart],
+    frame: &[u8],
+    has_transactional_id: bool,
+) -> Result<(), WholeRequestError> {
+    for part in parts {
+        let bytes = &frame[part.batch.clone()];
+        let is_transactional = match batches(bytes).next() {
+            Some(Err(BatchError::LengthTooSmall { .. } | BatchError::UnknownMagic(_))) => {
+                return Err((ErrorCode::CORRUPT_MESSAGE, Some("A batch header can't be read")));
+            }
+            Some(Err(BatchError::BelowOverhead { .. })) => has_transactional_flag(bytes),
+            Some(Ok(batch)) => batch.is_transactional(),
+            _ => false,
+        };
+        if is_transactional {
+            return has_transactional_id.then_some(()).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the flag of a batch that is too short to be parsed.
+fn has_transactional_flag(bytes: &[u8]) -> bool {
+    bytes.get(22).is_some_and(|attributes| attributes & 0x10 != 0)
+}
+
+/// Checks the records of one partition; returns its batch if there is exactly one.
+///
+/// # Errors
+/// Those of [`check_first_header`].
+fn check_part<'f>(
+    part: &mut ProducePart,
+    frame: &'f [u8],
+    version: i16,
+    acks: i16,
+) -> Result<Option<Batch<'f>>, WholeRequestError> {
+    let Some(partition) = part.partition.clone().filter(|_| part.is_accepted()) else { return Ok(None) };
+    let bytes = &frame[part.batch.clone()];
+    match sole_batch(bytes, version) {
+        Ok(batch) => {
+            part.batch.end = part.batch.start + batch.size();
+            if !(-1..=1).contains(&acks) {
+                part.fail(ErrorCode::INVALID_REQUIRED_ACKS, None);
+            } else if is_internal(&partition.topic.name) {
+                part.fail(ErrorCode::INVALID_TOPIC_EXCEPTION, None);
+            } else if !batch.is_transactional() {
+                check_batch(part, &batch, &partition);
+            }
+            Ok(Some(batch))
+        }
+        Err(error) => {
+            part.fail(error, None);
+            check_first_header(bytes, version).map(|()| None)
+        }
+    }
+}
+
+/// Kafka reads some fields of every header before it appends to any partition.
+///
+/// # Errors
+/// The header ends before the producer's fields, or names an unknown codec in a version that checks for zstd.
+fn check_first_header(bytes: &[u8], version: i16) -> Result<(), WholeRequestError> {
+    const PRODUCER_ID_END: usize = 51;
+    const BASE_SEQUENCE_END: usize = 57;
+    let needed = if has_transactional_flag(bytes) { BASE_SEQUENCE_END } else { PRODUCER_ID_END };
+    // A further batch fails only this partition, before those fields are read.
+    let is_last =
+        |size: usize| matches!(batches(&bytes[size..]).next(), None | Some(Err(BatchError::Truncated { .. })));
+    match batches(bytes).next() {
+        Some(Err(BatchError::BelowOverhead { size })) if size < needed && is_last(size) => {
+            Err((ErrorCode::UNKNOWN_SERVER_ERROR, None))
+        }
+        Some(Ok(batch)) if version < FIRST_ZSTD_VERSION && batch.compression().is_none() => {
+            Err((ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Validates the headers of transactional batches. This runs after verification, so coordinator errors take precedence.
+pub(super) fn transactional(frames: &[&mut [u8]], plan: &mut Plan) {
+    for part in plan.parts.iter_mut().filter(|part| part.is_accepted()) {
+        let batch = Batch::parse(&frames[part.frame][part.batch.clone()]).ok();
+        if let (Some(batch), Some(partition)) = (batch.filter(Batch::is_transactional), part.partition.clone()) {
+            check_batch(part, &batch, &partition);
+        }
+    }
+}
+
+/// The single complete batch in a partition's records. A trailing partial batch is dropped.
+fn sole_batch(bytes: &[u8], version: i16) -> Result<Batch<'_>, ErrorCode> {
+    let mut found = batches(bytes);
+    let batch = match found.next() {
+        Some(Ok(batch)) => batch,
+        Some(Err(
+            BatchError::BelowOverhead { .. } | BatchError::LengthTooSmall { .. } | BatchError::UnknownMagic(_),
+        )) => return Err(ErrorCode::CORRUPT_MESSAGE),
+        _ => return Err(ErrorCode::INVALID_RECORD),
+    };
+    if version < FIRST_ZSTD_VERSION && matches!(batch.compression(), Some(Compression::Zstd) | None) {
+        return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
+    }
+    match found.next() {
+        None | Some(Err(BatchError::Truncated { .. })) => Ok(batch),
+        Some(Err(BatchError::LengthTooSmall { .. } | BatchError::UnknownMagic(_))) => Err(ErrorCode::CORRUPT_MESSAGE),
+        Some(_) => Err(ErrorCode::INVALID_RECORD),
+    }
+}
+
+/// Checks a batch by its header and checksum.
+fn check_batch(part: &mut ProducePart, batch: &Batch<'_>, partition: &Partition) {
+    if batch.base_offset() != 0 {
+        return part.fail_at_log(ErrorCode::INVALID_RECORD);
+    }
+    if batch.size() > partition.settings().records.max_batch_bytes {
+        return part.fail(ErrorCode::MESSAGE_TOO_LARGE, None);
+    }
+    if batch.verify_crc().is_err() {
+        return part.fail(ErrorCode::CORRUPT_MESSAGE, None);
+    }
+    let counted = i64::from(batch.last_offset_delta()) + 1;
+    if batch.count() <= 0 || i64::from(batch.count()) != counted || batch.is_control() {
+        return part.fail_at_log(ErrorCode::INVALID_RECORD);
+    }
+    if batch.has_producer_id() && batch.base_sequence() < 0 {
+        part.fail_at_log(ErrorCode::INVALID_RECORD);
+    }
+}
+
+#[cfg(test)]
+#[path = "check_tests.rs"]
+mod tests;

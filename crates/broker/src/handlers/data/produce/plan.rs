@@ -1,0 +1,230 @@
+//! The state of Produce requests that are processed together, from validation to response.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_log::VerificationGuard;
+use milena_protocol::{ErrorCode, Uuid};
+
+use super::records::{RejectedRecord, Rejection};
+use milena_api::request_log::LoggedRequest;
+use milena_replica::partition::{CommitTicket, Partition, TopicIdentity};
+
+/// A plan with capacity for more parts than this is not reused.
+const MAX_REUSED_PARTS: usize = 4096;
+
+/// The requests and the outcome of each of their batches.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// In the order of their frames.
+    pub requests: Vec<Request>,
+    /// Their topics, in order.
+    pub topics: Vec<Topic>,
+    /// In the order of their frames, and of their bytes in each frame.
+    pub parts: Vec<ProducePart>,
+}
+
+thread_local!(static KEPT: Cell<Plan> = Cell::default());
+
+impl Plan {
+    /// An empty plan that reuses the allocations of this thread's previous one.
+    pub(super) fn take() -> Self {
+        KEPT.take()
+    }
+
+    /// Clears the plan and keeps its allocations for reuse.
+    pub(super) fn put_back(mut self) {
+        if self.parts.capacity() <= MAX_REUSED_PARTS {
+            self.requests.clear();
+            self.topics.clear();
+            self.parts.clear();
+            KEPT.set(self);
+        }
+    }
+
+    /// Approximate memory use, in bytes.
+    pub(super) fn size(&self) -> usize {
+        let ids = self.requests.iter().map(|request| request.transactional_id.as_deref().map_or(0, str::len));
+        let topics = self.topics.iter().map(|topic| size_of_val(topic) + topic.name.as_str().len());
+        let parts = self.parts.iter().map(|part| size_of_val(part) + size_of_val(&part.rejected[..]));
+        ids.chain(topics).chain(parts).sum()
+    }
+
+    /// The topics of a request.
+    pub(super) fn topics(&self, request: &Request) -> &[Topic] {
+        &self.topics[request.topics.clone()]
+    }
+
+    /// Whether the request's response is ready.
+    pub(super) fn settle(&mut self, request: usize) -> bool {
+        let Self { requests, topics, parts } = self;
+        let topics = &topics[requests[request].topics.clone()];
+        topics.iter().fold(true, |settled, topic| {
+            parts[topic.parts.clone()].iter_mut().fold(settled, |settled, part| part.settle() && settled)
+        })
+    }
+
+    /// The partitions that the request's response is waiting for.
+    pub(super) fn awaited(&self, request: usize) -> impl Iterator<Item = Arc<Partition>> {
+        let topics = self.topics(&self.requests[request]);
+        let parts = topics.iter().flat_map(|topic| &self.parts[topic.parts.clone()]);
+        parts.filter(|part| part.ticket.is_some()).filter_map(|part| part.partition.clone())
+    }
+}
+
+/// One request.
+pub(super) struct Request {
+    /// Version of the request.
+    pub version: i16,
+    /// Echoed in the response.
+    pub correlation_id: i32,
+    /// The request's `acks`, not validated.
+    pub acks: i16,
+    /// Set if the request has transactional batches.
+    pub transactional_id: Option<Box<str>>,
+    /// Its topics, as positions in [`Plan::topics`].
+    pub topics: Range<usize>,
+    /// Its entry in the request log.
+    pub logged: Option<Arc<LoggedRequest>>,
+}
+
+/// A topic of a request.
+pub(super) struct Topic {
+    /// The topic's name.
+    pub name: TopicName,
+    /// The topic id from the request, or zero if the request uses names.
+    pub id: Uuid,
+    /// Its partitions, as positions in [`Plan::parts`].
+    pub parts: Range<usize>,
+    /// Index of the topic in the response. A repeated topic has the index of its first entry.
+    pub response_index: usize,
+}
+
+/// The name of a topic in a request.
+pub(super) enum TopicName {
+    /// An existing topic.
+    Known(Arc<TopicIdentity>),
+    /// An unknown topic, with the name from the request.
+    Unknown(String),
+}
+
+impl TopicName {
+    /// The name as a string.
+    pub(super) fn as_str(&self) -> &str {
+        match self {
+            Self::Known(topic) => &topic.name,
+            Self::Unknown(name) => name,
+        }
+    }
+}
+
+/// A batch for a partition, and its outcome.
+pub(super) struct ProducePart {
+    /// Index of the frame that contains the batch.
+    pub frame: usize,
+    /// Byte range of the batch in the frame.
+    pub batch: Range<usize>,
+    /// The partition index.
+    pub index: i32,
+    /// The target partition, or `None` if it is unknown.
+    pub partition: Option<Arc<Partition>>,
+    /// Error code for the response.
+    pub error: ErrorCode,
+    /// Error message for the response.
+    pub message: Option<&'static str>,
+    /// The records that caused the error, if individual records did.
+    pub rejected: Vec<RejectedRecord>,
+    /// The log append time in ms, or -1.
+    pub append_time: i64,
+    /// First offset of the stored batch, or -1.
+    pub base_offset: i64,
+    /// Log start offset, or -1 if the request did not reach the log.
+    pub log_start_offset: i64,
+    /// Set while the batch is appended but not committed.
+    pub ticket: Option<CommitTicket>,
+    /// The guard that the log requires to start a transaction in the partition.
+    pub guard: Option<VerificationGuard>,
+    /// Superseded by a later entry for the same partition in the same request. It is not written and not in the
+    /// response.
+    pub replaced: bool,
+}
+
+impl ProducePart {
+    /// A batch that has not been validated yet.
+    pub(super) fn new(frame: usize, batch: Range<usize>, index: i32, to: Result<Arc<Partition>, ErrorCode>) -> Self {
+        let error = to.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
+        Self {
+            frame,
+            batch,
+            index,
+            partition: to.ok(),
+            error,
+            message: None,
+            rejected: Vec::new(),
+            append_time: -1,
+            base_offset: -1,
+            log_start_offset: -1,
+            ticket: None,
+            guard: None,
+            replaced: false,
+        }
+    }
+
+    /// Whether the outcome is final. The part fails if it can no longer be committed or the worker never
+    /// processed it.
+    pub(super) fn settle(&mut self) -> bool {
+        if self.is_pending() {
+            self.fail(ErrorCode::REQUEST_TIMED_OUT, None);
+        }
+        let Some((partition, ticket)) = self.partition.as_ref().zip(self.ticket) else { return true };
+        match partition.commit_status(ticket) {
+            None => return false,
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                (self.base_offset, self.append_time, self.log_start_offset) = (-1, -1, -1);
+                self.fail(error, None);
+            }
+        }
+        self.ticket = None;
+        true
+    }
+
+    /// Whether the batch is neither rejected nor superseded.
+    pub(super) fn is_accepted(&self) -> bool {
+        self.error == ErrorCode::NONE && !self.replaced
+    }
+
+    /// Whether the batch still has to be appended.
+    pub(super) fn is_pending(&self) -> bool {
+        self.is_accepted() && self.base_offset < 0
+    }
+
+    /// Equal for parts of the same partition; 0 for unknown ones.
+    pub(super) fn partition_key(&self) -> usize {
+        self.partition.as_ref().map_or(0, |partition| partition.sequence)
+    }
+
+    /// Rejects the batch. The first error wins.
+    pub(super) fn fail(&mut self, error: ErrorCode, message: Option<&'static str>) {
+        if self.error == ErrorCode::NONE {
+            (self.error, self.message) = (error, message);
+        }
+    }
+
+    /// Rejects the batch because of its records.
+    pub(super) fn reject(&mut self, rejection: Rejection) {
+        let Rejection { error, message, records } = rejection;
+        if error == ErrorCode::MESSAGE_TOO_LARGE {
+            return self.fail(error, message);
+        }
+        self.fail_at_log(error);
+        (self.message, self.rejected) = (message, records);
+    }
+
+    /// Rejects the batch at the log level, so the response includes the log start offset.
+    pub(super) fn fail_at_log(&mut self, error: ErrorCode) {
+        self.fail(error, None);
+        self.log_start_offset = self.partition.as_ref().map_or(-1, |partition| partition.log_start_offset());
+    }
+}

@@ -1,0 +1,342 @@
+//! Validates the records of a produced batch and decides how it is stored: unchanged, with a patched header, or
+//! recompressed with another codec. The partition lock is not held. Headers and checksums are validated in `check`.
+
+use std::cell::RefCell;
+
+use milena_protocol::ErrorCode;
+use milena_records::validate::{RecordShape, walk, walk_each};
+use milena_records::{
+    Batch, BatchMut, Compression, CompressionError, Compressor, Decompressor, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
+    RebuildError, RebuildTarget, RecordError, TimestampType, rebuild,
+};
+
+use milena_replica::settings::{MAX_DECOMPRESSED_BYTES, RecordRules};
+
+/// Maximum number of record errors listed, across all requests that are processed together.
+const MAX_REJECTED_RECORDS: usize = 10_000;
+/// Maximum ratio of decompressed to received bytes.
+const MAX_RATIO: usize = 32;
+/// Maximum bytes that a reactor decompresses for requests processed together, while its other connections wait.
+const SHORT_WORK: u64 = 16 << 20;
+/// The timestamp of a record that has none.
+const NO_TIMESTAMP: i64 = -1;
+
+const NULL_KEY: &str = "A compacted topic needs a key in every record";
+const OUT_OF_WINDOW: &str = "The timestamp is too far from the broker's clock";
+const APPEND_TIME_SET: &str = "Only the broker sets the append time";
+const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not stored";
+
+/// How much work the validating thread may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effort {
+    /// On a reactor. Effort beyond the budget is handed to a worker.
+    Short,
+    /// On a worker, one request at a time. Effort beyond the budget is rejected.
+    Long,
+}
+
+/// Codec contexts that are reused across batches, and the remaining budget of the requests being processed. A batch of
+/// a few kilobytes can decompress to a huge size.
+pub(super) struct Validator {
+    decompressor: Decompressor,
+    compressor: Compressor,
+    effort: Effort,
+    /// Limit on decompressed bytes.
+    budget: u64,
+    /// The decompressor's output count when the budget was reset.
+    produced_before: u64,
+    /// How many more record errors may be listed.
+    listed_left: usize,
+}
+
+impl Validator {
+    pub(super) fn new() -> Self {
+        Self {
+            decompressor: Decompressor::new(0),
+            compressor: Compressor::new(),
+            effort: Effort::Long,
+            budget: MAX_DECOMPRESSED_BYTES as u64,
+            produced_before: 0,
+            listed_left: MAX_REJECTED_RECORDS,
+        }
+    }
+
+    /// Resets the budget for new requests. `bytes` is their total size, and `listed` is the number of record errors
+    /// they already have.
+    pub(super) fn begin(&mut self, effort: Effort, bytes: usize, listed: usize) {
+        self.effort = effort;
+        self.budget = match effort {
+            Effort::Short => SHORT_WORK,
+            Effort::Long => MAX_DECOMPRESSED_BYTES.max(bytes.saturating_mul(MAX_RATIO)) as u64,
+        };
+        self.produced_before = self.decompressor.produced();
+        self.listed_left = MAX_REJECTED_RECORDS - listed;
+    }
+
+    /// Whether a worker, with its larger budget, might accept the rejected batch.
+    pub(super) fn is_budget_exhausted(&self, rejection: &Rejection) -> bool {
+        self.effort == Effort::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
+    }
+
+    fn produced(&self) -> u64 {
+        self.decompressor.produced() - self.produced_before
+    }
+
+    /// Decompression limit for the next batch. On a worker, the first batch gets the topic's full limit. Other batches
+    /// share the remaining budget.
+    fn limit(&self, rules: &RecordRules) -> usize {
+        let most = rules.max_decompressed_bytes();
+        match self.produced() {
+            0 if self.effort == Effort::Long => most,
+            produced => most.min(usize::try_from(self.budget.saturating_sub(produced)).unwrap_or(most)),
+        }
+    }
+
+    /// Runs `effort` with this thread's tools.
+    pub(super) fn with<R>(effort: impl FnOnce(&mut Self) -> R) -> R {
+        thread_local!(static VALIDATOR: RefCell<Validator> = RefCell::new(Validator::new()));
+        VALIDATOR.with_borrow_mut(effort)
+    }
+}
+
+/// A batch that may be stored.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Accepted {
+    /// The recompressed batch, or `None` to store the received bytes.
+    pub rebuilt: Option<Vec<u8>>,
+    /// The log append time in ms, or `None` if the records keep their own timestamps.
+    pub append_time: Option<i64>,
+}
+
+impl Accepted {
+    /// The bytes to store for the `received` batch. If it has a log append time, `append_time` replaces it.
+    pub(super) fn stored<'b>(&'b mut self, received: &'b mut [u8], append_time: Option<i64>) -> &'b mut [u8] {
+        let stored = self.rebuilt.as_deref_mut().unwrap_or(received);
+        if let (Some(own), Some(time)) = (&mut self.append_time, append_time) {
+            *own = time;
+            let mut header = BatchMut::parse(stored).expect("what was accepted is a whole batch");
+            header.set_max_timestamp(TimestampType::LogAppendTime, time);
+        }
+        stored
+    }
+}
+
+/// A batch that is not stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Rejection {
+    /// Error code for the response.
+    pub error: ErrorCode,
+    /// Error message, or `None` where Kafka gives none.
+    pub message: Option<&'static str>,
+    /// The records that caused the error, if individual records did.
+    pub records: Vec<RejectedRecord>,
+}
+
+/// A record that caused its batch to be rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct RejectedRecord {
+    /// Zero-based index in the batch.
+    pub index: i32,
+    /// Error message for this record.
+    pub reason: &'static str,
+}
+
+impl Rejection {
+    fn of_batch(error: ErrorCode) -> Self {
+        Self { error, message: None, records: Vec::new() }
+    }
+}
+
+impl From<RecordError> for Rejection {
+    fn from(error: RecordError) -> Self {
+        Self::of_batch(match error {
+            RecordError::Compression(CompressionError::LimitExceeded { .. }) => ErrorCode::MESSAGE_TOO_LARGE,
+            RecordError::UnknownCodec(_) => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
+            _ => ErrorCode::INVALID_RECORD,
+        })
+    }
+}
+
+impl From<RebuildError> for Rejection {
+    fn from(error: RebuildError) -> Self {
+        match error {
+            RebuildError::Records(error) => error.into(),
+            RebuildError::Build(_) => Self::of_batch(ErrorCode::MESSAGE_TOO_LARGE),
+        }
+    }
+}
+
+/// Validates the records of `bytes`, a complete batch with a valid header, and converts it to its stored form. `now` is
+/// the broker's time in ms.
+///
+/// # Errors
+/// [`Rejection`]. The bytes are then unchanged.
+pub(super) fn accept(
+    bytes: &mut [u8],
+    rules: &RecordRules,
+    now: i64,
+    validator: &mut Validator,
+) -> Result<Accepted, Rejection> {
+    let Ok(batch) = Batch::parse(bytes) else { return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD)) };
+    let source = batch.compression().ok_or(Rejection::of_batch(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE))?;
+    let target = rules.codec.unwrap_or(source);
+    let newest = if source == target && trusted(&batch, rules, now) {
+        batch.max_timestamp()
+    } else {
+        check(&batch, source == target, rules, now, validator)?
+    };
+    let append_time = (rules.timestamp_type == TimestampType::LogAppendTime).then_some(now);
+    let rebuilt = if source == target {
+        None
+    } else {
+        let target = RebuildTarget { compression: target, level: rules.level, append_time };
+        Some(rebuilt(&batch, target, rules, validator)?)
+    };
+    Ok(stamped(bytes, rebuilt, newest, append_time))
+}
+
+/// Whether the header is trusted, so that the records need no validation.
+fn trusted(batch: &Batch<'_>, rules: &RecordRules, now: i64) -> bool {
+    rules.trust_headers
+        && !rules.keyed
+        && batch.timestamp_type() == TimestampType::CreateTime
+        && (rules.timestamp_type == TimestampType::LogAppendTime
+            || all_in_window(batch.base_timestamp(), batch.max_timestamp(), rules, now))
+}
+
+/// Validates the records and returns their largest timestamp, at least [`NO_TIMESTAMP`]. Unless the batch is stored
+/// `as_it_is`, its records are renumbered, so their offsets are not checked.
+fn check(
+    batch: &Batch<'_>,
+    as_it_is: bool,
+    rules: &RecordRules,
+    now: i64,
+    validator: &mut Validator,
+) -> Result<i64, Rejection> {
+    let limit = validator.limit(rules);
+    let decompressor = &mut validator.decompressor;
+    decompressor.set_limit(limit);
+    decompressor.set_max_record_size(rules.max_record_bytes);
+    let summary = walk(batch, decompressor)?;
+    let is_compressed = batch.compression() != Some(Compression::None);
+    if as_it_is && is_compressed && !summary.offsets_sequential {
+        return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD));
+    }
+    // A log append time set by the client overrides the records' own timestamps.
+    let (oldest, newest) = match batch.timestamp_type() {
+        TimestampType::CreateTime => (summary.min_timestamp, summary.max_timestamp),
+        TimestampType::LogAppendTime => (batch.max_timestamp(), batch.max_timestamp()),
+    };
+    let keys_fit = !rules.keyed || summary.keyed;
+    let stamps_fit = match rules.timestamp_type {
+        TimestampType::CreateTime => all_in_window(oldest, newest, rules, now) && !is_append_time(batch, newest, rules),
+        TimestampType::LogAppendTime => batch.timestamp_type() == TimestampType::CreateTime,
+    };
+    if !(keys_fit && stamps_fit) {
+        reject_invalid_records(batch, rules, now, validator)?;
+    }
+    // Kafka can't rebuild a batch with such timestamps or producer fields, though it stores one that needs no rebuild.
+    if !as_it_is && (oldest < NO_TIMESTAMP || !is_producer_whole(batch)) {
+        return Err(Rejection::of_batch(ErrorCode::UNKNOWN_SERVER_ERROR));
+    }
+    Ok(newest.max(NO_TIMESTAMP))
+}
+
+/// Whether the batch has a producer id with an epoch and a sequence, or has no producer id and is not transactional.
+fn is_producer_whole(batch: &Batch<'_>) -> bool {
+    match batch.producer_id() {
+        NO_PRODUCER_ID => !batch.is_transactional(),
+        _ => batch.producer_epoch() != NO_PRODUCER_EPOCH && batch.base_sequence() >= 0,
+    }
+}
+
+/// Whether all timestamps from `oldest` to `newest` are certainly within the topic's allowed range around `now`.
+fn all_in_window(oldest: i64, newest: i64, rules: &RecordRules, now: i64) -> bool {
+    oldest >= now.saturating_sub(rules.before_max_ms) && newest <= now.saturating_add(rules.after_max_ms)
+}
+
+/// Whether a timestamp is within the topic's allowed range around `now`. Differences wrap, as in Kafka.
+fn in_window(timestamp: i64, rules: &RecordRules, now: i64) -> bool {
+    let behind = now.wrapping_sub(timestamp);
+    behind <= rules.before_max_ms && behind.wrapping_neg() <= rules.after_max_ms
+}
+
+/// Whether the client set a log append time that can't be treated as a create time.
+fn is_append_time(batch: &Batch<'_>, timestamp: i64, rules: &RecordRules) -> bool {
+    batch.timestamp_type() == TimestampType::LogAppendTime
+        && (rules.timestamp_type == TimestampType::LogAppendTime || timestamp == NO_TIMESTAMP)
+}
+
+/// Scans for invalid records, and rejects the batch if it finds any.
+#[cold]
+fn reject_invalid_records(
+    batch: &Batch<'_>,
+    rules: &RecordRules,
+    now: i64,
+    validator: &mut Validator,
+) -> Result<(), Rejection> {
+    let mut records = Vec::new();
+    let (mut any, mut bad_stamps) = (false, false);
+    let base_timestamp = batch.base_timestamp();
+    let fault = |record: &RecordShape| {
+        let timestamp = match batch.timestamp_type() {
+            TimestampType::CreateTime => base_timestamp.wrapping_add(record.timestamp_delta),
+            TimestampType::LogAppendTime => batch.max_timestamp(),
+        };
+        if rules.keyed && record.key_length.is_none() {
+            return Some(NULL_KEY);
+        }
+        if is_append_time(batch, timestamp, rules) {
+            return Some(APPEND_TIME_SET);
+        }
+        let checked = rules.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP;
+        (checked && !in_window(timestamp, rules, now)).then_some(OUT_OF_WINDOW)
+    };
+    walk_each(batch, &mut validator.decompressor, |record| {
+        if let Some(reason) = fault(record) {
+            any = true;
+            bad_stamps |= reason != NULL_KEY;
+            if records.len() < validator.listed_left {
+                records.push(RejectedRecord { index: record.index, reason });
+            }
+        }
+    })?;
+    if !any {
+        return Ok(());
+    }
+    validator.listed_left -= records.len();
+    let error = if bad_stamps { ErrorCode::INVALID_TIMESTAMP } else { ErrorCode::INVALID_RECORD };
+    Err(Rejection { error, message: Some(RECORDS_REJECTED), records })
+}
+
+fn rebuilt(
+    batch: &Batch<'_>,
+    target: RebuildTarget,
+    rules: &RecordRules,
+    validator: &mut Validator,
+) -> Result<Vec<u8>, Rejection> {
+    let mut out = Vec::with_capacity(batch.size());
+    let checked = validator.decompressor.produced();
+    let size = rebuild(batch, target, &mut validator.decompressor, &mut validator.compressor, &mut out)?;
+    // These bytes were already charged during validation.
+    validator.produced_before += validator.decompressor.produced() - checked;
+    if size > rules.max_batch_bytes {
+        return Err(Rejection::of_batch(ErrorCode::MESSAGE_TOO_LARGE));
+    }
+    Ok(out)
+}
+
+/// Writes the timestamp type and max timestamp into the stored batch's header. The checksum is updated if they change.
+fn stamped(bytes: &mut [u8], mut rebuilt: Option<Vec<u8>>, newest: i64, append_time: Option<i64>) -> Accepted {
+    let stored = rebuilt.as_deref_mut().unwrap_or(bytes);
+    let mut header = BatchMut::parse(stored).expect("both are whole batches: one was parsed, one was built");
+    match append_time {
+        Some(now) => header.set_max_timestamp(TimestampType::LogAppendTime, now),
+        None => header.set_max_timestamp(TimestampType::CreateTime, newest),
+    };
+    Accepted { rebuilt, append_time }
+}
+
+#[cfg(test)]
+#[path = "records_tests.rs"]
+mod tests;

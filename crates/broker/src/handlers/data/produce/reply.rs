@@ -1,0 +1,89 @@
+//! Builds Produce responses.
+
+use std::borrow::Cow;
+
+use milena_net::{Outgoing, Replies, Reply};
+use milena_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use super::check::FIRST_TOPIC_ID_VERSION;
+use super::plan::{Plan, ProducePart, Request, Topic};
+use milena_api::frame;
+use milena_api::{Header, RequestError, write_response};
+
+/// Responds to one request. With acks=0 nothing is sent.
+///
+/// # Errors
+/// [`RequestError::SilentFailure`] if an acks=0 request failed. Closing the connection notifies the client.
+pub(super) fn respond(request: &Request, plan: &Plan, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+    if request.acks == 0 {
+        check_unacknowledged(request, plan)?;
+        replies.none();
+        return Ok(());
+    }
+    replies.try_ready(|out| put(request, plan, out))
+}
+
+/// Like [`respond`], for a deferred response.
+pub(super) fn later(request: &Request, plan: &Plan) -> Reply {
+    let reply = if request.acks == 0 {
+        check_unacknowledged(request, plan).map(|()| Reply::none())
+    } else {
+        frame(|out| put(request, plan, out)).map(Reply::frame)
+    };
+    reply.unwrap_or_else(|rejection| Reply::close(rejection.to_string()))
+}
+
+fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestError> {
+    let mut parts = plan.topics(request).iter().flat_map(|topic| &plan.parts[topic.parts.clone()]);
+    if let Some(logged) = &request.logged {
+        logged.responded(|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
+    }
+    let failed = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced);
+    failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
+}
+
+fn put(request: &Request, plan: &Plan, out: &mut Outgoing) -> Result<(), RequestError> {
+    let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
+    let response = ProduceResponse { responses, ..Default::default() };
+    let mut header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);
+    header.logged.clone_from(&request.logged);
+    write_response(&header, out, &response)?;
+    response.recycle();
+    Ok(())
+}
+
+fn topic_responses<'p>(topics: &'p [Topic], parts: &'p [ProducePart], version: i16) -> Vec<TopicProduceResponse<'p>> {
+    let mut responses = TopicProduceResponse::list();
+    for topic in topics {
+        if topic.response_index == responses.len() {
+            responses.push(TopicProduceResponse {
+                name: Cow::Borrowed(if version < FIRST_TOPIC_ID_VERSION { topic.name.as_str() } else { "" }),
+                topic_id: topic.id,
+                partition_responses: PartitionProduceResponse::list(),
+            });
+        }
+        let results = parts[topic.parts.clone()].iter().filter(|part| !part.replaced);
+        responses[topic.response_index].partition_responses.extend(results.map(partition_response));
+    }
+    responses
+}
+
+fn partition_response(part: &ProducePart) -> PartitionProduceResponse<'_> {
+    let record_errors = part.rejected.iter().map(|record| BatchIndexAndErrorMessage {
+        batch_index: record.index,
+        batch_index_error_message: Some(Cow::Borrowed(record.reason)),
+    });
+    PartitionProduceResponse {
+        index: part.index,
+        error_code: part.error.0,
+        base_offset: part.base_offset,
+        log_append_time_ms: part.append_time,
+        log_start_offset: part.log_start_offset,
+        record_errors: record_errors.collect(),
+        error_message: part.message.map(Cow::Borrowed),
+        ..Default::default()
+    }
+}

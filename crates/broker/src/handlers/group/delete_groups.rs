@@ -1,0 +1,40 @@
+//! DeleteGroups. v1: throttle time. v2: flexible. v3: message.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use milena_coordinator::group::{Reply as GroupReply, Request};
+use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
+use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use crate::coordinators::Coordinators;
+use milena_api::frame;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{OwnedRequest, YieldBudget};
+
+/// Deletes groups. A group that is named twice gets one result.
+pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+    Api::new(ApiKey::DELETE_GROUPS, 0..=3, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+
+fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let requested: DeleteGroupsRequest<'_> = call.request()?;
+        let mut seen = BTreeSet::new();
+        let mut results = Vec::with_capacity(requested.groups_names.len());
+        let mut budget = YieldBudget::default();
+        for id in requested.groups_names.iter().filter(|id| seen.insert(&***id)) {
+            budget.tick().await;
+            results.push(match coordinators.groups().request(id, Request::Delete(id)).get().await {
+                Ok(GroupReply::Delete(deleted)) => deleted,
+                other => {
+                    let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+                    DeletableGroupResult { group_id: id.as_ref().into(), error_code: error.0, ..Default::default() }
+                }
+            });
+        }
+        frame(|out| call.respond(out, &DeleteGroupsResponse { results, ..Default::default() }))
+    })
+}

@@ -1,0 +1,42 @@
+//! Heartbeat. v1: throttle time. v3: static members. v4: flexible.
+
+use std::sync::Arc;
+
+use milena_coordinator::group::{Reply, Request};
+use milena_net::{Outgoing, Replies};
+use milena_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use crate::coordinators::CoordinatorResponse;
+use crate::coordinators::Coordinators;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler};
+use milena_api::{Call, Header, RequestError, write_response};
+
+/// Keeps a classic group member's session alive.
+pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+    Api::new(ApiKey::HEARTBEAT, 0..=4, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+
+fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+    let request: HeartbeatRequest<'_> = call.request()?;
+    let result = if request.group_id.is_empty() {
+        CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID))
+    } else {
+        let group = request.group_id.clone();
+        coordinators.groups().request(&group, Request::Heartbeat(request))
+    };
+    result.send(call, replies, write)
+}
+
+fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let response = match reply {
+        Ok(Reply::Heartbeat(response)) => response,
+        // The members are not loaded yet, so any sender may be one.
+        Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => HeartbeatResponse::default(),
+        other => {
+            let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+            HeartbeatResponse { error_code: error.0, ..Default::default() }
+        }
+    };
+    write_response(header, out, &response).map(drop)
+}

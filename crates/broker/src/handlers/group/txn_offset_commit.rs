@@ -1,0 +1,163 @@
+//! TxnOffsetCommit. v1: throttle time. v2: leader epochs. v3: members, flexible. v4: TRANSACTION_ABORTABLE. v5: the broker
+//! adds the group's partition to the transaction. v6: topics by id.
+
+use std::sync::Arc;
+
+use milena_coordinator::coordinator_error;
+use milena_coordinator::group::{Reply, Request};
+use milena_coordinator::transaction::Producer;
+use milena_log::{VerificationGuard, VerificationStart};
+use milena_net::Outgoing;
+use milena_protocol::messages::OffsetCommitRequest;
+use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use milena_protocol::messages::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic};
+use milena_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use super::offset_commit::{TopicResults, empty_results, merge_results, sort};
+use crate::coordinators::Coordinators;
+use crate::coordinators::GROUPS_TOPIC;
+use crate::coordinators::{Begin, TransactionSupportedOperation};
+use crate::metadata_cache::MetadataCache;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler, HandlerFuture, OwnedRequest, frame};
+use milena_api::{Header, RequestError, write_response};
+use milena_replica::partition::Partition;
+
+type State = (Arc<Coordinators>, Arc<MetadataCache>);
+
+/// Commits a group's offsets as part of a transaction.
+pub(in crate::handlers) const API: Api<State> =
+    Api::new(ApiKey::TXN_OFFSET_COMMIT, 0..=6, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+
+/// First version that names members.
+const FIRST_MEMBER_VERSION: i16 = 3;
+/// First version whose clients know TRANSACTION_ABORTABLE.
+const FIRST_ABORTABLE_VERSION: i16 = 4;
+/// First version whose clients leave adding the partition to the broker.
+const FIRST_IMPLICIT_VERSION: i16 = 5;
+/// First version that names topics by id.
+const FIRST_TOPIC_ID_VERSION: i16 = 6;
+/// Batches written by a coordinator have no sequence number.
+const NO_SEQUENCE: i32 = -1;
+
+fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
+    Box::pin(async move {
+        let ((coordinators, metadata), call) = (&state, request.call());
+        let mut requested: TxnOffsetCommitRequest<'_> = call.request()?;
+        let version = call.header.version;
+        let topics = std::mem::take(&mut requested.topics).into_iter().map(topic).collect();
+        let (good, rejected) = sort(topics, &metadata.image(), version >= FIRST_TOPIC_ID_VERSION);
+        let all = empty_results(&good);
+        let reply = if good.is_empty() {
+            Ok(Reply::Commit(Vec::new()))
+        } else {
+            match begin(&requested, version, &state).await {
+                Ok(guard) => {
+                    let request = Request::CommitInTransaction {
+                        request: as_commit(&requested, good, version),
+                        version,
+                        producer: Producer { id: requested.producer_id, epoch: requested.producer_epoch },
+                    };
+                    coordinators.groups().request_verified(&requested.group_id, request, guard).get().await
+                }
+                Err(error) => Err(coordinator_error(error)),
+            }
+        };
+        frame(|out| write(&call.header, reply, all, rejected, out))
+    })
+}
+
+/// Returns the verification guard if the transaction starts in the group's partition. The transaction coordinator must
+/// confirm that the partition was added.
+async fn begin(
+    requested: &TxnOffsetCommitRequest<'_>,
+    version: i16,
+    (coordinators, metadata): &State,
+) -> Result<Option<VerificationGuard>, ErrorCode> {
+    if requested.group_id.is_empty() {
+        return Err(ErrorCode::INVALID_GROUP_ID);
+    }
+    let support = match version {
+        FIRST_IMPLICIT_VERSION.. => TransactionSupportedOperation::Implicit,
+        FIRST_ABORTABLE_VERSION.. => TransactionSupportedOperation::Abortable,
+        _ => TransactionSupportedOperation::Plain,
+    };
+    let partition: Arc<Partition> =
+        coordinators.groups().partition(&requested.group_id).ok_or(ErrorCode::NOT_COORDINATOR)?;
+    if support != TransactionSupportedOperation::Implicit
+        && !metadata.config().transaction_partition_verification_enable()
+    {
+        return Ok(None);
+    }
+    let start = VerificationStart {
+        producer_id: requested.producer_id,
+        epoch: requested.producer_epoch,
+        base_sequence: NO_SEQUENCE,
+        epoch_bumps: support == TransactionSupportedOperation::Implicit,
+        now_ms: coordinators.now_ms(),
+    };
+    let guard = partition.begin_verification(&start).map_err(|_| ErrorCode::INVALID_PRODUCER_EPOCH)?;
+    let Some(guard) = guard else { return Ok(None) };
+    let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
+    let begin = Begin { id: &requested.transactional_id, producer, support };
+    let verified = coordinators.verify(&begin, &[(GROUPS_TOPIC.into(), partition.index)]).get().await;
+    match verified.into_iter().find(|error| *error != ErrorCode::NONE) {
+        Some(error) => Err(error),
+        None => Ok(Some(guard)),
+    }
+}
+
+fn topic(requested: TxnOffsetCommitRequestTopic<'_>) -> OffsetCommitRequestTopic<'_> {
+    let partitions = requested.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
+        partition_index: partition.partition_index,
+        committed_offset: partition.committed_offset,
+        committed_leader_epoch: partition.committed_leader_epoch,
+        committed_metadata: partition.committed_metadata,
+    });
+    OffsetCommitRequestTopic { name: requested.name, topic_id: requested.topic_id, partitions: partitions.collect() }
+}
+
+fn as_commit<'r>(
+    requested: &'r TxnOffsetCommitRequest<'_>,
+    topics: Vec<OffsetCommitRequestTopic<'r>>,
+    version: i16,
+) -> OffsetCommitRequest<'r> {
+    let mut commit = OffsetCommitRequest {
+        group_id: requested.group_id.as_ref().into(),
+        generation_id_or_member_epoch: -1,
+        topics,
+        ..Default::default()
+    };
+    if version >= FIRST_MEMBER_VERSION {
+        commit.generation_id_or_member_epoch = requested.generation_id_or_member_epoch;
+        commit.member_id = requested.member_id.as_ref().into();
+        commit.group_instance_id = requested.group_instance_id.as_deref().map(Into::into);
+    }
+    commit
+}
+
+fn write(
+    header: &Header<'_>,
+    reply: Result<Reply, ErrorCode>,
+    all: TopicResults,
+    rejected: TopicResults,
+    out: &mut Outgoing,
+) -> Result<(), RequestError> {
+    let topics = merge_results(reply, all, rejected).into_iter().map(|topic| TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: partition.error_code,
+            })
+            .collect(),
+    });
+    let response = TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() };
+    write_response(header, out, &response).map(drop)
+}

@@ -1,0 +1,170 @@
+//! AddPartitionsToTxn. v1: throttle time. v2: PRODUCER_FENCED. v3: flexible. v4: several transactions, and verification
+//! without adding; for brokers. v5: TRANSACTION_ABORTABLE.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_coordinator::transaction::{Producer, Reply as TransactionReply, Request};
+use milena_metadata::Image;
+use milena_protocol::messages::AddPartitionsToTxnRequest;
+use milena_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use milena_protocol::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
+    AddPartitionsToTxnTopicResult,
+};
+use milena_protocol::{ApiKey, ErrorCode, Str};
+
+use super::end_txn::{FIRST_FENCED_VERSION, fenced};
+use crate::coordinators::Coordinators;
+use crate::metadata_cache::MetadataCache;
+use milena_api::frame;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{OwnedRequest, YieldBudget};
+use milena_metadata::is_internal;
+
+type State = (Arc<Coordinators>, Arc<MetadataCache>);
+
+/// Adds partitions to a transaction, or verifies that they are part of it.
+pub(in crate::handlers) const API: Api<State> =
+    Api::new(ApiKey::ADD_PARTITIONS_TO_TXN, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+
+/// First version that brokers use. Clients use the earlier ones.
+const FIRST_BROKER_VERSION: i16 = 4;
+/// Transaction version used when a broker adds partitions.
+const BROKERS_ADD: i16 = 2;
+
+/// One transaction of the request.
+struct Requested<'r> {
+    id: &'r str,
+    producer: Producer,
+    verify_only: bool,
+    topics: &'r [AddPartitionsToTxnTopic<'r>],
+}
+
+fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let requested: AddPartitionsToTxnRequest<'_> = call.request()?;
+        let version = call.header.version;
+        let mut response = AddPartitionsToTxnResponse::default();
+        if version < FIRST_BROKER_VERSION {
+            let one = Requested {
+                id: &requested.v3_and_below_transactional_id,
+                producer: Producer {
+                    id: requested.v3_and_below_producer_id,
+                    epoch: requested.v3_and_below_producer_epoch,
+                },
+                verify_only: false,
+                topics: &requested.v3_and_below_topics,
+            };
+            response.results_by_topic_v3_and_below = serve(&one, version, &state).await;
+        }
+        let mut budget = YieldBudget::default();
+        for transaction in &requested.transactions {
+            budget.tick().await;
+            let one = Requested {
+                id: &transaction.transactional_id,
+                producer: Producer { id: transaction.producer_id, epoch: transaction.producer_epoch },
+                verify_only: transaction.verify_only,
+                topics: &transaction.topics,
+            };
+            response.results_by_transaction.push(AddPartitionsToTxnResult {
+                transactional_id: transaction.transactional_id.as_ref().into(),
+                topic_results: serve(&one, version, &state).await,
+            });
+        }
+        frame(|out| call.respond(out, &response))
+    })
+}
+
+/// If one partition can't be added, none is. The result of an add mirrors the request's layout. Verifications and
+/// rejected partitions are listed once per partition.
+async fn serve<'r>(
+    requested: &Requested<'r>,
+    version: i16,
+    (coordinators, metadata): &State,
+) -> Vec<AddPartitionsToTxnTopicResult<'r>> {
+    let all =
+        requested.topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, *partition)));
+    let unique: BTreeSet<(&'r str, i32)> = all.collect();
+    let partitions: Vec<(Str<'r>, i32)> = unique.iter().map(|(topic, at)| ((*topic).into(), *at)).collect();
+    let rejected = rejected(&partitions, version, &metadata.image());
+    let is_as_asked = rejected.is_none() && !requested.verify_only;
+    let errors = match rejected {
+        Some(errors) => errors,
+        None if requested.id.is_empty() => vec![ErrorCode::INVALID_REQUEST; partitions.len()],
+        None => send(requested, &partitions, version, coordinators).await,
+    };
+    let results: BTreeMap<(&'r str, i32), ErrorCode> =
+        unique.into_iter().zip(errors.into_iter().map(|error| fenced(error, version, FIRST_FENCED_VERSION))).collect();
+    if is_as_asked { as_asked(requested, &results) } else { once_each(&results) }
+}
+
+fn result(partition_index: i32, error: ErrorCode) -> AddPartitionsToTxnPartitionResult {
+    AddPartitionsToTxnPartitionResult { partition_index, partition_error_code: error.0 }
+}
+
+/// Results in request order, including duplicates and topics without partitions.
+fn as_asked<'r>(
+    requested: &Requested<'r>,
+    results: &BTreeMap<(&str, i32), ErrorCode>,
+) -> Vec<AddPartitionsToTxnTopicResult<'r>> {
+    let of = |topic: &str, index: i32| result(index, results.get(&(topic, index)).copied().unwrap_or(ErrorCode::NONE));
+    let topic = |topic: &'r AddPartitionsToTxnTopic<'r>| AddPartitionsToTxnTopicResult {
+        name: topic.name.as_ref().into(),
+        results_by_partition: topic.partitions.iter().map(|index| of(&topic.name, *index)).collect(),
+    };
+    requested.topics.iter().map(topic).collect()
+}
+
+fn once_each<'r>(results: &BTreeMap<(&'r str, i32), ErrorCode>) -> Vec<AddPartitionsToTxnTopicResult<'r>> {
+    let mut topics: Vec<AddPartitionsToTxnTopicResult<'r>> = Vec::new();
+    for ((name, index), error) in results {
+        let result = result(*index, *error);
+        match topics.last_mut().filter(|last| last.name == *name) {
+            Some(last) => last.results_by_partition.push(result),
+            None => {
+                topics.push(AddPartitionsToTxnTopicResult { name: (*name).into(), results_by_partition: vec![result] })
+            }
+        }
+    }
+    topics
+}
+
+/// Per-partition errors if any partition may not be added. Clients may not add internal topics.
+fn rejected(partitions: &[(Str<'_>, i32)], version: i16, image: &Image) -> Option<Vec<ErrorCode>> {
+    let check = |(topic, partition): &(Str<'_>, i32)| {
+        if version < FIRST_BROKER_VERSION && is_internal(topic) {
+            Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        } else if image.topics().get(topic).and_then(|topic| topic.partition(*partition)).is_none() {
+            Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        } else {
+            None
+        }
+    };
+    let errors: Vec<Option<ErrorCode>> = partitions.iter().map(check).collect();
+    let any = errors.iter().any(Option::is_some);
+    any.then(|| errors.into_iter().map(|error| error.unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)).collect())
+}
+
+async fn send(
+    requested: &Requested<'_>,
+    partitions: &[(Str<'_>, i32)],
+    version: i16,
+    coordinators: &Coordinators,
+) -> Vec<ErrorCode> {
+    let (id, producer) = (requested.id, requested.producer);
+    let request = if requested.verify_only {
+        Request::Verify { id, producer, partitions }
+    } else {
+        let client_version = if version >= FIRST_BROKER_VERSION { BROKERS_ADD } else { 0 };
+        Request::Add { id, producer, partitions, client_version }
+    };
+    let error = match coordinators.transactions().request(id, request).get().await {
+        Ok(TransactionReply::Verified(errors)) => return errors,
+        Ok(TransactionReply::Done(outcome)) => outcome.err().unwrap_or(ErrorCode::NONE),
+        other => other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
+    };
+    vec![error; partitions.len()]
+}

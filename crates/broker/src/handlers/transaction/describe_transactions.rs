@@ -1,0 +1,57 @@
+//! DescribeTransactions. v0: flexible.
+
+use std::sync::Arc;
+
+use milena_coordinator::transaction::{Reply as TransactionReply, Request};
+use milena_protocol::messages::DescribeTransactionsRequest;
+use milena_protocol::messages::describe_transactions_response::{
+    DescribeTransactionsResponse, TopicData, TransactionState,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use crate::coordinators::Coordinators;
+use milena_api::frame;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
+
+/// Returns the transaction state of transactional ids.
+pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+    Api::new(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+
+fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let requested: DescribeTransactionsRequest<'_> = call.request()?;
+        let (mut budget, mut yields) = (ResponseBudget::default(), YieldBudget::default());
+        let mut transaction_states = Vec::with_capacity(requested.transactional_ids.len());
+        for id in &requested.transactional_ids {
+            yields.tick().await;
+            let described = match describe(id, &coordinators).await {
+                Ok(described) => described,
+                Err(error) => {
+                    TransactionState { error_code: error.0, transactional_id: id.as_ref().into(), ..Default::default() }
+                }
+            };
+            budget.take(bytes_of(&described))?;
+            transaction_states.push(described);
+        }
+        frame(|out| call.respond(out, &DescribeTransactionsResponse { transaction_states, ..Default::default() }))
+    })
+}
+
+/// Memory used by a transaction's description, in bytes.
+fn bytes_of(transaction: &TransactionState<'_>) -> usize {
+    let topic = |topic: &TopicData<'_>| size_of_val(topic) + topic.topic.len() + size_of_val(&*topic.partitions);
+    size_of_val(transaction) + transaction.topics.iter().map(topic).sum::<usize>()
+}
+
+async fn describe(id: &str, coordinators: &Arc<Coordinators>) -> Result<TransactionState<'static>, ErrorCode> {
+    if id.is_empty() {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    match coordinators.transactions().request(id, Request::Describe(id)).get().await? {
+        TransactionReply::Described(described) => Ok(*described),
+        _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+    }
+}

@@ -1,0 +1,83 @@
+//! ListTransactions. v0: flexible. v1: by duration. v2: by a pattern of transactional ids.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, Request, State};
+use milena_coordinator::whole_match;
+use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use milena_protocol::{ApiKey, ErrorCode};
+
+use crate::coordinators::Coordinators;
+use milena_api::OwnedRequest;
+use milena_api::frame;
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, Handler, HandlerFuture};
+
+/// Lists the transactions that this broker coordinates.
+pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+    Api::new(ApiKey::LIST_TRANSACTIONS, 0..=2, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+
+fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let requested: ListTransactionsRequest<'_> = call.request()?;
+        let mut response = list(&requested, &coordinators).await;
+        if response.error_code == 0 {
+            let unknown = requested.state_filters.iter().filter(|name| !State::is_name(name)).cloned();
+            response.unknown_state_filters = unknown.collect::<BTreeSet<_>>().into_iter().collect();
+        }
+        frame(|out| call.respond(out, &response))
+    })
+}
+
+async fn list<'r>(
+    requested: &ListTransactionsRequest<'r>,
+    coordinators: &Arc<Coordinators>,
+) -> ListTransactionsResponse<'r> {
+    let failed = |error: ErrorCode| ListTransactionsResponse { error_code: error.0, ..Default::default() };
+    let Ok(pattern) = pattern(requested.transactional_id_pattern.as_deref()) else {
+        return failed(ErrorCode::INVALID_REGULAR_EXPRESSION);
+    };
+    let matches_id = |id: &str| pattern.as_ref().is_none_or(|matches| matches(id));
+    let states: BTreeSet<&str> = requested.state_filters.iter().map(|state| &**state).collect();
+    let producer_ids: BTreeSet<i64> = requested.producer_id_filters.iter().copied().collect();
+    let filter = || ListFilter {
+        states: &states,
+        producer_ids: &producer_ids,
+        longer_than_ms: requested.duration_filter,
+        matches_id: &matches_id,
+    };
+    let responses = coordinators.transactions().request_all(|| Request::List(filter()));
+    let mut response = ListTransactionsResponse::default();
+    for result in responses {
+        match result.get().await {
+            Ok(TransactionReply::Listed(listed)) => response.transaction_states.extend(listed),
+            // The partition has moved to another broker.
+            Err(ErrorCode::NOT_COORDINATOR) => {}
+            other => return failed(other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),
+        }
+    }
+    response
+}
+
+/// Compiles the transactional id filter. An empty pattern means no filter.
+fn pattern(requested: Option<&str>) -> Result<Option<impl Fn(&str) -> bool>, String> {
+    requested.filter(|pattern| !pattern.is_empty()).map(whole_match).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_ids() {
+        let matches = |requested, id| pattern(requested).unwrap().is_none_or(|matches| matches(id));
+        assert!(matches(Some("tx-.*"), "tx-1") && matches(Some("a|tx-1"), "tx-1"));
+        assert!(matches(None, "x") && matches(Some(""), "x"));
+        assert!(!matches(Some("tx"), "tx-1") && !matches(Some("x-1"), "tx-1"));
+        for wrong in ["(", "a)(b", "[", "(?:.?){1000}{80}"] {
+            assert!(pattern(Some(wrong)).is_err(), "{wrong}");
+        }
+    }
+}

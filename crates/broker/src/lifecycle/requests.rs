@@ -1,0 +1,125 @@
+//! The requests with which a broker reports its state to the controller.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use milena_metadata::{Endpoint, LeaderRecoveryState, Partition, features};
+use milena_protocol::messages::{
+    AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    alter_partition_request, assign_replicas_to_dirs_request as assign, broker_registration_request,
+};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_types::{BrokerEpoch, Offset};
+
+use super::state::{Heartbeat, HeartbeatReply};
+use crate::controller_channel::{ControllerChannel, check};
+
+/// Limit on the partitions in one request, each of which may take a metadata record.
+pub(super) const MAX_PARTITIONS: usize = 5_000;
+
+/// The data of a broker's registration.
+pub(crate) struct Registration {
+    pub cluster_id: String,
+    /// Random id of the process.
+    pub incarnation_id: Uuid,
+    /// The advertised listeners.
+    pub listeners: Vec<Endpoint>,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// The epoch in the clean-shutdown marker of all log directories.
+    pub previous_epoch: Option<BrokerEpoch>,
+}
+
+impl ControllerChannel {
+    /// BrokerRegistration. The new broker epoch is used for all later requests.
+    pub(super) async fn register(&self, registration: &Registration, log_dirs: Vec<Uuid>) -> Result<(), ErrorCode> {
+        let listeners = registration.listeners.iter().map(|endpoint| broker_registration_request::Listener {
+            name: endpoint.name.as_str().into(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol,
+        });
+        let features = features().iter().map(|feature| broker_registration_request::Feature {
+            name: feature.name.into(),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+        });
+        let request = BrokerRegistrationRequest {
+            broker_id: self.broker_id.0,
+            cluster_id: registration.cluster_id.as_str().into(),
+            incarnation_id: registration.incarnation_id,
+            listeners: listeners.collect(),
+            features: features.collect(),
+            rack: registration.rack.as_deref().map(Into::into),
+            is_migrating_zk_broker: false,
+            log_dirs: log_dirs.into(),
+            previous_broker_epoch: BrokerEpoch::to_wire(registration.previous_epoch),
+        };
+        let response: BrokerRegistrationResponse = self.call(4, request).await?.decode()?;
+        check(response.error_code)?;
+        self.set_broker_epoch(BrokerEpoch(response.broker_epoch));
+        Ok(())
+    }
+
+    /// BrokerHeartbeat.
+    pub(super) async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply, ErrorCode> {
+        let request = BrokerHeartbeatRequest {
+            broker_id: self.broker_id.0,
+            broker_epoch: BrokerEpoch::to_wire(self.broker_epoch()),
+            current_metadata_offset: Offset::to_wire(heartbeat.metadata_offset),
+            want_fence: heartbeat.want_fence,
+            want_shut_down: heartbeat.want_shut_down,
+            offline_log_dirs: heartbeat.offline_dirs.into(),
+            cordoned_log_dirs: heartbeat.cordoned_dirs.map(Into::into),
+        };
+        let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, .. } =
+            self.call(2, request).await?.decode()?;
+        check(error_code).map(|()| HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
+    }
+
+    /// AssignReplicasToDirs, for replicas as directory id, topic id and partition. The error of a single partition
+    /// means that it is no longer this broker's, and is ignored.
+    pub(super) async fn assign_directories(&self, replicas: &[(Uuid, Uuid, i32)]) -> Result<(), ErrorCode> {
+        let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<assign::PartitionData>>> = BTreeMap::new();
+        for &(directory, topic, partition_index) in replicas {
+            directories
+                .entry(directory)
+                .or_default()
+                .entry(topic)
+                .or_default()
+                .push(assign::PartitionData { partition_index });
+        }
+        let directories = directories.into_iter().map(|(id, topics)| assign::DirectoryData {
+            id,
+            topics: topics
+                .into_iter()
+                .map(|(topic_id, partitions)| assign::TopicData { topic_id, partitions })
+                .collect(),
+        });
+        let (broker_id, broker_epoch) = (self.broker_id.0, BrokerEpoch::to_wire(self.broker_epoch()));
+        let request = AssignReplicasToDirsRequest { broker_id, broker_epoch, directories: directories.collect() };
+        let response: AssignReplicasToDirsResponse = self.call(0, request).await?.decode()?;
+        check(response.error_code)
+    }
+
+    /// AlterPartition with an unchanged ISR, to report that uncleanly elected leaders have recovered. A partition that
+    /// has changed in the meantime is rejected, and queued again when that change is published.
+    pub(super) async fn report_recovered(&self, leaders: &[((Uuid, i32), Arc<Partition>)]) -> Result<(), ErrorCode> {
+        let topics = leaders.chunk_by(|((one, _), _), ((next, _), _)| one == next).map(|leaders| {
+            let partitions = leaders.iter().map(|((_, index), partition)| alter_partition_request::PartitionData {
+                partition_index: *index,
+                leader_epoch: partition.leader_epoch,
+                partition_epoch: partition.partition_epoch,
+                new_isr: partition.isr.clone().into(),
+                leader_recovery_state: LeaderRecoveryState::Recovered.value(),
+                ..Default::default()
+            });
+            alter_partition_request::TopicData { topic_id: leaders[0].0.0, partitions: partitions.collect() }
+        });
+        let (broker_id, broker_epoch) = (self.broker_id.0, BrokerEpoch::to_wire(self.broker_epoch()));
+        let response =
+            self.call(2, AlterPartitionRequest { broker_id, broker_epoch, topics: topics.collect() }).await?;
+        check(response.decode::<AlterPartitionResponse<'_>>()?.error_code)
+    }
+}

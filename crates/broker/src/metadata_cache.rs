@@ -1,0 +1,77 @@
+//! The committed cluster metadata and the broker's settings, as requests see them.
+
+mod published;
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use milena_config::BrokerConfig;
+use milena_metadata::Image;
+use milena_replica::settings::LiveConfig;
+use tokio::sync::Notify;
+
+pub(crate) use published::Published;
+
+/// Identity of this node.
+pub(crate) struct NodeIdentity {
+    /// `node.id`.
+    pub id: i32,
+    /// The cluster's id.
+    pub cluster_id: String,
+}
+
+/// State that changes while requests run. Each request loads one snapshot.
+pub(crate) struct MetadataCache {
+    /// This node.
+    pub node: NodeIdentity,
+    image: ArcSwap<Published>,
+    config: LiveConfig,
+    published: Notify,
+}
+
+impl MetadataCache {
+    pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
+        let (image, config) = (ArcSwap::from_pointee(image), Arc::new(ArcSwap::from_pointee(config)));
+        Arc::new(Self { node, image, config, published: Notify::new() })
+    }
+
+    /// The cluster's metadata.
+    pub(crate) fn image(&self) -> Guard<Arc<Published>> {
+        self.image.load()
+    }
+
+    /// The broker's settings, dynamic ones included.
+    pub(crate) fn config(&self) -> Guard<Arc<BrokerConfig>> {
+        self.config.load()
+    }
+
+    /// The cell that holds the settings.
+    pub(crate) fn live_config(&self) -> &LiveConfig {
+        &self.config
+    }
+
+    /// Makes a newer image visible.
+    pub(crate) fn publish(&self, image: Image, kraft_version: i16) {
+        let (before, after) = (self.image().provenance(), image.provenance());
+        assert!(
+            before.last_contained_offset <= after.last_contained_offset,
+            "metadata went back: {before:?}, {after:?}"
+        );
+        self.image.store(Arc::new(Published::new(image, kraft_version)));
+        self.published.notify_one();
+    }
+
+    /// Returns when there is a new image. For one caller.
+    pub(crate) async fn published(&self) {
+        self.published.notified().await;
+    }
+
+    /// The cache of node 1 in the cluster `c`, with these `key=value` settings.
+    #[cfg(test)]
+    pub(crate) fn for_test(image: Image, overrides: &[&str]) -> Arc<Self> {
+        let mut settings = milena_config::Settings::new();
+        overrides.iter().for_each(|text| settings.override_flag(text).unwrap());
+        let node = NodeIdentity { id: 1, cluster_id: "c".into() };
+        Self::new(node, Published::new(image, 0), BrokerConfig::load(&settings).unwrap())
+    }
+}

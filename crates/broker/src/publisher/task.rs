@@ -1,0 +1,111 @@
+//! The `metadata` thread: it applies committed metadata in order, and makes every other change to the set of partitions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_metadata::Update;
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::mover::ReplicaMove;
+use milena_replica::storage::MoveRequest;
+use milena_runtime::Shutdown;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Publisher;
+
+/// Limit on queued commands. Further senders wait.
+const MAX_QUEUED_COMMANDS: usize = 1024;
+/// Backoff before the partitions that could not be created are retried.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The partitions, by topic id and index, that this broker leads after an unclean election. It has nothing to recover,
+/// and must report that with AlterPartition.
+pub(crate) type RecoveredLeaders = Arc<Mutex<BTreeMap<(Uuid, i32), Arc<milena_metadata::Partition>>>>;
+
+enum Command {
+    Sync(oneshot::Sender<()>),
+    AlterDirectories(Arc<[MoveRequest]>, oneshot::Sender<Vec<ErrorCode>>),
+    FinishMoves(Vec<ReplicaMove>),
+}
+
+/// Sends commands to the `metadata` thread. Each runs after the metadata that was received before it has been applied.
+#[derive(Clone)]
+pub(crate) struct PublisherHandle(mpsc::Sender<Command>);
+
+/// The receiving end of a [`PublisherHandle`].
+pub(crate) struct PublisherQueue(mpsc::Receiver<Command>);
+
+impl PublisherHandle {
+    pub(crate) fn new() -> (Self, PublisherQueue) {
+        let (commands, queue) = mpsc::channel(MAX_QUEUED_COMMANDS);
+        (Self(commands), PublisherQueue(queue))
+    }
+
+    /// Returns once the metadata received so far is applied, or the thread has stopped.
+    pub(crate) async fn sync(&self) {
+        self.call(Command::Sync).await;
+    }
+
+    /// Starts or cancels moves between log directories. Returns an error code for each; `None` if the thread has stopped.
+    pub(crate) async fn alter_directories(&self, moves: Arc<[MoveRequest]>) -> Option<Vec<ErrorCode>> {
+        self.call(|done| Command::AlterDirectories(moves, done)).await
+    }
+
+    /// Has future replicas promoted, without waiting. Returns false if the queue is full or the thread has stopped.
+    pub(crate) fn finish_moves(&self, moves: Vec<ReplicaMove>) -> bool {
+        self.0.try_send(Command::FinishMoves(moves)).is_ok()
+    }
+
+    async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (done, result) = oneshot::channel();
+        self.0.send(command(done)).await.ok()?;
+        result.await.ok()
+    }
+}
+
+impl Publisher {
+    /// Runs until shutdown. It never waits for the controller, which may be waiting for space in `updates`.
+    pub(crate) async fn run(self, mut updates: mpsc::Receiver<Update>, mut queue: PublisherQueue, shutdown: Shutdown) {
+        loop {
+            self.handle_failed_directories();
+            self.retry_missing();
+            tokio::select! {
+                biased;
+                () = shutdown.requested() => return,
+                Some(command) = queue.0.recv() => {
+                    for _ in 0..updates.len() {
+                        updates.try_recv().into_iter().for_each(|update| self.apply_next(update));
+                    }
+                    self.execute(command);
+                }
+                Some(update) = updates.recv() => self.apply_next(update),
+                () = self.storage.directory_failed() => {}
+                () = tokio::time::sleep(RETRY_BACKOFF), if self.storage.has_missing() => {}
+            }
+        }
+    }
+
+    /// Failures come first, so that a partition goes offline before it loses its leader for that reason.
+    fn apply_next(&self, update: Update) {
+        self.handle_failed_directories();
+        self.apply(update);
+    }
+
+    fn handle_failed_directories(&self) {
+        if self.storage.handle_failed_directories(&self.replicas) {
+            self.coordinators.follow(&self.replicas.topics(), &self.metadata.image());
+        }
+    }
+
+    /// A caller may have stopped waiting for the result.
+    fn execute(&self, command: Command) {
+        match command {
+            Command::Sync(done) => _ = done.send(()),
+            Command::AlterDirectories(moves, done) => {
+                _ = done.send(self.storage.alter_directories(&self.replicas, &moves))
+            }
+            Command::FinishMoves(moves) => self.storage.finish_moves(&self.replicas, moves),
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Starts and stops a broker.
+//!
+//! Startup: register, catch up with the metadata, open the logs, get unfenced, serve. Shutdown: stop serving, stop the
+//! background work, hand over the leaderships, close the logs.
+
+mod recovery;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_api::{Dispatch, ListenerKind};
+use milena_config::BrokerConfig;
+use milena_log::LogError;
+use milena_metadata::{Endpoint, Image, Update};
+use milena_net::{BoundServer, NetError, Server};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::cleaner::LogCleaner;
+use milena_replica::maintenance::Maintenance;
+use milena_replica::replicas::Replicas;
+use milena_replica::storage::{OpenReport, Storage};
+use milena_runtime::{Env, Fatal, Task, ThreadPool};
+use milena_types::{BrokerEpoch, BrokerId};
+use tokio::sync::mpsc;
+
+use crate::auto_topics::AutoTopics;
+use crate::controller_channel::{ControllerChannel, ControllerTransport};
+use crate::coordinators::Coordinators;
+use crate::forwarder::Forwarder;
+use crate::handlers::{self, Readers, Services};
+use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration};
+use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
+use crate::producer_ids::ProducerIds;
+use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
+
+/// How long shutdown waits for in-flight requests.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a broker is started with.
+pub struct BrokerSetup {
+    /// The static configuration.
+    pub config: BrokerConfig,
+    /// The cluster id in the log directories.
+    pub cluster_id: String,
+    /// Random id of the process.
+    pub incarnation_id: Uuid,
+    /// The advertised listeners.
+    pub listeners: Vec<Endpoint>,
+    /// The bound sockets.
+    pub bound: BoundServer,
+    /// The locked and scanned log directories.
+    pub storage: Arc<Storage>,
+    /// The way to the controller.
+    pub transport: Arc<dyn ControllerTransport>,
+    /// The committed metadata so far.
+    pub image: Image,
+    /// The committed changes from there on.
+    pub updates: mpsc::Receiver<Update>,
+}
+
+/// Why a broker fails to start or to shut down cleanly.
+#[derive(Debug, thiserror::Error)]
+pub enum BrokerError {
+    /// The controller rejected the broker's registration or heartbeat.
+    #[error("the broker can't {step}: the controller returned {error}")]
+    Controller {
+        /// What the broker was trying to do.
+        step: &'static str,
+        /// The controller's error code.
+        error: ErrorCode,
+    },
+    /// The reactors can't be started.
+    #[error(transparent)]
+    Net(#[from] NetError),
+    /// A partition or a log directory's own files can't be used.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The node has failed.
+    #[error(transparent)]
+    Fatal(#[from] Fatal),
+    /// A thread can't be started.
+    #[error("no thread can be started: {0}")]
+    Thread(#[from] io::Error),
+}
+
+/// A running broker.
+pub struct Broker {
+    server: Server,
+    components: Components,
+    opened: OpenReport,
+}
+
+/// A broker that serves no more, and whose logs are still open.
+pub struct StoppedBroker {
+    storage: Arc<Storage>,
+    replicas: Arc<Replicas>,
+    epoch: BrokerEpoch,
+}
+
+/// Everything but the reactors. Startup fills it step by step, so that a failure can stop what runs.
+struct Components {
+    env: Env,
+    storage: Arc<Storage>,
+    replicas: Arc<Replicas>,
+    metadata: Arc<MetadataCache>,
+    channel: Arc<ControllerChannel>,
+    lifecycle: LifecycleHandle,
+    coordinators: Arc<Coordinators>,
+    readers: ThreadPool,
+    workers: ThreadPool,
+    cleaner: Option<LogCleaner>,
+    /// The tasks that write to logs.
+    log_tasks: Vec<Task>,
+    /// The `lifecycle` and `metadata` threads, which the controlled shutdown needs.
+    cluster_tasks: Vec<Task>,
+}
+
+/// The parts of the `metadata` thread that exist before it does.
+struct Pending {
+    updates: mpsc::Receiver<Update>,
+    handle: PublisherHandle,
+    queue: PublisherQueue,
+    recovered: RecoveredLeaders,
+}
+
+impl Broker {
+    /// Starts a broker, and returns when it serves.
+    ///
+    /// # Errors
+    /// [`BrokerError`]. Nothing is left running then.
+    pub async fn start(setup: BrokerSetup) -> Result<Self, BrokerError> {
+        let BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, image, updates } =
+            setup;
+        let (env, rack) = (storage.env().clone(), config.str("broker.rack").map(str::to_owned));
+        let previous_epoch = storage.previous_broker_epoch();
+        let registration =
+            Registration { cluster_id: cluster_id.clone(), incarnation_id, listeners, rack, previous_epoch };
+        let channel = ControllerChannel::new(transport, BrokerId(config.node_id()));
+        let node = NodeIdentity { id: config.node_id(), cluster_id };
+        let metadata = MetadataCache::new(node, Published::new(image, 0), config);
+        let (replicas, auto_topics) = (Arc::<Replicas>::default(), Arc::<AutoTopics>::default());
+        let ((handle, queue), recovered) = (PublisherHandle::new(), RecoveredLeaders::default());
+        let driver = LifecycleDriver {
+            registration,
+            channel: Arc::clone(&channel),
+            metadata: Arc::clone(&metadata),
+            storage: Arc::clone(&storage),
+            publisher: handle.clone(),
+            recovered: Arc::clone(&recovered),
+        };
+        let (lifecycle, run_lifecycle) = driver.prepare();
+        let creator = (Arc::clone(&auto_topics), Arc::clone(&channel), Arc::clone(&metadata), handle.clone());
+        let task = env.spawn("lifecycle", |shutdown| async move {
+            let (auto_topics, channel, metadata, publisher) = &creator;
+            let both = async { tokio::join!(biased; run_lifecycle(), auto_topics.run(channel, metadata, publisher)) };
+            shutdown.unless_requested(both).await;
+        })?;
+        let producer_ids = ProducerIds::new(Arc::clone(&channel));
+        let mut components = Components {
+            coordinators: Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids),
+            readers: env.pool("reader", 1),
+            workers: env.pool("worker", bound.reactors()),
+            cleaner: None,
+            log_tasks: Vec::new(),
+            cluster_tasks: vec![task],
+            env,
+            storage,
+            replicas,
+            metadata,
+            channel,
+            lifecycle,
+        };
+        let failed = components.env.fatal().wait();
+        let started = tokio::select! {
+            biased;
+            fatal = failed => Err(fatal.into()),
+            started = components.serve(bound, Pending { updates, handle, queue, recovered }, auto_topics) => started,
+        };
+        match started {
+            Ok((server, opened)) => Ok(Self { server, components, opened }),
+            Err(error) => {
+                components.stop_log_work().await;
+                components.stop_cluster_tasks().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Names and addresses that clients connect to.
+    pub fn addresses(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.server.local_addrs().iter().map(|(name, address)| (&**name, *address))
+    }
+
+    /// What opening the logs found.
+    pub fn opened(&self) -> OpenReport {
+        self.opened
+    }
+
+    /// Stops serving and performs a controlled shutdown.
+    ///
+    /// # Errors
+    /// When the controller can't record the shutdown. The next start then runs recovery.
+    pub async fn stop(self) -> Result<StoppedBroker, BrokerError> {
+        let Self { server, mut components, .. } = self;
+        server.shutdown(STOP_TIMEOUT).await;
+        components.stop_log_work().await;
+        let shut_down = components.lifecycle.shut_down().await;
+        components.stop_cluster_tasks().await;
+        shut_down.map_err(|error| BrokerError::Controller { step: "shut down", error })?;
+        let epoch = components.channel.broker_epoch().expect("a running broker is registered");
+        Ok(StoppedBroker { storage: components.storage, replicas: components.replicas, epoch })
+    }
+}
+
+impl StoppedBroker {
+    /// Fsyncs and closes the logs, and leaves the directories as Kafka's clean shutdown does.
+    ///
+    /// # Errors
+    /// When a write fails. The next start then runs recovery.
+    pub fn close(self) -> Result<(), LogError> {
+        self.storage.close(&self.replicas, self.epoch)
+    }
+}
+
+impl Components {
+    /// Takes a registering broker to the point where it serves.
+    async fn serve(
+        &mut self,
+        bound: BoundServer,
+        Pending { mut updates, handle, queue, recovered }: Pending,
+        auto_topics: Arc<AutoTopics>,
+    ) -> Result<(Server, OpenReport), BrokerError> {
+        let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &mut updates).await;
+        caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
+        let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
+        self.env.fatal().check()?;
+        let (config, storage, replicas) = (Arc::clone(&self.metadata.config()), &self.storage, &self.replicas);
+        let publisher = Publisher {
+            metadata: Arc::clone(&self.metadata),
+            replicas: Arc::clone(replicas),
+            storage: Arc::clone(storage),
+            coordinators: Arc::clone(&self.coordinators),
+            readers: self.readers.clone(),
+            connections: bound.limits(),
+            recovered,
+        };
+        publisher.configure_broker(&config);
+        self.coordinators.follow(&replicas.topics(), &self.metadata.image());
+        self.cluster_tasks.push(self.env.spawn("metadata", |shutdown| publisher.run(updates, queue, shutdown))?);
+        self.lifecycle.unfence().await.map_err(|error| BrokerError::Controller { step: "be unfenced", error })?;
+        let (channel, lifecycle) = (Arc::clone(&self.channel), self.lifecycle.clone());
+        let forwarder = Arc::new(Forwarder { channel, publisher: handle.clone(), lifecycle });
+        forwarder.settle().await;
+        self.env.fatal().check()?;
+
+        storage.resume_moves(replicas);
+        let (delay_ms, interval_ms) = (config.log_initial_task_delay_ms(), config.log_flush_scheduler_interval_ms());
+        self.log_tasks.extend(storage.flusher().start_timer(delay_ms, interval_ms)?);
+        self.log_tasks.push(self.coordinators.start()?);
+        let live = self.metadata.live_config();
+        let (maintenance, task) = Maintenance::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?;
+        self.log_tasks.push(task);
+        self.cleaner = Some(LogCleaner::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?);
+        let services = Services {
+            replicas: Arc::clone(replicas),
+            storage: Arc::clone(storage),
+            metadata: Arc::clone(&self.metadata),
+            coordinators: Arc::clone(&self.coordinators),
+            forwarder,
+            auto_topics,
+            publisher: handle,
+            maintenance,
+            readers: Readers(self.readers.clone()),
+            workers: self.workers.clone(),
+            env: self.env.clone(),
+        };
+        let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
+        let dispatch =
+            Dispatch::new(ListenerKind::Broker, handlers::routes(), &services, unstable, self.workers.clone(), fatal);
+        Ok((bound.start(Arc::new(dispatch))?, opened))
+    }
+
+    /// Stops everything that reads or writes logs. Queued fsyncs finish first.
+    async fn stop_log_work(&mut self) {
+        self.workers.stop();
+        self.coordinators.stop();
+        self.readers.stop();
+        if let Some(cleaner) = self.cleaner.take() {
+            cleaner.stop().await;
+        }
+        self.storage.mover().stop();
+        for task in self.log_tasks.drain(..) {
+            task.stop().await;
+        }
+        self.storage.flusher().stop();
+    }
+
+    async fn stop_cluster_tasks(&mut self) {
+        for task in self.cluster_tasks.drain(..) {
+            task.stop().await;
+        }
+    }
+}

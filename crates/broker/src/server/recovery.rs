@@ -1,0 +1,71 @@
+//! The fenced part of a broker's startup: catching up with the metadata, and then opening the logs that it names.
+
+use std::sync::Arc;
+
+use milena_log::LogError;
+use milena_metadata::Update;
+use milena_protocol::ErrorCode;
+use milena_replica::partition::{TopicIdentity, leadership};
+use milena_replica::replicas::Replicas;
+use milena_replica::settings::PartitionSettings;
+use milena_replica::storage::{AssignedReplica, OpenReport, Storage};
+use tokio::sync::mpsc;
+
+use crate::lifecycle::{BrokerState, LifecycleHandle};
+use crate::metadata_cache::MetadataCache;
+use crate::publisher::with_dynamic;
+
+/// Follows the metadata until the controller confirms that it is current. Logs opened any earlier would be judged by a
+/// stale image, and live replicas would be set aside as strays.
+pub(super) async fn catch_up(
+    lifecycle: &LifecycleHandle,
+    metadata: &MetadataCache,
+    updates: &mut mpsc::Receiver<Update>,
+) -> Result<(), ErrorCode> {
+    loop {
+        tokio::select! {
+            biased;
+            Some(update) = updates.recv() => metadata.publish(update.loaded.image, update.kraft_version),
+            reached = lifecycle.reached(BrokerState::Recovery) => return reached,
+        }
+    }
+}
+
+/// Applies the dynamic settings, and opens the partitions that the metadata assigns to this broker.
+pub(super) fn open_logs(
+    metadata: &MetadataCache,
+    storage: &Storage,
+    replicas: &Replicas,
+) -> Result<OpenReport, LogError> {
+    let (image, node_id) = (Arc::clone(&metadata.image()), metadata.node.id);
+    let config = Arc::new(with_dynamic(&metadata.config(), &image, node_id));
+    metadata.live_config().store(Arc::clone(&config));
+    storage.cordon(config.list("cordoned.log.dirs"));
+    let (mut assigned, mut remote) = (Vec::new(), Vec::new());
+    for topic in image.topics().iter() {
+        let identity = Arc::new(TopicIdentity { name: topic.name.to_string(), id: topic.id });
+        let settings = PartitionSettings::of_topic(&config, &image, &topic.name);
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            let (topic, settings) = (Arc::clone(&identity), Arc::clone(&settings));
+            match partition.directory_of(node_id) {
+                Some(directory) => {
+                    assigned.push(AssignedReplica {
+                        topic,
+                        index,
+                        leadership: leadership(partition),
+                        settings,
+                        directory,
+                    });
+                }
+                None => remote.push((topic, index)),
+            }
+        }
+    }
+    let per_directory = usize::try_from(config.num_recovery_threads_per_data_dir()).unwrap_or(1);
+    let opened = storage.open_all(assigned, per_directory * storage.directories().len())?;
+    replicas.add(opened.partitions);
+    replicas.add_offline(opened.offline);
+    replicas.add_remote(remote);
+    storage.forget_deleted(replicas);
+    Ok(opened.found)
+}

@@ -1,0 +1,96 @@
+//! Errors of a node's startup and shutdown.
+
+use std::path::{Path, PathBuf};
+
+use milena_broker::BrokerError;
+use milena_format::{DirectoryError, FormatError};
+use milena_log::LogError;
+use milena_net::NetError;
+use milena_quorum::QuorumError;
+use milena_runtime::Fatal;
+
+use crate::controller::ControllerTaskError;
+
+/// Why a node fails to start or to shut down cleanly.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The node is not configured as a combined broker and controller.
+    #[error("process.roles must be broker,controller: a node here is both")]
+    Roles,
+    /// The quorum has more than one voter.
+    #[error("controller.quorum.voters has the nodes {voters}: only a quorum of one is supported")]
+    Voters {
+        /// The voters' node ids.
+        voters: String,
+    },
+    /// A listener uses a security protocol other than PLAINTEXT.
+    #[error("listener {listener} is not PLAINTEXT, the only supported protocol")]
+    Protocol {
+        /// The listener's name.
+        listener: String,
+    },
+    /// A setting enables an unsupported feature that must not be silently ignored.
+    #[error("{name} is set, and Milena does not support it; remove it if the node may run without it")]
+    Unsupported {
+        /// The setting's name.
+        name: &'static str,
+    },
+    /// An unformatted directory is not empty.
+    #[error(
+        "{} is not empty and has no meta.properties; if it is the right one, run `milena storage format`", dir.display()
+    )]
+    Foreign {
+        /// The directory's path.
+        dir: PathBuf,
+    },
+    /// Partitions exist on disk, but the metadata log is empty.
+    #[error(
+        "the metadata log in {} is empty, but {} is there: it was lost; restore it, or move the partitions away",
+        dir.display(), partition.display()
+    )]
+    MetadataLost {
+        /// The metadata directory.
+        dir: PathBuf,
+        /// One of the partitions.
+        partition: PathBuf,
+    },
+    /// A listener can't be opened.
+    #[error(transparent)]
+    Net(#[from] NetError),
+    /// The log directories can't be used.
+    #[error(transparent)]
+    Directories(#[from] DirectoryError),
+    /// The log directories can't be formatted.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// The metadata log can't be used.
+    #[error(transparent)]
+    Quorum(#[from] QuorumError),
+    /// A partition or a log directory's own files can't be used.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// Log directories that the node can't run without have failed.
+    #[error(transparent)]
+    Fatal(#[from] Fatal),
+    /// The broker can't start or shut down.
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
+    /// The controller can't start or shut down.
+    #[error(transparent)]
+    Controller(#[from] ControllerTaskError),
+}
+
+impl NodeError {
+    /// The log directory that another process has locked, if that is the error.
+    pub fn locked_dir(&self) -> Option<&Path> {
+        match self {
+            Self::Log(LogError::Locked { dir }) => Some(dir),
+            _ => None,
+        }
+    }
+
+    /// Whether a listener's address is already in use.
+    pub fn is_address_in_use(&self) -> bool {
+        matches!(self, Self::Net(NetError::AddressInUse { .. }))
+    }
+}

@@ -1,0 +1,142 @@
+//! The order in which a node's parts start and stop.
+//!
+//! Startup: bind the listeners (first, so that a port conflict changes nothing), check and lock the directories, open the
+//! metadata log, start the controller, start the broker. Shutdown runs in reverse order, and ends with the clean-shutdown
+//! markers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use milena_broker::{Broker, BrokerSetup, net_config};
+use milena_config::BrokerConfig;
+use milena_io::Rng;
+use milena_net::BoundServer;
+use milena_protocol::Uuid;
+use milena_quorum::{MetadataLog, MetadataLogOptions};
+use milena_replica::storage::{OpenReport, Storage};
+use milena_runtime::{Env, Fatal, block_on};
+use milena_types::BrokerId;
+
+use crate::controller::Controller;
+use crate::controller_apis::InProcess;
+use crate::error::NodeError;
+use crate::{directories, roles};
+
+/// A running node.
+pub struct Node {
+    broker: Broker,
+    controller: Controller,
+    env: Env,
+    node_id: BrokerId,
+    report: StartReport,
+}
+
+/// A summary of startup.
+#[derive(Debug, Clone)]
+pub struct StartReport {
+    /// The output of formatting the directories.
+    pub formatted: Vec<String>,
+    /// The partitions that were found.
+    pub found: OpenReport,
+    /// Whether the last shutdown was clean.
+    pub clean: bool,
+}
+
+impl Node {
+    /// Starts a node. With `may_format`, missing and empty log directories are formatted as a quorum of one.
+    ///
+    /// # Errors
+    /// [`NodeError`]. Nothing was changed when the configuration, a listener or the directories are at fault.
+    pub async fn start(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
+        roles::check_supported(&config)?;
+        let node_id = BrokerId(config.node_id());
+        let bound = BoundServer::bind(net_config(&config), &env)?;
+        let (mut directories, formatted) = directories::prepare(&env, &config, may_format)?;
+        let options = directories::metadata_options(&config, &directories);
+        let usable = directories::in_order(&config, &mut directories);
+        let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
+        // Run the steps that fail without side effects first.
+        let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
+        storage.take_clean_markers();
+        env.fatal().check()?;
+        let clean = storage.previous_broker_epoch().is_some();
+
+        let (cluster_id, incarnation_id) = (directories.cluster_id, Uuid::random(|bytes| env.rng().fill(bytes)));
+        let (controller, image, updates) =
+            Controller::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
+        let transport = Arc::new(InProcess::new(controller.handle(), &env));
+        let listeners = roles::advertised_listeners(&config, &bound.local_addrs());
+        let setup =
+            BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, image, updates };
+        match Broker::start(setup).await {
+            Ok(broker) => {
+                let report = StartReport { formatted, found: broker.opened(), clean };
+                Ok(Self { broker, controller, env, node_id, report })
+            }
+            Err(error) => {
+                // The broker's error is the one to report.
+                _ = controller.stop().await;
+                Err(error.into())
+            }
+        }
+    }
+
+    /// [`start`](Self::start) on real threads, for callers that are not async.
+    ///
+    /// # Errors
+    /// As `start`.
+    pub fn start_blocking(config: BrokerConfig, may_format: bool) -> Result<Self, NodeError> {
+        block_on(|| Self::start(config, Env::real(), may_format))
+    }
+
+    /// Names and addresses that clients connect to.
+    pub fn addresses(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.broker.addresses()
+    }
+
+    /// `node.id`.
+    pub fn node_id(&self) -> BrokerId {
+        self.node_id
+    }
+
+    /// The summary of startup.
+    pub fn report(&self) -> &StartReport {
+        &self.report
+    }
+
+    /// Waits for a fatal error, which may never occur.
+    pub fn failed(&self) -> impl Future<Output = Fatal> + use<> {
+        self.env.fatal().wait()
+    }
+
+    /// Stops serving, then leaves the directories as Kafka's clean shutdown does.
+    ///
+    /// # Errors
+    /// When a write fails. The next start then runs recovery.
+    pub async fn stop(self) -> Result<(), NodeError> {
+        let (broker, controller) = (self.broker.stop().await, self.controller.stop().await);
+        let broker = broker?;
+        controller?;
+        Ok(broker.close()?)
+    }
+
+    /// [`stop`](Self::stop), for callers that are not async.
+    ///
+    /// # Errors
+    /// As `stop`.
+    pub fn stop_blocking(self) -> Result<(), NodeError> {
+        block_on(|| self.stop())
+    }
+}
+
+/// Opens the metadata log. Fails if it was lost, so that the existing partitions are not set aside as strays.
+fn open_metadata(env: &Env, options: MetadataLogOptions, storage: &Storage) -> Result<MetadataLog, NodeError> {
+    env.fatal().check()?;
+    let partition = storage.scan_log_dirs()?;
+    if milena_quorum::holds_no_metadata(&**env.disk(), &options.metadata_dir)?
+        && let Some(partition) = partition
+    {
+        return Err(NodeError::MetadataLost { dir: options.metadata_dir, partition });
+    }
+    Ok(MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?)
+}

@@ -1,0 +1,166 @@
+//! Clients that have left must leak no memory. Live bytes are counted exactly, so a short run is enough.
+
+use std::time::{Duration, Instant};
+
+use milena_testkit::batch::{Batch, Codec};
+use milena_testkit::client::RawClient;
+use milena_testkit::wire;
+use serde_json::{Value, json};
+use stats_alloc::Region;
+
+use crate::common::Node;
+use crate::common::requests::{create_topic, delete_topic};
+use crate::{MEMORY, TIME, alone};
+
+/// Application lifecycles for warm-up, and measured ones.
+const WARM_UP: usize = 60;
+const LIVES: usize = 60;
+/// Maximum average growth per lifecycle, in bytes. Each adds records to internal topics, which have index entries.
+const MAX_BYTES: isize = 256;
+
+/// Retriable errors: loading, coordinator not available, not coordinator, concurrent transactions.
+const PASSING: [i64; 4] = [14, 15, 16, 51];
+
+/// Retries on retriable errors, and asserts that the request finally succeeds.
+fn send(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
+    loop {
+        let response = client.call(api, version, body).unwrap();
+        match response["errorCode"].as_i64().unwrap_or(0) {
+            0 => return response,
+            error => assert!(PASSING.contains(&error), "{api}: {response}"),
+        }
+        std::thread::yield_now();
+    }
+}
+
+/// A producer with a transactional id fills a partition of the topic in one transaction.
+fn produce(client: &mut RawClient, topic: &str) {
+    send(client, "FindCoordinator", 3, &json!({"key": topic, "keyType": 1}));
+    let body = json!({"transactionalId": "x", "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
+    let producer = send(client, "InitProducerId", 4, &body);
+    let (id, epoch) = (producer["producerId"].as_i64().unwrap(), producer["producerEpoch"].as_i64().unwrap());
+    for sequence in (0..).step_by(10).take(20) {
+        let batch = Batch {
+            producer_id: id,
+            producer_epoch: epoch as i16,
+            base_sequence: sequence,
+            attributes: 0x10,
+            ..Batch::of(10, TIME).with(Codec::Lz4)
+        };
+        let partition = json!({"index": 0, "records": wire::base64(&batch.build())});
+        let topics = json!([{"name": topic, "partitionData": [partition]}]);
+        let body = json!({"transactionalId": "x", "acks": -1, "timeoutMs": 10000, "topicData": topics});
+        let response = client.call("Produce", 12, &body).unwrap();
+        assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], 0, "{response}");
+    }
+    let end = json!({"transactionalId": "x", "producerId": id, "producerEpoch": epoch, "committed": true});
+    send(client, "EndTxn", 5, &end);
+}
+
+/// A member of a new group reads the topic in a fetch session, commits and leaves. The group is then deleted.
+fn consume(client: &mut RawClient, topic: &str, session_is_closed: bool) {
+    send(client, "FindCoordinator", 3, &json!({"key": topic, "keyType": 0}));
+    let mut join = json!({
+        "groupId": topic, "sessionTimeoutMs": 30_000, "rebalanceTimeoutMs": 30_000, "memberId": "",
+        "protocolType": "consumer", "protocols": [{"name": "range", "metadata": ""}],
+    });
+    let member = client.call("JoinGroup", 5, &join).unwrap()["memberId"].take();
+    join["memberId"] = member.clone();
+    let generation = send(client, "JoinGroup", 5, &join)["generationId"].take();
+    let sync = json!({"groupId": topic, "generationId": generation, "memberId": member, "assignments": [{"memberId": member, "assignment": ""}]});
+    send(client, "SyncGroup", 3, &sync);
+    send(client, "Heartbeat", 3, &json!({"groupId": topic, "generationId": generation, "memberId": member}));
+    let partitions: Vec<_> = (0..3).map(|index| json!({"partition": index, "partitionMaxBytes": 1 << 20})).collect();
+    let mut fetch = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "isolationLevel": 1, "sessionId": 0, "sessionEpoch": 0});
+    fetch["topics"] = json!([{"topic": topic, "partitions": partitions}]);
+    let session = send(client, "Fetch", 12, &fetch)["sessionId"].take();
+    if session_is_closed {
+        fetch = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "sessionId": session, "sessionEpoch": -1, "topics": []});
+        send(client, "Fetch", 12, &fetch);
+    }
+    let committed = json!([{"partitionIndex": 0, "committedOffset": 201, "committedMetadata": "done"}]);
+    let commit = json!({"groupId": topic, "generationIdOrMemberEpoch": generation, "memberId": member, "topics": [{"name": topic, "partitions": committed}]});
+    send(client, "OffsetCommit", 8, &commit);
+    send(client, "LeaveGroup", 3, &json!({"groupId": topic, "members": [{"memberId": member}]}));
+    let deleted = client.call("DeleteGroups", 2, &json!({"groupsNames": [topic]})).unwrap();
+    assert_eq!(deleted["results"][0]["errorCode"], 0, "{deleted}");
+}
+
+/// One application lifecycle: creates a topic, produces, consumes in a group, and deletes group and topic.
+fn live(node: &Node, number: usize) {
+    let mut client = node.client();
+    send(&mut client, "ApiVersions", 3, &json!({"clientSoftwareName": "c", "clientSoftwareVersion": "1"}));
+    let topic = format!("topic-{number}");
+    create_topic(&mut client, &topic, 3, &[]);
+    send(&mut client, "Metadata", 12, &json!({"topics": [{"name": topic}]}));
+    produce(&mut client, &topic);
+    consume(&mut node.client(), &topic, number.is_multiple_of(2));
+    delete_topic(&mut client, &topic);
+}
+
+/// Deleted partitions stay in memory until the maintenance thread has removed their files.
+fn wait_for_deletions(node: &Node) {
+    let until = Instant::now() + Duration::from_secs(60);
+    let names = || std::fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().file_name());
+    while names().any(|name| name.to_string_lossy().starts_with("topic-")) {
+        assert!(Instant::now() < until, "the files of deleted topics stay");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn applications_that_come_and_go_leave_nothing_in_memory() {
+    let _alone = alone();
+    let node = Node::start_with(&[
+        "log.segment.delete.delay.ms=0",
+        "max.incremental.fetch.session.cache.slots=10",
+        "min.incremental.fetch.session.eviction.ms=0",
+        "offsets.topic.num.partitions=2",
+        "transaction.state.log.num.partitions=2",
+        "group.initial.rebalance.delay.ms=0",
+    ]);
+    let mut number = 0;
+    let mut lives = |count| {
+        for _ in 0..count {
+            live(&node, number);
+            number += 1;
+        }
+        wait_for_deletions(&node);
+    };
+    lives(WARM_UP);
+    let region = Region::new(MEMORY);
+    lives(LIVES);
+    let change = region.change();
+    let grown = change.bytes_allocated as isize - change.bytes_deallocated as isize;
+    let objects = change.allocations as isize - change.deallocations as isize;
+    println!("{grown} bytes in {objects} objects after {LIVES} lives");
+    assert!(grown < MAX_BYTES * LIVES as isize, "{grown} bytes in {objects} objects after {LIVES} lives");
+}
+
+/// Bytes allocated to create a topic and delete a checkpointed one. The minimum of ten runs, because other threads
+/// allocate occasionally.
+fn bytes_per_change(client: &mut RawClient, round: usize) -> usize {
+    let cost = |number| {
+        let region = Region::new(MEMORY);
+        create_topic(client, &format!("new_{round}.{number}"), 1, &[("retention.ms", "1000")]);
+        delete_topic(client, &format!("old_{round}.{number}"));
+        region.change().bytes_allocated
+    };
+    (0..10).map(cost).min().unwrap()
+}
+
+#[test]
+fn a_metadata_change_costs_the_same_among_many_topics() {
+    let _alone = alone();
+    let mut node = Node::start();
+    let [few, many] = [(0, 10), (1, 1000)].map(|(round, count)| {
+        let topic =
+            |number| json!({"name": format!("old_{round}.{number}"), "numPartitions": 1, "replicationFactor": 1});
+        let topics: Vec<_> = (0..count).map(topic).collect();
+        node.client().call("CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 60000})).unwrap();
+        node.stop();
+        node.start_again();
+        bytes_per_change(&mut node.client(), round)
+    });
+    assert!(many < few + few / 2, "{few} bytes among 10 topics, {many} among 1,000");
+}

@@ -1,0 +1,303 @@
+//! The log cleaner threads: log selection, I/O throttling, and logging and checkpointing each cleaning. Compaction
+//! itself is in the log crate.
+
+mod manager;
+mod throttler;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_log::{Checkpoint, CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, Host};
+use milena_runtime::{Shutdown, Task};
+use parking_lot::{Condvar, Mutex};
+
+use crate::partition::Partition;
+use crate::replicas::Replicas;
+use crate::retention;
+use crate::settings::LiveConfig;
+use crate::storage::Storage;
+use manager::{CleanerManager, LogToClean};
+use throttler::Throttler;
+
+/// How often an idle or throttled thread rereads the settings.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum backoff: scanning for dirty logs without a pause would keep a core busy.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+/// How often a cleaner yields the CPU, so that a reactor on the same core need not wait for the end of a time slice.
+const YIELD_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The cleaner threads. Their number follows the current value of `log.cleaner.threads`.
+pub struct LogCleaner(Arc<Shared>);
+
+struct Shared {
+    storage: Arc<Storage>,
+    replicas: Arc<Replicas>,
+    config: LiveConfig,
+    manager: CleanerManager,
+    throttler: Mutex<Throttler>,
+    threads: Mutex<Threads>,
+    stop: Condvar,
+}
+
+#[derive(Default)]
+struct Threads {
+    stopping: bool,
+    /// By thread number.
+    tasks: BTreeMap<usize, Task>,
+    /// The numbers of the running threads.
+    alive: BTreeSet<usize>,
+}
+
+impl LogCleaner {
+    /// Starts the threads; none without `log.cleaner.enable`.
+    ///
+    /// # Errors
+    /// When no thread can be started.
+    pub fn start(storage: Arc<Storage>, replicas: Arc<Replicas>, config: LiveConfig) -> std::io::Result<Self> {
+        let shared = Arc::new(Shared {
+            storage,
+            replicas,
+            config,
+            manager: CleanerManager::default(),
+            throttler: Mutex::default(),
+            threads: Mutex::default(),
+            stop: Condvar::new(),
+        });
+        if shared.config.load().log_cleaner_enable() {
+            shared.start_missing()?;
+        }
+        Ok(Self(shared))
+    }
+
+    /// Stops the threads. Cleanings in progress are aborted and redone after the next start.
+    pub async fn stop(self) {
+        let tasks = {
+            let mut threads = self.0.threads.lock();
+            threads.stopping = true;
+            self.0.stop.notify_all();
+            std::mem::take(&mut threads.tasks)
+        };
+        for task in tasks.into_values() {
+            task.stop().await;
+        }
+    }
+}
+
+impl Shared {
+    fn configured_threads(&self) -> usize {
+        usize::try_from(self.config.load().log_cleaner_threads()).unwrap_or(0)
+    }
+
+    /// Starts threads until the configured number is running.
+    fn start_missing(self: &Arc<Self>) -> std::io::Result<()> {
+        let mut threads = self.threads.lock();
+        if threads.stopping || threads.alive.len() >= self.configured_threads() {
+            return Ok(());
+        }
+        for number in 0..self.configured_threads() {
+            if threads.alive.contains(&number) {
+                continue;
+            }
+            let shared = Arc::clone(self);
+            let task = self.storage.env().spawn(&format!("cleaner-{number}"), move |stop| shared.run(number, stop))?;
+            threads.tasks.insert(number, task);
+            threads.alive.insert(number);
+        }
+        Ok(())
+    }
+
+    /// Whether thread `number` should keep running. Also starts missing threads.
+    fn should_run(self: &Arc<Self>, number: usize) -> bool {
+        if let Err(error) = self.start_missing() {
+            tracing::error!(%error, "a log cleaner thread can't be started");
+        }
+        let should_run = number < self.configured_threads() || number == 0;
+        let mut threads = self.threads.lock();
+        if !should_run {
+            threads.alive.remove(&number);
+        }
+        should_run && !threads.stopping
+    }
+
+    /// Blocks for `duration`, or until shutdown begins.
+    fn wait(&self, duration: Duration) {
+        let mut threads = self.threads.lock();
+        if !threads.stopping {
+            self.stop.wait_for(&mut threads, duration);
+        }
+    }
+
+    async fn run(self: Arc<Self>, number: usize, shutdown: Shutdown) {
+        let mut idle_since = None;
+        while self.should_run(number) {
+            let backoff_ms = self.config.load().log_cleaner_backoff_ms();
+            let backoff = MIN_BACKOFF.max(Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0)));
+            let now = self.storage.env().monotonic();
+            if idle_since.is_some_and(|since| now.saturating_sub(since) < backoff) {
+                shutdown.sleep(POLL_INTERVAL.min(backoff)).await;
+                continue;
+            }
+            let cleaned = self.clean_dirtiest(number);
+            self.delete_old_segments();
+            idle_since = (!cleaned).then(|| self.storage.env().monotonic());
+        }
+    }
+
+    /// Cleans the dirtiest log. Returns false if no log was due or the cleaning failed.
+    fn clean_dirtiest(self: &Arc<Self>, number: usize) -> bool {
+        let now_ms = self.storage.env().now_ms();
+        let Some(chosen) = self.manager.choose(&self.replicas, now_ms) else { return false };
+        let partition = Arc::clone(&chosen.partition);
+        let cleaned = catch_unwind(AssertUnwindSafe(|| self.clean(number, &chosen, now_ms)));
+        let outcome = match cleaned {
+            Ok(Ok(cleaned)) => {
+                log_cleaning(&partition, number, &chosen, &cleaned);
+                true
+            }
+            Ok(Err(CleanError::GivenUp)) => {
+                tracing::info!(%partition, thread = number, "the cleaning was aborted");
+                false
+            }
+            Ok(Err(CleanError::Log(error)))
+                if error.is_disk_full() || error.is_out_of_files() || error.is_disk_failure() =>
+            {
+                tracing::error!(%partition, %error, "the log can't be cleaned now");
+                partition.note_error(&error);
+                false
+            }
+            Ok(Err(error)) => self.mark_uncleanable(&partition, &error),
+            // The panic itself has been printed.
+            Err(_) => self.mark_uncleanable(&partition, &"a bug, see the panic before this line"),
+        };
+        self.manager.release(&partition);
+        outcome
+    }
+
+    /// Marks the log uncleanable until the next start, because a retry would fail again.
+    fn mark_uncleanable(&self, partition: &Arc<Partition>, error: &dyn std::fmt::Display) -> bool {
+        tracing::warn!(%partition, %error, "the log can't be cleaned; it is left as it is until the next start");
+        self.manager.mark_uncleanable(partition);
+        false
+    }
+
+    fn clean(self: &Arc<Self>, number: usize, chosen: &LogToClean, now_ms: i64) -> Result<Cleaned, CleanError> {
+        let partition = &chosen.partition;
+        let settings = Arc::clone(&partition.settings());
+        self.fsync_before_cleaning(partition, chosen.cleanable.end)?;
+        let task = CleanTask {
+            first_dirty: chosen.cleanable.first_dirty,
+            end: chosen.cleanable.end,
+            now_ms,
+            delete_retention_ms: settings.compaction.delete_retention_ms,
+            max_record_bytes: settings.records.max_record_bytes,
+        };
+        let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
+        let mut cleaning = Cleaning { shared: self, partition, number, yielded_at: self.storage.env().monotonic() };
+        let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
+        partition.set_cleaned_to(Some(cleaned.end));
+        self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
+        Ok(cleaned)
+    }
+
+    fn cleaner_config(&self, decompressed_bytes: usize) -> CleanerConfig {
+        let config = self.config.load();
+        let threads = config.log_cleaner_threads().max(1);
+        let buffers = usize::try_from(config.log_cleaner_io_buffer_size() / threads).unwrap_or(0);
+        CleanerConfig {
+            map_bytes: u64::try_from(config.log_cleaner_dedupe_buffer_size() / i64::from(threads)).unwrap_or(0),
+            load_factor: config.log_cleaner_io_buffer_load_factor(),
+            buffer_bytes: buffers / 2,
+            decompressed_bytes,
+        }
+    }
+
+    /// Ensures that the range to clean is below the recovery point, including the checkpointed one. Recovery then never
+    /// scans it for a torn tail, where offsets removed by compaction would look like data loss once the topic is no
+    /// longer compacted.
+    fn fsync_before_cleaning(&self, partition: &Arc<Partition>, end: i64) -> Result<(), CleanError> {
+        if partition.log().recovery_point() < end {
+            partition.flush(false)?;
+        }
+        if partition.log().recovery_point() < end {
+            return Err(CleanError::GivenUp);
+        }
+        Ok(self.storage.checkpoint(&self.replicas, Checkpoint::RecoveryPoint)?)
+    }
+
+    /// The cleaner also applies retention to compacted logs, because it knows which ones are being cleaned.
+    fn delete_old_segments(&self) {
+        for partition in self.replicas.topics().partitions().filter(|it| it.settings().log.compact) {
+            if !partition.directory().is_offline() && self.manager.take(partition) {
+                retention::delete_old_segments_or_log(partition, &self.storage);
+                self.manager.release(partition);
+            }
+        }
+    }
+}
+
+/// A cleaning's view of the broker.
+struct Cleaning<'c> {
+    shared: &'c Arc<Shared>,
+    partition: &'c Arc<Partition>,
+    number: usize,
+    yielded_at: Duration,
+}
+
+impl Host for Cleaning<'_> {
+    fn should_continue(&mut self, bytes: u64) -> bool {
+        let (partition, shared, env) = (self.partition, self.shared, self.shared.storage.env());
+        if env.monotonic() >= self.yielded_at + YIELD_INTERVAL {
+            std::thread::yield_now();
+            self.yielded_at = env.monotonic();
+        }
+        let rate = || shared.config.load().log_cleaner_io_max_bytes_per_second();
+        let (charged_at, now) = (rate(), env.monotonic());
+        let until = now + shared.throttler.lock().charge(bytes, charged_at, now);
+        loop {
+            let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_moving();
+            if must_stop || !partition.settings().log.compact || !shared.should_run(self.number) {
+                return false;
+            }
+            let left = until.saturating_sub(env.monotonic());
+            // Simulated time stands still during a cleaning, so there is nothing to wait for.
+            if left.is_zero() || env.is_simulated() || rate().to_bits() != charged_at.to_bits() {
+                return true;
+            }
+            shared.wait(left.min(POLL_INTERVAL));
+        }
+    }
+
+    fn high_watermark(&self) -> i64 {
+        self.partition.high_watermark()
+    }
+
+    fn remove_later(&mut self, files: Vec<PathBuf>) {
+        self.shared.storage.remove_later(files, self.partition.settings().file_delete_delay_ms);
+    }
+}
+
+/// Logs the statistics of a cleaning, as Kafka does.
+fn log_cleaning(partition: &Partition, thread: usize, chosen: &LogToClean, cleaned: &Cleaned) {
+    let stats = &cleaned.stats;
+    let mb = |bytes: u64| format!("{:.1}", bytes as f64 / (1 << 20) as f64);
+    let part = |of: u64, all: u64| if all == 0 { 0.0 } else { 100.0 * (1.0 - of as f64 / all as f64) };
+    let seconds = stats.time.as_secs_f64();
+    let rate = stats.bytes_read as f64 / (1 << 20) as f64 / seconds.max(1e-9);
+    tracing::info!(
+        %partition, thread, from = chosen.cleanable.first_dirty, to = cleaned.end,
+        mb_read = %mb(stats.bytes_read), mb_left = %mb(stats.bytes_written),
+        size_reduction = %format_args!("{:.1}%", part(stats.bytes_written, stats.bytes_read)),
+        messages_read = stats.messages_read, messages_left = stats.messages_written,
+        fewer_messages = %format_args!("{:.1}%", part(stats.messages_written, stats.messages_read)),
+        mb_indexed = %mb(stats.map_bytes_read), seconds_indexing = %format_args!("{:.1}", stats.map_time.as_secs_f64()),
+        buffer_utilization = %format_args!("{:.1}%", 100.0 * stats.map_utilization),
+        seconds = %format_args!("{seconds:.1}"), mb_per_second = %format_args!("{rate:.1}"),
+        "a log is cleaned"
+    );
+    if stats.invalid_messages > 0 {
+        tracing::warn!(%partition, records = stats.invalid_messages, "records without a key were removed");
+    }
+}

@@ -1,0 +1,106 @@
+//! Selects the next log to clean: the one with the highest dirty ratio among those that are due. Like Kafka's
+//! `LogCleanerManager`.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use milena_log::{Cleanable, CleaningLimits, Log, LogError};
+use milena_protocol::Uuid;
+use parking_lot::Mutex;
+
+use crate::partition::Partition;
+use crate::replicas::Replicas;
+
+/// A log selected for cleaning.
+pub(super) struct LogToClean {
+    pub(super) partition: Arc<Partition>,
+    pub(super) cleanable: Cleanable,
+}
+
+/// The logs that are being cleaned and the uncleanable ones, by topic id and partition.
+#[derive(Default)]
+pub(super) struct CleanerManager(Mutex<Reservations>);
+
+#[derive(Default)]
+struct Reservations {
+    taken: HashSet<(Uuid, i32)>,
+    uncleanable: HashSet<(Uuid, i32)>,
+}
+
+fn id(partition: &Partition) -> (Uuid, i32) {
+    (partition.topic.id, partition.index)
+}
+
+impl CleanerManager {
+    /// Selects the dirtiest log and reserves it until it is [released](Self::release).
+    pub(super) fn choose(&self, replicas: &Replicas, now_ms: i64) -> Option<LogToClean> {
+        let topics = replicas.topics();
+        let mut known = self.0.lock();
+        known
+            .uncleanable
+            .retain(|(topic, index)| topics.by_id(*topic).is_some_and(|it| it.partition(*index).is_some()));
+        let mut dirtiest: Option<LogToClean> = None;
+        for partition in topics.partitions().filter(|partition| partition.settings().log.compact) {
+            let id = id(partition);
+            let kept = partition.directory().is_offline() || partition.is_moving();
+            if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
+                continue;
+            }
+            match due(partition, now_ms) {
+                Ok(Some(cleanable)) => {
+                    if dirtiest.as_ref().is_none_or(|it| cleanable.ratio() > it.cleanable.ratio()) {
+                        dirtiest = Some(LogToClean { partition: Arc::clone(partition), cleanable });
+                    }
+                }
+                Ok(None) => {}
+                Err(error) if error.is_disk_failure() => partition.note_error(&error),
+                Err(error) => {
+                    tracing::warn!(%partition, %error, "the log can't be scanned for cleaning; it is left as it is until the next start");
+                    known.uncleanable.insert(id);
+                }
+            }
+        }
+        known.taken.extend(dirtiest.as_ref().map(|it| id(&it.partition)));
+        dirtiest
+    }
+
+    /// Reserves a log until it is [released](Self::release). Returns false if it is already reserved.
+    pub(super) fn take(&self, partition: &Partition) -> bool {
+        self.0.lock().taken.insert(id(partition))
+    }
+
+    /// Releases a reserved log.
+    pub(super) fn release(&self, partition: &Partition) {
+        self.0.lock().taken.remove(&id(partition));
+    }
+
+    /// Marks the log uncleanable, so that it is not selected again.
+    pub(super) fn mark_uncleanable(&self, partition: &Partition) {
+        self.0.lock().uncleanable.insert(id(partition));
+    }
+}
+
+/// The cleanable range of a log, if a cleaning is due.
+fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError> {
+    let settings = partition.settings();
+    let rules = &settings.compaction;
+    let limits = CleaningLimits {
+        last_stable_offset: partition.last_stable_offset(),
+        min_lag_ms: rules.min_lag_ms,
+        max_lag_ms: rules.max_lag_ms,
+        now_ms,
+    };
+    let cleaned_to = partition.cleaned_to();
+    let cleanable = partition.look(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
+    if cleanable.reset {
+        // No warning when retention has moved the log start offset past the checkpoint.
+        if !settings.log.delete || cleaned_to > Some(cleanable.first_dirty) {
+            let checkpoint = cleaned_to.unwrap_or(-1);
+            tracing::warn!(%partition, checkpoint, log_start = cleanable.first_dirty, "the cleaner checkpoint is outside of the log; the whole log counts as dirty");
+        }
+        partition.set_cleaned_to(Some(cleanable.first_dirty));
+    }
+    let must = cleanable.delay_ms > 0 && cleanable.cleanable_bytes > 0;
+    let dirty = cleanable.ratio() > rules.min_dirty_ratio;
+    Ok((must || dirty).then_some(cleanable))
+}

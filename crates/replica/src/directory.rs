@@ -1,0 +1,144 @@
+//! One log directory and its health. This is the only place that marks a directory as failed.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use milena_log::{CleanMarker, LogDirectory, LogError, PartitionDir};
+use milena_protocol::Uuid;
+use milena_runtime::{Fatal, FatalErrors};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// One log directory.
+pub struct Directory {
+    pub(crate) files: LogDirectory,
+    /// The clean-shutdown marker; `None` after an unclean shutdown.
+    pub(crate) clean: Mutex<Option<CleanMarker>>,
+    /// The directory id in the metadata; zero when its file could not be read.
+    pub id: Uuid,
+    /// The directory's position in the configuration.
+    pub(crate) index: usize,
+    holds_metadata: bool,
+    /// The partitions that [`Storage::scan_log_dirs`](crate::storage::Storage::scan_log_dirs) has found in it, until they are opened.
+    pub(crate) found: Mutex<Vec<PartitionDir>>,
+    /// Whether the directory is in `cordoned.log.dirs`.
+    pub(crate) cordoned: AtomicBool,
+    /// How many partitions are in it.
+    pub(crate) partitions: AtomicUsize,
+    /// An fsync of its partitions' directory entries or topic ids failed in this run, so it gets no clean-shutdown
+    /// marker.
+    pub(crate) unsynced: AtomicBool,
+    offline: AtomicBool,
+    health: Arc<DirectoryHealth>,
+}
+
+impl Directory {
+    /// Creates a directory that is assumed to be online.
+    pub(crate) fn new(files: LogDirectory, id: Uuid, index: usize, health: &Arc<DirectoryHealth>) -> Self {
+        let holds_metadata = health.metadata_dir == files.path();
+        health.online.fetch_add(1, Ordering::Relaxed);
+        Self {
+            files,
+            clean: Mutex::new(None),
+            id,
+            index,
+            holds_metadata,
+            found: Mutex::default(),
+            cordoned: AtomicBool::new(false),
+            partitions: AtomicUsize::new(0),
+            unsynced: AtomicBool::new(false),
+            offline: AtomicBool::new(false),
+            health: Arc::clone(health),
+        }
+    }
+
+    /// The path as configured.
+    pub fn path(&self) -> &Path {
+        self.files.path()
+    }
+
+    /// The absolute path, for clients, which do not know the broker's working directory.
+    pub fn absolute_path(&self) -> PathBuf {
+        std::path::absolute(self.path()).unwrap_or_else(|_| self.path().to_owned())
+    }
+
+    /// The clean-shutdown marker; `None` after an unclean shutdown.
+    pub(crate) fn clean(&self) -> Option<CleanMarker> {
+        *self.clean.lock()
+    }
+
+    /// Whether the directory is cordoned, so that it gets no new partitions.
+    pub fn is_cordoned(&self) -> bool {
+        self.cordoned.load(Ordering::Relaxed)
+    }
+
+    /// The directory's position in the configuration.
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
+    /// Whether the directory has failed. It is then neither read nor written until the next start.
+    pub fn is_offline(&self) -> bool {
+        self.offline.load(Ordering::Relaxed)
+    }
+
+    /// Call for every error on a file in this directory. A disk failure takes the directory offline: requests for its
+    /// partitions get KAFKA_STORAGE_ERROR from now on, and the metadata thread soon retires the partitions. The
+    /// broker stops if this is the metadata directory or the last one online.
+    ///
+    /// A full disk and a lack of file descriptors are transient, so neither counts as a failure.
+    pub fn note_error(&self, error: &LogError) {
+        if error.is_disk_failure() {
+            self.fail(error);
+        }
+    }
+
+    /// Takes the directory offline.
+    pub(crate) fn fail(&self, error: &dyn std::fmt::Display) {
+        if self.offline.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        tracing::error!(path = %self.path().display(), %error, "a log directory has failed; its partitions are offline");
+        self.health.has_new_failure.store(true, Ordering::Release);
+        self.health.failed.notify_one();
+        self.health.changed.notify_one();
+        let was_last = self.health.online.fetch_sub(1, Ordering::Relaxed) == 1;
+        let fatal = if self.holds_metadata {
+            Fatal::Metadata { dir: self.path().to_owned() }
+        } else if was_last {
+            Fatal::All { last: self.path().to_owned() }
+        } else {
+            return;
+        };
+        self.health.fatal.report(fatal);
+    }
+}
+
+/// The state that all directories of a broker share.
+#[derive(Debug)]
+pub(crate) struct DirectoryHealth {
+    pub(crate) metadata_dir: PathBuf,
+    online: AtomicUsize,
+    /// A directory has failed, and its partitions are not offline yet.
+    pub(crate) has_new_failure: AtomicBool,
+    /// Notified when `has_new_failure` is set.
+    pub(crate) failed: Notify,
+    /// Notified when there is something to report to the controller.
+    pub(crate) changed: Notify,
+    fatal: FatalErrors,
+}
+
+impl DirectoryHealth {
+    /// For the directories of a node whose metadata log is in `metadata_dir`.
+    pub(crate) fn new(metadata_dir: &Path, fatal: &FatalErrors) -> Arc<Self> {
+        Arc::new(Self {
+            metadata_dir: metadata_dir.to_owned(),
+            online: AtomicUsize::new(0),
+            has_new_failure: AtomicBool::new(false),
+            failed: Notify::new(),
+            changed: Notify::new(),
+            fatal: fatal.clone(),
+        })
+    }
+}

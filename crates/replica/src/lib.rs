@@ -1,0 +1,14 @@
+//! The replicas that a broker hosts: partitions with their role and high watermark, the log directories that hold them,
+//! and the background work on their logs. This crate knows no request handler.
+
+pub mod cleaner;
+pub mod directory;
+pub mod maintenance;
+pub mod mover;
+pub mod partition;
+pub mod replicas;
+mod retention;
+pub mod settings;
+pub mod storage;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;

@@ -1,0 +1,223 @@
+//! Background tasks: checkpoints, retention, delayed file deletion, producer expiry, and aging the estimate of which
+//! records are in the page cache. One thread wakes once a second and runs the tasks that are due.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_log::Checkpoint;
+use milena_runtime::{Shutdown, Task};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::replicas::Replicas;
+use crate::retention;
+use crate::settings::LiveConfig;
+use crate::storage::Storage;
+
+/// How often the thread checks for due tasks.
+const TICK: Duration = Duration::from_secs(1);
+/// Records are assumed to stay in the page cache for one to two times this long, in ms. Linux writes a page back after
+/// 30 s and may then evict it.
+const RECENT_MS: i64 = 30_000;
+
+/// Limit on the callers that share one checkpoint. Further ones wait for the next.
+const MAX_WAITING: usize = 1024;
+
+/// Sends requests to the maintenance thread.
+#[derive(Clone)]
+pub struct Maintenance(mpsc::Sender<oneshot::Sender<bool>>);
+
+impl Maintenance {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// When no thread can be started.
+    pub fn start(storage: Arc<Storage>, replicas: Arc<Replicas>, config: LiveConfig) -> std::io::Result<(Self, Task)> {
+        let (requests, queue) = mpsc::channel(MAX_WAITING);
+        let env = storage.env().clone();
+        let task =
+            env.spawn("maintenance", |shutdown| Scheduler::new(storage, replicas, config).run(queue, shutdown))?;
+        Ok((Self(requests), task))
+    }
+
+    /// Checkpoints the current log start offsets. Concurrent callers share one write. Returns false if it failed.
+    pub async fn checkpoint_log_start_offsets(&self) -> bool {
+        let (done, written) = oneshot::channel();
+        self.0.send(done).await.is_ok() && written.await.unwrap_or(false)
+    }
+}
+
+struct Scheduler {
+    storage: Arc<Storage>,
+    replicas: Arc<Replicas>,
+    config: LiveConfig,
+    /// For the tasks that run on every tick.
+    tick: Timer,
+    /// For each kind of checkpoint.
+    checkpoints: [Timer; 3],
+    /// For producer expiry.
+    expiry: Timer,
+    /// For segment retention.
+    retention: Timer,
+    /// For aging the estimate of which log tails are in the page cache.
+    aging: Timer,
+}
+
+/// The deadline of a periodic task, on the monotonic clock.
+struct Timer {
+    due: Duration,
+}
+
+impl Timer {
+    /// Due `ms` milliseconds after `now`.
+    fn after(now: Duration, ms: i64) -> Self {
+        Self { due: now.saturating_add(millis(ms)) }
+    }
+
+    /// The time until the timer is due.
+    fn left(&self, now: Duration) -> Duration {
+        self.due.saturating_sub(now)
+    }
+
+    /// Whether the timer is due. If so, it is rescheduled `again_ms` from now.
+    fn is_due(&mut self, now: Duration, again_ms: i64) -> bool {
+        let due = self.left(now).is_zero();
+        if due {
+            *self = Self::after(now, again_ms);
+        }
+        due
+    }
+}
+
+impl Scheduler {
+    fn new(storage: Arc<Storage>, replicas: Arc<Replicas>, live: LiveConfig) -> Self {
+        let (config, now) = (live.load(), storage.env().monotonic());
+        let delay_ms = config.log_initial_task_delay_ms();
+        let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval_ms());
+        let expiry = Timer::after(now, config.producer_id_expiration_check_interval_ms().into());
+        drop(config);
+        let [recovery_point, log_start, retention, aging] = [delay_ms; 4].map(|ms| Timer::after(now, ms));
+        let checkpoints = [high_watermark, recovery_point, log_start];
+        let tick = Timer { due: now + TICK };
+        Self { storage, replicas, config: live, tick, checkpoints, expiry, retention, aging }
+    }
+
+    /// The time until the next tick.
+    fn pause(&self) -> Duration {
+        let now = self.storage.env().monotonic();
+        self.tick.left(now).min(self.retention.left(now))
+    }
+
+    async fn run(mut self, mut queue: mpsc::Receiver<oneshot::Sender<bool>>, shutdown: Shutdown) {
+        let mover = Arc::clone(self.storage.mover());
+        let mut waiting = Vec::new();
+        loop {
+            let pause = mover.resume_throttled().map_or(self.pause(), |left| left.min(self.pause()));
+            tokio::select! {
+                biased;
+                () = shutdown.requested() => return,
+                1.. = queue.recv_many(&mut waiting, MAX_WAITING) => {
+                    let written = self.checkpoint(Checkpoint::LogStart);
+                    // A caller may have stopped waiting.
+                    waiting.drain(..).for_each(|done| _ = done.send(written));
+                }
+                () = mover.throttle_changed.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+            // Also after a request, so that requests can't starve the periodic tasks.
+            if self.pause().is_zero() {
+                self.tick();
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        let now = self.storage.env().monotonic();
+        self.tick = Timer { due: now + TICK };
+        self.storage.delete_due();
+        self.storage.sync_created();
+        self.storage.mover().retry_stalled();
+        self.storage.flusher().retry();
+        if self.retention.is_due(now, self.config.load().log_retention_check_interval_ms()) {
+            self.delete_old_segments();
+        }
+        let config = self.config.load();
+        let every = [
+            (Checkpoint::HighWatermark, config.replica_high_watermark_checkpoint_interval_ms()),
+            (Checkpoint::RecoveryPoint, i64::from(config.log_flush_offset_checkpoint_interval_ms())),
+            (Checkpoint::LogStart, i64::from(config.log_flush_start_offset_checkpoint_interval_ms())),
+        ];
+        let expiry_ms = config.producer_id_expiration_check_interval_ms();
+        drop(config);
+        for (at, (which, interval_ms)) in every.into_iter().enumerate() {
+            if self.checkpoints[at].is_due(now, interval_ms) {
+                self.checkpoint(which);
+                if which == Checkpoint::RecoveryPoint {
+                    self.storage.forget_deleted(&self.replicas);
+                }
+            }
+        }
+        if self.expiry.is_due(now, expiry_ms.into()) {
+            let now_ms = self.storage.env().now_ms();
+            self.replicas.topics().partitions().for_each(|partition| partition.log().expire_producers(now_ms));
+        }
+        if self.aging.is_due(now, RECENT_MS) {
+            self.replicas.topics().partitions().for_each(|partition| partition.age_recent());
+        }
+    }
+
+    /// Skips compacted logs if the cleaner is enabled, because it applies their retention.
+    fn delete_old_segments(&self) {
+        let has_cleaner = self.config.load().log_cleaner_enable();
+        for partition in self.replicas.topics().partitions() {
+            let left_to_cleaner = has_cleaner && partition.settings().log.compact;
+            if !left_to_cleaner && !partition.directory().is_offline() {
+                retention::delete_old_segments_or_log(partition, &self.storage);
+            }
+        }
+    }
+
+    /// Writes a checkpoint. Returns false on failure.
+    fn checkpoint(&self, which: Checkpoint) -> bool {
+        let written = self.storage.checkpoint(&self.replicas, which);
+        written
+            .inspect_err(|error| tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written"))
+            .is_ok()
+    }
+}
+
+/// A duration from the configuration.
+fn millis(ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use arc_swap::ArcSwap;
+    use milena_config::{BrokerConfig, Settings};
+    use milena_io::{Disk, SimClock, SimDisk};
+    use milena_runtime::Env;
+
+    use super::*;
+    use crate::testing::image::id;
+    use crate::testing::partitions as test_partitions;
+    use crate::testing::partitions::NODE;
+
+    #[test]
+    fn the_last_records_of_a_quiet_log_are_recent_for_a_minute() {
+        let (disk, clock, dir) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)), Path::new("/data"));
+        disk.create_dir(dir).unwrap();
+        let env = Env::threaded(clock.clone(), disk);
+        let storage = Storage::lock(&env, NODE, vec![(dir.into(), Ok(id(101)))], dir).unwrap();
+        let live = ArcSwap::from_pointee(BrokerConfig::load(&Settings::new()).unwrap());
+        let replicas = Arc::new(test_partitions::topic(&[&[&[1]]]));
+        let mut work = Scheduler::new(Arc::new(storage), Arc::clone(&replicas), Arc::new(live));
+        let is_recent_after = |seconds| {
+            clock.advance(Duration::from_secs(seconds));
+            work.tick();
+            replicas.topics().partitions().all(|partition| partition.is_recent(0))
+        };
+        assert_eq!([30, 29, 1].map(is_recent_after), [true, true, false]);
+    }
+}

@@ -1,0 +1,469 @@
+//! A hosted partition: its log behind a briefly held lock, and the offsets that readers load without the lock.
+//! `replicas` tracks which partitions exist, and the handlers implement requests on them.
+
+mod flush;
+mod flusher;
+mod future;
+mod read;
+mod role;
+mod waiters;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use milena_io::FileOwner;
+use milena_log::{Appended, Checkpoint, EpochEnd, Log, LogError, Marker, ProducerAppendError};
+use milena_log::{VerificationGuard, VerificationStart};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replication::ReplicaState;
+pub use milena_replication::{CommitTicket, Leadership};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::directory::Directory;
+use crate::settings::PartitionSettings;
+use flush::Flushes;
+pub use flusher::Flusher;
+pub use future::FutureReplica;
+pub use read::{FetchedSlice, Isolation};
+pub use role::leadership;
+pub use waiters::Waiters;
+
+/// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
+const RECENT_FAILURE_MS: i64 = 30_000;
+
+/// The name and id of a topic, shared by its partitions.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TopicIdentity {
+    /// The topic name.
+    pub name: String,
+    /// The topic id.
+    pub id: Uuid,
+}
+
+/// Why an append failed. Nothing was written.
+#[derive(Debug, thiserror::Error)]
+pub enum AppendError {
+    /// This broker does not lead the partition, or not in the writer's leader epoch.
+    #[error("this broker is not the leader")]
+    NotLeader,
+    /// The log can't be written.
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
+
+/// Notified when the high watermark advances outside of an append, a flush fails, the leader changes, or the partition
+/// is removed.
+pub trait CommitListener: Send + Sync {
+    /// Called when the partition's commit status may have changed. Returns false to unsubscribe.
+    fn committed(&self) -> bool;
+}
+
+/// This broker's replica of a partition.
+pub struct Partition {
+    /// The partition's topic.
+    pub topic: Arc<TopicIdentity>,
+    /// The partition index.
+    pub index: i32,
+    /// Grows in the order in which partitions are opened, so sorting by it is deterministic.
+    pub sequence: usize,
+    directory: ArcSwap<Directory>,
+    log: Mutex<Log>,
+    /// The future replica, while the log is moved to another directory. Lock its log after `log`.
+    future: Mutex<Option<Arc<FutureReplica>>>,
+    /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
+    stamping: Mutex<()>,
+    /// The role and the ISR. Lock it after `log`. The next three fields are its copy for readers.
+    state: Mutex<ReplicaState>,
+    leader_epoch: AtomicI32,
+    is_leader: AtomicBool,
+    /// How far the ISR lets the high watermark advance.
+    high_watermark_limit: AtomicI64,
+    high_watermark: AtomicI64,
+    /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
+    last_stable_offset: AtomicI64,
+    log_start: AtomicI64,
+    /// The first dirty offset; -1 while nothing is compacted.
+    cleaned_to: AtomicI64,
+    /// Reads from this offset on are served from memory.
+    recent_from: AtomicI64,
+    settings: ArcSwap<PartitionSettings>,
+    retired: AtomicBool,
+    failing: AtomicBool,
+    /// When the disk last rejected an append, in ms since 1970, and why. Valid while `failing` is set.
+    last_failure: Mutex<Option<(i64, String)>>,
+    waiters: Waiters,
+    flushes: Flushes,
+    flusher: Arc<Flusher>,
+    listeners: Mutex<Vec<Arc<dyn CommitListener>>>,
+}
+
+impl Partition {
+    /// Creates broker `node_id`'s replica over an open log, as a follower without a leader. `high_watermark` is the
+    /// checkpointed one.
+    pub(crate) fn new(
+        topic: Arc<TopicIdentity>,
+        index: i32,
+        directory: Arc<Directory>,
+        (mut log, high_watermark): (Log, i64),
+        node_id: BrokerId,
+        settings: Arc<PartitionSettings>,
+        flusher: &Arc<Flusher>,
+    ) -> Self {
+        static OPENED: AtomicUsize = AtomicUsize::new(1);
+        let high_watermark = high_watermark.max(log.log_start_offset()).min(log.log_end_offset());
+        Self {
+            topic,
+            index,
+            sequence: OPENED.fetch_add(1, Ordering::Relaxed),
+            directory: ArcSwap::new(directory),
+            future: Mutex::default(),
+            stamping: Mutex::default(),
+            state: Mutex::new(ReplicaState::new(node_id)),
+            leader_epoch: AtomicI32::new(-1),
+            is_leader: AtomicBool::new(false),
+            high_watermark_limit: AtomicI64::new(high_watermark),
+            high_watermark: AtomicI64::new(high_watermark),
+            last_stable_offset: AtomicI64::new(log.last_stable_offset(high_watermark)),
+            log_start: AtomicI64::new(log.log_start_offset()),
+            cleaned_to: AtomicI64::new(-1),
+            recent_from: AtomicI64::new(log.recent_from()),
+            settings: ArcSwap::new(settings),
+            retired: AtomicBool::new(false),
+            failing: AtomicBool::new(false),
+            last_failure: Mutex::default(),
+            waiters: Waiters::default(),
+            flushes: Flushes::since(flusher.now_ms()),
+            flusher: Arc::clone(flusher),
+            listeners: Mutex::default(),
+            log: Mutex::new(log),
+        }
+    }
+
+    /// Appends whole batches, assigns their offsets in place, and wakes waiting fetches. The records may be
+    /// acknowledged once [`commit_status`](Self::commit_status) accepts the ticket. Batches that fail the idempotent
+    /// producer checks are skipped. `guards`, from [`begin_verification`](Self::begin_verification), has a guard at the
+    /// index of each batch that begins a transaction.
+    ///
+    /// # Errors
+    /// When the append fails. None of the batches is in the log then.
+    pub fn append_as_leader(
+        self: &Arc<Self>,
+        batches: &mut [&mut [u8]],
+        guards: &[Option<VerificationGuard>],
+        now_ms: i64,
+    ) -> Result<(Appended, CommitTicket), AppendError> {
+        self.append_with(None, |log, leader_epoch| log.append(batches, guards, leader_epoch, now_ms))
+    }
+
+    /// The LogAppendTime, in ms, for batches appended while the guard is held. The guard keeps the log's timestamps in
+    /// order.
+    pub fn append_time(&self) -> (MutexGuard<'_, ()>, i64) {
+        (self.stamping.lock(), self.flusher.now_ms())
+    }
+
+    /// Appends a batch from the coordinator that was loaded in `leader_epoch`. A batch that begins a transaction needs
+    /// the guard from [`begin_verification`](Self::begin_verification).
+    ///
+    /// # Errors
+    /// As `append_as_leader`.
+    pub fn append_as_coordinator(
+        self: &Arc<Self>,
+        batch: &mut [u8],
+        guard: Option<VerificationGuard>,
+        leader_epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<(Appended, CommitTicket), AppendError> {
+        self.append_with(Some(leader_epoch), |log, epoch| log.append_as_coordinator(batch, guard, epoch, now_ms))
+    }
+
+    /// Starts verifying a transaction with its coordinator, which must precede its first batch. Pass the guard with
+    /// that batch. Returns `None` when the transaction is already open in this partition.
+    ///
+    /// # Errors
+    /// [`ProducerAppendError::InvalidProducerEpoch`] when the producer has written here in a later epoch.
+    pub fn begin_verification(
+        &self,
+        start: &VerificationStart,
+    ) -> Result<Option<VerificationGuard>, ProducerAppendError> {
+        self.log.lock().begin_verification(start)
+    }
+
+    /// Appends the marker that ends a transaction. With `leader_epoch`, only in that epoch.
+    ///
+    /// # Errors
+    /// As [`append_as_leader`](Self::append_as_leader). The inner error says why the marker may not be written.
+    pub fn append_marker(
+        self: &Arc<Self>,
+        marker: &Marker,
+        leader_epoch: Option<LeaderEpoch>,
+        now_ms: i64,
+    ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
+        let (appended, ticket) =
+            self.append_with(leader_epoch, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
+        Ok(appended.map(|_| ticket))
+    }
+
+    fn append_with<T>(
+        self: &Arc<Self>,
+        required_epoch: Option<LeaderEpoch>,
+        append: impl FnOnce(&mut Log, i32) -> Result<T, LogError>,
+    ) -> Result<(T, CommitTicket), AppendError> {
+        let (appended, ticket, after) = {
+            let mut log = self.log.lock();
+            if self.is_retired() {
+                return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
+            }
+            self.check_online()?;
+            let leader_epoch = self.leader_epoch();
+            if !self.is_leader() || required_epoch.is_some_and(|required| required != leader_epoch) {
+                return Err(AppendError::NotLeader);
+            }
+            let appended = append(&mut log, leader_epoch.0).inspect_err(|error| self.failed(error))?;
+            self.recent_from.store(log.recent_from(), Ordering::Relaxed);
+            let ticket = CommitTicket { leader_epoch, end_offset: Offset(log.log_end_offset()) };
+            (appended, ticket, self.after_append(&mut log))
+        };
+        self.request_flushes(&after);
+        if self.failing.load(Ordering::Relaxed) {
+            self.failing.store(false, Ordering::Relaxed);
+            tracing::info!(partition = %self, "appends succeed again");
+        }
+        if after.moved {
+            self.waiters.wake();
+        }
+        Ok((appended, ticket))
+    }
+
+    /// Logs only the first of consecutive failures: a full disk fails every request, and may also hold the broker's own
+    /// log file.
+    fn failed(&self, error: &LogError) {
+        if !self.failing.swap(true, Ordering::Relaxed) {
+            tracing::error!(partition = %self, %error, "append failed");
+        }
+        let is_io = matches!(error, LogError::Io { .. });
+        *self.last_failure.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
+        self.note_error(error);
+    }
+
+    /// Why the partition rejects writes: its log is unusable until a restart, or the disk rejected the last append a moment ago.
+    pub fn write_error(&self) -> Option<String> {
+        if self.log().is_poisoned() {
+            return Some("its log has failed and takes no writes until the broker restarts".to_owned());
+        }
+        let (at_ms, error) = self.last_failure.lock().clone().filter(|_| self.failing.load(Ordering::Relaxed))?;
+        (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
+    }
+
+    /// The partition's log directory.
+    pub fn directory(&self) -> Guard<Arc<Directory>> {
+        self.directory.load()
+    }
+
+    /// Call when records found by [`read`](Self::read) can't be read from the segment with this base offset.
+    pub fn read_failed(&self, segment: i64, source: std::io::Error) {
+        let path = self.log().dir().join(format!("{segment:020}.log"));
+        self.note_error(&LogError::Io { operation: "reading", path, source });
+    }
+
+    /// Call for every error of the log. A disk failure takes the directory offline. Missing files of a deleted
+    /// partition are ignored.
+    pub fn note_error(&self, error: &LogError) {
+        if !(error.is_not_found() && self.is_retired()) {
+            self.directory().note_error(error);
+        }
+    }
+
+    fn check_online(&self) -> Result<(), LogError> {
+        let directory = self.directory();
+        if directory.is_offline() {
+            return Err(LogError::Offline { dir: directory.path().to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Largest known leader epoch that is not above `epoch`, and where it ended. The current epoch ends at the log end.
+    pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
+        let log = self.log.lock();
+        if epoch >= 0 && epoch == self.leader_epoch().0 {
+            return EpochEnd { epoch, end_offset: log.log_end_offset() };
+        }
+        log.end_offset_for_epoch(epoch)
+    }
+
+    /// The checkpoint entries for the log's directory and the future replica's; `None` where there is no entry.
+    pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, i64)>; 2] {
+        // The directory changes only while the log is locked.
+        let log = self.log();
+        let here = match which {
+            Checkpoint::RecoveryPoint => Some(log.recovery_point()),
+            Checkpoint::HighWatermark => Some(self.high_watermark()),
+            Checkpoint::LogStart => log.log_start_needs_checkpoint().then(|| log.log_start_offset()),
+            Checkpoint::Cleaner => self.cleaned_to(),
+        };
+        let future = self.future().map(|future| {
+            let offset = match which {
+                Checkpoint::RecoveryPoint => future.log().recovery_point(),
+                Checkpoint::HighWatermark => self.high_watermark().min(future.log().log_end_offset()),
+                // After a restart the future replica must not have records that the log has dropped.
+                Checkpoint::LogStart => log.log_start_offset(),
+                Checkpoint::Cleaner => self.cleaned_to()?,
+            };
+            Some((Arc::clone(&future.directory), offset))
+        });
+        [here.map(|offset| (Arc::clone(&self.directory()), offset)), future.flatten()]
+    }
+
+    /// First offset that is not compacted; `None` while nothing is.
+    pub fn cleaned_to(&self) -> Option<i64> {
+        Some(self.cleaned_to.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
+    }
+
+    /// Sets the first dirty offset. The caller writes the checkpoint.
+    pub fn set_cleaned_to(&self, offset: Option<i64>) {
+        self.cleaned_to.store(offset.unwrap_or(-1), Ordering::Release);
+    }
+
+    /// The log's mutex, for callers that lock it repeatedly.
+    pub fn log_mutex(&self) -> &Mutex<Log> {
+        &self.log
+    }
+
+    /// Locks the log. For infrequent operations.
+    pub fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock()
+    }
+
+    /// Changes the log in a way that may raise its start offset; readers see it afterwards.
+    ///
+    /// # Errors
+    /// Those of `change`; the log start offset may have been raised all the same.
+    pub fn change_log_start<T>(&self, change: impl FnOnce(&mut Log) -> Result<T, LogError>) -> Result<T, LogError> {
+        let mut log = self.log.lock();
+        let changed = change(&mut log);
+        self.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
+        self.log_start.store(log.log_start_offset(), Ordering::Release);
+        changed
+    }
+
+    /// Applies new settings.
+    pub fn set_settings(self: &Arc<Self>, settings: Arc<PartitionSettings>) {
+        let timed = settings.log.flush_ms < i64::MAX;
+        let unflushed = {
+            let mut log = self.log.lock();
+            log.set_config(Arc::clone(&settings.log));
+            if let Some(future) = self.future() {
+                future.log().set_config(Arc::clone(&settings.log));
+            }
+            log.flushed_to() < log.log_end_offset()
+        };
+        self.settings.store(settings);
+        if timed && unflushed {
+            self.watch();
+        }
+    }
+
+    /// The current settings.
+    pub fn settings(&self) -> Guard<Arc<PartitionSettings>> {
+        self.settings.load()
+    }
+
+    /// Marks the partition as removed: appends fail, and waiters and listeners are notified.
+    pub fn retire(&self) {
+        let log = self.log.lock();
+        self.retired.store(true, Ordering::Release);
+        drop(log);
+        self.waiters.wake();
+        self.committed();
+    }
+
+    /// Whether the partition has been removed.
+    pub fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Acquire)
+    }
+
+    /// The error code for requests to a removed partition.
+    pub fn retired_error(&self) -> ErrorCode {
+        match self.directory().is_offline() {
+            true => ErrorCode::KAFKA_STORAGE_ERROR,
+            false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        }
+    }
+
+    /// The error code for a failed read or write. The partition's removal takes precedence over a storage error.
+    pub fn failure_error(&self) -> ErrorCode {
+        if self.is_retired() { self.retired_error() } else { ErrorCode::KAFKA_STORAGE_ERROR }
+    }
+
+    /// The error code for a failed append.
+    pub fn append_error(&self, error: &AppendError) -> ErrorCode {
+        match error {
+            AppendError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            AppendError::Log(_) => self.failure_error(),
+        }
+    }
+
+    /// The high watermark: the offset after the last committed record, which is the last that consumers may see.
+    pub fn high_watermark(&self) -> i64 {
+        self.high_watermark.load(Ordering::Acquire)
+    }
+
+    /// Advances the high watermark towards `end`, as far as the ISR allows, and updates the last stable offset. The log
+    /// must be locked.
+    fn advance_high_watermark(&self, log: &mut Log, end: i64) {
+        let end = end.min(self.high_watermark_limit.load(Ordering::Relaxed));
+        let (before, log_end) = (self.high_watermark(), log.log_end_offset());
+        assert!((before..=log_end).contains(&end), "high watermark {end} is outside of {before}..={log_end}");
+        self.high_watermark.store(end, Ordering::Release);
+        self.last_stable_offset.store(log.last_stable_offset(end), Ordering::Release);
+    }
+
+    /// Offset of the first record that belongs to an open transaction, else the high watermark.
+    pub fn last_stable_offset(&self) -> i64 {
+        self.last_stable_offset.load(Ordering::Acquire)
+    }
+
+    /// First offset that can be read.
+    pub fn log_start_offset(&self) -> i64 {
+        self.log_start.load(Ordering::Acquire)
+    }
+
+    /// Registers a commit listener. Earlier commits are not reported, so check the partition after this call.
+    pub fn add_listener(&self, listener: Arc<dyn CommitListener>) {
+        self.listeners.lock().push(listener);
+    }
+
+    /// Notifies the listeners that the commit status may have changed outside of an append.
+    fn committed(&self) {
+        let listeners = self.listeners.lock().clone();
+        for one in listeners.iter().filter(|one| !one.committed()) {
+            self.listeners.lock().retain(|other| !Arc::ptr_eq(one, other));
+        }
+    }
+
+    /// The requests that wait for this partition to change.
+    pub fn waiters(&self) -> &Waiters {
+        &self.waiters
+    }
+}
+
+impl FileOwner for Partition {
+    fn unreadable(&self, source: std::io::Error) {
+        tracing::error!(partition = %self, error = %source, "records can't be sent");
+        self.note_error(&LogError::Io { operation: "sending from", path: self.log().dir().to_owned(), source });
+    }
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic.name, self.index)
+    }
+}
+
+impl fmt::Debug for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Partition({self})")
+    }
+}

@@ -1,0 +1,225 @@
+//! When a partition is flushed, and what waits for the flush. An append that reaches `flush.messages` delays responses
+//! and the high watermark until everything up to it is fsynced, matching Kafka's synchronous flush. Nothing waits for
+//! other flushes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+
+use milena_log::{Log, LogError};
+
+use super::Partition;
+
+/// No flush is pending.
+const IDLE: u8 = 0;
+/// A flush is queued.
+const QUEUED: u8 = 1;
+/// A flush is running.
+const RUNNING: u8 = 2;
+/// A flush is running, and later appends need another one.
+const AGAIN: u8 = 3;
+
+/// A partition's flush state.
+#[derive(Default)]
+pub(super) struct Flushes {
+    state: AtomicU8,
+    /// Whether a flush after a segment roll is queued.
+    roll_queued: AtomicBool,
+    /// The next flush includes the active segment.
+    whole: AtomicBool,
+    /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
+    /// lock.
+    held_to: AtomicI64,
+    /// A flush has failed, so records that wait for one will never be committed.
+    failed: AtomicBool,
+    /// Whether the flusher watches the partition for `flush.ms`.
+    watched: AtomicBool,
+    /// When the last flush ended, or the log was opened, ms since 1970.
+    last_ms: AtomicI64,
+}
+
+impl Flushes {
+    /// The state of a newly opened log.
+    pub(super) fn since(now_ms: i64) -> Self {
+        Self { last_ms: AtomicI64::new(now_ms), ..Self::default() }
+    }
+
+    /// Requests a flush. Returns whether the caller must queue the partition.
+    fn request(&self) -> bool {
+        let next = |state| match state {
+            IDLE => Some(QUEUED),
+            RUNNING => Some(AGAIN),
+            _ => None,
+        };
+        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next) == Ok(IDLE)
+    }
+
+    /// Ends a flush. Returns whether the caller must queue the partition again.
+    fn end(&self) -> bool {
+        let next = |state| Some(if state == AGAIN { QUEUED } else { IDLE });
+        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next) == Ok(AGAIN)
+    }
+}
+
+/// The work left after an append, done without the log's lock.
+pub(super) struct AfterAppend {
+    /// The high watermark advanced.
+    pub(super) moved: bool,
+    flush: bool,
+    rolled: bool,
+    watch: bool,
+}
+
+impl Partition {
+    /// Advances the high watermark after an append, unless a flush must come first. The log must be locked.
+    pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
+        let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
+        let mut held_to = self.flushes.held_to.load(Ordering::Relaxed);
+        let due = end.saturating_sub(flushed_to.max(held_to)) >= log.config().flush_messages;
+        if due {
+            held_to = end;
+            self.flushes.held_to.store(end, Ordering::Relaxed);
+        }
+        let moved = held_to <= flushed_to;
+        if moved {
+            self.advance_high_watermark(log, end);
+        }
+        let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
+        AfterAppend { moved, flush: due, rolled: log.wants_flush(), watch }
+    }
+
+    /// Requests the flushes that an append has made due.
+    pub(super) fn request_flushes(self: &Arc<Self>, after: &AfterAppend) {
+        if after.flush {
+            self.flush_soon();
+        } else if after.rolled {
+            self.flush_finished_soon();
+        }
+        if after.watch {
+            self.watch();
+        }
+    }
+
+    /// Requests a flush of the whole log.
+    fn flush_soon(self: &Arc<Self>) {
+        self.flushes.whole.store(true, Ordering::Release);
+        self.queue_flush();
+    }
+
+    /// Queues the requested flush, unless it is already queued.
+    pub(crate) fn queue_flush(self: &Arc<Self>) {
+        if self.flushes.request() {
+            self.flusher.queue(Arc::clone(self));
+        }
+    }
+
+    /// Requests a flush of the inactive segments and of the log's directory entries. Call this after rolling the log
+    /// explicitly.
+    pub fn flush_finished_soon(self: &Arc<Self>) {
+        if !self.flushes.roll_queued.swap(true, Ordering::AcqRel) {
+            self.flusher.queue_roll(Arc::clone(self));
+        }
+    }
+
+    /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
+    pub(crate) fn take_roll_flush(&self) -> bool {
+        self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.request()
+    }
+
+    /// Registers the partition with the `flush.ms` timer.
+    pub(super) fn watch(self: &Arc<Self>) {
+        if !self.flushes.watched.swap(true, Ordering::AcqRel) {
+            self.flusher.watch(Arc::clone(self));
+        }
+    }
+
+    /// Requests a flush if `flush.ms` has elapsed since the last one. Returns true if the partition no longer needs
+    /// watching.
+    pub(crate) fn flush_if_late(self: &Arc<Self>, now_ms: i64) -> bool {
+        let flush_ms = self.settings().log.flush_ms;
+        let late = now_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
+        let done = late || flush_ms == i64::MAX || self.is_retired();
+        if done {
+            self.flushes.watched.store(false, Ordering::Release);
+        }
+        if late {
+            self.flush_soon();
+        }
+        done
+    }
+
+    /// Runs on a flusher thread and performs the flushes requested so far.
+    pub(crate) fn flush_now(self: &Arc<Self>) {
+        self.flushes.state.store(RUNNING, Ordering::Release);
+        let whole = self.flushes.whole.swap(false, Ordering::AcqRel);
+        let flushed = self.flush(whole);
+        if whole && !matches!(flushed, Ok(true)) {
+            self.flushes.whole.store(true, Ordering::Release);
+        }
+        match flushed {
+            Ok(true) => {}
+            Ok(false) => self.flushes.state.store(AGAIN, Ordering::Release),
+            Err(error) if self.is_retired() => tracing::debug!(partition = %self, %error, "not flushed"),
+            Err(error) if error.is_out_of_files() && !self.log.lock().is_poisoned() => {
+                tracing::warn!(partition = %self, %error, "a flush failed and will be retried");
+                self.flusher.retry_later(Arc::clone(self));
+            }
+            Err(error) => self.flush_failed(&error),
+        }
+        self.waiters.wake();
+        self.committed();
+        if self.flushes.end() {
+            self.flusher.queue(Arc::clone(self));
+        }
+    }
+
+    /// Fsyncs the whole log, or only its inactive segments. Returns false if the log was truncated in the meantime.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn flush(&self, whole: bool) -> Result<bool, LogError> {
+        let begin = if whole { Log::begin_flush } else { Log::begin_flush_of_finished };
+        let begun = begin(&mut self.log.lock())?;
+        if let Some(flush) = &begun {
+            flush.sync()?;
+        }
+        let mut log = self.log.lock();
+        if begun.is_some_and(|flush| !log.flushed(flush)) {
+            return Ok(self.is_retired());
+        }
+        self.update_high_watermark(&mut log);
+        if whole {
+            self.flushes.last_ms.store(self.flusher.now_ms(), Ordering::Relaxed);
+        }
+        Ok(true)
+    }
+
+    /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
+    fn flush_failed(&self, error: &LogError) {
+        let log = self.log.lock();
+        let waited_for = self.flushes.held_to.load(Ordering::Relaxed) > log.flushed_to();
+        if !waited_for && !log.is_poisoned() {
+            tracing::error!(partition = %self, %error, "a flush can't begin; the next append retries it");
+            return;
+        }
+        log.poison();
+        drop(log);
+        self.flushes.failed.store(true, Ordering::Release);
+        tracing::error!(partition = %self, %error, "a flush failed; the partition takes no more writes");
+        self.note_error(error);
+    }
+
+    /// Whether an fsync has failed, so that the records that wait for one will never be committed.
+    pub(super) fn has_failed_flush(&self) -> bool {
+        self.flushes.failed.load(Ordering::Acquire)
+    }
+
+    /// Advances the high watermark over the records that wait for no fsync. The log must be locked.
+    pub(super) fn update_high_watermark(&self, log: &mut Log) {
+        let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
+        let held = self.flushes.held_to.load(Ordering::Relaxed) > flushed_to;
+        self.advance_high_watermark(log, if held { self.high_watermark().max(flushed_to) } else { end });
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+//! Fsyncs logs in the background. A partition is queued once, however many appends request a flush. One flush covers
+//! everything appended before it starts. The partition decides when a flush is due and what waits for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_protocol::Uuid;
+use milena_runtime::{Env, Task, ThreadPool};
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+
+use super::Partition;
+
+/// Flushes partitions on dedicated threads.
+pub struct Flusher {
+    threads: ThreadPool,
+    /// One thread per log directory, by directory id; `None` once shutdown has begun. Partitions that fill evenly roll
+    /// together, and the fsync of a whole segment keeps a CPU busy, so many at once would starve the reactors.
+    roll_threads: Mutex<Option<FxHashMap<Uuid, ThreadPool>>>,
+    env: Env,
+    /// Partitions with unflushed records that are subject to `flush.ms`.
+    watched: Mutex<Vec<Arc<Partition>>>,
+    /// Partitions whose flush could not open a file, by topic id and index.
+    retries: Mutex<FxHashMap<(Uuid, i32), Arc<Partition>>>,
+}
+
+impl Flusher {
+    /// Creates a flusher. Threads start on demand.
+    pub fn new(env: &Env) -> Self {
+        let roll_threads = Mutex::new(Some(FxHashMap::default()));
+        Self {
+            threads: env.pool("flusher", 1),
+            roll_threads,
+            env: env.clone(),
+            watched: Mutex::default(),
+            retries: Mutex::default(),
+        }
+    }
+
+    /// The wall clock, ms since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.env.now_ms()
+    }
+
+    /// Flushes up to this many partitions at once.
+    pub fn set_threads(&self, max_threads: usize) {
+        self.threads.set_max_threads(max_threads);
+    }
+
+    /// Queues a partition. The queue has each at most once.
+    pub(crate) fn queue(&self, partition: Arc<Partition>) {
+        self.threads.run(move || flush(&partition));
+    }
+
+    /// Queues a partition for the flush after a segment roll, which no request waits for. The partition may also be
+    /// [queued](Self::queue) normally in the meantime.
+    pub(crate) fn queue_roll(self: &Arc<Self>, partition: Arc<Partition>) {
+        let thread = match &mut *self.roll_threads.lock() {
+            Some(threads) => {
+                threads.entry(partition.directory().id).or_insert_with(|| self.env.pool("flusher", 1)).clone()
+            }
+            None => return,
+        };
+        let flusher = Arc::clone(self);
+        thread.run(move || {
+            if partition.take_roll_flush() {
+                // Shutdown waits for these flushes, so spread them over all threads.
+                let stopping = flusher.roll_threads.lock().is_none();
+                if stopping { flusher.queue(partition) } else { flush(&partition) }
+            }
+        });
+    }
+
+    /// Keeps a partition for the next [`retry`](Self::retry).
+    pub(crate) fn retry_later(&self, partition: Arc<Partition>) {
+        self.retries.lock().insert((partition.topic.id, partition.index), partition);
+    }
+
+    /// Requeues the flushes that could not open a file.
+    pub(crate) fn retry(&self) {
+        let retries = std::mem::take(&mut *self.retries.lock());
+        retries.values().for_each(Partition::queue_flush);
+    }
+
+    /// Checks the partition at every tick until it is flushed.
+    pub(crate) fn watch(&self, partition: Arc<Partition>) {
+        self.watched.lock().push(partition);
+    }
+
+    /// Starts the `flush.ms` timer: it ticks first after `delay_ms`, then every `interval_ms`. Without an interval
+    /// there is no timer, as in Kafka.
+    ///
+    /// # Errors
+    /// When no thread can be started.
+    pub fn start_timer(self: &Arc<Self>, delay_ms: i64, interval_ms: i64) -> std::io::Result<Option<Task>> {
+        if interval_ms <= 0 || interval_ms == i64::MAX {
+            return Ok(None);
+        }
+        let ms = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+        let (flusher, mut wait, every) = (Arc::clone(self), ms(delay_ms), ms(interval_ms));
+        let timer = self.env.spawn("flush-timer", move |shutdown| async move {
+            while shutdown.sleep(wait).await {
+                flusher.tick();
+                wait = every;
+            }
+        });
+        timer.map(Some)
+    }
+
+    /// Queues the watched partitions whose `flush.ms` has elapsed.
+    pub(crate) fn tick(&self) {
+        let now_ms = self.now_ms();
+        let mut watched = std::mem::take(&mut *self.watched.lock());
+        watched.retain(|partition| !partition.flush_if_late(now_ms));
+        self.watched.lock().append(&mut watched);
+    }
+
+    /// Finishes the queued flushes and accepts no new ones.
+    pub fn stop(&self) {
+        let roll_threads = self.roll_threads.lock().take().unwrap_or_default();
+        roll_threads.values().for_each(ThreadPool::stop);
+        self.threads.stop();
+        self.watched.lock().clear();
+        self.retries.lock().clear();
+    }
+}
+
+fn flush(partition: &Arc<Partition>) {
+    // After a panic the partition would never be queued again, and its producers would wait for ever.
+    let _guard = partition.flusher.env.fatal().guard("flusher");
+    partition.flush_now();
+}

@@ -1,0 +1,169 @@
+//! A partition's future replica: a copy of its log in another log directory, which replaces the log once it has caught
+//! up. `mover` drives the copying, and `storage` creates and drops the replica.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_io::FileExt;
+use milena_log::{Log, LogError, Slice};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::Partition;
+use crate::directory::Directory;
+
+/// Bytes copied per chunk, unless a batch is larger.
+const CHUNK_BYTES: usize = 1 << 20;
+/// How many chunks the future replica may lag behind when it is promoted.
+const MAX_LAG_CHUNKS: usize = 64;
+
+/// A copy of a partition's log that will replace it.
+pub struct FutureReplica {
+    /// The destination log directory.
+    pub directory: Arc<Directory>,
+    log: Mutex<Log>,
+    dropped: AtomicBool,
+    failing: AtomicBool,
+}
+
+impl FutureReplica {
+    /// Wraps an open log that holds all or part of the partition's records.
+    pub fn new(directory: Arc<Directory>, log: Log) -> Arc<Self> {
+        let (dropped, failing) = (AtomicBool::new(false), AtomicBool::new(false));
+        Arc::new(Self { directory, log: Mutex::new(log), dropped, failing })
+    }
+
+    /// Locks the replica's log. When both logs are needed, lock the partition's first.
+    pub fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock()
+    }
+
+    /// Whether the move was cancelled or the destination is offline.
+    pub fn is_dropped(&self) -> bool {
+        self.dropped.load(Ordering::Acquire) || self.directory.is_offline()
+    }
+
+    /// Records whether copying fails. Returns true if the state changed.
+    pub fn set_failing(&self, failing: bool) -> bool {
+        self.failing.swap(failing, Ordering::Relaxed) != failing
+    }
+
+    /// Fsyncs the records copied so far.
+    ///
+    /// # Errors
+    /// Those of its log, already reported to its directory.
+    pub fn flush(&self) -> Result<(), LogError> {
+        let begun = self.log().begin_flush();
+        let flushed = begun.and_then(|flush| {
+            let Some(flush) = flush else { return Ok(()) };
+            flush.sync()?;
+            self.log().flushed(flush);
+            Ok(())
+        });
+        flushed.inspect_err(|error| self.directory.note_error(error))
+    }
+
+    /// Truncates its log to a prefix of `source`, after a restart.
+    ///
+    /// # Errors
+    /// Those of its log, already reported to its directory.
+    pub fn truncate_to_common_epoch(&self, source: &Log) -> Result<(), LogError> {
+        self.log().truncate_to_common_epoch(source).inspect_err(|error| self.directory.note_error(error))
+    }
+
+    /// The next chunk to copy from `source`; `None` when caught up. If its log ends before the start of `source`, it is
+    /// emptied and restarts there.
+    fn find(&self, source: &Log) -> Result<Option<Slice>, LogError> {
+        let (mut log, start) = (self.log(), source.log_start_offset());
+        if log.log_end_offset() < start {
+            let restarted = log.truncate_fully_and_start_at(start);
+            restarted.inspect_err(|error| self.directory.note_error(error))?;
+        }
+        source.read(log.log_end_offset(), CHUNK_BYTES, source.log_end_offset(), true)
+    }
+
+    fn append(&self, bytes: &[u8], now_ms: i64) -> Result<usize, LogError> {
+        self.log().append_copy(bytes, now_ms).inspect_err(|error| self.directory.note_error(error))
+    }
+}
+
+impl Partition {
+    /// The future replica, if the partition is being moved to another log directory.
+    pub fn future(&self) -> Option<Arc<FutureReplica>> {
+        self.future.lock().clone()
+    }
+
+    /// Whether there is a future replica. Compaction pauses then, because it could remove a tombstone before it is
+    /// copied.
+    pub fn is_moving(&self) -> bool {
+        self.future.lock().is_some()
+    }
+
+    /// Sets the future replica.
+    pub fn set_future(&self, future: Arc<FutureReplica>) {
+        *self.future.lock() = Some(future);
+    }
+
+    /// Removes the future replica and marks it dropped.
+    pub fn take_future(&self) -> Option<Arc<FutureReplica>> {
+        let future = self.future.lock().take();
+        future.inspect(|future| future.dropped.store(true, Ordering::Release))
+    }
+
+    /// Copies the next chunk to the future replica. Returns the bytes copied; 0 when it has caught up.
+    ///
+    /// # Errors
+    /// Those of both logs, already reported to the failed directory.
+    pub fn copy_chunk(&self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
+        let found = {
+            let log = self.log();
+            self.check_online()?;
+            future.find(&log).inspect_err(|error| self.note_error(error))?
+        };
+        found.map_or(Ok(0), |slice| self.copy_slice(future, &slice, now_ms))
+    }
+
+    fn copy_slice(&self, future: &FutureReplica, slice: &Slice, now_ms: i64) -> Result<usize, LogError> {
+        let mut bytes = vec![0; slice.len];
+        let read = slice.file.read_exact_at(&mut bytes, slice.position);
+        read.map_err(|source| LogError::Io {
+            operation: "reading",
+            path: self.directory().path().join(self.to_string()),
+            source,
+        })
+        .inspect_err(|error| self.note_error(error))?;
+        future.append(&bytes, now_ms)
+    }
+
+    /// Replaces the log with the future replica. Returns the location of the old log, which awaits deletion, or `None`
+    /// if the replica lags too far and the mover must continue first. Appends block during the last chunk and two
+    /// renames. `suffix` makes the old log's new name unique.
+    ///
+    /// # Errors
+    /// Those of both logs, already reported to their directories. The log is not replaced then.
+    pub fn promote(
+        &self,
+        future: &FutureReplica,
+        suffix: u128,
+        now_ms: i64,
+    ) -> Result<Option<(Arc<Directory>, PathBuf)>, LogError> {
+        let mut missing = 0..MAX_LAG_CHUNKS;
+        while self.copy_chunk(future, now_ms)? > 0 {
+            if missing.next().is_none() {
+                return Ok(None);
+            }
+        }
+        future.flush()?;
+        let mut log = self.log.lock();
+        self.check_online()?;
+        while let Some(slice) = future.find(&log)? {
+            self.copy_slice(future, &slice, now_ms)?;
+        }
+        let mut copy = future.log();
+        copy.take_place_of(&mut log, suffix)?;
+        std::mem::swap(&mut *log, &mut *copy);
+        let left = self.directory.swap(Arc::clone(&future.directory));
+        self.take_future();
+        Ok(Some((left, copy.dir().to_owned())))
+    }
+}

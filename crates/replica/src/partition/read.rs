@@ -1,0 +1,144 @@
+//! Locates the records for a read. Lookups that may touch the disk run on a view of the log, without its lock. A view
+//! does not have all segments, so a miss falls back to the log.
+
+use std::sync::atomic::Ordering;
+
+use milena_log::{AbortedTxn, Log, LogError, LogView, Slice};
+use parking_lot::MutexGuard;
+
+use super::Partition;
+
+/// A consumer's isolation level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    /// Every record.
+    Uncommitted,
+    /// The records before the first open transaction.
+    Committed,
+}
+
+/// The location of the requested records.
+pub struct FetchedSlice {
+    /// The file and the byte range in it.
+    pub slice: Slice,
+    /// The aborted transactions among them, for [`Isolation::Committed`].
+    pub aborted: Vec<AbortedTxn>,
+}
+
+/// The parameters of a read.
+struct ReadParams {
+    offset: i64,
+    max_bytes: usize,
+    /// The exclusive upper bound on offsets.
+    end: i64,
+    at_least_one: bool,
+    isolation: Isolation,
+}
+
+impl ReadParams {
+    /// Locates the records in a log or a log view.
+    fn find_in<L>(
+        &self,
+        log: &L,
+        read: impl FnOnce(&L, i64, usize, i64, bool) -> Result<Option<Slice>, LogError>,
+        aborted: impl FnOnce(&L, i64, &Slice, i64) -> Result<Vec<AbortedTxn>, LogError>,
+    ) -> Result<Option<FetchedSlice>, LogError> {
+        let Some(slice) = read(log, self.offset, self.max_bytes, self.end, self.at_least_one)? else { return Ok(None) };
+        let aborted = match self.isolation {
+            Isolation::Uncommitted => Vec::new(),
+            Isolation::Committed => aborted(log, self.offset, &slice, self.end)?,
+        };
+        Ok(Some(FetchedSlice { slice, aborted }))
+    }
+}
+
+impl Partition {
+    /// Locates the records from `offset` on that are visible under `isolation`; `None` when there are none. Unless they
+    /// are [recent](Self::is_recent), this may block on disk I/O, without the log's lock.
+    ///
+    /// # Errors
+    /// [`LogError::OffsetOutOfRange`] outside of log start and high watermark.
+    pub fn read(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        at_least_one: bool,
+        isolation: Isolation,
+    ) -> Result<Option<FetchedSlice>, LogError> {
+        self.check_online()?;
+        let end = self.readable_to(isolation);
+        let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
+        let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;
+        if let Some(FetchedSlice { slice, .. }) = &mut found {
+            // Missing offsets in the cleaned range were removed by compaction, even if the topic is no longer
+            // compacted.
+            slice.missing.take_if(|missing| self.cleaned_to().is_some_and(|cleaned_to| missing.from < cleaned_to));
+            if let Some(missing) = &slice.missing {
+                tracing::warn!(partition = %self, "{missing}");
+            }
+        }
+        Ok(found)
+    }
+
+    fn find(&self, params: &ReadParams) -> Result<Option<FetchedSlice>, LogError> {
+        if !self.is_recent(params.offset) {
+            let view = |log: &Log| match params.isolation {
+                Isolation::Uncommitted => log.view_from(params.offset),
+                Isolation::Committed => log.view_of_committed_from(params.offset),
+            };
+            let (found, log) =
+                self.look(view, |view| params.find_in(view, LogView::read, LogView::aborted_transactions));
+            return match found? {
+                Some(found) => Ok(Some(found)),
+                None => params.find_in(&*log, Log::read, Log::aborted_transactions),
+            };
+        }
+        params.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions)
+    }
+
+    /// Locates the records from `offset` up to `end` (exclusive), committed or not; `None` when there are none. May
+    /// block on disk I/O, without the log's lock.
+    ///
+    /// # Errors
+    /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
+    pub fn read_written(&self, offset: i64, max_bytes: usize, end: i64) -> Result<Option<Slice>, LogError> {
+        let (found, log) = self.look(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
+        match found? {
+            Some(slice) => Ok(Some(slice)),
+            None => log.read(offset, max_bytes, end, true),
+        }
+    }
+
+    /// Offset after the last record that a reader may see.
+    pub fn readable_to(&self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::Uncommitted => self.high_watermark(),
+            Isolation::Committed => self.last_stable_offset(),
+        }
+    }
+
+    /// Whether `offset` is between the log start offset and the log end offset, inclusive.
+    pub fn reaches(&self, offset: i64) -> bool {
+        let (start, high_watermark) = (self.log_start_offset(), self.high_watermark());
+        // Lock the log only for offsets above the high watermark.
+        (start..=high_watermark).contains(&offset) || (offset > high_watermark && offset <= self.log().log_end_offset())
+    }
+
+    /// Whether a read from `offset` is served from memory alone.
+    pub fn is_recent(&self, offset: i64) -> bool {
+        let old = self.log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.high_watermark());
+        !old.contains(&offset)
+    }
+
+    /// See [`Log::age_recent`].
+    pub fn age_recent(&self) {
+        let mut log = self.log.lock();
+        log.age_recent();
+        self.recent_from.store(log.recent_from(), Ordering::Relaxed);
+    }
+
+    /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::look`].
+    pub fn look<T>(&self, view: impl Fn(&Log) -> LogView, look: impl FnMut(&LogView) -> T) -> (T, MutexGuard<'_, Log>) {
+        milena_log::look(&self.log, view, look)
+    }
+}

@@ -1,0 +1,191 @@
+//! The hosted partitions, by topic. The metadata determines which ones should exist.
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use milena_metadata::MAX_NAME_LENGTH;
+use milena_protocol::{ErrorCode, Uuid};
+use rpds::HashTrieMapSync;
+use rustc_hash::FxBuildHasher;
+
+use crate::partition::{Partition, TopicIdentity};
+
+/// A topic, with the state of each of its partitions on this broker.
+pub struct HostedTopic {
+    /// The topic's name and id.
+    pub identity: Arc<TopicIdentity>,
+    partitions: Vec<HostedPartition>,
+}
+
+/// The state of a partition on this broker.
+#[derive(Clone)]
+enum HostedPartition {
+    /// Unknown, or its log could not be created.
+    Unknown,
+    /// It has no replica on this broker.
+    Remote,
+    Online(Arc<Partition>),
+    /// Its log directory has failed.
+    Offline,
+}
+
+impl HostedTopic {
+    /// Looks up a partition; `None` when it does not exist or its directory has failed.
+    pub fn partition(&self, index: i32) -> Option<&Arc<Partition>> {
+        self.replica(index).ok()
+    }
+
+    /// Looks up a partition that this broker leads.
+    ///
+    /// # Errors
+    /// As [`replica`](Self::replica), and NOT_LEADER_OR_FOLLOWER for a follower.
+    #[inline]
+    pub fn leader(&self, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
+        let partition = self.replica(index)?;
+        if partition.is_leader() { Ok(partition) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+
+    /// Looks up this broker's replica of a partition, in any role.
+    ///
+    /// # Errors
+    /// KAFKA_STORAGE_ERROR when its directory has failed, NOT_LEADER_OR_FOLLOWER when only other brokers have one, else
+    /// UNKNOWN_TOPIC_OR_PARTITION.
+    #[inline]
+    pub fn replica(&self, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
+        match usize::try_from(index).ok().and_then(|index| self.partitions.get(index)) {
+            Some(HostedPartition::Online(partition)) => Ok(partition),
+            Some(HostedPartition::Offline) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            Some(HostedPartition::Remote) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Some(HostedPartition::Unknown) | None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        }
+    }
+
+    /// All hosted partitions that are online.
+    pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
+        self.partitions.iter().filter_map(|hosted| match hosted {
+            HostedPartition::Online(partition) => Some(partition),
+            _ => None,
+        })
+    }
+}
+
+/// A snapshot of the hosted topics. Clones share their structure, so a change does not copy the other topics.
+#[derive(Default, Clone)]
+pub struct Topics {
+    /// Clients choose the names, so this map uses a randomly seeded hasher.
+    by_name: HashTrieMapSync<String, Arc<HostedTopic>>,
+    by_id: HashTrieMapSync<Uuid, Arc<HostedTopic>, FxBuildHasher>,
+}
+
+impl Topics {
+    /// Looks up a topic by name.
+    pub fn by_name(&self, name: &str) -> Option<&Arc<HostedTopic>> {
+        // No topic has a longer name, and hashing it for each requested partition would be slow.
+        if name.len() > MAX_NAME_LENGTH { None } else { self.by_name.get(name) }
+    }
+
+    /// Looks up a topic by id.
+    pub fn by_id(&self, id: Uuid) -> Option<&Arc<HostedTopic>> {
+        self.by_id.get(&id)
+    }
+
+    /// All topics, in an order that depends only on their ids.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<HostedTopic>> {
+        self.by_id.values()
+    }
+
+    /// All partitions of all topics.
+    pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
+        self.iter().flat_map(|topic| topic.partitions())
+    }
+
+    fn remove(&mut self, id: Uuid) -> Option<Arc<HostedTopic>> {
+        let topic = Arc::clone(self.by_id.get(&id)?);
+        self.by_id.remove_mut(&id);
+        self.by_name.remove_mut(&topic.identity.name);
+        Some(topic)
+    }
+
+    /// Adds or replaces partitions of one topic.
+    fn put(&mut self, added: &[(Arc<TopicIdentity>, i32, HostedPartition)]) {
+        let Some((identity, ..)) = added.first() else { return };
+        let known = self.by_id.get(&identity.id);
+        let identity = Arc::clone(known.map_or(identity, |topic| &topic.identity));
+        let mut partitions = known.map_or_else(Vec::new, |topic| topic.partitions.clone());
+        for (_, index, hosted) in added {
+            let index = *index as usize;
+            if partitions.len() <= index {
+                partitions.resize(index + 1, HostedPartition::Unknown);
+            }
+            partitions[index] = hosted.clone();
+        }
+        let topic = Arc::new(HostedTopic { identity, partitions });
+        self.by_name.insert_mut(topic.identity.name.clone(), Arc::clone(&topic));
+        self.by_id.insert_mut(topic.identity.id, topic);
+    }
+}
+
+/// The partitions hosted here.
+#[derive(Default)]
+pub struct Replicas {
+    topics: ArcSwap<Topics>,
+}
+
+impl Replicas {
+    /// A snapshot of the current topics.
+    pub fn topics(&self) -> Guard<Arc<Topics>> {
+        self.topics.load()
+    }
+
+    /// Adds partitions. Only the thread that applies metadata calls this.
+    pub fn add(&self, added: Vec<Arc<Partition>>) {
+        self.put(
+            added
+                .into_iter()
+                .map(|partition| (Arc::clone(&partition.topic), partition.index, HostedPartition::Online(partition))),
+        );
+    }
+
+    /// Adds partitions whose log directory is offline. Only the thread that applies metadata calls this.
+    pub fn add_offline(&self, added: impl IntoIterator<Item = (Arc<TopicIdentity>, i32)>) {
+        self.put(added.into_iter().map(|(topic, index)| (topic, index, HostedPartition::Offline)));
+    }
+
+    /// Adds partitions that have no replica on this broker. Only the thread that applies metadata calls this.
+    pub fn add_remote(&self, added: impl IntoIterator<Item = (Arc<TopicIdentity>, i32)>) {
+        self.put(added.into_iter().map(|(topic, index)| (topic, index, HostedPartition::Remote)));
+    }
+
+    /// Takes the partitions in failed directories offline, retires them and returns them. Only the thread that applies
+    /// metadata calls this.
+    pub fn take_offline(&self) -> Vec<Arc<Partition>> {
+        let failed = |partition: &&Arc<Partition>| partition.directory().is_offline();
+        let partitions: Vec<Arc<Partition>> = self.topics().partitions().filter(failed).cloned().collect();
+        self.add_offline(partitions.iter().map(|partition| (Arc::clone(&partition.topic), partition.index)));
+        partitions.iter().for_each(|partition| partition.retire());
+        partitions
+    }
+
+    fn put(&self, added: impl Iterator<Item = (Arc<TopicIdentity>, i32, HostedPartition)>) {
+        let mut added: Vec<_> = added.collect();
+        if added.is_empty() {
+            return;
+        }
+        added.sort_by_key(|(topic, ..)| topic.id);
+        let mut topics = Topics::clone(&self.topics.load());
+        for of_topic in added.chunk_by(|(one, ..), (other, ..)| one.id == other.id) {
+            topics.put(of_topic);
+        }
+        self.topics.store(Arc::new(topics));
+    }
+
+    /// Removes topics, retires their partitions and returns them. Only the thread that applies metadata calls this.
+    pub fn remove(&self, ids: impl IntoIterator<Item = Uuid>) -> Vec<Arc<Partition>> {
+        let mut topics = Topics::clone(&self.topics.load());
+        let removed: Vec<_> = ids.into_iter().filter_map(|id| topics.remove(id)).collect();
+        self.topics.store(Arc::new(topics));
+        let partitions: Vec<_> = removed.iter().flat_map(|topic| topic.partitions().cloned()).collect();
+        partitions.iter().for_each(|partition| partition.retire());
+        partitions
+    }
+}

@@ -1,0 +1,194 @@
+//! Deletes segments that are past retention. `maintenance` decides when this runs, and the log decides which segments
+//! are due.
+
+use std::sync::Arc;
+
+use milena_log::{Due, Log, LogError, LogView};
+
+use crate::partition::Partition;
+use crate::storage::Storage;
+
+/// Removes the oldest segments that are due from a partition's log. Their files are deleted after
+/// `file.delete.delay.ms`.
+///
+/// The log's lock is held to begin the removal and to rename files. File reads and the fsyncs that must precede the
+/// removal run without it.
+///
+/// # Errors
+/// When the disk fails. Segments removed before the failure stay removed.
+pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Result<Due, LogError> {
+    let now_ms = storage.env().now_ms();
+    if partition.is_retired() || partition.log().is_poisoned() {
+        return Ok(Due::default());
+    }
+    let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
+    let (due, mut log) = partition.look(Log::view_of_all, due);
+    let due = due?;
+    if due.count() == 0 || partition.is_retired() {
+        return Ok(Due::default());
+    }
+    if due.count() == log.segment_base_offsets().count() {
+        log.roll(now_ms)?;
+    }
+    let removal = log.begin_removal(due.count())?;
+    drop(log);
+    removal.sync()?;
+    let mut deleted = Vec::new();
+    let removed = partition.change_log_start(|log| log.remove_segments(removal, &mut deleted));
+    partition.flush_finished_soon();
+    storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
+    if removed.is_ok() {
+        log_deletion(partition, &due);
+    }
+    match removed {
+        // The whole partition was deleted in the meantime.
+        Err(_) if partition.is_retired() => Ok(Due::default()),
+        removed => removed.map(|()| due),
+    }
+}
+
+/// Logs one line for each reason for which segments were deleted.
+fn log_deletion(partition: &Partition, due: &Due) {
+    let (config, log_start_offset) = (&partition.settings().log, partition.log_start_offset());
+    let reasons = [
+        (due.below_start, "below the log start offset".to_owned()),
+        (due.by_size, format!("the log is larger than retention.bytes={}", config.retention_bytes)),
+        (due.by_age, format!("older than retention.ms={}", config.retention_ms)),
+    ];
+    for (segments, reason) in reasons.into_iter().filter(|(segments, _)| *segments > 0) {
+        tracing::info!(%partition, segments, log_start_offset, %reason, "segments deleted");
+    }
+}
+
+/// Like [`delete_old_segments`], but logs a failure instead of returning it.
+pub(crate) fn delete_old_segments_or_log(partition: &Arc<Partition>, storage: &Storage) {
+    if let Err(error) = delete_old_segments(partition, storage) {
+        tracing::error!(%partition, %error, "old segments can't be deleted");
+        partition.note_error(&error);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+    use std::time::Duration;
+
+    use milena_config::{BrokerConfig, Settings};
+    use milena_io::{Disk, SimClock, SimDisk};
+    use milena_metadata::Image;
+    use milena_records::BatchBuilder;
+    use milena_runtime::Env;
+
+    use super::*;
+    use crate::partition::{Isolation, TopicIdentity};
+    use crate::settings::PartitionSettings;
+    use crate::storage::AssignedReplica;
+    use crate::testing::image::id;
+    use crate::testing::partitions::{NODE, led_by};
+
+    const DAY: Duration = Duration::from_hours(24);
+
+    /// A log directory with the partition `t-0`, which has a record of the first day in each of three segments.
+    struct World {
+        disk: SimDisk,
+        clock: Arc<SimClock>,
+        storage: Storage,
+        partition: Arc<Partition>,
+    }
+
+    impl World {
+        fn new(overrides: &[(&str, &str)]) -> Self {
+            let disk = SimDisk::new(1);
+            let clock = Arc::new(SimClock::new(1000));
+            let directories = vec![(PathBuf::from("/data"), Ok(id(9)))];
+            let env = Env::threaded(clock.clone(), Arc::new(disk.clone()));
+            let storage = Storage::lock(&env, NODE, directories, Path::new("/data")).unwrap();
+            let mut settings = Settings::new();
+            for (name, value) in overrides {
+                settings.override_flag(&format!("{name}={value}")).unwrap();
+            }
+            let config = BrokerConfig::load(&settings).unwrap();
+            let settings = PartitionSettings::of_topic(&config, &Image::default(), "t");
+            let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(1) });
+            let new = AssignedReplica { topic, index: 0, leadership: led_by(1, 0, &[1]), settings, directory: id(9) };
+            let partition = Arc::new(storage.create(&new).unwrap());
+            for _ in 0..3 {
+                partition.log().roll(1000).unwrap();
+                let mut builder = BatchBuilder::new();
+                builder.push(1000, None, Some(b"value"), &[]);
+                partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 1000).unwrap();
+            }
+            Self { disk, clock, storage, partition }
+        }
+
+        fn deleted(&self) -> usize {
+            let names = self.disk.list(Path::new("/data/t-0")).unwrap();
+            names.iter().filter(|entry| entry.name.ends_with(".deleted")).count()
+        }
+
+        fn run(&self) -> Due {
+            delete_old_segments(&self.partition, &self.storage).unwrap()
+        }
+    }
+
+    #[test]
+    fn an_expired_active_segment_is_rolled_and_files_are_deleted_after_the_delay() {
+        let world = World::new(&[("log.retention.ms", "60000"), ("log.segment.delete.delay.ms", "5000")]);
+        assert_eq!(world.run().count(), 0);
+        world.clock.advance(DAY);
+        assert_eq!(world.run(), Due { by_age: 3, ..Due::default() });
+        assert_eq!((world.partition.log_start_offset(), world.partition.high_watermark()), (3, 3));
+        assert_eq!(world.partition.log().segment_base_offsets().collect::<Vec<_>>(), [3]);
+        assert_eq!(world.deleted(), 3 * 3 + 2);
+        world.clock.advance(Duration::from_millis(4999));
+        world.storage.delete_due();
+        assert_eq!(world.deleted(), 3 * 3 + 2);
+        world.clock.advance(Duration::from_millis(1));
+        world.storage.delete_due();
+        assert_eq!(world.deleted(), 0);
+    }
+
+    #[test]
+    fn topics_inherit_the_brokers_retention_limits_and_cleanup_policy() {
+        let gone = |settings: &[(&str, &str)]| {
+            let world = World::new(settings);
+            world.clock.advance(DAY);
+            world.run().count()
+        };
+        assert_eq!(gone(&[]), 0, "a week is the default");
+        assert_eq!(gone(&[("log.retention.hours", "23")]), 3);
+        assert_eq!(gone(&[("log.retention.hours", "23"), ("log.retention.minutes", "1441")]), 0);
+        assert_eq!(gone(&[("log.retention.minutes", "1441"), ("log.retention.ms", "1")]), 3);
+        assert_eq!(gone(&[("log.retention.ms", "-1")]), 0);
+        assert_eq!(gone(&[("log.retention.bytes", "100")]), 1);
+        for policy in ["compact", ""] {
+            assert_eq!(gone(&[("log.retention.ms", "1"), ("log.cleanup.policy", policy)]), 0, "{policy:?}");
+        }
+        assert_eq!(gone(&[("log.retention.ms", "1"), ("log.cleanup.policy", "compact,delete")]), 3);
+    }
+
+    #[test]
+    fn the_files_of_a_partition_that_is_deleted_meanwhile_go_with_it() {
+        let world = World::new(&[("log.retention.ms", "60000")]);
+        world.clock.advance(DAY);
+        assert_eq!(world.run().count(), 3);
+        world.partition.retire();
+        world.storage.delete_later(&world.partition);
+        assert_eq!(world.run().count(), 0);
+        world.clock.advance(DAY);
+        world.storage.delete_due();
+        assert!(world.disk.list(Path::new("/data")).unwrap().iter().all(|entry| !entry.is_dir));
+    }
+
+    #[test]
+    fn a_read_that_comes_too_late_for_a_deleted_partition_does_not_fail_its_directory() {
+        let world = World::new(&[]);
+        world.partition.retire();
+        world.storage.delete_later(&world.partition);
+        world.clock.advance(DAY);
+        world.storage.delete_due();
+        let late = world.partition.read(0, 1000, true, Isolation::Uncommitted);
+        assert!(matches!(late, Err(LogError::Io { .. })), "its files are closed and gone");
+        assert!(!world.partition.directory().is_offline());
+    }
+}

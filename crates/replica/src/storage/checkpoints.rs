@@ -1,0 +1,160 @@
+//! Writing the checkpoints of all directories, and keeping deleted topics out of them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use milena_log::{Checkpoint, LogError, Offsets};
+use milena_protocol::Uuid;
+
+use super::open::Job;
+use super::{Directory, Storage};
+use crate::partition::TopicIdentity;
+use crate::replicas::Replicas;
+
+/// The topics that have lines in each checkpoint file, by name. Files are in the order of [`Checkpoint::ALL`].
+#[derive(Default)]
+pub(super) struct Checkpointed([HashMap<String, TopicLines>; Checkpoint::ALL.len()]);
+
+/// A topic's lines in one checkpoint.
+#[derive(Clone, Copy)]
+struct TopicLines {
+    /// Zero when they belong to no known topic.
+    id: Uuid,
+    /// Some offset is above 0. Offset 0 is equivalent to no line, so a later topic of the same name may inherit it.
+    has_offset: bool,
+}
+
+fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, offset: i64) {
+    let has_offset = offset > 0;
+    match topics.get_mut(name) {
+        Some(lines) => {
+            lines.has_offset |= has_offset;
+            lines.id = if lines.id == id { id } else { Uuid::ZERO };
+        }
+        None => drop(topics.insert(name.to_owned(), TopicLines { id, has_offset })),
+    }
+}
+
+/// A directory's checkpoints as read at startup, in the order of [`Checkpoint::ALL`]; `None` for an unreadable one.
+pub(super) struct Lines([Option<Offsets>; Checkpoint::ALL.len()]);
+
+impl Lines {
+    /// Reads a directory's checkpoints. Those of an offline directory are empty.
+    pub(super) fn read(directory: &Directory) -> Self {
+        if directory.is_offline() {
+            return Self(Checkpoint::ALL.map(|_| Some(Offsets::default())));
+        }
+        Self(Checkpoint::ALL.map(|which| {
+            let read = directory.files.read_checkpoint(which);
+            read.inspect_err(|error| {
+                tracing::warn!(%error, "a checkpoint can't be read; it counts as empty and is rewritten");
+            })
+            .ok()
+        }))
+    }
+
+    /// The offset of a partition.
+    pub(super) fn get(&self, which: Checkpoint, topic: &str, index: i32) -> Option<i64> {
+        let at = Checkpoint::ALL.iter().position(|&known| known == which)?;
+        self.0[at].as_ref()?.get(topic, index)
+    }
+}
+
+impl Storage {
+    /// Removes the offsets of the partitions that startup is about to create, because they belong to an earlier log.
+    pub(super) fn forget_missing(&self, lines: &mut [Lines], jobs: &[Job]) -> Result<(), LogError> {
+        let missing: Vec<_> = jobs.iter().filter(|job| job.found_log.is_none()).map(|job| &job.replica).collect();
+        for (directory, lines) in self.directories.iter().zip(lines).filter(|(it, _)| !it.is_offline()) {
+            for (which, offsets) in Checkpoint::ALL.into_iter().zip(&mut lines.0) {
+                let Some(offsets) = offsets else { continue };
+                let removed = missing.iter().filter_map(|replica| offsets.remove(&replica.topic.name, replica.index));
+                if removed.count() > 0 {
+                    self.pass_failure(directory.index(), directory.files.write_checkpoint(which, offsets))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records which topics have lines in the checkpoints, once the assigned partitions have been located. An
+    /// unreadable file counts as having a line of an unknown topic, so that it is rewritten.
+    pub(super) fn learn_checkpointed(&self, lines: &[Lines], jobs: &[Job]) {
+        let mut here: HashMap<(usize, &str, i32), Uuid> = HashMap::new();
+        for Job { replica, found_log, .. } in jobs {
+            if let Some(found_log) = found_log {
+                here.insert((found_log.directory, &replica.topic.name, replica.index), replica.topic.id);
+            }
+        }
+        let mut checkpointed = self.checkpointed.lock();
+        for (which, topics) in checkpointed.0.iter_mut().enumerate() {
+            for (at, lines) in lines.iter().enumerate() {
+                let Some(lines) = &lines.0[which] else {
+                    note_line(topics, "", Uuid::ZERO, 0);
+                    continue;
+                };
+                for (topic, index, offset) in lines.iter() {
+                    note_line(topics, topic, here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO), offset);
+                }
+            }
+        }
+    }
+
+    /// Writes one kind of checkpoint in every directory, from the partitions' current state.
+    ///
+    /// # Errors
+    /// The first failure. The other directories are still written.
+    pub fn checkpoint(&self, replicas: &Replicas, which: Checkpoint) -> Result<(), LogError> {
+        // Held throughout, so that a writer with older offsets can't overwrite newer ones.
+        let mut checkpointed = self.checkpointed.lock();
+        let mut topics = HashMap::new();
+        let mut offsets: Vec<Offsets> = self.directories.iter().map(|_| Offsets::default()).collect();
+        for partition in replicas.topics().partitions() {
+            for (directory, offset) in partition.checkpointed(which).into_iter().flatten() {
+                offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
+                note_line(&mut topics, &partition.topic.name, partition.topic.id, offset);
+            }
+        }
+        let online = self.directories.iter().zip(&offsets).filter(|(directory, _)| !directory.is_offline());
+        let write = |(directory, offsets): (&Arc<Directory>, &Offsets)| {
+            let written = directory.files.write_checkpoint(which, offsets);
+            written.inspect_err(|error| directory.note_error(error))
+        };
+        let results: Vec<_> = online.map(write).collect();
+        let result: Result<(), LogError> = results.into_iter().collect();
+        if let Some(at) = Checkpoint::ALL.iter().position(|&known| known == which) {
+            let old = std::mem::replace(&mut checkpointed.0[at], topics);
+            // After a failure a file may have the old lines or the new ones.
+            for (name, lines) in old.iter().filter(|_| result.is_err()) {
+                note_line(&mut checkpointed.0[at], name, lines.id, lines.has_offset.into());
+            }
+        }
+        result
+    }
+
+    /// Rewrites the checkpoints that have lines of deleted topics. A failure is logged, and retried by the next call.
+    pub fn forget_deleted(&self, replicas: &Replicas) {
+        for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
+            let stale = {
+                let (checkpointed, topics) = (self.checkpointed.lock(), replicas.topics());
+                checkpointed.0[at].values().any(|lines| topics.by_id(lines.id).is_none())
+            };
+            if stale && let Err(error) = self.checkpoint(replicas, which) {
+                tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written");
+            }
+        }
+    }
+
+    /// Call before a partition of `topic` is created: rewrites the checkpoints that have offsets of an earlier topic of the same name.
+    ///
+    /// # Errors
+    /// When one can't be written. The partition must not be created then.
+    pub fn forget_earlier(&self, replicas: &Replicas, topic: &TopicIdentity) -> Result<(), LogError> {
+        for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
+            let lines = self.checkpointed.lock().0[at].get(&topic.name).copied();
+            if lines.is_some_and(|lines| lines.id != topic.id && lines.has_offset) {
+                self.checkpoint(replicas, which)?;
+            }
+        }
+        Ok(())
+    }
+}

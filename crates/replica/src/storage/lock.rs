@@ -1,0 +1,135 @@
+//! The first steps of startup: lock the directories, scan them, and remove their clean-shutdown markers. Nothing in
+//! them changes until every check that can abort startup has passed.
+
+use std::collections::HashMap;
+
+use super::*;
+
+/// The metadata log's own directory.
+const METADATA_PARTITION: &str = "__cluster_metadata-0";
+
+impl Storage {
+    /// Locks the directories without changing anything else in them. Each comes with its id, or the error that makes it
+    /// unusable. `metadata_dir` holds the metadata log and may be one of them.
+    ///
+    /// # Errors
+    /// [`LogError::Locked`] when another process has locked one of them. None stays locked then.
+    pub fn lock(
+        env: &Env,
+        node_id: BrokerId,
+        directories: Vec<(PathBuf, Result<Uuid, LogError>)>,
+        metadata_dir: &Path,
+    ) -> Result<Self, LogError> {
+        let health = DirectoryHealth::new(metadata_dir, env.fatal());
+        let mut storage = Self {
+            flusher: Arc::new(Flusher::new(env)),
+            mover: Arc::new(Mover::new(env, Arc::clone(&health))),
+            disk: Arc::clone(env.disk()),
+            env: env.clone(),
+            node_id,
+            directories: Vec::new(),
+            health,
+            deletions: Mutex::default(),
+            created: Mutex::default(),
+            checkpointed: Mutex::default(),
+            missing: Mutex::default(),
+            assignments: Mutex::default(),
+            metadata: None,
+        };
+        let locked = storage.lock_all(directories).and_then(|()| {
+            if storage.directories.iter().all(|directory| directory.path() != metadata_dir) {
+                storage.metadata = Some(LogDirectory::open(Arc::clone(&storage.disk), metadata_dir)?);
+            }
+            Ok(())
+        });
+        if let Err(error) = locked {
+            storage.unlock();
+            return Err(error);
+        }
+        Ok(storage)
+    }
+
+    fn lock_all(&mut self, directories: Vec<(PathBuf, Result<Uuid, LogError>)>) -> Result<(), LogError> {
+        let mut failed = Vec::new();
+        for (index, (path, id)) in directories.into_iter().enumerate() {
+            let opened = id.and_then(|id| Ok((LogDirectory::open(Arc::clone(&self.disk), &path)?, id)));
+            let (files, id) = match opened {
+                Ok(opened) => opened,
+                Err(error @ LogError::Locked { .. }) => return Err(error),
+                Err(error) => {
+                    failed.push((index, error));
+                    (LogDirectory::unlocked(Arc::clone(&self.disk), &path), Uuid::ZERO)
+                }
+            };
+            self.directories.push(Arc::new(Directory::new(files, id, index, &self.health)));
+        }
+        // Register all directories first, because each failure checks whether any is left online.
+        failed.into_iter().for_each(|(index, error)| self.directories[index].fail(&error));
+        Ok(())
+    }
+
+    /// Unlocks the directories, when startup fails before it has changed anything.
+    pub fn unlock(&self) {
+        for files in self.online().map(|directory| &directory.files).chain(&self.metadata) {
+            if let Err(error) = files.unlock() {
+                tracing::warn!(path = %files.path().display(), %error, "a log directory can't be unlocked");
+            }
+        }
+    }
+
+    /// Scans the directories for partitions. An unreadable directory goes offline. Returns the path of one partition,
+    /// if there is any.
+    ///
+    /// # Errors
+    /// Those that must abort startup: [`LogError::Duplicate`] for a partition that is in two directories, and
+    /// [`LogError::BadFile`] for a subdirectory that is not a partition or a metadata log in the wrong directory.
+    pub fn scan_log_dirs(&self) -> Result<Option<PathBuf>, LogError> {
+        let mut seen: HashMap<(String, i32), PathBuf> = HashMap::new();
+        for directory in self.online() {
+            let misplaced = directory.path().join(METADATA_PARTITION);
+            if directory.path() != self.health.metadata_dir
+                && self.disk.metadata(&misplaced).is_ok_and(|found| found.is_some())
+            {
+                let reason = format!("the metadata log belongs into {}", self.health.metadata_dir.display());
+                return Err(LogError::BadFile { path: misplaced, reason });
+            }
+            let partitions = match directory.files.partitions() {
+                Ok(partitions) => partitions,
+                Err(error @ LogError::BadFile { .. }) => return Err(error),
+                Err(error) => {
+                    directory.fail(&error);
+                    continue;
+                }
+            };
+            for found in partitions.iter().filter(|found| found.name.kind == DirKind::Current) {
+                let name = (found.name.topic.clone(), found.name.partition);
+                if let Some(first) = seen.insert(name, found.path.clone()) {
+                    return Err(LogError::Duplicate { first, second: found.path.clone() });
+                }
+            }
+            *directory.found.lock() = partitions;
+        }
+        Ok(seen.into_values().min())
+    }
+
+    /// Reads and removes the clean-shutdown markers, so that a crash from here on is detected.
+    pub fn take_clean_markers(&self) {
+        for directory in self.online() {
+            let taken = directory.files.take_clean_marker().and_then(|marker| {
+                directory.files.create_checkpoints(&Checkpoint::ALL)?;
+                Ok(marker)
+            });
+            match taken {
+                Ok(marker) => *directory.clean.lock() = marker,
+                Err(error) => directory.fail(&error),
+            }
+        }
+    }
+
+    /// The broker epoch of the last clean shutdown; `None` if a directory has no marker or the markers disagree.
+    pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
+        let mut epochs = self.directories.iter().map(|it| it.clean().map_or(-1, |marker| marker.broker_epoch));
+        let first = epochs.next().unwrap_or(-1);
+        BrokerEpoch::from_wire(first).filter(|_| epochs.all(|epoch| epoch == first))
+    }
+}

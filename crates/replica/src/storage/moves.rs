@@ -1,0 +1,264 @@
+//! Replica moves between log directories (AlterReplicaLogDirs): creating, resuming, dropping and promoting future
+//! replicas.
+//!
+//! The new directory is recorded in the metadata before a future replica is promoted. After a crash, a partition
+//! directory without a suffix is therefore authoritative, and the move resumes from it. If there is none, the future
+//! replica in the directory that the metadata names is complete.
+
+use super::open::FoundLog;
+use super::*;
+use crate::mover::ReplicaMove;
+use crate::partition::FutureReplica;
+
+/// A replica and its destination directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MoveRequest {
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// The partition index.
+    pub index: i32,
+    /// Absolute path of the log directory.
+    pub directory: Arc<str>,
+}
+
+impl Storage {
+    /// The mover, which copies logs to their future replicas.
+    pub fn mover(&self) -> &Arc<Mover> {
+        &self.mover
+    }
+
+    /// Starts moves, or cancels them where the destination is the current directory. Returns Kafka's error code for
+    /// each, in order.
+    pub fn alter_directories(&self, replicas: &Replicas, moves: &[MoveRequest]) -> Vec<ErrorCode> {
+        let mut prepared = false;
+        let mut alter =
+            |replica| self.alter_directory(replicas, replica, &mut prepared).err().unwrap_or(ErrorCode::NONE);
+        moves.iter().map(&mut alter).collect()
+    }
+
+    fn alter_directory(
+        &self,
+        replicas: &Replicas,
+        replica: &MoveRequest,
+        prepared: &mut bool,
+    ) -> Result<(), ErrorCode> {
+        if !PartitionDirName::fits(&replica.topic, replica.index, DirKind::Future) {
+            return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+        }
+        let named = |directory: &&Arc<Directory>| directory.absolute_path().as_os_str() == &*replica.directory;
+        let directory = self.directories.iter().find(named).ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
+        if directory.is_offline() {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        if directory.is_cordoned() {
+            return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+        }
+        let topics = replicas.topics();
+        let topic = topics.by_name(&replica.topic).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
+        let partition = topic.replica(replica.index).map_err(|error| match error {
+            ErrorCode::KAFKA_STORAGE_ERROR => error,
+            _ => ErrorCode::REPLICA_NOT_AVAILABLE,
+        })?;
+        if partition.future().is_some_and(|future| Arc::ptr_eq(&future.directory, directory)) {
+            return Ok(());
+        }
+        self.drop_future(partition).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        if Arc::ptr_eq(&partition.directory(), directory) {
+            return Ok(());
+        }
+        if self.online().count() < self.directories.len() {
+            // The failed directory may already hold a future replica of the partition.
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        if !*prepared {
+            // The future replica would otherwise inherit checkpoint lines of an earlier log of this partition in the
+            // destination.
+            let written = Checkpoint::ALL.into_iter().try_for_each(|which| self.checkpoint(replicas, which));
+            written.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+            *prepared = true;
+        }
+        self.create_future(partition, directory).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        ReplicaMove::of(partition).into_iter().for_each(|moved| self.mover.queue(moved));
+        Ok(())
+    }
+
+    fn create_future(&self, partition: &Partition, directory: &Arc<Directory>) -> Result<(), LogError> {
+        let name =
+            PartitionDirName::format(&partition.topic.name, partition.index, DirKind::Future, self.unique_suffix());
+        let path = directory.path().join(name);
+        let log = self.create_log(&partition.topic, &path, &partition.settings(), partition.log_start_offset());
+        let log = log.inspect_err(|error| {
+            tracing::error!(%partition, %error, "a future replica can't be created");
+            directory.note_error(error);
+            let _ = self.disk.remove_dir_all(&path);
+        })?;
+        tracing::info!(%partition, from = %partition.directory().path().display(), to = %directory.path().display(), "a move between log directories begins");
+        directory.partitions.fetch_add(1, Ordering::Relaxed);
+        partition.set_future(FutureReplica::new(Arc::clone(directory), log));
+        Ok(())
+    }
+
+    /// Cancels a move and deletes the future replica.
+    ///
+    /// # Errors
+    /// When the replica can't be durably renamed for deletion. The next start might then resume the move.
+    pub fn drop_future(&self, partition: &Partition) -> Result<(), LogError> {
+        let Some(future) = partition.take_future().filter(|future| !future.directory.is_offline()) else {
+            return Ok(());
+        };
+        let directory = &future.directory;
+        let mut log = future.log();
+        let dropped = log.rename_for_deletion(self.unique_suffix()).and_then(|()| {
+            let synced = self.disk.sync_dir(directory.path());
+            synced.map_err(|source| LogError::Io { operation: "syncing", path: directory.path().to_owned(), source })
+        });
+        dropped.inspect_err(|error| {
+            tracing::error!(%partition, %error, "a future replica can't be dropped");
+            directory.note_error(error);
+        })?;
+        directory.partitions.fetch_sub(1, Ordering::Relaxed);
+        self.delete_soon(log.dir().to_owned());
+        Ok(())
+    }
+
+    /// Given the log and the future replicas that startup found under a partition's name, returns the log to open and
+    /// the future replica to resume.
+    ///
+    /// Without a log, the future replica in the directory that the metadata names is complete. It is promoted if all
+    /// directories are online. Unused replicas are deleted, or set aside if they may be the only copy.
+    pub(super) fn settle_move(
+        &self,
+        replica: &AssignedReplica,
+        found_log: Option<FoundLog>,
+        futures: Vec<FoundLog>,
+    ) -> Result<(Option<FoundLog>, Option<FoundLog>), LogError> {
+        let topic = replica.topic.id.to_string();
+        let mut own = Vec::new();
+        for future in futures {
+            let id = milena_log::read_topic_id(&*self.disk, &future.path);
+            match self.pass_failure(future.directory, id)? {
+                Some(Some(id)) if id == topic => own.push(future),
+                Some(_) => self.delete_soon(future.path),
+                None => {}
+            }
+        }
+        if found_log.is_some() {
+            let future = own.pop();
+            own.into_iter().for_each(|older| self.delete_soon(older.path));
+            return Ok((found_log, future));
+        }
+        if self.online().count() < self.directories.len() {
+            return Ok((None, None));
+        }
+        let named = |future: &FoundLog| {
+            replica.directory.is_reserved() || self.directories[future.directory].id == replica.directory
+        };
+        let complete = own.iter().position(named).map(|at| own.swap_remove(at));
+        for other in own {
+            let aside = self.mark_stray(&replica.topic.name, replica.index, &other.path);
+            self.pass_failure(other.directory, aside)?;
+        }
+        let Some(mut complete) = complete else { return Ok((None, None)) };
+        let name = PartitionDirName::format(&replica.topic.name, replica.index, DirKind::Current, 0);
+        let to = complete.path.with_file_name(name);
+        tracing::info!(from = %complete.path.display(), to = %to.display(), "an interrupted move is completed");
+        let renamed = self.disk.rename(&complete.path, &to);
+        let renamed = renamed.map_err(|source| LogError::Io { operation: "renaming to", path: to.clone(), source });
+        complete.path = to;
+        Ok((self.pass_failure(complete.directory, renamed)?.map(|()| complete), None))
+    }
+
+    /// Resumes a move that a shutdown or crash interrupted. An unusable future replica is deleted.
+    pub(super) fn resume_move(&self, partition: &Partition, found_log: &FoundLog) {
+        let directory = &self.directories[found_log.directory];
+        let settings = partition.settings();
+        let opened = Log::open(Arc::clone(&self.disk), &found_log.path, Arc::clone(&settings.log), found_log.params);
+        let resumed = opened.and_then(|(log, _)| {
+            let future = FutureReplica::new(Arc::clone(directory), log);
+            future.log().truncate_to_common_epoch(&partition.log())?;
+            Ok(future)
+        });
+        match resumed {
+            Ok(future) => {
+                directory.partitions.fetch_add(1, Ordering::Relaxed);
+                partition.set_future(future);
+            }
+            Err(error) => {
+                tracing::error!(%partition, %error, "a move between log directories can't be resumed");
+                directory.note_error(&error);
+                self.delete_soon(found_log.path.clone());
+            }
+        }
+    }
+
+    /// Queues the moves that were found at startup.
+    pub fn resume_moves(&self, replicas: &Replicas) {
+        replicas.topics().partitions().filter_map(ReplicaMove::of).for_each(|moved| self.mover.queue(moved));
+    }
+
+    /// Promotes caught-up future replicas. The controller has already recorded their directories.
+    pub fn finish_moves(&self, replicas: &Replicas, caught_up: Vec<ReplicaMove>) {
+        // Otherwise deleted records could reappear after a crash.
+        if self.checkpoint(replicas, Checkpoint::LogStart).is_err() {
+            self.mover.stall(caught_up);
+            return;
+        }
+        for moved in caught_up.into_iter().filter(|moved| !moved.partition.is_retired()) {
+            let ReplicaMove { partition, future } = &moved;
+            if future.is_dropped() {
+                self.revert_assignment(partition);
+                continue;
+            }
+            match partition.promote(future, self.unique_suffix(), self.env.now_ms()) {
+                Ok(Some((left, path))) => {
+                    tracing::info!(%partition, from = %left.path().display(), to = %future.directory.path().display(), "a partition has moved");
+                    left.partitions.fetch_sub(1, Ordering::Relaxed);
+                    self.queue_deletions([Deleted::Directory(path)], partition.settings().file_delete_delay_ms);
+                }
+                Ok(None) => self.mover.queue(moved),
+                Err(error) => {
+                    tracing::error!(%partition, %error, "a move can't be completed");
+                    self.note_error(&error);
+                    self.revert_assignment(partition);
+                    self.mover.stall(vec![moved]);
+                }
+            }
+        }
+    }
+
+    /// Reports that a partition is still in its old directory.
+    fn revert_assignment(&self, partition: &Partition) {
+        let (topic_id, index, directory) = (partition.topic.id, partition.index, partition.directory());
+        if !directory.is_offline() {
+            self.assign(DirectoryAssignment { topic_id, index, directory: directory.id, found: false });
+        }
+    }
+
+    /// Reports an error that may come from either directory of a move to the one that holds its path.
+    fn note_error(&self, error: &LogError) {
+        if let LogError::Io { path, .. } = error
+            && let Some(directory) = self.directory_of(path)
+        {
+            directory.note_error(error);
+        }
+    }
+
+    /// Ends the moves that involve a failed directory. A future replica whose source has failed is kept and closed
+    /// cleanly.
+    pub(super) fn end_failed_moves(&self, replicas: &Replicas, taken: &[Arc<Partition>]) {
+        for partition in replicas.topics().partitions() {
+            if partition.future().is_some_and(|future| future.directory.is_offline()) {
+                partition.take_future();
+            }
+        }
+        for future in taken.iter().filter_map(|partition| partition.take_future()) {
+            if !future.directory.is_offline()
+                && let Err(error) = future.log().close()
+            {
+                tracing::error!(%error, "a future replica can't be closed");
+                future.directory.unsynced.store(true, Ordering::Relaxed);
+                future.directory.note_error(&error);
+            }
+        }
+    }
+}

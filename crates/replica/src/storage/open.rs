@@ -1,0 +1,304 @@
+//! Opens the partitions at startup, in parallel. After an unclean shutdown, logs are recovered from their recovery
+//! points.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use milena_io::Disk;
+use milena_log::{
+    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDirName, Recovery, read_topic_id, write_topic_id,
+};
+use parking_lot::Mutex;
+
+use super::checkpoints::Lines;
+use super::{AssignedReplica, Deleted, Directory, Storage};
+use crate::partition::{Partition, TopicIdentity};
+
+/// Statistics of opening the partitions, for the startup report.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct OpenReport {
+    /// Partitions opened.
+    pub partitions: usize,
+    /// How many of them had batches checked because the last shutdown was unclean.
+    pub recovered: usize,
+    /// Bytes truncated after the last valid batch, over all partitions.
+    pub bytes_cut: u64,
+}
+
+/// A partition's directory, and how to open it.
+pub(super) struct FoundLog {
+    pub(super) directory: usize,
+    pub(super) path: PathBuf,
+    pub(super) params: OpenParams,
+    cleaned_to: Option<i64>,
+    high_watermark: i64,
+}
+
+/// The directories of partitions, by topic and index.
+#[derive(Default)]
+struct FoundLogs {
+    current: BTreeMap<(String, i32), FoundLog>,
+    future: BTreeMap<(String, i32), Vec<FoundLog>>,
+}
+
+/// A partition to open or create.
+pub(super) struct Job {
+    pub(super) replica: AssignedReplica,
+    pub(super) found_log: Option<FoundLog>,
+    /// Its future replica.
+    future: Option<FoundLog>,
+}
+
+/// The result of opening the partitions.
+#[derive(Default)]
+pub struct Opened {
+    /// The open partitions.
+    pub partitions: Vec<Arc<Partition>>,
+    /// The partitions whose directory has failed.
+    pub offline: Vec<(Arc<TopicIdentity>, i32)>,
+    /// Statistics for the startup report.
+    pub found: OpenReport,
+}
+
+impl Storage {
+    /// Opens the assigned partitions that [`scan_log_dirs`](Self::scan_log_dirs) has found, on `threads` threads.
+    /// Missing ones are created, unless they may be in a failed directory. Partitions on disk that are not assigned are
+    /// set aside as strays.
+    ///
+    /// # Errors
+    /// The first partition that can't be opened for a reason other than a directory failure.
+    pub fn open_all(&self, replica: Vec<AssignedReplica>, threads: usize) -> Result<Opened, LogError> {
+        let mut logs = FoundLogs::default();
+        let mut lines = Vec::with_capacity(self.directories.len());
+        for (at, directory) in self.directories.iter().enumerate() {
+            let checkpoints = Lines::read(directory);
+            self.find_logs(at, directory, &checkpoints, &mut logs);
+            lines.push(checkpoints);
+        }
+        let mut jobs = Vec::with_capacity(replica.len());
+        for replica in replica {
+            let name = (replica.topic.name.clone(), replica.index);
+            let found_log = logs.current.remove(&name);
+            let found_log = found_log.map(|found_log| self.own_log(&replica, found_log)).transpose()?.flatten();
+            let (found_log, future) =
+                self.settle_move(&replica, found_log, logs.future.remove(&name).unwrap_or_default())?;
+            if found_log.is_none() {
+                self.fail_dangling_links(&replica);
+            }
+            let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
+            let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
+            if let Some(end) = is_gone.then(durable).flatten().filter(|end| *end > 0) {
+                tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
+            }
+            jobs.push(Job { replica, found_log, future });
+        }
+        for ((topic, index), found_log) in &logs.current {
+            let aside = self.mark_stray(topic, *index, &found_log.path);
+            self.pass_failure(found_log.directory, aside)?;
+        }
+        logs.future.into_values().flatten().for_each(|found_log| self.delete_soon(found_log.path));
+        self.forget_missing(&mut lines, &jobs)?;
+        self.learn_checkpointed(&lines, &jobs);
+        self.log_recovery_plan(&jobs);
+        let begun = self.env.monotonic();
+        let opened = self.open_parallel(jobs, threads)?;
+        let ms = self.env.monotonic().saturating_sub(begun).as_millis();
+        tracing::info!("Loaded {} logs in {ms}ms", opened.found.partitions);
+        Ok(opened)
+    }
+
+    /// Logs which directories need recovery, in Kafka's wording.
+    fn log_recovery_plan(&self, jobs: &[Job]) {
+        for directory in self.online() {
+            let here =
+                |job: &&Job| job.found_log.as_ref().is_some_and(|found_log| found_log.directory == directory.index());
+            let path = directory.path().display();
+            match (jobs.iter().filter(here).count(), directory.clean()) {
+                (0, _) => tracing::info!("No logs found to be loaded in {path}"),
+                (logs, Some(_)) => {
+                    tracing::info!("Skipping recovery of {logs} logs from {path} since clean shutdown file was found");
+                }
+                (logs, None) => {
+                    tracing::info!("Recovering {logs} logs from {path} since no clean shutdown file was found");
+                }
+            }
+        }
+    }
+
+    /// Returns `found_log` if it belongs to the replica's topic. The directory of an older topic of the same name is set
+    /// aside.
+    fn own_log(&self, replica: &AssignedReplica, found_log: FoundLog) -> Result<Option<FoundLog>, LogError> {
+        let own = belongs_to(&*self.disk, &found_log, &replica.topic);
+        if self.pass_failure(found_log.directory, own)? == Some(false) {
+            let aside = self.mark_stray(&replica.topic.name, replica.index, &found_log.path);
+            self.pass_failure(found_log.directory, aside)?;
+            return Ok(None);
+        }
+        Ok(Some(found_log))
+    }
+
+    /// Reports an error to the directory, and turns it into `None` if the directory is then offline.
+    pub(super) fn pass_failure<T>(&self, directory: usize, result: Result<T, LogError>) -> Result<Option<T>, LogError> {
+        let directory = &self.directories[directory];
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(error) => {
+                directory.note_error(&error);
+                if directory.is_offline() { Ok(None) } else { Err(error) }
+            }
+        }
+    }
+
+    /// Schedules a partition's directory for deletion without delay.
+    pub(super) fn delete_soon(&self, path: PathBuf) {
+        self.queue_deletions([Deleted::Directory(path)], 0);
+    }
+
+    /// Collects the locations of a directory's partitions. Those marked for deletion are queued for it.
+    fn find_logs(&self, at: usize, directory: &Directory, checkpoints: &Lines, logs: &mut FoundLogs) {
+        let clean = directory.clean().is_some();
+        for found in std::mem::take(&mut *directory.found.lock()) {
+            let (topic, index) = (found.name.topic, found.name.partition);
+            let cleaned_to = checkpoints.get(Checkpoint::Cleaner, &topic, index);
+            let params = OpenParams {
+                clean,
+                recovery_point: checkpoints.get(Checkpoint::RecoveryPoint, &topic, index).unwrap_or(0),
+                log_start_offset: checkpoints.get(Checkpoint::LogStart, &topic, index).unwrap_or(0),
+                cleaned_to: cleaned_to.unwrap_or(0),
+                now_ms: self.env.now_ms(),
+            };
+            let high_watermark = checkpoints.get(Checkpoint::HighWatermark, &topic, index).unwrap_or(0);
+            let found_log = FoundLog { directory: at, path: found.path, params, cleaned_to, high_watermark };
+            match found.name.kind {
+                DirKind::Current => drop(logs.current.insert((topic, index), found_log)),
+                DirKind::Future => logs.future.entry((topic, index)).or_default().push(found_log),
+                DirKind::Delete => self.delete_soon(found_log.path),
+                DirKind::Stray => {}
+            }
+        }
+    }
+
+    /// Renames a directory that the metadata does not know as a stray, so that its data is kept but not served.
+    pub(super) fn mark_stray(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
+        let name = PartitionDirName::format(topic, index, DirKind::Stray, self.unique_suffix());
+        let to = path.with_file_name(name);
+        tracing::warn!(from = %path.display(), to = %to.display(), "a partition that the metadata does not know is renamed as a stray");
+        self.disk.rename(path, &to).map_err(|source| LogError::Io { operation: "renaming", path: to, source })
+    }
+
+    fn open_parallel(&self, jobs: Vec<Job>, threads: usize) -> Result<Opened, LogError> {
+        let next = AtomicUsize::new(0);
+        let results = Mutex::new(Vec::with_capacity(jobs.len()));
+        let done = AtomicUsize::new(0);
+        let work = || {
+            while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let opened = self.open_one(job);
+                let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+                if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
+                    && recovery.segments_scanned > 0
+                {
+                    let (segments, bytes) = (recovery.segments_scanned, recovery.bytes_scanned);
+                    let end = partition.log().log_end_offset();
+                    tracing::info!(%partition, segments, bytes, end, "Recovered a log ({done}/{} completed)", jobs.len());
+                }
+                results.lock().push(opened);
+            }
+        };
+        if self.env.is_simulated() {
+            work();
+        } else {
+            std::thread::scope(|scope| (0..threads.clamp(1, jobs.len().max(1))).for_each(|_| drop(scope.spawn(work))));
+        }
+        let mut all = Opened::default();
+        for opened in results.into_inner() {
+            match opened? {
+                OpenOutcome::Open(partition, recovery) => {
+                    all.partitions.push(partition);
+                    all.found.partitions += 1;
+                    all.found.recovered += usize::from(recovery.segments_scanned > 0);
+                    all.found.bytes_cut += recovery.bytes_cut;
+                }
+                OpenOutcome::Offline(topic, index) => all.offline.push((topic, index)),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Opens or creates one partition.
+    fn open_one(&self, job: &Job) -> Result<OpenOutcome, LogError> {
+        let Job { replica, found_log, future } = job;
+        let AssignedReplica { topic, index, directory, .. } = replica;
+        let offline = || OpenOutcome::Offline(Arc::clone(topic), *index);
+        let Some(found_log) = found_log else {
+            if self.online().count() < self.directories.len() {
+                tracing::error!(topic = %topic.name, index, "a partition is offline: it is not in any log directory that works");
+                return Ok(offline());
+            }
+            let partition = self.create(replica)?;
+            if partition.directory().id != *directory && !directory.is_reserved() {
+                tracing::error!(%partition, %directory, "the log directory of a partition is not there, it begins empty in another");
+            }
+            return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
+        };
+        let opened = self.open_log(replica, found_log);
+        if let (Ok(OpenOutcome::Open(partition, _)), Some(future)) = (&opened, future) {
+            self.resume_move(partition, future);
+        }
+        Ok(self.pass_failure(found_log.directory, opened)?.unwrap_or_else(offline))
+    }
+
+    fn open_log(&self, replica: &AssignedReplica, found_log: &FoundLog) -> Result<OpenOutcome, LogError> {
+        let directory = &self.directories[found_log.directory];
+        if directory.is_offline() {
+            return Err(LogError::Offline { dir: directory.path().to_owned() });
+        }
+        let (log, recovery) =
+            Log::open(Arc::clone(&self.disk), &found_log.path, Arc::clone(&replica.settings.log), found_log.params)?;
+        log_recovery(&found_log.path, &recovery);
+        if log.log_end_offset() < found_log.params.recovery_point {
+            tracing::error!(
+                log = %found_log.path.display(), from = log.log_end_offset(), to = found_log.params.recovery_point,
+                "records that were on disk are missing"
+            );
+        }
+        let partition = self.host(replica, directory, (log, found_log.high_watermark))?;
+        self.assign_if_moved(replica, directory, true);
+        partition.set_cleaned_to(found_log.cleaned_to);
+        Ok(OpenOutcome::Open(Arc::new(partition), recovery))
+    }
+}
+
+/// The outcome of opening one assigned partition.
+enum OpenOutcome {
+    Open(Arc<Partition>, Recovery),
+    Offline(Arc<TopicIdentity>, i32),
+}
+
+/// Logs the damage that recovery found and how it was handled.
+fn log_recovery(log: &Path, recovery: &Recovery) {
+    let Some(reason) = &recovery.reason else { return };
+    let (file, position) = recovery.place.as_ref().map_or((log, 0), |(file, position)| (file.as_path(), *position));
+    match recovery.cut_at {
+        Some(offset) => {
+            let bytes = recovery.bytes_cut;
+            tracing::warn!(file = %file.display(), position, offset, bytes, reason, "the log was truncated before the first bad batch");
+        }
+        None => tracing::error!(file = %file.display(), position, reason, "a file is damaged"),
+    }
+    for kept in &recovery.kept {
+        tracing::error!(file = %kept.display(), "the truncated bytes may hold valid records and are kept in this file");
+    }
+}
+
+/// Whether a directory belongs to this topic rather than to an older one of the same name. A directory without a topic
+/// id, left by an old broker or a power loss, is adopted and given the id.
+fn belongs_to(disk: &dyn Disk, found_log: &FoundLog, topic: &TopicIdentity) -> Result<bool, LogError> {
+    let replica = topic.id.to_string();
+    if let Some(id) = read_topic_id(disk, &found_log.path)? {
+        return Ok(id == replica);
+    }
+    write_topic_id(disk, &found_log.path, &replica)?;
+    Ok(true)
+}

@@ -1,0 +1,187 @@
+//! Chooses the directory for a new partition and tracks the assignments to report to the metadata.
+
+use super::*;
+
+/// Stands for all log directories in `cordoned.log.dirs`.
+pub const EVERY_DIRECTORY: &str = "*";
+
+/// A replica that the metadata assigns to this broker.
+pub struct AssignedReplica {
+    /// The partition's topic.
+    pub topic: Arc<TopicIdentity>,
+    /// The partition index.
+    pub index: i32,
+    /// The partition's leader and ISR.
+    pub leadership: Leadership,
+    /// The topic's settings.
+    pub settings: Arc<PartitionSettings>,
+    /// The id of the directory that the metadata assigns it to, which may be unassigned.
+    pub directory: Uuid,
+}
+
+/// The directory that a replica is in, for the controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DirectoryAssignment {
+    /// Id of the topic.
+    pub topic_id: Uuid,
+    /// The partition index.
+    pub index: i32,
+    /// Id of the directory.
+    pub directory: Uuid,
+    /// Whether startup found the replica there. Otherwise it may be new and lack records.
+    pub found: bool,
+}
+
+impl Storage {
+    /// Creates a partition in the directory that the metadata names, or else in the one with the fewest partitions. If
+    /// that directory goes offline, the next one is tried.
+    ///
+    /// # Errors
+    /// When the partition's files can't be created.
+    pub fn create(&self, new: &AssignedReplica) -> Result<Partition, LogError> {
+        let mut failed = None;
+        for directory in self.candidates(new.directory) {
+            match self.create_in(directory, new) {
+                Ok(log) => {
+                    let partition = self.host(new, directory, (log, 0))?;
+                    self.assign_if_moved(new, directory, false);
+                    return Ok(partition);
+                }
+                Err(error) => {
+                    directory.note_error(&error);
+                    failed = Some(error);
+                    if !directory.is_offline() {
+                        break;
+                    }
+                }
+            }
+        }
+        Err(failed.unwrap_or_else(|| LogError::Offline { dir: self.directories[0].path().to_owned() }))
+    }
+
+    /// The directories to try, in order. Cordoned ones come last: the controller assigns no replica to a broker that
+    /// has only cordoned ones.
+    fn candidates(&self, named: Uuid) -> Vec<&Arc<Directory>> {
+        let mut directories: Vec<&Arc<Directory>> = self.online().collect();
+        directories.sort_by_key(|directory| {
+            let partitions = directory.partitions.load(Ordering::Relaxed);
+            (directory.id != named, directory.is_cordoned(), partitions)
+        });
+        directories
+    }
+
+    /// Fails each log directory in which a partition is a link to nothing, as Kafka does. The target may be on a disk that is not
+    /// mounted yet, so the partition must not begin empty in another directory.
+    pub(super) fn fail_dangling_links(&self, replica: &AssignedReplica) {
+        let name = PartitionDirName::format(&replica.topic.name, replica.index, DirKind::Current, 0);
+        for directory in self.online() {
+            let path = directory.path().join(&name);
+            if self.disk.is_link(&path) {
+                directory.fail(&format_args!("{} is a link to no directory; is its disk mounted?", path.display()));
+            }
+        }
+    }
+
+    fn create_in(&self, directory: &Directory, new: &AssignedReplica) -> Result<Log, LogError> {
+        let AssignedReplica { ref topic, index, ref settings, .. } = *new;
+        let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
+        let path = directory.path().join(name);
+        if self.disk.metadata(&path).is_ok_and(|found| found.is_some()) {
+            // Left by an older topic whose directory could not be renamed. Its records are not this topic's.
+            self.mark_stray(&topic.name, index, &path)?;
+        }
+        let log = self.create_log(topic, &path, settings, 0).inspect_err(|_| {
+            // A dangling link stays: its target may come back with the records. Anything else is empty, and is set aside by the next
+            // attempt if it can't be removed.
+            if !self.disk.is_link(&path) {
+                let _ = self.disk.remove_dir_all(&path);
+            }
+        })?;
+        self.created.lock().push(path);
+        Ok(log)
+    }
+
+    /// Creates an empty log that starts at `log_start_offset`.
+    pub(super) fn create_log(
+        &self,
+        topic: &TopicIdentity,
+        path: &Path,
+        settings: &PartitionSettings,
+        log_start_offset: i64,
+    ) -> Result<Log, LogError> {
+        let params =
+            OpenParams { clean: true, recovery_point: 0, log_start_offset, cleaned_to: 0, now_ms: self.env.now_ms() };
+        let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), params)?;
+        milena_log::write_topic_id_unsynced(&*self.disk, path, &topic.id.to_string())?;
+        Ok(log)
+    }
+
+    /// Records an assigned partition that could not be created.
+    pub fn add_missing(&self, topic: Uuid, index: i32) {
+        self.missing.lock().insert((topic, index));
+    }
+
+    /// Removes and returns the partitions that could not be created.
+    pub fn take_missing(&self) -> BTreeSet<(Uuid, i32)> {
+        std::mem::take(&mut *self.missing.lock())
+    }
+
+    /// Whether there are partitions that could not be created.
+    pub fn has_missing(&self) -> bool {
+        !self.missing.lock().is_empty()
+    }
+
+    /// Turns an open log and its checkpointed high watermark into a partition in its assigned role.
+    pub(super) fn host(
+        &self,
+        replica: &AssignedReplica,
+        directory: &Arc<Directory>,
+        log: (Log, i64),
+    ) -> Result<Partition, LogError> {
+        let (topic, settings) = (Arc::clone(&replica.topic), Arc::clone(&replica.settings));
+        let partition =
+            Partition::new(topic, replica.index, Arc::clone(directory), log, self.node_id, settings, &self.flusher);
+        partition.apply_leadership(&replica.leadership)?;
+        directory.partitions.fetch_add(1, Ordering::Relaxed);
+        Ok(partition)
+    }
+
+    /// Queues a replica's directory for the controller, unless the metadata has it already.
+    pub(super) fn assign_if_moved(&self, replica: &AssignedReplica, directory: &Directory, found: bool) {
+        if directory.id != replica.directory {
+            let (topic_id, index) = (replica.topic.id, replica.index);
+            self.assign(DirectoryAssignment { topic_id, index, directory: directory.id, found });
+        }
+    }
+
+    pub(super) fn assign(&self, assignment: DirectoryAssignment) {
+        self.assignments.lock().push(assignment);
+        self.health.changed.notify_one();
+    }
+
+    /// Removes and returns the directory assignments that the controller has not received yet, oldest first.
+    pub fn take_assignments(&self) -> Vec<DirectoryAssignment> {
+        std::mem::take(&mut *self.assignments.lock())
+    }
+
+    /// Applies `cordoned.log.dirs`: these directories get no new partitions.
+    pub fn cordon(&self, names: &[String]) {
+        for directory in &self.directories {
+            let cordoned = names.iter().any(|name| name == EVERY_DIRECTORY || Path::new(name) == directory.path());
+            if directory.cordoned.swap(cordoned, Ordering::Relaxed) != cordoned {
+                self.health.changed.notify_one();
+            }
+        }
+    }
+
+    /// The ids of the cordoned directories that are online.
+    pub fn cordoned_ids(&self) -> Vec<Uuid> {
+        self.online().filter(|directory| directory.is_cordoned()).map(|directory| directory.id).collect()
+    }
+
+    /// The ids of the failed directories, as far as they could be read.
+    pub fn offline_ids(&self) -> Vec<Uuid> {
+        let offline = self.directories.iter().filter(|directory| directory.is_offline());
+        offline.map(|directory| directory.id).filter(|id| *id != Uuid::ZERO).collect()
+    }
+}
