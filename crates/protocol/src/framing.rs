@@ -14,6 +14,7 @@ use crate::writer::Writer;
 ///
 /// # Errors
 /// When the header is truncated.
+#[inline]
 pub fn decode_request_header(frame: &[u8]) -> Result<(RequestHeader<'_>, Reader<'_>), DecodeError> {
     let mut peek = Reader::new(frame);
     let (key, version) = (ApiKey(peek.i16()?), peek.i16()?);

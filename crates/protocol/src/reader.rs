@@ -162,6 +162,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A string.
+    #[inline]
     pub fn string(&mut self, flexible: bool) -> Result<Cow<'a, str>> {
         self.opt_string(flexible)?.ok_or(DecodeError::UnexpectedNull("string"))
     }

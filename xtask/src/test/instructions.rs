@@ -14,7 +14,7 @@ use crate::{bench, tools};
 /// Number of measured turns.
 const TURNS: u64 = 200;
 
-/// The instruction limit per turn: 20% above the measured count, to allow for other compiler versions.
+/// The instruction limit per turn. It is above the measured count, to allow for other compiler versions.
 fn limit(turn: &str) -> u64 {
     match turn {
         "ApiVersions" => 4_500,
@@ -31,6 +31,7 @@ fn limit(turn: &str) -> u64 {
 }
 
 /// The server's counts for one turn.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Counted {
     instructions: u64,
     /// Instructions that write to memory.
@@ -38,18 +39,29 @@ struct Counted {
 }
 
 /// Counts the instructions of every turn in the release build.
-pub(super) fn run(_: &Settings) -> Result<Outcome> {
+pub(super) fn release(_: &Settings) -> Result<Outcome> {
+    check("release")
+}
+
+/// The same in the `dist` build, which the benchmarks measure.
+pub(super) fn dist(_: &Settings) -> Result<Outcome> {
+    check("dist")
+}
+
+fn check(profile: &str) -> Result<Outcome> {
     or_skip(tools::need("valgrind", "valgrind"))?;
-    let options = Options::new(Kind::Milena(bench::build("release", "milena")?));
+    let options = Options::new(Kind::Milena(bench::build(profile, "milena")?));
     let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
     let file = format!("--callgrind-out-file={}", dir.path().join("out").display());
     let server = turns::server(options.under(&["valgrind", "--tool=callgrind", "--cache-sim=yes", &file]))?;
     let mut outcome = Outcome::default();
-    for (number, turn) in turns::all()?.iter().enumerate() {
-        let dumped = dir.path().join(format!("out.{}", number + 1));
-        let Counted { instructions, stores } = count(&server, turn, &dumped)?;
+    let mut dumps = (1..).map(|number| dir.path().join(format!("out.{number}")));
+    for turn in turns::all()? {
         let (name, limit) = (turn.name, limit(turn.name));
-        println!("          {name}: {instructions} instructions, {stores} stores");
+        // Background threads can only add instructions, so the lower of two counts is the more exact one.
+        let mut measure = || count(&server, &turn, &dumps.next().expect("the range is endless"));
+        let Counted { instructions, stores } = measure()?.min(measure()?);
+        println!("          {profile}: {name}: {instructions} instructions, {stores} stores");
         if instructions > limit {
             outcome.failures.push(format!("{name}: {instructions} instructions per turn, the limit is {limit}"));
         } else if name.contains("100 kB") && stores > LONG as u64 / 32 {
