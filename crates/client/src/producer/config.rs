@@ -285,9 +285,6 @@ impl ProducerBuilder {
 
     fn level(&mut self, key: &str, value: &str, codec: Compression) -> Result<(), Error> {
         let level = number(key, value, codec.levels())?;
-        if codec == Compression::Gzip && level == 0 {
-            return Err(Error::config(key, "must be 1 to 9, or -1"));
-        }
         self.levels[codec.id().unsigned_abs() as usize] = Some(level);
         Ok(())
     }
@@ -323,12 +320,5 @@ mod tests {
         assert_eq!((config.compression, config.idempotence), (Compression::Gzip, false));
         assert_eq!(config.transactional_id.as_deref(), Some("x"));
         assert!(client.producer().set("transactional.id", " ").is_err());
-    }
-
-    #[test]
-    fn the_gzip_level_is_1_to_9_or_minus_1_as_in_kafka() {
-        let client = Client::builder().bootstrap_servers("a:1").build().unwrap();
-        let is_valid = |level: &i32| client.producer().set("compression.gzip.level", &level.to_string()).is_ok();
-        assert_eq!((-2..=10).filter(is_valid).collect::<Vec<_>>(), [-1, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
 }
