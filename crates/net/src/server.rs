@@ -86,19 +86,6 @@ impl BoundServer {
 }
 
 impl Server {
-    /// [`BoundServer::bind`] with the real environment.
-    ///
-    /// # Errors
-    /// Those of [`BoundServer::bind`].
-    pub fn bind(config: NetConfig) -> Result<BoundServer, NetError> {
-        BoundServer::bind(config, &Env::real())
-    }
-
-    /// Blocks on [`Self::shutdown`].
-    pub fn stop(self, timeout: Duration) {
-        milena_runtime::block_on(|| self.shutdown(timeout));
-    }
-
     /// Names and addresses of the listeners, with the bound ports.
     pub fn local_addrs(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses

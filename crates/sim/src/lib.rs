@@ -1,1 +1,29 @@
-//! Deterministic simulation: whole nodes on one thread, with a simulated clock, disk and network.
+//! Deterministic simulation of whole nodes and real clients on one thread.
+//!
+//! [`run`] gives a test a [`Simulation`]: hosts on turmoil's network and clock, each node with a [`SimDisk`](milena_io::SimDisk).
+//! The seed decides every latency, fault and random number, so a run can be replayed, with its logs:
+//!
+//! ```text
+//! MILENA_SEED=7 RUST_LOG=debug cargo test -p milena-sim -- --nocapture power_loss
+//! ```
+//!
+//! A job of a thread pool runs atomically here, so the simulator finds no races between threads. It also covers neither
+//! `sendfile` nor the page cache.
+
+/// Clients on the simulated network.
+mod clients;
+/// One node's disk and process.
+mod machine;
+/// turmoil's sockets behind the `Network` trait.
+mod network;
+/// The thread that a run has to itself, with its logs and panics.
+mod runner;
+/// Hosts, faults and the passing of time.
+mod simulation;
+/// The record of a run.
+mod trace;
+
+pub use clients::ClientFactory;
+pub use runner::run;
+pub use simulation::{ClientHost, Crash, Simulation};
+pub use trace::Trace;

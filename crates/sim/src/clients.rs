@@ -1,0 +1,35 @@
+//! Clients that use the simulated network, clock and random numbers.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use milena_client::{Client, ClientBuilder, Environment};
+use milena_io::{Clock, Rng, SimClock, SimRng};
+use turmoil::net::TcpStream;
+
+/// Creates the clients of one host.
+pub struct ClientFactory {
+    pub(crate) bootstrap_servers: String,
+    pub(crate) clock: Arc<SimClock>,
+    pub(crate) rng: RefCell<SimRng>,
+}
+
+impl ClientFactory {
+    /// Builds a client that bootstraps from all nodes.
+    ///
+    /// # Panics
+    /// If the builder's settings are invalid.
+    pub fn build(&self, builder: ClientBuilder) -> Client {
+        let clock = Arc::clone(&self.clock);
+        let environment = Environment::default()
+            .connector(|host, port| async move { TcpStream::connect((host.as_str(), port)).await })
+            .wall_clock(move || clock.now_ms())
+            .seed(self.fork_rng().next_u64());
+        builder.bootstrap_servers(&self.bootstrap_servers).build_with(environment).expect("invalid client settings")
+    }
+
+    /// A new generator derived from the simulation's seed.
+    pub fn fork_rng(&self) -> SimRng {
+        SimRng::new(self.rng.borrow_mut().next_u64())
+    }
+}

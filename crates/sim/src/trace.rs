@@ -1,0 +1,46 @@
+//! The record of a run: every network read and write of a node, every disk operation and every fault, with its simulated time.
+
+use std::fmt;
+use std::sync::Arc;
+
+use milena_io::{Clock, SimClock};
+use parking_lot::Mutex;
+use twox_hash::XxHash3_64;
+
+/// Events shown before the first difference between two traces.
+const CONTEXT_EVENTS: usize = 10;
+
+/// The events of a run, one line each. Clones share them.
+#[derive(Clone)]
+pub struct Trace {
+    clock: Arc<SimClock>,
+    events: Arc<Mutex<Vec<String>>>,
+}
+
+impl Trace {
+    pub(crate) fn new(clock: Arc<SimClock>) -> Self {
+        Self { clock, events: Arc::default() }
+    }
+
+    pub(crate) fn record(&self, event: fmt::Arguments<'_>) {
+        self.events.lock().push(format!("{:>7} ms {event}", self.clock.monotonic().as_millis()));
+    }
+
+    pub(crate) fn record_bytes(&self, event: fmt::Arguments<'_>, bytes: &[u8]) {
+        self.record(format_args!("{event}: {} bytes, hash {:016x}", bytes.len(), XxHash3_64::oneshot(bytes)));
+    }
+
+    /// A hash of all events.
+    pub fn hash(&self) -> u64 {
+        XxHash3_64::oneshot(self.events.lock().join("\n").as_bytes())
+    }
+
+    /// Describes the first event that differs from `other`, with the events before it. `None` if the traces are equal.
+    pub fn first_difference(&self, other: &Self) -> Option<String> {
+        let left = self.events.lock().clone();
+        let right = other.events.lock();
+        let at = (0..left.len().max(right.len())).find(|&at| left.get(at) != right.get(at))?;
+        let before = left[at.saturating_sub(CONTEXT_EVENTS)..at].join("\n");
+        Some(format!("{before}\nfirst run:  {:?}\nsecond run: {:?}", left.get(at), right.get(at)))
+    }
+}

@@ -1,0 +1,116 @@
+//! The records that the clients sent and read, and their checks against the final logs.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// Written by idempotent producers.
+pub(crate) const ORDERS: &str = "orders";
+/// Written in transactions, some of which are aborted.
+pub(crate) const PAYMENTS: &str = "payments";
+/// An exactly-once copy of [`ORDERS`].
+pub(crate) const INVOICES: &str = "invoices";
+
+/// The key of a record: its producer's host, and a sequence number per host and topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RecordId {
+    pub(crate) host: usize,
+    pub(crate) sequence: u64,
+}
+
+/// A topic, a partition and an offset.
+pub(crate) type Position = (String, i32, i64);
+
+/// The records that a `read_committed` consumer gets.
+pub(crate) type Logs = BTreeMap<Position, RecordId>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Committed,
+    Aborted,
+    /// The commit ended with a fatal error.
+    Unknown,
+}
+
+/// Per host, the numbers of acknowledged orders, committed transactions and aborted ones.
+pub(crate) type Progress = [[u64; 3]; 2];
+
+pub(crate) type SharedHistory = Rc<RefCell<History>>;
+
+#[derive(Default)]
+pub(crate) struct History {
+    /// Acknowledged orders with their partitions and offsets. The response to a retry may have no offset.
+    pub(crate) acknowledged: Vec<(RecordId, i32, Option<i64>)>,
+    pub(crate) transactions: Vec<(Vec<RecordId>, Outcome)>,
+    /// The records that the auditing group has read.
+    pub(crate) audited: Logs,
+    /// Per partition of [`ORDERS`], the highest offset that the copying group has committed or found committed.
+    pub(crate) copied: BTreeMap<i32, i64>,
+    pub(crate) progress: Progress,
+    pub(crate) active_producers: usize,
+    pub(crate) stop_producing: bool,
+    pub(crate) stop_consuming: bool,
+}
+
+impl RecordId {
+    pub(crate) fn to_key(self) -> String {
+        format!("{}-{}", self.host, self.sequence)
+    }
+
+    pub(crate) fn from_key(key: &[u8]) -> Self {
+        let (host, sequence) = str::from_utf8(key).unwrap().split_once('-').unwrap();
+        Self { host: host.parse().unwrap(), sequence: sequence.parse().unwrap() }
+    }
+}
+
+impl History {
+    pub(crate) fn has_progressed_since(&self, before: &Progress) -> bool {
+        self.progress.as_flattened().iter().zip(before.as_flattened()).all(|(now, before)| now > before)
+    }
+
+    /// Whether both groups have reached the end of `logs`.
+    pub(crate) fn has_consumed(&self, logs: &Logs) -> bool {
+        logs.keys().rev().all(|position @ (topic, partition, offset)| {
+            let is_copied = topic != ORDERS || self.copied.get(partition).is_some_and(|next| next > offset);
+            topic == INVOICES || (is_copied && self.audited.contains_key(position))
+        })
+    }
+
+    pub(crate) fn check(&self, logs: &Logs) {
+        let (orders, payments) = (index(logs, ORDERS), index(logs, PAYMENTS));
+        for (id, partition, offset) in &self.acknowledged {
+            let Some(stored) = orders.get(id) else { panic!("the acknowledged {id:?} is lost") };
+            assert_eq!(*stored, (*partition, offset.unwrap_or(stored.1)), "the acknowledged {id:?} has moved");
+        }
+        for (ids, outcome) in &self.transactions {
+            let visible = ids.iter().filter(|id| payments.contains_key(id)).count();
+            let allowed = match outcome {
+                Outcome::Committed => visible == ids.len(),
+                Outcome::Aborted => visible == 0,
+                Outcome::Unknown => visible == 0 || visible == ids.len(),
+            };
+            assert!(allowed, "{visible} records are visible of {ids:?}, whose outcome was {outcome:?}");
+        }
+        for (position, id) in &self.audited {
+            assert_eq!(logs.get(position), Some(id), "a consumer read a lost or aborted record at {position:?}");
+        }
+        let (orders, invoices): (BTreeSet<_>, BTreeSet<_>) =
+            (orders.into_keys().collect(), index(logs, INVOICES).into_keys().collect());
+        let different: Vec<_> = orders.symmetric_difference(&invoices).collect();
+        assert!(different.is_empty(), "the invoices and the orders differ in {different:?}");
+    }
+}
+
+/// The partition and offset of each record of a topic. Asserts that none is duplicated, and that each partition has a
+/// producer's records in the order in which they were sent.
+fn index(logs: &Logs, topic: &str) -> BTreeMap<RecordId, (i32, i64)> {
+    let (mut index, mut last) = (BTreeMap::new(), BTreeMap::new());
+    for ((_, partition, offset), id) in logs.iter().filter(|(position, _)| position.0 == topic) {
+        let first = index.insert(*id, (*partition, *offset));
+        assert_eq!(first, None, "{id:?} is duplicated at offset {offset} of {topic}-{partition}");
+        let previous = last.insert((partition, id.host), id.sequence);
+        assert!(previous < Some(id.sequence), "{id:?} follows sequence {previous:?} in {topic}-{partition}");
+    }
+    assert!(!index.is_empty(), "{topic} is empty");
+    index
+}

@@ -1,0 +1,45 @@
+//! One node under load and faults. `MILENA_ROUNDS` multiplies the seeds, and `MILENA_SEED` replays one.
+
+mod history;
+mod scenario;
+mod workload;
+
+use milena_sim::run;
+use milena_testkit::seeds;
+
+use scenario::{Durability, Scenario};
+
+#[test]
+fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
+    let trace = |seed| run(seed, |sim| Scenario { durability: Durability::Fsync, faults: 4 }.run(sim));
+    let mut hashes = Vec::new();
+    for seed in seeds(2) {
+        let (first, second) = (trace(seed), trace(seed));
+        if let Some(difference) = first.first_difference(&second) {
+            panic!("two runs of seed {seed} differ:\n{difference}");
+        }
+        assert_eq!(first.hash(), second.hash());
+        assert!(!hashes.contains(&first.hash()), "seed {seed} repeats the trace of another seed");
+        hashes.push(first.hash());
+    }
+}
+
+#[test]
+fn acknowledged_records_survive_restarts_kills_and_network_faults() {
+    for seed in seeds(2) {
+        run(seed, |sim| Scenario { durability: Durability::PageCache, faults: 8 }.run(sim));
+    }
+}
+
+#[test]
+fn with_flush_messages_acknowledged_records_survive_power_loss() {
+    for seed in seeds(2) {
+        run(seed, |sim| Scenario { durability: Durability::Fsync, faults: 8 }.run(sim));
+    }
+}
+
+#[test]
+#[should_panic(expected = "a task has panicked")]
+fn a_panic_in_a_detached_task_fails_the_run() {
+    run(0, |sim| sim.block_on(async |_| drop(tokio::spawn(async { panic!("on purpose") }).await)));
+}

@@ -1,0 +1,226 @@
+//! The clients. Each host runs an idempotent producer, a transactional producer, a member of a group that reads both of their
+//! topics, and a member of a group that copies the orders exactly once.
+
+use std::time::Duration;
+
+use milena_client::admin::NewTopic;
+use milena_client::{
+    Client, Consumer, ConsumerRecords, Error, IsolationLevel, OffsetReset, Producer, Record, TopicPartition,
+};
+use milena_io::{Rng, SimRng};
+use milena_sim::ClientFactory;
+use tokio::time::sleep;
+
+use crate::history::{INVOICES, Logs, ORDERS, Outcome, PAYMENTS, RecordId, SharedHistory};
+
+const TOPICS: [&str; 3] = [ORDERS, PAYMENTS, INVOICES];
+const PARTITIONS: i32 = 2;
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Large enough for a fetch to send the record as a file range, in several writes.
+const LARGE_VALUE_BYTES: usize = 70_000;
+
+/// Timeouts that some faults exceed and others do not.
+const SETTINGS: [(&str, &str); 8] = [
+    ("request.timeout.ms", "1500"),
+    ("socket.connection.setup.timeout.ms", "500"),
+    ("socket.connection.setup.timeout.max.ms", "1000"),
+    ("reconnect.backoff.max.ms", "200"),
+    ("retry.backoff.max.ms", "200"),
+    ("delivery.timeout.ms", "4000"),
+    ("transaction.timeout.ms", "3000"),
+    ("max.poll.interval.ms", "5000"),
+];
+const CLASSIC_SETTINGS: [(&str, &str); 2] = [("session.timeout.ms", "2000"), ("heartbeat.interval.ms", "300")];
+
+fn client(clients: &ClientFactory) -> Client {
+    clients.build(Client::builder().properties(SETTINGS).unwrap())
+}
+
+pub(crate) async fn create_topics(clients: ClientFactory) {
+    let topics = TOPICS.map(|name| NewTopic { partitions: Some(PARTITIONS), ..NewTopic::named(name) });
+    for (_, created) in client(&clients).admin().create_topics(topics.into(), false).await.unwrap() {
+        created.unwrap();
+    }
+}
+
+/// Runs one host's clients until the history's flags stop them.
+pub(crate) async fn run(clients: &ClientFactory, host: usize, protocol: &str, history: &SharedHistory) {
+    let workload = Workload { clients, host, protocol, history };
+    let producing = async {
+        history.borrow_mut().active_producers += 1;
+        tokio::join!(workload.produce_orders(), workload.produce_payments());
+        history.borrow_mut().active_producers -= 1;
+    };
+    tokio::join!(producing, workload.audit(), workload.copy_orders());
+}
+
+struct Workload<'a> {
+    clients: &'a ClientFactory,
+    host: usize,
+    protocol: &'a str,
+    history: &'a SharedHistory,
+}
+
+impl Workload<'_> {
+    async fn produce_orders(&self) {
+        let producer = client(self.clients).producer().properties(SETTINGS).unwrap().build().unwrap();
+        let (mut rng, mut sequences) = (self.clients.fork_rng(), 0..);
+        let value = vec![b'v'; LARGE_VALUE_BYTES];
+        while !self.history.borrow().stop_producing {
+            let mut deliveries = Vec::new();
+            for sequence in sequences.by_ref().take(8) {
+                let id = RecordId { host: self.host, sequence };
+                let len = if rng.below(100) == 0 { LARGE_VALUE_BYTES } else { rng.below(700) as usize };
+                let sent = producer.send(&Record::to(ORDERS).key(&id.to_key()).value(&value[..len])).await;
+                deliveries.extend(sent.ok().map(|delivery| (id, delivery)));
+                pause(&mut rng, 40).await;
+            }
+            for (id, delivery) in deliveries {
+                let Ok(metadata) = delivery.await else { continue };
+                let mut history = self.history.borrow_mut();
+                history.acknowledged.push((id, metadata.partition, metadata.offset));
+                history.progress[self.host][0] += 1;
+            }
+        }
+        producer.close(CLOSE_TIMEOUT).await;
+    }
+
+    async fn produce_payments(&self) {
+        let client = client(self.clients);
+        let mut producer = self.transactional_producer(&client, PAYMENTS);
+        let (mut rng, mut sequences) = (self.clients.fork_rng(), 0..);
+        while !self.history.borrow().stop_producing {
+            let ids = sequences.by_ref().take(1 + rng.below(4) as usize);
+            let ids: Vec<_> = ids.map(|sequence| RecordId { host: self.host, sequence }).collect();
+            let commit = rng.below(3) > 0;
+            let result = run_transaction(&producer, &ids, commit).await;
+            let outcome = match &result {
+                Ok(()) if commit => Outcome::Committed,
+                Err(Error::Transaction { fatal: true, .. }) if commit => Outcome::Unknown,
+                _ => Outcome::Aborted,
+            };
+            self.history.borrow_mut().transactions.push((ids, outcome));
+            match result {
+                Ok(()) => self.history.borrow_mut().progress[self.host][if commit { 1 } else { 2 }] += 1,
+                Err(Error::Transaction { fatal: true, .. }) => {
+                    producer = self.transactional_producer(&client, PAYMENTS)
+                }
+                Err(_) => {}
+            }
+            pause(&mut rng, 300).await;
+        }
+        producer.close(CLOSE_TIMEOUT).await;
+    }
+
+    async fn audit(&self) {
+        let mut consumer = self.member(&client(self.clients), "audit", true);
+        consumer.subscribe([ORDERS, PAYMENTS]).unwrap();
+        while !self.history.borrow().stop_consuming {
+            match consumer.poll(POLL_TIMEOUT).await {
+                Ok(Some(records)) => add_records(&mut self.history.borrow_mut().audited, &records),
+                Ok(None) => {}
+                Err(error) => assert!(error.is_retriable(), "the auditing consumer has failed: {error}"),
+            }
+        }
+        let _ = consumer.close(CLOSE_TIMEOUT).await;
+    }
+
+    /// After an error it starts over from the group's committed offsets, as a restarted application would.
+    async fn copy_orders(&self) {
+        let client = client(self.clients);
+        while !self.history.borrow().stop_consuming {
+            let producer = self.transactional_producer(&client, INVOICES);
+            let mut consumer = self.member(&client, "copy", false);
+            consumer.subscribe([ORDERS]).unwrap();
+            if let Err(error) = self.copy_until_error(&mut consumer, &producer).await {
+                tracing::info!(host = self.host, %error, "restarting the copy");
+            }
+            let _ = consumer.close(CLOSE_TIMEOUT).await;
+            producer.close(CLOSE_TIMEOUT).await;
+        }
+    }
+
+    async fn copy_until_error(&self, consumer: &mut Consumer, producer: &Producer) -> Result<(), Error> {
+        while !self.history.borrow().stop_consuming {
+            if let Some(records) = consumer.poll(POLL_TIMEOUT).await? {
+                let transaction = producer.begin().await?;
+                for record in &records {
+                    transaction.send(&Record::to(INVOICES).key(record.key.unwrap())).await?;
+                }
+                transaction.send_offsets(&consumer.positions(), &consumer.group_metadata()?).await?;
+                transaction.commit().await?;
+            }
+            for (partition, position) in consumer.positions() {
+                let copied = &mut self.history.borrow_mut().copied;
+                let next = copied.entry(partition.partition).or_default();
+                *next = position.offset.max(*next);
+            }
+        }
+        Ok(())
+    }
+
+    fn transactional_producer(&self, client: &Client, topic: &str) -> Producer {
+        let producer = client.producer().transactional_id(format!("{topic}-{}", self.host));
+        producer.properties(SETTINGS).unwrap().build().unwrap()
+    }
+
+    fn member(&self, client: &Client, group: &str, auto_commit: bool) -> Consumer {
+        let classic = CLASSIC_SETTINGS.into_iter().filter(|_| self.protocol == "classic");
+        let own = [("group.protocol", self.protocol), ("auto.commit.interval.ms", "500")];
+        let consumer = client.consumer().group_id(group).auto_commit(auto_commit).offset_reset(OffsetReset::Earliest);
+        let consumer = consumer.isolation_level(IsolationLevel::ReadCommitted);
+        consumer.properties(SETTINGS.into_iter().chain(classic).chain(own)).unwrap().build().unwrap()
+    }
+}
+
+async fn run_transaction(producer: &Producer, ids: &[RecordId], commit: bool) -> Result<(), Error> {
+    let transaction = producer.begin().await?;
+    for id in ids {
+        transaction.send(&Record::to(PAYMENTS).key(&id.to_key()).value("payment")).await?;
+    }
+    // Records that are aborted must have reached the log.
+    producer.flush().await;
+    if commit { transaction.commit().await } else { transaction.abort().await }
+}
+
+/// Reads the committed records of all topics up to their high watermarks, so it waits for open transactions to end.
+pub(crate) async fn read_logs(clients: ClientFactory) -> Logs {
+    let client = client(&clients);
+    let partitions = TOPICS.iter().flat_map(|topic| (0..PARTITIONS).map(|index| TopicPartition::new(*topic, index)));
+    let partitions: Vec<_> = partitions.collect();
+    let ends = client.consumer().build().unwrap().end_offsets(&partitions).await;
+    let consumer = client.consumer().isolation_level(IsolationLevel::ReadCommitted).offset_reset(OffsetReset::Earliest);
+    let mut consumer = consumer.build().unwrap();
+    consumer.assign(partitions);
+    let mut logs = Logs::new();
+    for (partition, end) in ends {
+        let end = end.unwrap();
+        while consumer.position(&partition).await.unwrap() < end {
+            if let Some(records) = consumer.poll(POLL_TIMEOUT).await.unwrap() {
+                let before = logs.len();
+                add_records(&mut logs, &records);
+                assert_eq!(logs.len(), before + records.len(), "an offset of {partition} was read twice");
+            }
+        }
+    }
+    logs
+}
+
+/// Adds records that a consumer has read. An offset may be read again, but never with another record.
+fn add_records(logs: &mut Logs, records: &ConsumerRecords) {
+    let partition = records.topic_partition();
+    assert!(
+        records.iter().map(|record| record.offset).is_sorted_by(|a, b| a < b),
+        "offsets of {partition} are out of order"
+    );
+    for record in records {
+        let id = RecordId::from_key(record.key.unwrap());
+        let earlier = logs.insert((records.topic().to_owned(), records.partition(), record.offset), id);
+        assert_eq!(earlier.unwrap_or(id), id, "offset {} of {partition} has held two records", record.offset);
+    }
+}
+
+async fn pause(rng: &mut SimRng, max_ms: u64) {
+    sleep(Duration::from_millis(rng.below(max_ms))).await;
+}
