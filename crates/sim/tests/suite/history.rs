@@ -91,6 +91,7 @@ impl History {
             };
             assert!(allowed, "{visible} records are visible of {ids:?}, whose outcome was {outcome:?}");
         }
+        assert!(!orders.is_empty() && !payments.is_empty(), "the run wrote nothing");
         for (position, id) in &self.audited {
             assert_eq!(logs.get(position), Some(id), "a consumer read a lost or aborted record at {position:?}");
         }
@@ -111,6 +112,5 @@ fn index(logs: &Logs, topic: &str) -> BTreeMap<RecordId, (i32, i64)> {
         let previous = last.insert((partition, id.host), id.sequence);
         assert!(previous < Some(id.sequence), "{id:?} follows sequence {previous:?} in {topic}-{partition}");
     }
-    assert!(!index.is_empty(), "{topic} is empty");
     index
 }

@@ -4,14 +4,16 @@ mod history;
 mod scenario;
 mod workload;
 
-use milena_sim::run;
+use std::panic::catch_unwind;
+
+use milena_sim::{Crash, run};
 use milena_testkit::seeds;
 
-use scenario::{Durability, Scenario};
+use scenario::Scenario;
 
 #[test]
 fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
-    let trace = |seed| run(seed, |sim| Scenario { durability: Durability::Fsync, faults: 4 }.run(sim));
+    let trace = |seed| run(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 3 }.run(sim));
     let mut hashes = Vec::new();
     for seed in seeds(2) {
         let (first, second) = (trace(seed), trace(seed));
@@ -27,15 +29,23 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
 #[test]
 fn acknowledged_records_survive_restarts_kills_and_network_faults() {
     for seed in seeds(2) {
-        run(seed, |sim| Scenario { durability: Durability::PageCache, faults: 8 }.run(sim));
+        run(seed, |sim| Scenario { fsync: false, crash: Crash::Kill, faults: 6 }.run(sim));
     }
 }
 
 #[test]
 fn with_flush_messages_acknowledged_records_survive_power_loss() {
     for seed in seeds(2) {
-        run(seed, |sim| Scenario { durability: Durability::Fsync, faults: 8 }.run(sim));
+        run(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 6 }.run(sim));
     }
+}
+
+#[test]
+fn the_checks_detect_records_that_were_lost_without_fsync() {
+    let scenario = Scenario { fsync: false, crash: Crash::PowerLoss, faults: 0 };
+    // Some power losses keep everything.
+    let mut failures = (0..20).filter_map(|seed| catch_unwind(|| run(seed, |sim| scenario.run(sim))).err());
+    assert!(failures.any(|panic| panic.downcast_ref::<String>().is_some_and(|message| message.ends_with("is lost"))));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use milena_sim::{Crash, Simulation};
 
-use crate::history::{Logs, SharedHistory};
+use crate::history::SharedHistory;
 use crate::workload;
 
 const NODE: &str = "node-1";
@@ -15,7 +15,6 @@ const CLIENT_HOSTS: [&str; 2] = ["clients-0", "clients-1"];
 const SETTINGS: [(&str, &str); 15] = [
     ("num.network.threads", "2"),
     ("offsets.topic.num.partitions", "2"),
-    ("offsets.topic.segment.bytes", "1048576"),
     ("transaction.state.log.num.partitions", "2"),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
     ("group.initial.rebalance.delay.ms", "100"),
@@ -24,29 +23,24 @@ const SETTINGS: [(&str, &str); 15] = [
     ("group.consumer.heartbeat.interval.ms", "300"),
     ("group.consumer.min.session.timeout.ms", "1000"),
     ("group.consumer.session.timeout.ms", "2000"),
+    ("metadata.log.max.snapshot.interval.ms", "2000"),
     ("log.roll.ms", "1500"),
     ("log.initial.task.delay.ms", "100"),
     ("log.cleaner.backoff.ms", "500"),
     ("log.flush.offset.checkpoint.interval.ms", "1000"),
 ];
 
-/// When the node acknowledges a record.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Durability {
-    /// After the write, which is Kafka's default. The node never loses power.
-    PageCache,
-    /// After an fsync (`flush.messages=1`).
-    Fsync,
-}
-
 pub(crate) struct Scenario {
-    pub(crate) durability: Durability,
+    /// Whether the node fsyncs records before it acknowledges them (`flush.messages=1`).
+    pub(crate) fsync: bool,
+    /// The worst crash that the node suffers. Every run ends with one.
+    pub(crate) crash: Crash,
     pub(crate) faults: usize,
 }
 
 impl Scenario {
     pub(crate) fn run(&self, sim: &mut Simulation) {
-        let flush = (self.durability == Durability::Fsync).then_some(("log.flush.interval.messages", "1"));
+        let flush = self.fsync.then_some(("log.flush.interval.messages", "1"));
         sim.add_node(NODE, &SETTINGS.into_iter().chain(flush).collect::<Vec<_>>());
         sim.start_node(NODE);
         sim.await_running(NODE);
@@ -74,14 +68,10 @@ impl Scenario {
         history.borrow_mut().stop_consuming = true;
         hosts.into_iter().for_each(|host| sim.join(host));
 
-        sim.crash_node(NODE, self.worst_crash());
+        sim.crash_node(NODE, self.crash);
         sim.start_node(NODE);
-        let logs: Logs = sim.block_on(workload::read_logs);
+        let logs = sim.block_on(workload::read_logs);
         history.borrow().check(&logs);
-    }
-
-    fn worst_crash(&self) -> Crash {
-        if self.durability == Durability::Fsync { Crash::PowerLoss } else { Crash::Kill }
     }
 
     /// Injects one fault, and ends it.
@@ -90,18 +80,18 @@ impl Scenario {
         match sim.random_below(8) {
             0 => sim.stop_node(NODE),
             1 => sim.crash_node(NODE, Crash::Kill),
-            2 | 3 => sim.crash_node(NODE, self.worst_crash()),
+            2 | 3 => sim.crash_node(NODE, self.crash),
             // During the shutdown.
             4 => {
                 sim.request_stop(NODE);
-                sim.crash_node(NODE, self.worst_crash());
+                sim.crash_node(NODE, self.crash);
             }
             // During the recovery from another crash.
             5 => {
                 sim.crash_node(NODE, Crash::Kill);
                 sim.start_node(NODE);
                 pause(sim, 20);
-                sim.crash_node(NODE, self.worst_crash());
+                sim.crash_node(NODE, self.crash);
             }
             fault => {
                 if fault == 6 {

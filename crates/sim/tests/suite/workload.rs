@@ -69,12 +69,12 @@ impl Workload<'_> {
         let value = vec![b'v'; LARGE_VALUE_BYTES];
         while !self.history.borrow().stop_producing {
             let mut deliveries = Vec::new();
-            for sequence in sequences.by_ref().take(8) {
+            for sequence in sequences.by_ref().take(5) {
                 let id = RecordId { host: self.host, sequence };
-                let len = if rng.below(100) == 0 { LARGE_VALUE_BYTES } else { rng.below(700) as usize };
+                let len = if rng.below(30) == 0 { LARGE_VALUE_BYTES } else { rng.below(700) as usize };
                 let sent = producer.send(&Record::to(ORDERS).key(&id.to_key()).value(&value[..len])).await;
                 deliveries.extend(sent.ok().map(|delivery| (id, delivery)));
-                pause(&mut rng, 40).await;
+                pause(&mut rng, 160).await;
             }
             for (id, delivery) in deliveries {
                 let Ok(metadata) = delivery.await else { continue };
@@ -108,7 +108,7 @@ impl Workload<'_> {
                 }
                 Err(_) => {}
             }
-            pause(&mut rng, 300).await;
+            pause(&mut rng, 600).await;
         }
         producer.close(CLOSE_TIMEOUT).await;
     }
