@@ -131,7 +131,8 @@ const STEPS: &[Step] = &[
     Step::new("dist-counts", instructions::dist).after(&["dist"]).from(Level::Full),
     Step::new("install", install::from_git).after(&["dist"]).in_background().from(Level::Full),
     Step::new("package", install::package).after(BUILD).in_background().from(Level::Full),
-    Step::new("fuzz", rust::fuzz).after(&["install", "package"]).in_background().from(Level::Nightly),
+    Step::new("macos", rust::macos).after(&["package"]).in_background().from(Level::Full),
+    Step::new("fuzz", rust::fuzz).after(&["install", "macos"]).in_background().from(Level::Nightly),
 ];
 
 /// Runs the steps. Fails if a test failed, or if one was skipped under CI.

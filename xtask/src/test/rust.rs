@@ -1,6 +1,7 @@
 //! The steps that need only Cargo: formatting, builds, lints, the crates' tests and fuzzing.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
@@ -93,6 +94,23 @@ pub(super) fn portable(settings: &Settings) -> Result<Outcome> {
     let filters: &[&str] = if settings.level == Level::Quick { &QUICK_PORTABLE_TESTS } else { &[] };
     let mut command = cargo_test(&["--test", "suite", "--no-fail-fast", "--"]);
     count_tests(command.env("MILENA_PORTABLE_IO", "1"), filters)
+}
+
+/// Type-checks Milena for macOS, which needs that target's standard library but no linker or SDK.
+pub(super) fn macos(_: &Settings) -> Result<Outcome> {
+    const TARGET: &str = "aarch64-apple-darwin";
+    let libdir = tools::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
+    if !Path::new(&libdir).exists() {
+        return Err(Skip(format!("the target is missing; run `rustup target add {TARGET}`")).into());
+    }
+    // A target directory of its own, so that the check does not hold the lock of the debug build.
+    let mut command = cargo_at(LOWEST_PRIORITY, &["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]);
+    command.arg(target_dir().join("macos"));
+    // These overrides replace the build scripts that compile C.
+    for library in ["zstd", "lz4"] {
+        command.args(["--config", &format!("target.{TARGET}.{library}.rustc-link-lib=[]")]);
+    }
+    single(&mut command)
 }
 
 /// The reason why the full-disk tests cannot run on this machine, if any.
