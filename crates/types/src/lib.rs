@@ -4,12 +4,17 @@
 //! `to_wire` where the value may be absent.
 
 use std::fmt;
+use std::num::ParseIntError;
 use std::ops::{Add, AddAssign, Sub};
+use std::str::FromStr;
+
+use bytemuck::TransparentWrapper;
 
 macro_rules! newtype {
     ($(#[$doc:meta])* $name:ident($int:ty)) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, TransparentWrapper)]
+        #[repr(transparent)]
         pub struct $name(pub $int);
 
         impl $name {
@@ -23,6 +28,14 @@ macro_rules! newtype {
             #[inline]
             pub fn to_wire(value: Option<Self>) -> $int {
                 value.map_or(-1, |value| value.0)
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = ParseIntError;
+
+            fn from_str(text: &str) -> Result<Self, ParseIntError> {
+                text.parse().map(Self)
             }
         }
 
@@ -70,6 +83,51 @@ impl Offset {
     pub const ZERO: Self = Self(0);
     /// An offset that no log reaches.
     pub const MAX: Self = Self(i64::MAX);
+    /// A lower bound for all offsets, including invalid ones.
+    pub const MIN: Self = Self(i64::MIN);
+
+    /// Advances by `records`, stopping at the bounds. For offsets from untrusted input.
+    #[inline]
+    #[must_use]
+    pub fn saturating_add(self, records: i64) -> Self {
+        Self(self.0.saturating_add(records))
+    }
+
+    /// The distance from `earlier` in records, stopping at the bounds. For offsets from untrusted input.
+    #[inline]
+    pub fn saturating_since(self, earlier: Self) -> i64 {
+        self.0.saturating_sub(earlier.0)
+    }
+}
+
+impl LeaderEpoch {
+    /// The following epoch. It wraps around, as in Kafka.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.wrapping_add(1))
+    }
+}
+
+impl PartitionEpoch {
+    /// The following epoch. It wraps around, as in Kafka.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.wrapping_add(1))
+    }
+}
+
+impl BrokerId {
+    /// Views a list from a message as broker ids, without a copy.
+    #[inline]
+    pub fn list_from_wire(ids: &[i32]) -> &[Self] {
+        Self::wrap_slice(ids)
+    }
+
+    /// Views broker ids as a list for a message, without a copy.
+    #[inline]
+    pub fn list_to_wire(ids: &[Self]) -> &[i32] {
+        Self::peel_slice(ids)
+    }
 }
 
 impl Add<i64> for Offset {
@@ -104,5 +162,37 @@ impl Sub for Offset {
     #[inline]
     fn sub(self, earlier: Self) -> i64 {
         self.0 - earlier.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_wire_values_mean_none() {
+        assert_eq!([-2, -1, 0].map(Offset::from_wire), [None, None, Some(Offset::ZERO)]);
+        assert_eq!([None, Some(BrokerId(0))].map(BrokerId::to_wire), [-1, 0]);
+    }
+
+    #[test]
+    fn values_are_printed_and_parsed_as_plain_integers() {
+        assert_eq!(format!("{:04} {:?}", Offset(42), [BrokerId(1)]), "0042 [1]");
+        assert_eq!("7".parse(), Ok(LeaderEpoch(7)));
+    }
+
+    #[test]
+    fn arithmetic_for_untrusted_values_does_not_overflow() {
+        assert_eq!(Offset::MAX.saturating_add(1), Offset::MAX);
+        assert_eq!(Offset::MAX.saturating_since(Offset::MIN), i64::MAX);
+        assert_eq!(LeaderEpoch(i32::MAX).next(), LeaderEpoch(i32::MIN));
+    }
+
+    #[test]
+    fn broker_lists_are_converted_in_place() {
+        let wire = [3, 1];
+        let ids = BrokerId::list_from_wire(&wire);
+        assert_eq!(ids, [BrokerId(3), BrokerId(1)]);
+        assert!(std::ptr::eq(BrokerId::list_to_wire(ids), &wire[..]));
     }
 }
