@@ -10,6 +10,7 @@ use std::time::Duration;
 use milena_io::{Disk, OpenMode, RealDisk};
 use milena_log::{Log, LogConfig, OpenParams};
 use milena_records::{BatchBuilder, Compressor};
+use milena_types::{LeaderEpoch, Offset};
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -23,21 +24,27 @@ fn main() -> Result<(), Failure> {
         let mut batch = Vec::new();
         builder.finish(&mut Compressor::new(), &mut batch)?;
         let bare = bare_writes(&*disk, dir, &batch, count)?;
-        let params = OpenParams { clean: false, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+        let params = OpenParams {
+            clean: false,
+            recovery_point: Offset(0),
+            log_start_offset: Offset(0),
+            cleaned_to: Offset(0),
+            now_ms: 0,
+        };
         let path = dir.join(format!("bench-{size}"));
         let (mut log, _) = Log::open(Arc::clone(&disk), &path, Arc::new(LogConfig::default()), params)?;
         let begun = cpu()?;
         for _ in 0..count {
-            log.append(&mut [&mut batch], &[], 0, 0)?;
+            log.append(&mut [&mut batch], &[], LeaderEpoch(0), 0)?;
         }
         let append = cpu()? - begun;
         println!("{} B batches: append {}, bare pwritev {}", batch.len(), each(append, count), each(bare, count));
         let end = log.log_end_offset();
-        read(&log, "at the log end", count, |_| (end - 1, end))?;
-        read(&log, "a few appends behind", count, |at| (end - 100 - at as i64 % 400, end))?;
-        let spread = |at: usize| (at as i64 * 7919) % end;
-        read(&log, "anywhere", count, |at| (spread(at), end))?;
-        read(&log, "anywhere below a high watermark", count, |at| (spread(at), end - 1))?;
+        read(&log, "at the log end", count, |_| ((end - 1).0, end.0))?;
+        read(&log, "a few appends behind", count, |at| ((end - 100 - at as i64 % 400).0, end.0))?;
+        let spread = |at: usize| (at as i64 * 7919) % end.0;
+        read(&log, "anywhere", count, |at| (spread(at), end.0))?;
+        read(&log, "anywhere below a high watermark", count, |at| (spread(at), (end - 1).0))?;
         log.delete()?;
     }
     Ok(())
@@ -66,13 +73,13 @@ fn bare_writes(disk: &dyn Disk, dir: &Path, batch: &[u8], count: usize) -> Resul
     Ok(time)
 }
 
-fn read(log: &Log, what: &str, count: usize, range: impl Fn(usize) -> (i64, i64)) -> Result<(), Failure> {
+fn read(log: &Log, description: &str, count: usize, range: impl Fn(usize) -> (i64, i64)) -> Result<(), Failure> {
     let begun = cpu()?;
     for at in 0..count {
         let (offset, end) = range(at);
-        let slice = log.read(offset, 1 << 20, end, true)?;
+        let slice = log.read(Offset(offset), 1 << 20, Offset(end), true)?;
         assert!(slice.is_some_and(|slice| slice.len > 0) || offset >= end);
     }
-    println!("    read {what}: {}", each(cpu()? - begun, count));
+    println!("    read {description}: {}", each(cpu()? - begun, count));
     Ok(())
 }

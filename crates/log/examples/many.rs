@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use milena_io::{Disk, RealDisk};
-use milena_log::{Checkpoint, Log, LogConfig, LogDirectory, Offsets, OpenParams};
+use milena_log::{Checkpoint, CheckpointOffsets, Log, LogConfig, LogDirectory, OpenParams};
 use milena_records::{BatchBuilder, Compressor};
+use milena_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -22,18 +23,24 @@ fn main() -> Result<(), Failure> {
 /// Creates partitions of ten batches each and closes them cleanly.
 fn make(directory: &LogDirectory, count: i32) -> Result<(), Failure> {
     let config = Arc::new(LogConfig::default());
-    let mut points = Offsets::default();
+    let mut points = CheckpointOffsets::default();
     let mut logs = Vec::new();
     for partition in 0..count {
         let dir = directory.path().join(format!("topic-{partition}"));
-        let params = OpenParams { clean: false, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+        let params = OpenParams {
+            clean: false,
+            recovery_point: Offset(0),
+            log_start_offset: Offset(0),
+            cleaned_to: Offset(0),
+            now_ms: 0,
+        };
         let (mut log, _) = Log::open(Arc::clone(directory.disk()), &dir, Arc::clone(&config), params)?;
         for at in 0..10 {
             let mut builder = BatchBuilder::new();
             builder.push(at, None, Some(&[7; 1000]), &[]);
             let mut bytes = Vec::new();
             builder.finish(&mut Compressor::new(), &mut bytes)?;
-            log.append(&mut [&mut bytes], &[], 0, 0)?;
+            log.append(&mut [&mut bytes], &[], LeaderEpoch(0), 0)?;
         }
         points.insert("topic", partition, log.log_end_offset());
         logs.push(log);
@@ -42,7 +49,7 @@ fn make(directory: &LogDirectory, count: i32) -> Result<(), Failure> {
     directory.close_logs(&mut logs)?;
     println!("{count} changed logs closed in {:?}", begun.elapsed());
     directory.write_checkpoint(Checkpoint::RecoveryPoint, &points)?;
-    Ok(directory.write_clean_marker(1)?)
+    Ok(directory.write_clean_marker(Some(BrokerEpoch(1)))?)
 }
 
 fn open(directory: &LogDirectory) -> Result<(), Failure> {
@@ -54,8 +61,9 @@ fn open(directory: &LogDirectory) -> Result<(), Failure> {
     let clean = disk.metadata(&directory.path().join(".kafka_cleanshutdown"))?.is_some();
     let mut logs = Vec::new();
     for found in directory.partitions()? {
-        let recovery_point = points.get(&found.name.topic, found.name.partition).unwrap_or(0);
-        let params = OpenParams { clean, recovery_point, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+        let recovery_point = points.get(&found.name.topic, found.name.partition).unwrap_or(Offset(0));
+        let params =
+            OpenParams { clean, recovery_point, log_start_offset: Offset(0), cleaned_to: Offset(0), now_ms: 0 };
         let path: PathBuf = found.path;
         logs.push(Log::open(Arc::clone(&disk), &path, Arc::clone(&config), params)?.0);
     }

@@ -11,6 +11,7 @@ use std::time::Instant;
 use milena_io::RealDisk;
 use milena_log::{Log, LogConfig, OpenParams};
 use milena_records::{BatchBuilder, Compression, Compressor, batches};
+use milena_types::{LeaderEpoch, Offset};
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -27,7 +28,13 @@ fn main() -> Result<(), Failure> {
 }
 
 fn params(clean: bool, recovery_point: i64) -> OpenParams {
-    OpenParams { clean, recovery_point, log_start_offset: 0, cleaned_to: 0, now_ms: 0 }
+    OpenParams {
+        clean,
+        recovery_point: Offset(recovery_point),
+        log_start_offset: Offset(0),
+        cleaned_to: Offset(0),
+        now_ms: 0,
+    }
 }
 
 fn make(dir: &Path, count: i64, segment_bytes: u64, crash: bool) -> Result<(), Failure> {
@@ -44,7 +51,7 @@ fn make(dir: &Path, count: i64, segment_bytes: u64, crash: bool) -> Result<(), F
         }
         let mut bytes = Vec::new();
         builder.finish(&mut compressor, &mut bytes)?;
-        log.append(&mut [&mut bytes], &[], (at * 3 / count) as i32, 0)?;
+        log.append(&mut [&mut bytes], &[], LeaderEpoch((at * 3 / count) as i32), 0)?;
     }
     if !crash {
         log.close()?;
@@ -65,12 +72,12 @@ fn open(dir: &Path, clean: bool, recovery_point: i64) -> Result<(), Failure> {
     let opened = begun.elapsed();
     let (mut offset, mut count) = (log.log_start_offset(), 0u64);
     let mut bytes = Vec::new();
-    while let Some(slice) = log.read(offset, 1 << 20, i64::MAX, true)? {
+    while let Some(slice) = log.read(offset, 1 << 20, Offset::MAX, true)? {
         bytes.resize(slice.len, 0);
         slice.file.read_at(&mut bytes, slice.position)?;
         for batch in batches(&bytes).map_while(Result::ok) {
             batch.verify_crc()?;
-            (offset, count) = (batch.next_offset(), count + 1);
+            (offset, count) = (Offset(batch.next_offset()), count + 1);
         }
     }
     println!("{recovery:?} in {opened:?}");

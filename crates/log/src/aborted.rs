@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use milena_types::Offset;
+
 use crate::error::{IoContext, Result};
 use crate::index::{Index, IndexEntry};
 use crate::names::{PartitionFiles, TXN_INDEX};
@@ -14,11 +16,11 @@ pub struct AbortedTxn {
     /// The producer whose records must be skipped.
     pub producer_id: i64,
     /// Offset of its first record.
-    pub first_offset: i64,
+    pub first_offset: Offset,
     /// Offset of its marker.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// The last stable offset after its marker.
-    pub last_stable_offset: i64,
+    pub last_stable_offset: Offset,
 }
 
 impl fmt::Display for AbortedTxn {
@@ -35,35 +37,35 @@ impl IndexEntry for AbortedTxn {
     const SIZE: usize = 34;
     const SUFFIX: &'static str = TXN_INDEX;
 
-    fn encode(&self, _base_offset: i64, out: &mut Vec<u8>) {
+    fn encode(&self, _base_offset: Offset, out: &mut Vec<u8>) {
         out.extend(VERSION.to_be_bytes());
-        for number in [self.producer_id, self.first_offset, self.last_offset, self.last_stable_offset] {
+        for number in [self.producer_id, self.first_offset.0, self.last_offset.0, self.last_stable_offset.0] {
             out.extend(number.to_be_bytes());
         }
     }
 
     /// An entry of an unknown version decodes to one that fails [`is_valid`](AbortedTxn::is_valid).
-    fn decode(_base_offset: i64, bytes: &[u8]) -> Self {
+    fn decode(_base_offset: Offset, bytes: &[u8]) -> Self {
         let known = i16::from_be_bytes(field(bytes, 0)) == VERSION;
         let number = |at| i64::from_be_bytes(field(bytes, at));
         Self {
             producer_id: if known { number(2) } else { -1 },
-            first_offset: number(10),
-            last_offset: number(18),
-            last_stable_offset: number(26),
+            first_offset: Offset(number(10)),
+            last_offset: Offset(number(18)),
+            last_stable_offset: Offset(number(26)),
         }
     }
 
-    fn offset(&self) -> i64 {
+    fn offset(&self) -> Offset {
         self.last_offset
     }
 }
 
 impl AbortedTxn {
     /// Whether this entry is valid after one with last offset `previous`, in a segment that ends at `end`.
-    pub(crate) fn is_valid(&self, previous: i64, end: i64) -> bool {
-        let began = self.producer_id >= 0 && (0..self.last_offset).contains(&self.first_offset);
-        let stable = (0..=self.last_offset.saturating_add(1)).contains(&self.last_stable_offset);
+    pub(crate) fn is_valid(&self, previous: Offset, end: Offset) -> bool {
+        let began = self.producer_id >= 0 && (Offset::ZERO..self.last_offset).contains(&self.first_offset);
+        let stable = (Offset::ZERO..=self.last_offset.saturating_add(1)).contains(&self.last_stable_offset);
         began && stable && previous < self.last_offset && self.last_offset < end
     }
 }
@@ -71,7 +73,7 @@ impl AbortedTxn {
 impl Index<AbortedTxn> {
     /// Loads and validates the index; `None` if an entry is invalid. `end` is the next segment's base offset or the log
     /// end offset.
-    pub(crate) fn load_valid(files: &PartitionFiles, base_offset: i64, end: i64) -> Result<Option<Self>> {
+    pub(crate) fn load_valid(files: &PartitionFiles, base_offset: Offset, end: Offset) -> Result<Option<Self>> {
         let index = Self::load(files, base_offset)?;
         let len = index
             .file(files)?
@@ -92,8 +94,8 @@ impl Index<AbortedTxn> {
     pub(crate) fn collect(
         &self,
         files: &PartitionFiles,
-        from: i64,
-        upper: i64,
+        from: Offset,
+        upper: Offset,
         found: &mut Vec<AbortedTxn>,
     ) -> Result<bool> {
         let mut more = true;
@@ -124,30 +126,40 @@ mod tests {
         for number in [1000i64, 4, 9, 10] {
             kafkas.extend(number.to_be_bytes());
         }
-        let entry = AbortedTxn { producer_id: 1000, first_offset: 4, last_offset: 9, last_stable_offset: 10 };
-        assert_eq!(AbortedTxn::decode(0, &kafkas), entry);
+        let entry = AbortedTxn {
+            producer_id: 1000,
+            first_offset: Offset(4),
+            last_offset: Offset(9),
+            last_stable_offset: Offset(10),
+        };
+        assert_eq!(AbortedTxn::decode(Offset(0), &kafkas), entry);
         let mut written = Vec::new();
-        entry.encode(0, &mut written);
+        entry.encode(Offset(0), &mut written);
         assert_eq!((written.len(), written), (AbortedTxn::SIZE, kafkas));
     }
 
     #[test]
     fn zeroed_and_inconsistent_entries_are_invalid() {
-        let valid = AbortedTxn { producer_id: 7, first_offset: 4, last_offset: 9, last_stable_offset: 3 };
-        assert!(valid.is_valid(8, 10));
-        assert!(!valid.is_valid(9, 10), "it does not follow the previous entry");
-        assert!(!valid.is_valid(8, 9), "it ends after the segment");
+        let valid = AbortedTxn {
+            producer_id: 7,
+            first_offset: Offset(4),
+            last_offset: Offset(9),
+            last_stable_offset: Offset(3),
+        };
+        assert!(valid.is_valid(Offset(8), Offset(10)));
+        assert!(!valid.is_valid(Offset(9), Offset(10)), "it does not follow the previous entry");
+        assert!(!valid.is_valid(Offset(8), Offset(9)), "it ends after the segment");
         let broken = [
             AbortedTxn { producer_id: -1, ..valid },
-            AbortedTxn { first_offset: 9, ..valid },
-            AbortedTxn { first_offset: -1, ..valid },
-            AbortedTxn { last_stable_offset: 11, ..valid },
-            AbortedTxn { last_stable_offset: -1, ..valid },
-            AbortedTxn::decode(0, &[0; 34]),
-            AbortedTxn::decode(0, &[1; 34]),
+            AbortedTxn { first_offset: Offset(9), ..valid },
+            AbortedTxn { first_offset: Offset(-1), ..valid },
+            AbortedTxn { last_stable_offset: Offset(11), ..valid },
+            AbortedTxn { last_stable_offset: Offset(-1), ..valid },
+            AbortedTxn::decode(Offset(0), &[0; 34]),
+            AbortedTxn::decode(Offset(0), &[1; 34]),
         ];
         for entry in broken {
-            assert!(!entry.is_valid(-1, 10), "{entry:?}");
+            assert!(!entry.is_valid(Offset(-1), Offset(10)), "{entry:?}");
         }
     }
 }

@@ -14,9 +14,10 @@ mod transactions;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use milena_records::{AnyBatch, Batch, BatchError, BuildError, RecordError, any_batches};
+use milena_types::Offset;
 use parking_lot::Mutex;
 
 use filter::{Kept, Rules, Scratch, control_kind};
@@ -26,7 +27,7 @@ use transactions::Transactions;
 
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError};
-use crate::log::{Log, LogVersion, LogView, SegmentSizes, Source, Target, look};
+use crate::log::{Log, LogVersion, LogView, SegmentSizes, Source, Target, read_optimistically};
 
 /// Minimum buffer size: it must hold a batch header.
 const MIN_BUFFER_BYTES: usize = 4 << 10;
@@ -47,11 +48,11 @@ pub struct CleanerConfig {
 
 /// The range and parameters of one cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Task {
+pub struct CleanTask {
     /// First offset that was not cleaned yet.
-    pub first_dirty: i64,
+    pub first_dirty: Offset,
     /// Base offset of the first segment that must not be touched; from [`Log::cleanable`].
-    pub end: i64,
+    pub end: Offset,
     /// Wall clock, ms since 1970.
     pub now_ms: i64,
     /// `delete.retention.ms`: how long tombstones and markers are kept after the cleaner first sees them, ms.
@@ -61,12 +62,15 @@ pub struct Task {
 }
 
 /// The broker's side of a cleaning.
-pub trait Host {
+pub trait CleanerHost {
     /// Reports `bytes` read or written and blocks as long as throttling requires. Returns false to abort the cleaning.
     fn should_continue(&mut self, bytes: u64) -> bool;
 
     /// The high watermark of the log: the batch that ends there keeps its header.
-    fn high_watermark(&self) -> i64;
+    fn high_watermark(&self) -> Offset;
+
+    /// The time since any fixed moment, for the durations in [`CleanStats`].
+    fn monotonic_time(&self) -> Duration;
 
     /// Schedules replaced files for deletion after `file.delete.delay.ms`.
     fn remove_later(&mut self, files: Vec<PathBuf>);
@@ -74,7 +78,7 @@ pub trait Host {
 
 /// Statistics of a cleaning.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Stats {
+pub struct CleanStats {
     /// Bytes read for the map.
     pub map_bytes_read: u64,
     /// Records and markers read for the map.
@@ -101,9 +105,9 @@ pub struct Stats {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cleaned {
     /// The new first dirty offset, for `cleaner-offset-checkpoint`.
-    pub end: i64,
+    pub end: Offset,
     /// Statistics of this cleaning.
-    pub stats: Stats,
+    pub stats: CleanStats,
 }
 
 /// Why a cleaning ended early. Segments already swapped in remain.
@@ -111,12 +115,12 @@ pub struct Cleaned {
 pub enum CleanError {
     /// Aborted by the host or by a change to the log. The cleaning can be retried.
     #[error("the cleaning was aborted")]
-    GivenUp,
+    Aborted,
     /// Not even one batch's keys fit into the map.
     #[error("the keys of the batch after offset {offset} do not fit into log.cleaner.dedupe.buffer.size")]
     MapTooSmall {
         /// Where the dirty section begins.
-        offset: i64,
+        offset: Offset,
     },
     /// File corruption or a disk failure.
     #[error(transparent)]
@@ -154,23 +158,23 @@ enum Piece {
 /// The state of one cleaning, carried across segments.
 struct Round<'c> {
     log: &'c Mutex<Log>,
-    task: Task,
-    host: &'c mut dyn Host,
+    task: CleanTask,
+    host: &'c mut dyn CleanerHost,
     version: &'c LogVersion,
     map: OffsetMap,
     transactions: Transactions,
     /// Tombstones of formats 0 and 1 have no delete horizon. They stay if their segment was modified after this, ms since 1970.
     legacy_horizon_ms: i64,
-    stats: Stats,
+    stats: CleanStats,
 }
 
 impl Round<'_> {
     fn should_continue(&mut self, bytes: usize) -> Result<(), CleanError> {
-        if self.host.should_continue(bytes as u64) { Ok(()) } else { Err(CleanError::GivenUp) }
+        if self.host.should_continue(bytes as u64) { Ok(()) } else { Err(CleanError::Aborted) }
     }
 
-    fn source(&self, base_offset: i64) -> Result<Source, CleanError> {
-        self.log.lock().source(self.version, base_offset)?.ok_or(CleanError::GivenUp)
+    fn source(&self, base_offset: Offset) -> Result<Source, CleanError> {
+        self.log.lock().source(self.version, base_offset)?.ok_or(CleanError::Aborted)
     }
 
     /// Modification time of a segment's file, ms since 1970.
@@ -180,11 +184,12 @@ impl Round<'_> {
     }
 
     /// Opens a segment at the start of its dirty part.
-    fn dirty_source(&self, base_offset: i64) -> Result<Source, CleanError> {
+    fn dirty_source(&self, base_offset: Offset) -> Result<Source, CleanError> {
         let mut source = self.source(base_offset)?;
-        let Task { first_dirty, end, .. } = self.task;
+        let CleanTask { first_dirty, end, .. } = self.task;
         if first_dirty > base_offset {
-            source.position = look(self.log, |log| log.view_below(end), |view| view.position_of(first_dirty)).0?;
+            source.position =
+                read_optimistically(self.log, |log| log.view_below(end), |view| view.position_of(first_dirty)).0?;
         }
         Ok(source)
     }
@@ -205,27 +210,31 @@ impl Cleaner {
     /// Cleans a log. Holds its lock only briefly, to open, create and swap files.
     ///
     /// # Errors
-    /// [`CleanError`]. If the log was truncated, closed or lost segments meanwhile, [`CleanError::GivenUp`] replaces
+    /// [`CleanError`]. If the log was truncated, closed or lost segments meanwhile, [`CleanError::Aborted`] replaces
     /// any other error.
-    pub fn clean(&mut self, log: &Mutex<Log>, task: Task, host: &mut dyn Host) -> Result<Cleaned, CleanError> {
+    pub fn clean(
+        &mut self,
+        log: &Mutex<Log>,
+        task: CleanTask,
+        host: &mut dyn CleanerHost,
+    ) -> Result<Cleaned, CleanError> {
         let version = log.lock().version();
         let cleaned = self.clean_version(log, task, host, &version);
         self.chunk = Vec::new();
         self.rewritten = Vec::new();
-        cleaned.map_err(|error| if log.lock().is_version(&version) { error } else { CleanError::GivenUp })
+        cleaned.map_err(|error| if log.lock().is_version(&version) { error } else { CleanError::Aborted })
     }
 
     fn clean_version(
         &mut self,
         log: &Mutex<Log>,
-        task: Task,
-        host: &mut dyn Host,
+        task: CleanTask,
+        host: &mut dyn CleanerHost,
         version: &LogVersion,
     ) -> Result<Cleaned, CleanError> {
-        #[expect(clippy::disallowed_methods, reason = "the duration is only reported")]
-        let begun = Instant::now();
+        let begun = host.monotonic_time();
         let config = std::sync::Arc::clone(log.lock().config());
-        let segments = look(log, |log| log.view_below(task.end), LogView::sizes).0?;
+        let segments = read_optimistically(log, |log| log.view_below(task.end), LogView::sizes).0?;
         let first = segments.partition_point(|segment| segment.base_offset <= task.first_dirty).saturating_sub(1);
         let mut round = Round {
             log,
@@ -235,7 +244,7 @@ impl Cleaner {
             map: OffsetMap::new(task.first_dirty, self.config.map_bytes, self.config.load_factor),
             transactions: Transactions::new(aborted_between(log, task.first_dirty, task.end)?),
             legacy_horizon_ms: i64::MIN,
-            stats: Stats::default(),
+            stats: CleanStats::default(),
         };
         if let Some(last_clean) = segments.iter().rfind(|segment| segment.base_offset < task.first_dirty) {
             let modified_ms = round.modified_ms(&round.source(last_clean.base_offset)?)?;
@@ -244,7 +253,7 @@ impl Cleaner {
         self.chunk = vec![0; self.config.buffer_bytes.max(MIN_BUFFER_BYTES)];
         self.scratch.decompressor.set_max_record_size(task.max_record_bytes);
         self.build_map(&mut round, &segments[first..])?;
-        round.stats.map_time = begun.elapsed();
+        round.stats.map_time = round.host.monotonic_time().saturating_sub(begun);
         round.stats.map_utilization = round.map.utilization();
         let end = round.map.latest_offset() + 1;
         if end <= task.first_dirty && task.first_dirty < task.end {
@@ -258,7 +267,7 @@ impl Cleaner {
         for group in group(&segments[..reached], config.segment_bytes, config.segment_index_bytes, task.end) {
             self.clean_group(&mut round, group)?;
         }
-        round.stats.time = begun.elapsed();
+        round.stats.time = round.host.monotonic_time().saturating_sub(begun);
         Ok(Cleaned { end, stats: round.stats })
     }
 
@@ -295,13 +304,13 @@ impl Cleaner {
     fn clean_group(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
         let base_offset = group[0].base_offset;
         let target = round.log.lock().create_target(round.version, base_offset)?;
-        let mut target = target.ok_or(CleanError::GivenUp)?;
+        let mut target = target.ok_or(CleanError::Aborted)?;
         let written = self.write_group(round, group, &mut target);
         let swapped = written.and_then(|()| {
             let mut deleted = Vec::new();
             let swapped = round.log.lock().swap_in(round.version, &target, group, &mut deleted);
             round.host.remove_later(deleted);
-            if swapped? { Ok(()) } else { Err(CleanError::GivenUp) }
+            if swapped? { Ok(()) } else { Err(CleanError::Aborted) }
         });
         if swapped.is_err() {
             round.log.lock().discard_target(round.version, &target);
@@ -402,8 +411,8 @@ impl Cleaner {
 }
 
 /// The aborted transactions that overlap an offset range, and possibly others. Their markers are at or above `start`.
-fn aborted_between(log: &Mutex<Log>, start: i64, end: i64) -> crate::Result<Vec<AbortedTxn>> {
-    look(log, |log| log.view_of_aborted_from(start), |view| view.aborted_between(start, end)).0
+fn aborted_between(log: &Mutex<Log>, start: Offset, end: Offset) -> crate::Result<Vec<AbortedTxn>> {
+    read_optimistically(log, |log| log.view_of_aborted_from(start), |view| view.aborted_between(start, end)).0
 }
 
 /// Adds a piece, merging it with the previous one if they are adjacent.
@@ -431,8 +440,8 @@ fn map_batch(round: &mut Round<'_>, scratch: &mut Scratch, batch: &Batch<'_>) ->
             return Ok(false);
         }
     }
-    if batch.last_offset() >= round.task.first_dirty {
-        round.map.cover(batch.last_offset());
+    if Offset(batch.last_offset()) >= round.task.first_dirty {
+        round.map.cover(Offset(batch.last_offset()));
     }
     Ok(true)
 }

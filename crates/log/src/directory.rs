@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_io::{Disk, DiskLock};
+use milena_types::{BrokerEpoch, Offset};
 use parking_lot::Mutex;
 
 use crate::error::{IoContext, LogError, Result};
@@ -51,16 +52,16 @@ impl Checkpoint {
 
 /// Offsets by partition: the content of a checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Offsets(BTreeMap<String, BTreeMap<i32, i64>>);
+pub struct CheckpointOffsets(BTreeMap<String, BTreeMap<i32, Offset>>);
 
-impl Offsets {
+impl CheckpointOffsets {
     /// The offset of a partition.
-    pub fn get(&self, topic: &str, partition: i32) -> Option<i64> {
+    pub fn get(&self, topic: &str, partition: i32) -> Option<Offset> {
         self.0.get(topic)?.get(&partition).copied()
     }
 
     /// Sets the offset of a partition.
-    pub fn insert(&mut self, topic: &str, partition: i32, offset: i64) {
+    pub fn insert(&mut self, topic: &str, partition: i32, offset: Offset) {
         match self.0.get_mut(topic) {
             Some(partitions) => partitions.insert(partition, offset),
             None => self.0.entry(topic.to_owned()).or_default().insert(partition, offset),
@@ -68,23 +69,23 @@ impl Offsets {
     }
 
     /// Removes the offset of a partition, and returns it.
-    pub fn remove(&mut self, topic: &str, partition: i32) -> Option<i64> {
+    pub fn remove(&mut self, topic: &str, partition: i32) -> Option<Offset> {
         self.0.get_mut(topic)?.remove(&partition)
     }
 
     /// Topic, partition and offset, sorted.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, i32, i64)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, i32, Offset)> {
         self.0.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(move |(partition, offset)| (topic.as_str(), *partition, *offset))
         })
     }
 
-    fn parse(path: &Path, text: &str) -> Result<Offsets> {
+    fn parse(path: &Path, text: &str) -> Result<CheckpointOffsets> {
         let entries = parse_checkpoint(path, text, |fields| {
             let &[topic, partition, offset] = fields else { return None };
             Some((topic.to_owned(), partition.parse().ok()?, offset.parse().ok()?))
         })?;
-        let mut offsets = Offsets::default();
+        let mut offsets = CheckpointOffsets::default();
         for (topic, partition, offset) in entries {
             offsets.insert(&topic, partition, offset);
         }
@@ -101,8 +102,8 @@ impl Offsets {
 /// The content of a clean-shutdown marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanMarker {
-    /// Epoch of the broker that shut down; -1 if the file has none.
-    pub broker_epoch: i64,
+    /// Epoch of the broker that shut down, if the file has one.
+    pub broker_epoch: Option<BrokerEpoch>,
 }
 
 /// A partition's directory.
@@ -186,14 +187,15 @@ impl LogDirectory {
         let Some(bytes) = read_file(&*self.disk, &path)? else { return Ok(None) };
         self.disk.remove_file(&path).context("removing", &path)?;
         self.disk.sync_dir(&self.path).context("syncing", &self.path)?;
-        Ok(Some(CleanMarker { broker_epoch: broker_epoch(&bytes).unwrap_or(-1) }))
+        Ok(Some(CleanMarker { broker_epoch: broker_epoch(&bytes).and_then(BrokerEpoch::from_wire) }))
     }
 
     /// Writes the clean-shutdown marker. Every log must be closed and every checkpoint written before.
     ///
     /// # Errors
     /// [`LogError::Io`].
-    pub fn write_clean_marker(&self, broker_epoch: i64) -> Result<()> {
+    pub fn write_clean_marker(&self, broker_epoch: Option<BrokerEpoch>) -> Result<()> {
+        let broker_epoch = BrokerEpoch::to_wire(broker_epoch);
         let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
         replace_file(&*self.disk, &self.path.join(CLEAN_MARKER), content.as_bytes())
     }
@@ -202,16 +204,17 @@ impl LogDirectory {
     ///
     /// # Errors
     /// [`LogError::BadFile`], [`LogError::Io`]. At startup, Kafka continues with an empty checkpoint.
-    pub fn read_checkpoint(&self, checkpoint: Checkpoint) -> Result<Offsets> {
+    pub fn read_checkpoint(&self, checkpoint: Checkpoint) -> Result<CheckpointOffsets> {
         let path = self.path.join(checkpoint.file_name());
-        read_text(&*self.disk, &path)?.map_or(Ok(Offsets::default()), |text| Offsets::parse(&path, &text))
+        read_text(&*self.disk, &path)?
+            .map_or(Ok(CheckpointOffsets::default()), |text| CheckpointOffsets::parse(&path, &text))
     }
 
     /// Replaces a checkpoint.
     ///
     /// # Errors
     /// [`LogError::Io`].
-    pub fn write_checkpoint(&self, checkpoint: Checkpoint, offsets: &Offsets) -> Result<()> {
+    pub fn write_checkpoint(&self, checkpoint: Checkpoint, offsets: &CheckpointOffsets) -> Result<()> {
         replace_file(&*self.disk, &self.path.join(checkpoint.file_name()), offsets.format().as_bytes())
     }
 

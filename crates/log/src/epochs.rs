@@ -5,31 +5,30 @@
 
 use std::path::Path;
 
+use milena_types::{LeaderEpoch, Offset};
+
 use crate::error::Result;
 use crate::text::{format_checkpoint, parse_checkpoint};
+
+/// The epoch in a request that has none.
+const UNDEFINED_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 
 /// The result of an end-offset lookup for a leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest known epoch not above the requested one, or the requested one if it is older than all; -1 if
-    /// undefined.
-    pub epoch: i32,
-    /// First offset after that epoch; -1 when undefined.
-    pub end_offset: i64,
-}
-
-impl EpochEnd {
-    /// The epoch is unknown here, or newer than all that are known.
-    pub const UNDEFINED: EpochEnd = EpochEnd { epoch: -1, end_offset: -1 };
+    /// The largest known epoch not above the requested one, or the requested one if it is older than all.
+    pub epoch: LeaderEpoch,
+    /// First offset after that epoch.
+    pub end_offset: Offset,
 }
 
 /// A leader epoch and its first offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
     /// The epoch.
-    pub epoch: i32,
+    pub epoch: LeaderEpoch,
     /// Offset of its first record.
-    pub start_offset: i64,
+    pub start_offset: Offset,
 }
 
 /// Epochs and start offsets, both strictly increasing.
@@ -74,13 +73,13 @@ impl EpochCache {
         self.version = 0;
     }
 
-    pub(crate) fn latest(&self) -> Option<i32> {
+    pub(crate) fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
     /// Records that `epoch` starts at `start_offset`, removing conflicting entries.
-    pub(crate) fn assign(&mut self, epoch: i32, start_offset: i64) {
-        if epoch < 0 || start_offset < 0 {
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
+        if epoch < LeaderEpoch(0) || start_offset < Offset::ZERO {
             return;
         }
         if let Some(last) = self.entries.last()
@@ -94,6 +93,13 @@ impl EpochCache {
         self.changed(true);
     }
 
+    /// Records the epoch of a batch that was read from the log, unless a newer or equal epoch is known.
+    pub(crate) fn assign_if_newer(&mut self, epoch: Option<LeaderEpoch>, start_offset: Offset) {
+        if let Some(epoch) = epoch.filter(|epoch| Some(*epoch) > self.latest()) {
+            self.assign(epoch, start_offset);
+        }
+    }
+
     /// Counts a change, if there was one, and checks that epochs and offsets still increase.
     fn changed(&mut self, changed: bool) {
         self.version += u64::from(changed);
@@ -102,7 +108,7 @@ impl EpochCache {
     }
 
     /// Removes the epochs that start at or above `end_offset`.
-    pub(crate) fn truncate_from_end(&mut self, end_offset: i64) {
+    pub(crate) fn truncate_from_end(&mut self, end_offset: Offset) {
         let keep = self.entries.partition_point(|entry| entry.start_offset < end_offset);
         if keep < self.entries.len() {
             self.entries.truncate(keep);
@@ -111,7 +117,7 @@ impl EpochCache {
     }
 
     /// Removes the epochs that end at or below `start_offset`. The epoch that contains it now starts there.
-    pub(crate) fn truncate_from_start(&mut self, start_offset: i64) {
+    pub(crate) fn truncate_from_start(&mut self, start_offset: Offset) {
         let below = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(holder) = below.checked_sub(1) else { return };
         let changed = holder > 0 || self.entries[holder].start_offset != start_offset;
@@ -126,23 +132,23 @@ impl EpochCache {
     }
 
     /// The epoch that wrote `offset`.
-    pub(crate) fn epoch_of(&self, offset: i64) -> Option<i32> {
+    pub(crate) fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).map(|at| self.entries[at].epoch)
     }
 
-    /// The end offset of `epoch`, as a leader reports it.
-    pub(crate) fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> EpochEnd {
-        if epoch == EpochEnd::UNDEFINED.epoch {
-            return EpochEnd::UNDEFINED;
+    /// The end offset of `epoch`, as a leader reports it. `None` if the epoch is -1 or newer than all known ones.
+    pub(crate) fn end_offset_for(&self, epoch: LeaderEpoch, log_end_offset: Offset) -> Option<EpochEnd> {
+        if epoch == UNDEFINED_EPOCH {
+            return None;
         }
         if self.latest() == Some(epoch) {
-            return EpochEnd { epoch, end_offset: log_end_offset };
+            return Some(EpochEnd { epoch, end_offset: log_end_offset });
         }
         let higher = self.entries.partition_point(|entry| entry.epoch <= epoch);
-        let Some(next) = self.entries.get(higher) else { return EpochEnd::UNDEFINED };
+        let next = self.entries.get(higher)?;
         let floor = higher.checked_sub(1).map_or(epoch, |at| self.entries[at].epoch);
-        EpochEnd { epoch: floor, end_offset: next.start_offset }
+        Some(EpochEnd { epoch: floor, end_offset: next.start_offset })
     }
 }
 
@@ -153,48 +159,50 @@ mod tests {
     fn cache(entries: &[(i32, i64)]) -> EpochCache {
         let mut cache = EpochCache::default();
         for &(epoch, start_offset) in entries {
-            cache.assign(epoch, start_offset);
+            cache.assign(LeaderEpoch(epoch), Offset(start_offset));
         }
         cache
     }
 
     fn pairs(cache: &EpochCache) -> Vec<(i32, i64)> {
-        cache.entries.iter().map(|entry| (entry.epoch, entry.start_offset)).collect()
+        cache.entries.iter().map(|entry| (entry.epoch.0, entry.start_offset.0)).collect()
     }
 
     #[test]
     fn an_epoch_ends_where_the_next_one_begins() {
         let cache = cache(&[(2, 10), (4, 20), (7, 30)]);
         let end = |epoch| {
-            let end = cache.end_offset_for(epoch, 44);
-            (end.epoch, end.end_offset)
+            cache.end_offset_for(LeaderEpoch(epoch), Offset(44)).map_or((-1, -1), |end| (end.epoch.0, end.end_offset.0))
         };
         assert_eq!([end(-1), end(1), end(2), end(3)], [(-1, -1), (1, 10), (2, 20), (2, 20)]);
         assert_eq!([end(4), end(6), end(7), end(8)], [(4, 30), (4, 30), (7, 44), (-1, -1)]);
-        assert_eq!(EpochCache::default().end_offset_for(0, 5), EpochEnd::UNDEFINED);
+        assert_eq!(EpochCache::default().end_offset_for(LeaderEpoch(0), Offset(5)), None);
     }
 
     #[test]
     fn assigning_drops_what_contradicts_it_and_repeats_change_nothing() {
         let mut cache = cache(&[(1, 0), (2, 10), (3, 20)]);
         let version = cache.version();
-        cache.assign(3, 25);
+        cache.assign(LeaderEpoch(3), Offset(25));
         assert_eq!(cache.version(), version);
-        cache.assign(4, 10);
+        cache.assign(LeaderEpoch(4), Offset(10));
         assert_eq!(pairs(&cache), [(1, 0), (4, 10)]);
-        cache.assign(3, 15);
+        cache.assign(LeaderEpoch(3), Offset(15));
         assert_eq!(pairs(&cache), [(1, 0), (3, 15)]);
-        cache.assign(-1, 16);
+        cache.assign(LeaderEpoch(-1), Offset(16));
         assert_eq!(pairs(&cache), [(1, 0), (3, 15)]);
     }
 
     #[test]
     fn truncation_keeps_the_epochs_of_the_offsets_that_stay() {
         let mut cache = cache(&[(1, 0), (2, 10), (3, 20)]);
-        cache.truncate_from_end(20);
+        cache.truncate_from_end(Offset(20));
         assert_eq!(pairs(&cache), [(1, 0), (2, 10)]);
-        cache.truncate_from_start(12);
-        assert_eq!((pairs(&cache), cache.epoch_of(12), cache.epoch_of(11)), (vec![(2, 12)], Some(2), None));
+        cache.truncate_from_start(Offset(12));
+        assert_eq!(
+            (pairs(&cache), cache.epoch_of(Offset(12)), cache.epoch_of(Offset(11))),
+            (vec![(2, 12)], Some(LeaderEpoch(2)), None)
+        );
     }
 
     #[test]

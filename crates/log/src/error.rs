@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use milena_records::BatchError;
+use milena_types::Offset;
 
 /// An error of a log or of a log directory's files.
 #[derive(Debug, thiserror::Error)]
@@ -12,11 +13,11 @@ pub enum LogError {
     #[error("offset {offset} is outside of the log, which holds {start} to {end} (exclusive)")]
     OffsetOutOfRange {
         /// The requested offset.
-        offset: i64,
+        offset: Offset,
         /// Log start offset.
-        start: i64,
+        start: Offset,
         /// Log end offset.
-        end: i64,
+        end: Offset,
     },
     /// A batch that no segment can hold; nothing was written.
     #[error("a batch of {size} bytes does not fit into a segment of {segment_bytes}")]
@@ -35,11 +36,11 @@ pub enum LogError {
     )]
     OutOfOrder {
         /// First offset of the batch.
-        base_offset: i64,
+        base_offset: Offset,
         /// Last offset of the batch.
-        last_offset: i64,
+        last_offset: Offset,
         /// Log end offset before it.
-        log_end_offset: i64,
+        log_end_offset: Offset,
     },
     /// A log file is corrupt.
     #[error("{} is corrupt at byte {position}: {reason}", path.display())]

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use milena_io::{File, FileExt, OpenMode};
+use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
 use crate::names::{INDEX, PartitionFiles, TIME_INDEX};
@@ -29,18 +30,18 @@ pub(crate) trait IndexEntry: Copy + fmt::Debug + fmt::Display + PartialEq {
     /// Suffix of the file's name.
     const SUFFIX: &'static str;
     /// Appends the `SIZE` bytes.
-    fn encode(&self, base_offset: i64, out: &mut Vec<u8>);
+    fn encode(&self, base_offset: Offset, out: &mut Vec<u8>);
     /// Reads `SIZE` bytes.
-    fn decode(base_offset: i64, bytes: &[u8]) -> Self;
+    fn decode(base_offset: Offset, bytes: &[u8]) -> Self;
     /// Offset of the entry; never decreases within an index.
-    fn offset(&self) -> i64;
+    fn offset(&self) -> Offset;
 }
 
 /// `.index`: the batch with this last offset begins at this position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     /// Last offset of the batch.
-    pub(crate) offset: i64,
+    pub(crate) offset: Offset,
     /// Where the batch begins, bytes.
     pub(crate) position: u64,
 }
@@ -51,7 +52,7 @@ pub(crate) struct TimeEntry {
     /// Largest timestamp so far, ms since 1970; strictly increases.
     pub(crate) timestamp: i64,
     /// Last offset of the first batch with it.
-    pub(crate) offset: i64,
+    pub(crate) offset: Offset,
 }
 
 impl fmt::Display for OffsetEntry {
@@ -70,18 +71,18 @@ impl IndexEntry for OffsetEntry {
     const SIZE: usize = 8;
     const SUFFIX: &'static str = INDEX;
 
-    fn encode(&self, base_offset: i64, out: &mut Vec<u8>) {
+    fn encode(&self, base_offset: Offset, out: &mut Vec<u8>) {
         out.extend(((self.offset - base_offset) as i32).to_be_bytes());
         out.extend((self.position as u32).to_be_bytes());
     }
 
-    fn decode(base_offset: i64, bytes: &[u8]) -> Self {
+    fn decode(base_offset: Offset, bytes: &[u8]) -> Self {
         let relative = u32::from_be_bytes(field(bytes, 0));
         let position = u32::from_be_bytes(field(bytes, 4));
         Self { offset: base_offset.saturating_add(i64::from(relative)), position: u64::from(position) }
     }
 
-    fn offset(&self) -> i64 {
+    fn offset(&self) -> Offset {
         self.offset
     }
 }
@@ -90,17 +91,17 @@ impl IndexEntry for TimeEntry {
     const SIZE: usize = 12;
     const SUFFIX: &'static str = TIME_INDEX;
 
-    fn encode(&self, base_offset: i64, out: &mut Vec<u8>) {
+    fn encode(&self, base_offset: Offset, out: &mut Vec<u8>) {
         out.extend(self.timestamp.to_be_bytes());
         out.extend(((self.offset - base_offset) as i32).to_be_bytes());
     }
 
-    fn decode(base_offset: i64, bytes: &[u8]) -> Self {
+    fn decode(base_offset: Offset, bytes: &[u8]) -> Self {
         let relative = u32::from_be_bytes(field(bytes, 8));
         Self { timestamp: i64::from_be_bytes(field(bytes, 0)), offset: base_offset.saturating_add(i64::from(relative)) }
     }
 
-    fn offset(&self) -> i64 {
+    fn offset(&self) -> Offset {
         self.offset
     }
 }
@@ -108,7 +109,7 @@ impl IndexEntry for TimeEntry {
 /// One index of one segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Index<E> {
-    base_offset: i64,
+    base_offset: Offset,
     file: OnceLock<Arc<dyn File>>,
     /// Entries in the file.
     written: u64,
@@ -124,12 +125,12 @@ impl<E: IndexEntry> Index<E> {
     const WINDOW: u64 = (WINDOW / E::SIZE) as u64;
 
     /// An index without entries and without a file.
-    pub(crate) fn new(base_offset: i64) -> Self {
+    pub(crate) fn new(base_offset: Offset) -> Self {
         Self { base_offset, file: OnceLock::new(), written: 0, pending: Vec::new(), last: None }
     }
 
     /// An empty index. Truncates any existing file.
-    pub(crate) fn reset(files: &PartitionFiles, base_offset: i64) -> Result<Self> {
+    pub(crate) fn reset(files: &PartitionFiles, base_offset: Offset) -> Result<Self> {
         let mut index = Self::new(base_offset);
         index.trim(files)?;
         // Close it: most segments do not need the file again before they roll.
@@ -138,7 +139,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Loads an index from its file, ignoring the zero padding that Kafka preallocates.
-    pub(crate) fn load(files: &PartitionFiles, base_offset: i64) -> Result<Self> {
+    pub(crate) fn load(files: &PartitionFiles, base_offset: Offset) -> Result<Self> {
         let mut index = Self::new(base_offset);
         let path = files.segment_file(base_offset, E::SUFFIX);
         let len = files.disk.metadata(&path).context("checking", &path)?.map_or(0, |found| found.len);
@@ -256,7 +257,7 @@ impl<E: IndexEntry> Index<E> {
     fn search(
         &self,
         files: &PartitionFiles,
-        near: Option<i64>,
+        near: Option<Offset>,
         before: impl Fn(&E) -> bool,
     ) -> Result<(u64, Option<E>)> {
         if self.pending.first().is_some_and(&before) {
@@ -324,12 +325,12 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The last entry at or below `offset`.
-    pub(crate) fn floor(&self, files: &PartitionFiles, offset: i64) -> Result<Option<E>> {
+    pub(crate) fn floor(&self, files: &PartitionFiles, offset: Offset) -> Result<Option<E>> {
         Ok(self.search(files, Some(offset), |entry| entry.offset() <= offset)?.1)
     }
 
     /// Drops the entries at and above `offset`, in the file too.
-    pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: i64) -> Result<()> {
+    pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: Offset) -> Result<()> {
         let (keep, last) = self.search(files, None, |entry| entry.offset() < offset)?;
         self.pending.truncate(keep.saturating_sub(self.written) as usize);
         if keep < self.written {
@@ -342,8 +343,8 @@ impl<E: IndexEntry> Index<E> {
 }
 
 /// The position of `offset` between `from` and `to`, from 0 to 1. A corrupt index can supply arbitrary values.
-fn share(offset: i64, from: i64, to: i64) -> f64 {
-    (offset.saturating_sub(from) as f64 / to.saturating_sub(from).max(1) as f64).clamp(0.0, 1.0)
+fn share(offset: Offset, from: Offset, to: Offset) -> f64 {
+    (offset.saturating_since(from) as f64 / to.saturating_since(from).max(1) as f64).clamp(0.0, 1.0)
 }
 
 #[cfg(test)]
@@ -359,9 +360,9 @@ mod tests {
     /// An index of these offsets relative to [`BASE`], with the last `pending` entries in memory.
     fn index_of(disk: &SimDisk, offsets: &[i64], pending: usize) -> (PartitionFiles, Index<OffsetEntry>) {
         let files = PartitionFiles { disk: Arc::new(disk.clone()), dir: "/".into() };
-        let mut index = Index::new(BASE);
+        let mut index = Index::new(Offset(BASE));
         for (number, offset) in offsets.iter().enumerate() {
-            index.push(OffsetEntry { offset: BASE + offset, position: number as u64 });
+            index.push(OffsetEntry { offset: Offset(BASE + offset), position: number as u64 });
             if number + 1 + pending == offsets.len() {
                 index.write_out(&files).unwrap();
             }
@@ -382,7 +383,7 @@ mod tests {
                 let some = offsets.iter().step_by(47).chain(offsets.iter().rev().take(5));
                 for offset in some.flat_map(|offset| BASE + offset - 1..BASE + offset + 2).chain([i64::MIN, i64::MAX]) {
                     let before = disk.reads();
-                    let found = index.floor(&files, offset).unwrap();
+                    let found = index.floor(&files, Offset(offset)).unwrap();
                     let expected = offsets.partition_point(|other| BASE + other <= offset).checked_sub(1);
                     assert_eq!(found.map(|entry| entry.position as usize), expected);
                     assert!(disk.reads() - before <= max_reads, "{} reads for {offset}", disk.reads() - before);
@@ -398,7 +399,7 @@ mod tests {
         let (files, index) = index_of(&disk, &offsets, 0);
         for offset in BASE - 1..BASE + 5001 {
             let before = disk.reads();
-            index.floor(&files, offset).unwrap();
+            index.floor(&files, Offset(offset)).unwrap();
             assert!(disk.reads() - before <= GUESSES as u64 + 5);
         }
     }
@@ -407,11 +408,11 @@ mod tests {
     fn a_read_does_not_recreate_a_deleted_file() {
         let disk = Arc::new(SimDisk::new(0));
         let files = PartitionFiles { disk: Arc::<SimDisk>::clone(&disk), dir: "/".into() };
-        let mut index = Index::new(0);
-        index.push(OffsetEntry { offset: 3, position: 0 });
+        let mut index = Index::new(Offset(0));
+        index.push(OffsetEntry { offset: Offset(3), position: 0 });
         index.write_out(&files).unwrap();
         index.release();
-        disk.remove_file(&files.segment_file(0, INDEX)).unwrap();
+        disk.remove_file(&files.segment_file(Offset(0), INDEX)).unwrap();
         index.last_where(&files, |_| true).unwrap_err();
         assert_eq!(disk.list(Path::new("/")).unwrap(), []);
     }

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use milena_io::{FileExt, OpenMode};
+use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
 use crate::names::{LOG, PartitionFiles, segment_name};
@@ -14,7 +15,7 @@ use crate::segment::Segment;
 const CHUNK: u64 = 1 << 20;
 
 /// An unused file name for data truncated from `offset` on.
-fn free_name(files: &PartitionFiles, offset: i64) -> Result<PathBuf> {
+fn free_name(files: &PartitionFiles, offset: Offset) -> Result<PathBuf> {
     let mut number = 1;
     loop {
         let path = files.dir.join(segment_name(offset, &format!("{LOG}.{number}.cut")));
@@ -44,7 +45,7 @@ pub(crate) fn keep_tail(
     files: &PartitionFiles,
     segment: &Segment,
     len: u64,
-    end: i64,
+    end: Offset,
     force: bool,
 ) -> Result<Option<PathBuf>> {
     let (from, path) = (segment.size, segment.path(files));

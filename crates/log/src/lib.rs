@@ -44,22 +44,22 @@ mod text;
 mod verify;
 
 pub use aborted::AbortedTxn;
-pub use cleaner::{CleanError, Cleaned, Cleaner, CleanerConfig, Host, Stats as CleanStats, Task as CleanTask};
+pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
 pub use config::LogConfig;
-pub use directory::{Checkpoint, CleanMarker, LogDirectory, Offsets, PartitionDir};
+pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
 pub use log::{
-    Appended, Cleanable, CleaningLimits, Due, Flush, Log, LogView, Marker, Missing, OpenParams, Recovery, Removal,
-    Slice, TimestampOffset, look,
+    Appended, Cleanable, CleaningLimits, DueSegments, Flush, Log, LogView, MissingRecords, OpenParams, Recovery,
+    Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
 };
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};
 pub use producers::{ProducerAppendError, ProducerState, VerificationGuard, VerificationStart};
 pub use properties::MetaProperties;
-pub use rebuild::{RebuildReport, RebuiltIndex, Unreadable, rebuild_indexes};
+pub use rebuild::{RebuildReport, RebuiltIndex, UnreadableSegment, rebuild_indexes};
 pub use text::counted;
 pub use text::{read_file, replace_file};
 pub use verify::{
-    Condition, Finding, Report, Verified, log_bytes, verify_directory, verify_partition, verify_snapshot,
+    BrokerCondition, Finding, Verified, VerifyReport, log_bytes, verify_directory, verify_partition, verify_snapshot,
 };

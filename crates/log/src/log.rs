@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_io::Disk;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEnd, EpochEntry};
@@ -35,13 +36,13 @@ pub(crate) use close::remove_partition_dir;
 pub use flush::Flush;
 use flush::{ChangeCounters, Shared};
 pub use open::{OpenParams, Recovery};
-pub use read::{Missing, Slice};
+pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
-pub use retention::Due;
+pub use retention::DueSegments;
 pub use timestamps::TimestampOffset;
-pub use transactions::Marker;
-pub use view::{LogView, look};
+pub use transactions::TxnMarker;
+pub use view::{LogView, read_optimistically};
 
 /// One partition's log, exactly as Kafka keeps it on disk. Not synchronised: appends need `&mut`, reads `&`.
 ///
@@ -84,17 +85,17 @@ pub struct Log {
     segments: Vec<Segment>,
     /// The last segments as a failed append left them, while its rollback waits for a free descriptor. They replace the last of `segments`.
     rollback: Vec<Segment>,
-    log_start_offset: i64,
-    log_end_offset: i64,
+    log_start_offset: Offset,
+    log_end_offset: Offset,
     /// Everything below is durable.
-    flushed_to: i64,
+    flushed_to: Offset,
     epochs: EpochCache,
     recent: Recent,
     producers: Producers,
     /// Offset of a producer snapshot that is durable.
-    synced_snapshot: Option<i64>,
+    synced_snapshot: Option<Offset>,
     /// Offset of a producer snapshot that startup found valid. It may not be durable.
-    written_snapshot: Option<i64>,
+    written_snapshot: Option<Offset>,
     shared: Arc<Shared>,
     /// Incremented by operations that invalidate in-flight flushes, such as truncation.
     generation: u64,
@@ -119,12 +120,12 @@ pub struct Log {
 
 impl Log {
     /// Offset of the first record that can be read.
-    pub fn log_start_offset(&self) -> i64 {
+    pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
 
     /// Offset that the next record will get.
-    pub fn log_end_offset(&self) -> i64 {
+    pub fn log_end_offset(&self) -> Offset {
         self.log_end_offset
     }
 
@@ -133,7 +134,7 @@ impl Log {
     /// All data below it is durable, as are the indexes of segments that end at or before it. It stays inside the
     /// active segment while that is being written: the segment may roll before the next checkpoint, and recovery must
     /// then rebuild its indexes.
-    pub fn recovery_point(&self) -> i64 {
+    pub fn recovery_point(&self) -> Offset {
         let unsynced = self.finished_segments().iter().find(|segment| !segment.indexes_synced);
         let active = self.active();
         let limit = match unsynced {
@@ -166,7 +167,7 @@ impl Log {
     }
 
     /// Base offset of each segment, ascending.
-    pub fn segment_base_offsets(&self) -> impl Iterator<Item = i64> {
+    pub fn segment_base_offsets(&self) -> impl Iterator<Item = Offset> {
         self.segments.iter().map(|segment| segment.base_offset)
     }
 
@@ -195,7 +196,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] beyond the log end offset.
-    pub fn set_log_start_offset(&mut self, offset: i64) -> Result<()> {
+    pub fn set_log_start_offset(&mut self, offset: Offset) -> Result<()> {
         if offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
@@ -230,7 +231,7 @@ impl Log {
     }
 
     /// The newest leader epoch; `None` in a log that has none.
-    pub fn latest_epoch(&self) -> Option<i32> {
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()
     }
 
@@ -238,7 +239,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::Poisoned`].
-    pub fn assign_epoch(&mut self, epoch: i32, start_offset: i64) -> Result<()> {
+    pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> Result<()> {
         self.writable()?;
         let before = self.epochs.version();
         let was_kept = before == self.synced.epochs || self.lacks_only_empty_epoch();
@@ -260,12 +261,13 @@ impl Log {
     }
 
     /// Epoch of the leader that wrote `offset`; `None` when unknown.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.epoch_of(offset)
     }
 
-    /// The end offset of a leader epoch, for OffsetForLeaderEpoch and fetch divergence checks.
-    pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
+    /// The end offset of a leader epoch, for OffsetForLeaderEpoch and fetch divergence checks. `None` if the epoch is
+    /// -1 or newer than all that the log knows.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.epochs.end_offset_for(epoch, self.log_end_offset)
     }
 
@@ -292,7 +294,7 @@ impl Log {
         Ok(())
     }
 
-    fn out_of_range(&self, offset: i64) -> LogError {
+    fn out_of_range(&self, offset: Offset) -> LogError {
         LogError::OffsetOutOfRange { offset, start: self.log_start_offset, end: self.log_end_offset }
     }
 
@@ -307,17 +309,17 @@ impl Log {
     }
 
     /// Index of the segment that would hold `offset`.
-    fn segment_at(&self, offset: i64) -> usize {
+    fn segment_at(&self, offset: Offset) -> usize {
         segment_at(&self.segments, offset)
     }
 
     /// Exclusive end offset of the segment at index `at`.
-    fn segment_end(&self, at: usize) -> i64 {
+    fn segment_end(&self, at: usize) -> Offset {
         self.segments.get(at + 1).map_or(self.log_end_offset, |next| next.base_offset)
     }
 }
 
 /// Index of the segment that would hold `offset`.
-fn segment_at(segments: &[Segment], offset: i64) -> usize {
+fn segment_at(segments: &[Segment], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_io::Disk;
+use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
 
@@ -29,12 +30,12 @@ pub(crate) struct PartitionFiles {
 
 impl PartitionFiles {
     /// Path of a segment's file.
-    pub(crate) fn segment_file(&self, base_offset: i64, suffix: &str) -> PathBuf {
+    pub(crate) fn segment_file(&self, base_offset: Offset, suffix: &str) -> PathBuf {
         self.dir.join(segment_name(base_offset, suffix))
     }
 
     /// Adds the suffix `.deleted` to a segment file, if it exists, and adds its new path to `deleted`.
-    pub(crate) fn rename_deleted(&self, base_offset: i64, suffix: &str, deleted: &mut Vec<PathBuf>) -> Result<()> {
+    pub(crate) fn rename_deleted(&self, base_offset: Offset, suffix: &str, deleted: &mut Vec<PathBuf>) -> Result<()> {
         let from = self.segment_file(base_offset, suffix);
         let to = self.dir.join(segment_name(base_offset, suffix) + DELETED);
         match self.disk.rename(&from, &to) {
@@ -49,12 +50,12 @@ impl PartitionFiles {
 }
 
 /// `%020d` and a suffix.
-pub(crate) fn segment_name(base_offset: i64, suffix: &str) -> String {
+pub(crate) fn segment_name(base_offset: Offset, suffix: &str) -> String {
     format!("{base_offset:020}{suffix}")
 }
 
 /// The offset of a name like `00000000000000000042.log` with this suffix; `None` for any other name.
-pub(crate) fn segment_offset(name: &str, suffix: &str) -> Option<i64> {
+pub(crate) fn segment_offset(name: &str, suffix: &str) -> Option<Offset> {
     let digits = name.strip_suffix(suffix)?;
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -63,7 +64,7 @@ pub(crate) fn segment_offset(name: &str, suffix: &str) -> Option<i64> {
 }
 
 /// The offset of a segment file of any kind whose name has the extra `suffix`, which may be empty.
-pub(crate) fn offset_before(name: &str, suffix: &str) -> Option<i64> {
+pub(crate) fn offset_before(name: &str, suffix: &str) -> Option<Offset> {
     let name = name.strip_suffix(suffix)?;
     [LOG, INDEX, TIME_INDEX, TXN_INDEX, SNAPSHOT].iter().find_map(|kind| segment_offset(name, kind))
 }
@@ -178,10 +179,10 @@ mod tests {
 
     #[test]
     fn only_digits_and_the_suffix_name_a_segment() {
-        assert_eq!(segment_offset("00000000000000000042.log", LOG), Some(42));
+        assert_eq!(segment_offset("00000000000000000042.log", LOG), Some(Offset(42)));
         for name in [".log", "x.log", "+1.log", "1.log.deleted", "99999999999999999999.log"] {
             assert_eq!(segment_offset(name, LOG), None, "{name}");
         }
-        assert_eq!(offset_before("00000000000000000007.timeindex.swap", SWAP), Some(7));
+        assert_eq!(offset_before("00000000000000000007.timeindex.swap", SWAP), Some(Offset(7)));
     }
 }

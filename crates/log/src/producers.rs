@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 
 use milena_records::{Batch, EndTransaction};
+use milena_types::Offset;
 
 pub(crate) use producer::Producer;
 pub(crate) use restore::{RestoreSource, remove_snapshots, replay, restore, state_at, write_snapshot};
@@ -30,7 +31,7 @@ pub enum ProducerAppendError {
     /// Its sequence numbers match one of its producer's last five batches.
     Duplicate {
         /// Offset of the first record of the batch that was written.
-        first_offset: i64,
+        first_offset: Offset,
         /// Largest timestamp of that batch, ms.
         timestamp: i64,
     },
@@ -53,16 +54,16 @@ pub struct ProducerState {
     pub epoch: i16,
     /// Sequence of its last record; -1 without one in this epoch.
     pub last_sequence: i32,
-    /// Offset of its last record; -1 without one in this epoch.
-    pub last_offset: i64,
+    /// Offset of its last record in this epoch.
+    pub last_offset: Option<Offset>,
     /// Last offset delta of its last batch.
     pub offset_delta: i32,
     /// Largest timestamp of its last batch, ms.
     pub timestamp: i64,
     /// Epoch of the transaction coordinator that wrote its last marker; -1 without one.
     pub coordinator_epoch: i32,
-    /// First offset of its open transaction; -1 without one.
-    pub current_txn_first_offset: i64,
+    /// First offset of its open transaction.
+    pub current_txn_first_offset: Option<Offset>,
 }
 
 /// The producer-related fields of a batch header.
@@ -71,8 +72,8 @@ pub(crate) struct ProducerBatch {
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
     pub(crate) base_sequence: i32,
-    pub(crate) base_offset: i64,
-    pub(crate) last_offset: i64,
+    pub(crate) base_offset: Offset,
+    pub(crate) last_offset: Offset,
     pub(crate) timestamp: i64,
     pub(crate) content: Content,
 }
@@ -106,8 +107,8 @@ impl ProducerBatch {
             producer_id: batch.producer_id(),
             epoch: batch.producer_epoch(),
             base_sequence: batch.base_sequence(),
-            base_offset: batch.base_offset(),
-            last_offset: batch.last_offset(),
+            base_offset: Offset(batch.base_offset()),
+            last_offset: Offset(batch.last_offset()),
             timestamp: batch.max_timestamp(),
             content: Content::of(batch.is_control(), batch.is_transactional(), EndTransaction::of(batch))?,
         })
@@ -261,12 +262,12 @@ impl Producers {
     }
 
     /// Drops the completed transactions whose markers are below the high watermark.
-    pub(crate) fn replicated_to(&mut self, high_watermark: i64) {
+    pub(crate) fn replicated_to(&mut self, high_watermark: Offset) {
         self.transactions.replicated_to(high_watermark);
     }
 
     /// First offset of a transaction that is open, or whose marker is not known to be replicated.
-    pub(crate) fn first_unstable_offset(&self) -> Option<i64> {
+    pub(crate) fn first_unstable_offset(&self) -> Option<Offset> {
         self.transactions.first_unstable_offset()
     }
 
@@ -282,8 +283,8 @@ impl Producers {
     pub(crate) fn from_states(states: impl Iterator<Item = ProducerState>) -> Self {
         let mut producers = Self::default();
         for state in states {
-            if state.current_txn_first_offset >= 0 {
-                producers.transactions.begin(state.current_txn_first_offset);
+            if let Some(first_offset) = state.current_txn_first_offset {
+                producers.transactions.begin(first_offset);
             }
             producers.all.insert(state.producer_id, Box::new(Producer::from_state(&state)));
         }

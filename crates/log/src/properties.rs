@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use milena_config::properties;
+use milena_types::BrokerId;
 
 use crate::error::Result;
 use crate::text::bad;
@@ -15,7 +16,7 @@ pub struct MetaProperties {
     /// Required in version 1.
     pub cluster_id: Option<String>,
     /// Required in version 1.
-    pub node_id: Option<i32>,
+    pub node_id: Option<BrokerId>,
     /// Base64url text of the directory's id; older files have none.
     pub directory_id: Option<String>,
 }
@@ -37,8 +38,8 @@ impl MetaProperties {
         };
         let version = number("version")?.unwrap_or(0);
         let node_id = match version {
-            0 => number("broker.id")?,
-            1 => number("node.id")?,
+            0 => number("broker.id")?.map(BrokerId),
+            1 => number("node.id")?.map(BrokerId),
             _ => return Err(bad(path, format!("unknown version {version}"))),
         };
         let found =
@@ -136,13 +137,13 @@ mod tests {
     fn javas_escapes_separators_and_continued_lines_are_read() {
         let text = "! note\n node.id : 7\nversion 1\ncluster.id=a\\=b\\u0041\\\n   c\n";
         let meta = parsed(text).unwrap();
-        assert_eq!((meta.node_id, meta.cluster_id.as_deref()), (Some(7), Some("a=bAc")));
+        assert_eq!((meta.node_id, meta.cluster_id.as_deref()), (Some(BrokerId(7)), Some("a=bAc")));
         assert_eq!(parsed(&meta.format(0)).unwrap(), meta);
     }
 
     #[test]
     fn version_0_has_a_broker_id_and_nothing_is_mandatory() {
-        let expected = MetaProperties { node_id: Some(3), ..MetaProperties::default() };
+        let expected = MetaProperties { node_id: Some(BrokerId(3)), ..MetaProperties::default() };
         assert_eq!(parsed("broker.id=3\n").unwrap(), expected);
         assert_eq!(parsed("").unwrap(), MetaProperties::default());
         for text in ["version=2", "version=x", "version=1\nnode.id=1", "version=1\ncluster.id=a"] {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_io::{Disk, File, OpenMode};
+use milena_types::Offset;
 
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, Result};
@@ -28,7 +29,7 @@ pub struct RebuiltIndex {
 /// The point where a segment becomes unreadable. Existing indexes are kept, because they may point to valid batches
 /// after it. Missing indexes are built up to this point.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unreadable {
+pub struct UnreadableSegment {
     /// The `.log` file.
     pub path: PathBuf,
     /// Byte position in the file.
@@ -42,7 +43,7 @@ pub trait RebuildReport {
     /// An index file was rebuilt.
     fn rebuilt(&mut self, index: RebuiltIndex);
     /// A segment can't be read to its end.
-    fn unreadable(&mut self, segment: Unreadable);
+    fn unreadable(&mut self, segment: UnreadableSegment);
     /// Another `bytes` of `.log` files have been read.
     fn progress(&mut self, bytes: u64);
 }
@@ -55,7 +56,7 @@ pub trait RebuildReport {
 pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: &mut dyn RebuildReport) -> Result<()> {
     let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
-    let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
+    let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     // Tracks the open transactions at the start of each segment. Unknown after unreadable data.
     let mut producers = Some(bases.first().map_or(Ok(Producers::default()), |first| producers_at(&files, *first))?);
@@ -78,7 +79,7 @@ pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: 
 }
 
 /// The producer state at the start of the log. Empty without a valid snapshot.
-fn producers_at(files: &PartitionFiles, base: i64) -> Result<Producers> {
+fn producers_at(files: &PartitionFiles, base: Offset) -> Result<Producers> {
     let bytes = read_file(&*files.disk, &files.segment_file(base, SNAPSHOT))?;
     Ok(bytes.as_deref().and_then(snapshot::parse).map_or_else(Producers::default, Producers::from_states))
 }
@@ -87,14 +88,14 @@ fn producers_at(files: &PartitionFiles, base: i64) -> Result<Producers> {
 /// earlier first offsets than the log does.
 fn replace_aborted(
     files: &PartitionFiles,
-    base: i64,
+    base: Offset,
     aborted: &[AbortedTxn],
     report: &mut dyn RebuildReport,
 ) -> Result<()> {
     let found = read_file(&*files.disk, &files.segment_file(base, AbortedTxn::SUFFIX))?;
     let is_known = |bytes: &[u8], entry: &AbortedTxn| {
         let known = AbortedTxn::decode(base, bytes);
-        known.is_valid(base - 1, i64::MAX)
+        known.is_valid(base - 1, Offset::MAX)
             && (known.producer_id, known.last_offset) == (entry.producer_id, entry.last_offset)
             && known.first_offset <= entry.first_offset
     };
@@ -111,7 +112,7 @@ fn replace_aborted(
 /// Replaces an index file unless it already has these entries.
 fn replace<E: IndexEntry>(
     files: &PartitionFiles,
-    base: i64,
+    base: Offset,
     bytes: &[u8],
     report: &mut dyn RebuildReport,
 ) -> Result<()> {
@@ -138,7 +139,7 @@ impl Contents {
     fn read(
         file: &dyn File,
         path: &Path,
-        base: i64,
+        base: Offset,
         interval: u64,
         producers: &mut Option<Producers>,
         report: &mut dyn RebuildReport,
@@ -153,7 +154,7 @@ impl Contents {
                 match check_batch(&mut window, position, size).context("reading", path)?.and_then(|b| fits(b, base)) {
                     Ok(batch) => batch,
                     Err(reason) => {
-                        report.unreadable(Unreadable { path: path.to_owned(), position, reason });
+                        report.unreadable(UnreadableSegment { path: path.to_owned(), position, reason });
                         (*producers, contents.is_partial) = (None, true);
                         break;
                     }
@@ -179,7 +180,7 @@ impl Contents {
         Ok(contents)
     }
 
-    fn push_time(&mut self, base: i64, newest: TimeEntry, last: &mut i64) {
+    fn push_time(&mut self, base: Offset, newest: TimeEntry, last: &mut i64) {
         if newest.timestamp > *last {
             newest.encode(base, &mut self.times);
             *last = newest.timestamp;
@@ -188,7 +189,7 @@ impl Contents {
 }
 
 /// Checks that the segment's indexes can represent the batch's offsets.
-fn fits(batch: Header, base: i64) -> std::result::Result<Header, String> {
+fn fits(batch: Header, base: Offset) -> std::result::Result<Header, String> {
     if batch.base_offset >= base && batch.last_offset - base <= i64::from(i32::MAX) {
         return Ok(batch);
     }

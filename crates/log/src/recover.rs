@@ -1,6 +1,8 @@
 //! Segment recovery: validates every batch and rebuilds the indexes. Uses one bounded buffer, whatever the length
 //! fields claim.
 
+use milena_types::Offset;
+
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, Result};
 use crate::index::{Index, OffsetEntry, TimeEntry};
@@ -13,7 +15,7 @@ use crate::segment::{Indexes, Segment};
 #[derive(Debug)]
 pub(crate) struct RecoveredSegment {
     /// Offset after the last valid batch; the base offset of an empty segment.
-    pub(crate) next_offset: i64,
+    pub(crate) next_offset: Offset,
     /// Bytes of valid batches.
     pub(crate) valid: u64,
     /// Bytes read.
@@ -80,9 +82,7 @@ pub(crate) fn rebuild(
             indexes.write_out_if_many(files)?;
             last_entry = rebuilt.valid;
         }
-        if epochs.latest().is_none_or(|latest| batch.leader_epoch > latest) {
-            epochs.assign(batch.leader_epoch, batch.base_offset);
-        }
+        epochs.assign_if_newer(batch.leader_epoch, batch.base_offset);
         if let Some(producers) = &mut producers {
             let end = end_transaction(&mut window, &batch).context("reading", &path)?;
             if let Some(aborted) = ProducerBatch::of_header(&batch, end).and_then(|batch| producers.apply(&batch)) {
@@ -101,7 +101,7 @@ pub(crate) fn rebuild(
 }
 
 /// Checks that a batch begins at or above `min` and fits into the segment that begins at `base`.
-fn check_offsets(batch: Header, base: i64, min: i64) -> std::result::Result<Header, String> {
+fn check_offsets(batch: Header, base: Offset, min: Offset) -> std::result::Result<Header, String> {
     if batch.base_offset < min {
         return Err(format!("base offset {} is below the minimum of {min}", batch.base_offset));
     }

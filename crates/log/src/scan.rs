@@ -12,6 +12,7 @@ use milena_records::layout::{
 };
 use milena_records::legacy::{self, LegacyHeader};
 use milena_records::{AnyBatch, Batch, EndTransaction};
+use milena_types::{LeaderEpoch, Offset};
 
 pub(crate) use window::{Window, check_batch, end_transaction, has_valid_batch_after, peek_base_offset};
 
@@ -39,9 +40,9 @@ pub(crate) struct Header {
     pub(crate) magic: i8,
     /// For a [wrapper](Self::is_wrapper) this is the last offset. Its first offset requires
     /// [decompression](HeaderScan::first_offset).
-    pub(crate) base_offset: i64,
-    pub(crate) last_offset: i64,
-    pub(crate) leader_epoch: i32,
+    pub(crate) base_offset: Offset,
+    pub(crate) last_offset: Offset,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) crc: u32,
     pub(crate) attributes: i16,
     pub(crate) max_timestamp: i64,
@@ -122,9 +123,9 @@ impl Header {
             position,
             size: size as u64,
             magic,
-            base_offset,
-            last_offset,
-            leader_epoch: i32::from_be_bytes(field(bytes, LEADER_EPOCH_AT)),
+            base_offset: Offset(base_offset),
+            last_offset: Offset(last_offset),
+            leader_epoch: LeaderEpoch::from_wire(i32::from_be_bytes(field(bytes, LEADER_EPOCH_AT))),
             crc: u32::from_be_bytes(field(bytes, CRC_AT)),
             attributes: i16::from_be_bytes(field(bytes, ATTRIBUTES_AT)),
             max_timestamp: i64::from_be_bytes(field(bytes, MAX_TIMESTAMP_AT)),
@@ -143,9 +144,9 @@ impl Header {
             position,
             size,
             magic: message.magic,
-            base_offset: message.offset,
-            last_offset: message.offset,
-            leader_epoch: -1,
+            base_offset: Offset(message.offset),
+            last_offset: Offset(message.offset),
+            leader_epoch: None,
             crc: message.crc,
             attributes: message.attributes,
             max_timestamp: message.timestamp,
@@ -227,18 +228,18 @@ impl<'f> HeaderScan<'f> {
     }
 
     /// The first offset of a batch. A wrapper is read and decompressed for it.
-    pub(crate) fn first_offset(&self, header: &Header) -> io::Result<i64> {
+    pub(crate) fn first_offset(&self, header: &Header) -> io::Result<Offset> {
         if !header.is_wrapper() || self.check(header)?.is_err() {
             return Ok(header.base_offset);
         }
         let mut bytes = vec![0; header.size as usize];
         self.file.read_exact_at(&mut bytes, header.position)?;
-        Ok(AnyBatch::first(&bytes).map_or(header.base_offset, |wrapper| wrapper.base_offset()))
+        Ok(AnyBatch::first(&bytes).map_or(header.base_offset, |wrapper| Offset(wrapper.base_offset())))
     }
 
     /// Whether an index entry for `offset` may point at this batch, so that no earlier batch holds that offset. In formats 0 and 1 Kafka
     /// indexed whole appends, by their first offset or, in later versions, by their last.
-    pub(crate) fn fits_index_entry(&self, header: &Header, offset: i64) -> bool {
+    pub(crate) fn fits_index_entry(&self, header: &Header, offset: Offset) -> bool {
         if header.last_offset == offset || !header.is_legacy() {
             return header.last_offset == offset;
         }

@@ -1,11 +1,14 @@
 //! A segment: a `.log` file of batches and its indexes. Files are opened and indexes loaded lazily, so an idle segment
 //! costs only this struct.
 
+mod truncate;
+
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use milena_io::{File, OpenMode};
+use milena_types::Offset;
 
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
@@ -19,7 +22,7 @@ pub(crate) const RESERVE_FROM: u64 = 32 << 10;
 /// A log segment, named by its base offset. A clone is a readable snapshot of the segment's current state.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
-    pub(crate) base_offset: i64,
+    pub(crate) base_offset: Offset,
     /// Bytes of whole batches in the `.log` file.
     pub(crate) size: u64,
     file: OnceLock<Arc<dyn File>>,
@@ -57,7 +60,7 @@ pub(crate) struct Tail {
 
 impl Segment {
     /// A segment whose files exist.
-    pub(crate) fn existing(base_offset: i64, size: u64) -> Self {
+    pub(crate) fn existing(base_offset: Offset, size: u64) -> Self {
         Self {
             base_offset,
             size,
@@ -73,7 +76,7 @@ impl Segment {
 
     /// A read-only segment backed by an open handle. It never opens a file by name.
     pub(crate) fn held(
-        base_offset: i64,
+        base_offset: Offset,
         size: u64,
         file: &Arc<dyn File>,
         newest: TimeEntry,
@@ -89,7 +92,7 @@ impl Segment {
 
     /// Creates the files of an empty segment, truncating any orphaned files with the same names. The `.log` file is
     /// zero-filled to `length` until the segment is finished.
-    pub(crate) fn create(files: &PartitionFiles, base_offset: i64, length: u64) -> Result<Self> {
+    pub(crate) fn create(files: &PartitionFiles, base_offset: Offset, length: u64) -> Result<Self> {
         let path = files.segment_file(base_offset, LOG);
         let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         if file.len().context("checking the size of", &path)? > 0 {
@@ -269,7 +272,7 @@ impl Segment {
     ///
     /// If the index entry does not match the batch it points to, the index is ignored and the scan starts at the
     /// beginning of the segment.
-    pub(crate) fn locate(&self, files: &PartitionFiles, offset: i64) -> Result<Option<Header>> {
+    pub(crate) fn locate(&self, files: &PartitionFiles, offset: Offset) -> Result<Option<Header>> {
         let offsets = &self.indexes(files)?.offsets;
         if let Ok(Some(entry)) = offsets.floor(files, offset)
             && entry.position < self.size
@@ -291,7 +294,7 @@ impl Segment {
     }
 
     /// Last offset of an indexed batch that starts at or after `position`, if any.
-    pub(crate) fn indexed_offset_after(&self, files: &PartitionFiles, position: u64) -> Option<i64> {
+    pub(crate) fn indexed_offset_after(&self, files: &PartitionFiles, position: u64) -> Option<Offset> {
         let indexes = self.indexes(files).ok()?;
         let entry = indexes.offsets.first_where(files, |entry| entry.position >= position).ok()??;
         let header = self.scan(files, entry.position).ok()?.next().ok()??;
@@ -303,7 +306,7 @@ impl Segment {
         files: &PartitionFiles,
         scan: &mut HeaderScan<'_>,
         first: Header,
-        offset: i64,
+        offset: Offset,
     ) -> Result<Option<Header>> {
         let mut at = first;
         while at.last_offset < offset {
@@ -319,7 +322,7 @@ impl Segment {
     ///
     /// # Errors
     /// [`LogError::Corrupt`] when the bytes do not end with a whole batch.
-    pub(crate) fn end_offset(&self, files: &PartitionFiles) -> Result<i64> {
+    pub(crate) fn end_offset(&self, files: &PartitionFiles) -> Result<Offset> {
         let mut end = self.base_offset;
         let last_entry = self.indexes(files)?.offsets.last();
         let at = last_entry.map(|entry| self.locate(files, entry.offset)).transpose()?.flatten();
@@ -381,7 +384,7 @@ impl Segment {
     }
 
     /// Accounts for a newly appended batch, in memory only. The tail must be prepared.
-    pub(crate) fn record_batch(&mut self, last_offset: i64, max_timestamp: i64, size: u64, index_interval: u64) {
+    pub(crate) fn record_batch(&mut self, last_offset: Offset, max_timestamp: i64, size: u64, index_interval: u64) {
         let (Some(tail), Some(indexes), Some(newest)) =
             (self.tail.as_mut(), self.indexes.get_mut(), self.newest.get_mut())
         else {
@@ -446,86 +449,12 @@ impl Segment {
         self.release_indexes();
     }
 
-    /// Frees spare space.
-    pub(crate) fn free_spare(&mut self, files: &PartitionFiles) -> Result<()> {
-        if self.spare { self.truncate_to_size(files) } else { Ok(()) }
-    }
-
-    /// Frees space past the end that may have been reserved before a crash.
-    pub(crate) fn free_reserved(&mut self, files: &PartitionFiles) -> Result<()> {
-        if self.size < RESERVE_FROM { Ok(()) } else { self.truncate_to_size(files) }
-    }
-
-    /// Truncates the file to `size`, which also frees reserved space.
-    pub(crate) fn truncate_to_size(&mut self, files: &PartitionFiles) -> Result<()> {
-        self.file(files)?.truncate(self.size).context("truncating", &self.path(files))?;
-        self.spare = false;
-        if let Some(tail) = &mut self.tail {
-            tail.reserved = self.size;
-            tail.length = 0;
-        }
-        Ok(())
-    }
-
-    /// Removes the batch that holds `offset` and all later ones. Returns the base offset of the first one removed.
-    pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: i64) -> Result<Option<i64>> {
-        let Some(first) = self.locate(files, offset)? else {
-            // A retry of an interrupted truncation comes here too.
-            self.finish_truncation(files)?;
-            return Ok(None);
-        };
-        let base_offset =
-            self.scan(files, first.position)?.first_offset(&first).context("reading", &self.path(files))?;
-        let first = Header { base_offset, ..first };
-        self.tail = None;
-        let indexes = self.indexes_mut(files)?;
-        indexes.offsets.truncate_to_offset(files, first.base_offset)?;
-        indexes.times.truncate_to_offset(files, first.base_offset)?;
-        self.truncate_aborted(files, first.base_offset)?;
-        self.size = first.position;
-        self.indexes_synced = false;
-        self.finish_truncation(files)?;
-        Ok(Some(first.base_offset))
-    }
-
-    /// Brings the file and the newest timestamp in line with `size`.
-    fn finish_truncation(&mut self, files: &PartitionFiles) -> Result<()> {
-        self.truncate_to_size(files)?;
-        // Fsync, so that a power loss cannot mix truncated data with later appends.
-        self.file(files)?.sync_data().context("syncing", &self.path(files))?;
-        let last = self.indexes(files)?.times.last();
-        self.newest = OnceLock::from(self.newest_after(files, last)?);
-        Ok(())
-    }
-
-    /// The newest timestamp when the time index ends with `last`.
-    fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
-        let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
-        let from = match last {
-            Some(last) => self.locate(files, last.offset)?.map_or(0, |header| header.position),
-            None => 0,
-        };
-        let mut scan = self.scan(files, from)?;
-        while let Some(header) = self.next_header(files, &mut scan)? {
-            if header.max_timestamp > newest.timestamp {
-                newest = TimeEntry { timestamp: header.max_timestamp, offset: header.last_offset };
-            }
-        }
-        Ok(newest)
-    }
-
     /// Adds the suffix `.deleted` to the files, the `.log` first: after a crash, startup removes orphaned indexes. Adds
     /// the new paths to `deleted`, including those renamed before a failure.
     pub(crate) fn rename_deleted(&self, files: &PartitionFiles, deleted: &mut Vec<PathBuf>) -> Result<()> {
         [LOG, INDEX, TIME_INDEX, TXN_INDEX]
             .iter()
             .try_for_each(|suffix| files.rename_deleted(self.base_offset, suffix, deleted))
-    }
-
-    fn truncate_aborted(&mut self, files: &PartitionFiles, offset: i64) -> Result<()> {
-        let Some(aborted) = &mut self.aborted else { return Ok(()) };
-        aborted.truncate_to_offset(files, offset)?;
-        if aborted.len() == 0 { self.reset_aborted(files) } else { Ok(()) }
     }
 
     /// Removes the files.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_io::Disk;
+use milena_types::Offset;
 
 pub use directory::{verify_directory, verify_snapshot};
 
@@ -27,7 +28,7 @@ use crate::text::{read_file, read_text};
 
 /// The state of the broker that owns the directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Condition {
+pub enum BrokerCondition {
     /// Running: file ends may be torn, and counts may be stale.
     Running,
     /// Shut down cleanly: all files must be consistent.
@@ -46,11 +47,11 @@ pub struct Finding {
     /// True for a problem. False for a notice, which implies no data loss.
     pub is_problem: bool,
     /// The description.
-    pub what: String,
+    pub description: String,
 }
 
 /// Receives findings and progress.
-pub trait Report {
+pub trait VerifyReport {
     /// Reports a finding.
     fn found(&mut self, finding: Finding);
     /// Another `bytes` of `.log` files have been read.
@@ -103,20 +104,20 @@ pub fn log_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
 pub fn verify_partition(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    condition: Condition,
-    only: Option<i64>,
-    report: &mut dyn Report,
-) -> Result<(Verified, i64)> {
+    condition: BrokerCondition,
+    only: Option<Offset>,
+    report: &mut dyn VerifyReport,
+) -> Result<(Verified, Offset)> {
     let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
-    let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
+    let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     let in_transaction = HashSet::new();
     let mut partition = Partition { files: &files, condition, report, names: &names, epochs: None, in_transaction };
     partition.epochs = partition.read_epochs();
     partition.small_files(&bases, only);
     let mut verified = Verified { partitions: 1, ..Verified::default() };
-    let mut end = bases.first().copied().unwrap_or(0);
+    let mut end = bases.first().copied().unwrap_or(Offset::ZERO);
     for (at, &base) in bases.iter().enumerate() {
         if only.is_some_and(|only| only != base) {
             continue;
@@ -143,8 +144,8 @@ pub fn verify_partition(
 /// The state of one partition's verification.
 struct Partition<'v> {
     files: &'v PartitionFiles,
-    condition: Condition,
-    report: &'v mut dyn Report,
+    condition: BrokerCondition,
+    report: &'v mut dyn VerifyReport,
     names: &'v [String],
     /// `None` if the checkpoint is missing or unparsable.
     epochs: Option<EpochCache>,
@@ -153,39 +154,40 @@ struct Partition<'v> {
 }
 
 impl Partition<'_> {
-    fn found(&mut self, path: &Path, position: Option<u64>, is_problem: bool, what: String) {
-        self.report.found(Finding { path: path.to_owned(), position, is_problem, what });
+    fn found(&mut self, path: &Path, position: Option<u64>, is_problem: bool, description: String) {
+        self.report.found(Finding { path: path.to_owned(), position, is_problem, description });
     }
 
-    fn problem(&mut self, path: &Path, position: Option<u64>, what: String) {
-        self.found(path, position, true, what);
+    fn problem(&mut self, path: &Path, position: Option<u64>, description: String) {
+        self.found(path, position, true, description);
     }
 
     /// Reports an offset gap between segments. Compaction leaves such gaps, and the cleaner checkpoint may not account
     /// for all of them.
-    fn gap(&mut self, from: i64, to: i64) {
+    fn gap(&mut self, from: Offset, to: Offset) {
         let cleaned_to = || {
             let name = PartitionDirName::parse(self.files.dir.file_name()?.to_str()?)?;
             let directory = LogDirectory::unlocked(Arc::clone(&self.files.disk), self.files.dir.parent()?);
             directory.read_checkpoint(Checkpoint::Cleaner).ok()?.get(&name.topic, name.partition)
         };
         if cleaned_to().is_none_or(|cleaned_to| from >= cleaned_to) {
-            let what = format!("the offsets {from} to {} before it are lost, unless the log was compacted", to - 1);
-            self.found(&self.files.segment_file(to, LOG), None, false, what);
+            let description =
+                format!("the offsets {from} to {} before it are lost, unless the log was compacted", to - 1);
+            self.found(&self.files.segment_file(to, LOG), None, false, description);
         }
     }
 
     /// Reports an unreadable or invalid file. A file that vanishes under a running broker was deleted by it and is only
     /// a notice.
     fn failed(&mut self, path: &Path, error: &LogError) {
-        let deleted = error.is_not_found() && self.condition == Condition::Running;
-        let (position, what) = match error {
+        let deleted = error.is_not_found() && self.condition == BrokerCondition::Running;
+        let (position, description) = match error {
             LogError::BadFile { reason, .. } => (None, reason.clone()),
             LogError::Corrupt { position, reason, .. } => (Some(*position), reason.clone()),
             LogError::Io { operation, source, .. } => (None, format!("{operation}: {source}")),
             other => (None, other.to_string()),
         };
-        self.found(path, position, !deleted, what);
+        self.found(path, position, !deleted, description);
     }
 
     fn read_epochs(&mut self) -> Option<EpochCache> {
@@ -199,7 +201,7 @@ impl Partition<'_> {
     }
 
     /// Checks the files that are not part of a segment.
-    fn small_files(&mut self, bases: &[i64], only: Option<i64>) {
+    fn small_files(&mut self, bases: &[Offset], only: Option<Offset>) {
         if only.is_none()
             && let Err(error) = read_topic_id(&*self.files.disk, &self.files.dir)
         {
@@ -222,7 +224,7 @@ impl Partition<'_> {
     }
 
     fn leftover(&mut self, path: &Path, name: &str) {
-        let what = match () {
+        let description = match () {
             () if offset_before(name, DELETED).is_some() => "is pending deletion",
             () if offset_before(name, CLEANED).is_some() => {
                 "is left from an unfinished compaction; the next startup removes it"
@@ -231,7 +233,7 @@ impl Partition<'_> {
             () if name.ends_with(".tmp") => "is a temporary file; the next write replaces it",
             () => return,
         };
-        self.found(path, None, false, what.to_owned());
+        self.found(path, None, false, description.to_owned());
     }
 
     /// Checks a producer snapshot. The next startup skips one that a crash has torn.
@@ -239,7 +241,7 @@ impl Partition<'_> {
         match read_file(&*self.files.disk, path) {
             Err(error) => self.failed(path, &error),
             Ok(Some(bytes)) if snapshot::parse(&bytes).is_none() => {
-                let is_problem = self.condition == Condition::Stopped;
+                let is_problem = self.condition == BrokerCondition::Stopped;
                 self.found(
                     path,
                     None,

@@ -7,10 +7,11 @@ use std::ops::{Range, RangeInclusive};
 use milena_records::{
     Batch, BatchBuilder, BatchMut, Compression, Compressor, ControlType, Decompressor, Record, Records,
 };
+use milena_types::Offset;
 
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
-use super::{RewriteError, Stats};
+use super::{CleanStats, RewriteError};
 use crate::log::LastWritten;
 
 /// The rules of one cleaning.
@@ -22,7 +23,7 @@ pub(super) struct Rules<'c> {
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
     /// As of the start of the segment being cleaned.
-    pub(super) high_watermark: i64,
+    pub(super) high_watermark: Offset,
     /// Whether tombstones of formats 0 and 1 stay in this segment.
     pub(super) keeps_legacy_tombstones: bool,
     /// The producers that are still known, by their ids.
@@ -100,7 +101,7 @@ impl Rules<'_> {
         legacy_codec: Option<Compression>,
         transactions: &mut Transactions,
         scratch: &mut Scratch,
-        stats: &mut Stats,
+        stats: &mut CleanStats,
         out: &mut Vec<u8>,
     ) -> Result<Kept, RewriteError> {
         let control = batch.is_control();
@@ -110,7 +111,7 @@ impl Rules<'_> {
             false => transactions.batch(batch),
         };
         let discard = dead && (!control || batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms));
-        let keeps_header = self.is_last_of_producer(batch) || batch.next_offset() == self.high_watermark;
+        let keeps_header = self.is_last_of_producer(batch) || Offset(batch.next_offset()) == self.high_watermark;
         if discard && !keeps_header {
             return Ok(Kept::Nothing);
         }
@@ -170,9 +171,9 @@ impl Rules<'_> {
         record: &Record<'_>,
         superseded: bool,
         keeps_tombstones: bool,
-        stats: &mut Stats,
+        stats: &mut CleanStats,
     ) -> bool {
-        if record.offset(batch) > self.map.latest_offset() {
+        if Offset(record.offset(batch)) > self.map.latest_offset() {
             return true;
         }
         if record.key.is_none() {
@@ -189,7 +190,7 @@ impl Rules<'_> {
             return false;
         };
         match last.data_offset {
-            Some(offset) => batch.last_offset() == offset,
+            Some(offset) => Offset(batch.last_offset()) == offset,
             None => batch.is_control() && batch.producer_epoch() == last.epoch,
         }
     }
@@ -217,20 +218,20 @@ mod tests {
             builder.build().unwrap()
         });
         let [old, new] = [0, 1].map(|at| Batch::parse(&bytes[at]).unwrap());
-        let mut map = OffsetMap::new(0, 1 << 20, 0.9);
+        let mut map = OffsetMap::new(Offset(0), 1 << 20, 0.9);
         for batch in [&old, &new] {
             assert!(map.put_all(batch, batch.records(&mut Decompressor::new(1 << 20)).unwrap(), &mut 0).unwrap());
-            map.cover(batch.last_offset());
+            map.cover(Offset(batch.last_offset()));
         }
         let rules = Rules {
             map: &map,
             now_ms: 0,
             delete_retention_ms: 0,
-            high_watermark: 9,
+            high_watermark: Offset(9),
             keeps_legacy_tombstones: true,
             producers: &HashMap::new(),
         };
-        let (mut no_decompression, mut stats) = (Scratch::new(0), Stats::default());
+        let (mut no_decompression, mut stats) = (Scratch::new(0), CleanStats::default());
         let mut filter = |batch| {
             rules.filter(
                 batch,

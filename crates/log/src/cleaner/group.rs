@@ -1,11 +1,18 @@
 //! Groups as many adjacent segments as fit into one, so that compaction does not leave ever smaller segments.
 
+use milena_types::Offset;
+
 use crate::log::SegmentSizes;
 
 /// Groups adjacent segments. A group's `.log` files total at most `segment_bytes`, each index kind totals at most
 /// `index_bytes`, and its offsets fit into one segment. An oversized segment forms its own group. All offsets are below
 /// `end`.
-pub(super) fn group(segments: &[SegmentSizes], segment_bytes: u64, index_bytes: u64, end: i64) -> Vec<&[SegmentSizes]> {
+pub(super) fn group(
+    segments: &[SegmentSizes],
+    segment_bytes: u64,
+    index_bytes: u64,
+    end: Offset,
+) -> Vec<&[SegmentSizes]> {
     let mut groups = Vec::new();
     let mut rest = segments;
     while let Some(first) = rest.first() {
@@ -37,10 +44,15 @@ mod tests {
     fn bases(segments: &[(i64, u64, u64)], end: i64) -> Vec<Vec<i64>> {
         let sizes: Vec<SegmentSizes> = segments
             .iter()
-            .map(|&(base_offset, size, index)| SegmentSizes { base_offset, size, index, time_index: index / 2 * 3 })
+            .map(|&(base_offset, size, index)| SegmentSizes {
+                base_offset: Offset(base_offset),
+                size,
+                index,
+                time_index: index / 2 * 3,
+            })
             .collect();
-        let groups = group(&sizes, 100, 60, end);
-        groups.iter().map(|group| group.iter().map(|sizes| sizes.base_offset).collect()).collect()
+        let groups = group(&sizes, 100, 60, Offset(end));
+        groups.iter().map(|group| group.iter().map(|sizes| sizes.base_offset.0).collect()).collect()
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The cleaner's map from key to latest offset. An open-addressing table of bounded size that stores only key hashes.
 
 use milena_records::{Batch, Record, Records};
+use milena_types::Offset;
 use siphasher::sip128::{Hash128, SipHasher13};
 
 use super::RewriteError;
@@ -30,7 +31,8 @@ type Run<'r> = Vec<(Record<'r>, Option<KeyHash>)>;
 /// caches.
 ///
 /// Keys with equal hashes would be treated as one. A 128-bit hash with a per-map secret guards against both accidental
-/// and deliberate collisions.
+/// and deliberate collisions. The secret affects only the order of the slots, which is never observed, so a simulation
+/// repeats without seeding it.
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     hasher: SipHasher13,
@@ -40,15 +42,15 @@ pub(super) struct OffsetMap {
     keys: usize,
     max_keys: usize,
     /// Where the dirty section begins.
-    first_offset: i64,
-    latest_offset: i64,
+    first_offset: Offset,
+    latest_offset: Offset,
     superseded: Superseded,
 }
 
 impl OffsetMap {
     /// A map for records from `first_offset` on. Its table uses at most `memory` bytes and is filled up to
     /// `load_factor`.
-    pub(super) fn new(first_offset: i64, memory: u64, load_factor: f64) -> Self {
+    pub(super) fn new(first_offset: Offset, memory: u64, load_factor: f64) -> Self {
         let memory = memory.min(MAX_MEMORY);
         let max_slots = (memory / ENTRY as u64) as usize;
         // Probing stops at an empty slot, so one must remain.
@@ -62,7 +64,7 @@ impl OffsetMap {
             keys: 0,
             max_keys,
             first_offset,
-            latest_offset: -1,
+            latest_offset: Offset(-1),
             superseded: Superseded::new(first_offset, memory / SUPERSEDED_SHARE),
         }
     }
@@ -77,7 +79,7 @@ impl OffsetMap {
         let mut run = Vec::with_capacity(RUN);
         while self.next_run(&mut records, &mut run)? {
             for (record, key) in &run {
-                let offset = record.offset(batch);
+                let offset = Offset(record.offset(batch));
                 self.superseded.check_order(batch, offset);
                 if let Some(key) = *key
                     && offset >= self.first_offset
@@ -93,7 +95,7 @@ impl OffsetMap {
 
     /// Whether every offset of a checked batch is known to be superseded by a later record.
     pub(super) fn supersedes_all(&self, batch: &Batch<'_>) -> bool {
-        (batch.base_offset()..=batch.last_offset()).all(|offset| self.superseded.contains(offset))
+        (batch.base_offset()..=batch.last_offset()).all(|offset| self.superseded.contains(Offset(offset)))
     }
 
     /// Calls `each` with every record and whether a later record has its key. The flag is meaningless for markers and
@@ -105,10 +107,10 @@ impl OffsetMap {
         mut each: impl FnMut(&Record<'r>, bool),
     ) -> Result<(), RewriteError> {
         // Record order was not checked beyond the map's range.
-        if batch.last_offset() <= self.latest_offset && self.superseded.spans(batch) {
+        if Offset(batch.last_offset()) <= self.latest_offset && self.superseded.spans(batch) {
             for record in records {
                 let record = record?;
-                each(&record, self.superseded.contains(record.offset(batch)));
+                each(&record, self.superseded.contains(Offset(record.offset(batch))));
             }
             return Ok(());
         }
@@ -116,7 +118,7 @@ impl OffsetMap {
         while self.next_run(&mut records, &mut run)? {
             for (record, key) in &run {
                 let latest = key.and_then(|key| self.get(key));
-                each(record, latest.is_some_and(|latest| record.offset(batch) < latest));
+                each(record, latest.is_some_and(|latest| Offset(record.offset(batch)) < latest));
             }
         }
         Ok(())
@@ -159,7 +161,7 @@ impl OffsetMap {
     }
 
     /// Records `key` at `offset`. Returns false and changes nothing if the map is full.
-    fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: i64) -> bool {
+    fn put(&mut self, key @ KeyHash([h1, h2]): KeyHash, offset: Offset) -> bool {
         // Like Kafka, reject even a known key: the first batch that does not fit must not depend on its keys.
         if self.keys >= self.max_keys {
             return false;
@@ -172,7 +174,7 @@ impl OffsetMap {
             Some(earlier) => self.superseded.insert(earlier),
             None => self.keys += 1,
         }
-        self.slots[at] = [h1, h2, offset.cast_unsigned() + 1];
+        self.slots[at] = [h1, h2, offset.0.cast_unsigned() + 1];
         true
     }
 
@@ -193,21 +195,21 @@ impl OffsetMap {
     }
 
     /// The latest offset of `key`, if present.
-    fn get(&self, key: KeyHash) -> Option<i64> {
+    fn get(&self, key: KeyHash) -> Option<Offset> {
         self.offset_in(self.slot_of(key))
     }
 
-    fn offset_in(&self, slot: usize) -> Option<i64> {
-        self.slots[slot][2].checked_sub(1).map(u64::cast_signed)
+    fn offset_in(&self, slot: usize) -> Option<Offset> {
+        self.slots[slot][2].checked_sub(1).map(|offset| Offset(offset.cast_signed()))
     }
 
     /// The map covers all offsets up to this one. Starts at -1 and never decreases.
-    pub(super) fn latest_offset(&self) -> i64 {
+    pub(super) fn latest_offset(&self) -> Offset {
         self.latest_offset
     }
 
     /// The map covers everything up to `offset` now.
-    pub(super) fn cover(&mut self, offset: i64) {
+    pub(super) fn cover(&mut self, offset: Offset) {
         self.latest_offset = self.latest_offset.max(offset);
     }
 
@@ -254,11 +256,11 @@ mod tests {
             let (first, mapped) = (10 + rng.below(10) as i64, 8 + rng.below(5) as usize);
             // The smaller budget has bits for 64 offsets.
             let memory = [8, 1024][rng.below(2) as usize];
-            let (mut map, mut latest) = (OffsetMap::new(first, 24 * 16, 0.9), HashMap::new());
-            map.superseded = Superseded::new(first, memory);
+            let (mut map, mut latest) = (OffsetMap::new(Offset(first), 24 * 16, 0.9), HashMap::new());
+            map.superseded = Superseded::new(Offset(first), memory);
             for batch in batches[..mapped].iter().filter(|batch| batch.last_offset() >= first) {
                 assert!(map.put_all(batch, batch.plain_records().unwrap(), &mut 0).unwrap());
-                map.cover(batch.last_offset());
+                map.cover(Offset(batch.last_offset()));
                 let records = batch.plain_records().unwrap().map(Result::unwrap);
                 latest.extend(records.map(|it| (it.key, it.offset(batch))).filter(|(_, offset)| *offset >= first));
             }
@@ -277,28 +279,28 @@ mod tests {
 
     #[test]
     fn the_last_offset_of_each_key_is_found_and_others_are_not() {
-        let mut map = OffsetMap::new(0, 1 << 20, 0.9);
+        let mut map = OffsetMap::new(Offset(0), 1 << 20, 0.9);
         for offset in 0..10_000i64 {
-            assert!(map.put(map.hash(format!("key-{}", offset % 3000).as_bytes()), offset));
+            assert!(map.put(map.hash(format!("key-{}", offset % 3000).as_bytes()), Offset(offset)));
         }
         for key in 0..3000i64 {
             let last = (0..10_000).rev().find(|offset| offset % 3000 == key);
-            assert_eq!(map.get(map.hash(format!("key-{key}").as_bytes())), last);
+            assert_eq!(map.get(map.hash(format!("key-{key}").as_bytes())), last.map(Offset));
         }
         assert_eq!((map.get(map.hash(b"")), map.get(map.hash(b"key-3000"))), (None, None));
     }
 
     #[test]
     fn a_map_holds_as_many_keys_as_kafkas_and_reports_when_it_is_full() {
-        let mut map = OffsetMap::new(0, 2400, 0.9);
-        let taken = (0..1000i64).take_while(|key| map.put(map.hash(&key.to_be_bytes()), *key)).count();
+        let mut map = OffsetMap::new(Offset(0), 2400, 0.9);
+        let taken = (0..1000i64).take_while(|key| map.put(map.hash(&key.to_be_bytes()), Offset(*key))).count();
         assert_eq!((taken, map.utilization()), (90, 1.0));
-        assert!(!map.put(map.hash(&0i64.to_be_bytes()), 5000));
-        assert_eq!(map.get(map.hash(&0i64.to_be_bytes())), Some(0));
+        assert!(!map.put(map.hash(&0i64.to_be_bytes()), Offset(5000)));
+        assert_eq!(map.get(map.hash(&0i64.to_be_bytes())), Some(Offset(0)));
         for (memory, factor) in [(0, 0.9), (24, 0.9), (48, 5.0)] {
-            let mut map = OffsetMap::new(0, memory, factor);
+            let mut map = OffsetMap::new(Offset(0), memory, factor);
             for key in 0..10i64 {
-                map.put(map.hash(&key.to_be_bytes()), key);
+                map.put(map.hash(&key.to_be_bytes()), Offset(key));
             }
             assert_eq!(map.get(map.hash(b"other")), None, "{memory} bytes");
         }
@@ -306,18 +308,18 @@ mod tests {
 
     #[test]
     fn it_grows_with_its_keys_and_not_with_their_records() {
-        let mut map = OffsetMap::new(0, 128 << 20, 0.9);
+        let mut map = OffsetMap::new(Offset(0), 128 << 20, 0.9);
         for offset in 0..100_000i64 {
-            assert!(map.put(map.hash(&(offset % 700).to_be_bytes()), offset));
+            assert!(map.put(map.hash(&(offset % 700).to_be_bytes()), Offset(offset)));
         }
         assert_eq!(map.slots.len(), INITIAL_SLOTS);
         for offset in 0..300_000i64 {
-            assert!(map.put(map.hash(&offset.to_be_bytes()), offset));
+            assert!(map.put(map.hash(&offset.to_be_bytes()), Offset(offset)));
         }
         assert_eq!(map.slots.len(), 512 << 10);
-        assert!((0..300_000i64).all(|offset| map.get(map.hash(&offset.to_be_bytes())) == Some(offset)));
-        let mut map = OffsetMap::new(0, 24 * 5000, 0.9);
-        assert_eq!((0..).take_while(|key: &i64| map.put(map.hash(&key.to_be_bytes()), *key)).count(), 4500);
+        assert!((0..300_000i64).all(|offset| map.get(map.hash(&offset.to_be_bytes())) == Some(Offset(offset))));
+        let mut map = OffsetMap::new(Offset(0), 24 * 5000, 0.9);
+        assert_eq!((0..).take_while(|key: &i64| map.put(map.hash(&key.to_be_bytes()), Offset(*key))).count(), 4500);
         assert_eq!(map.slots.len(), 5000);
     }
 }

@@ -2,38 +2,45 @@
 //! no key lookups and can drop fully superseded batches without decompressing them.
 
 use milena_records::Batch;
+use milena_types::Offset;
 
 /// The offsets whose records were replaced in the map, of a range that begins with the dirty section.
 #[derive(Debug)]
 pub(super) struct Superseded {
     /// Offset of the first bit.
-    first: i64,
+    first: Offset,
     /// Nothing is known from this offset on.
-    end: i64,
+    end: Offset,
     /// Offset of the last record that was checked.
-    last_checked: i64,
+    last_checked: Offset,
     /// Grows to hold the highest set bit.
     words: Vec<u64>,
 }
 
 impl Superseded {
     /// Covers the offsets from `first` on, as many as fit into `memory` bytes.
-    pub(super) fn new(first: i64, memory: u64) -> Self {
-        Self { first, end: first.saturating_add_unsigned(memory / 8 * 64), last_checked: -1, words: Vec::new() }
+    pub(super) fn new(first: Offset, memory: u64) -> Self {
+        Self {
+            first,
+            end: Offset(first.0.saturating_add_unsigned(memory / 8 * 64)),
+            last_checked: Offset(-1),
+            words: Vec::new(),
+        }
     }
 
     /// Call for each record in order. A bit identifies one record only if offsets increase and stay within their
     /// batches, so any violation disables the bitmap. `milena.produce.validation=headers` lets such records into a
     /// topic that is not compacted yet.
-    pub(super) fn check_order(&mut self, batch: &Batch<'_>, offset: i64) {
-        if offset <= self.last_checked || !(batch.base_offset()..=batch.last_offset()).contains(&offset) {
+    pub(super) fn check_order(&mut self, batch: &Batch<'_>, offset: Offset) {
+        if offset <= self.last_checked || !(Offset(batch.base_offset())..=Offset(batch.last_offset())).contains(&offset)
+        {
             self.end = self.first;
         }
         self.last_checked = offset;
     }
 
     /// Marks the record at `offset` as superseded.
-    pub(super) fn insert(&mut self, offset: i64) {
+    pub(super) fn insert(&mut self, offset: Offset) {
         let Some((word, bit)) = self.bit_of(offset) else { return };
         if word >= self.words.len() {
             self.words.resize(word + 1, 0);
@@ -42,17 +49,17 @@ impl Superseded {
     }
 
     /// Whether a later record is known to have the key of the one at `offset`.
-    pub(super) fn contains(&self, offset: i64) -> bool {
+    pub(super) fn contains(&self, offset: Offset) -> bool {
         self.bit_of(offset).is_some_and(|(word, bit)| self.words.get(word).is_some_and(|word| word & bit != 0))
     }
 
     /// Whether there is a bit for each offset of the batch.
     pub(super) fn spans(&self, batch: &Batch<'_>) -> bool {
-        batch.base_offset() >= self.first && batch.last_offset() < self.end
+        Offset(batch.base_offset()) >= self.first && Offset(batch.last_offset()) < self.end
     }
 
-    fn bit_of(&self, offset: i64) -> Option<(usize, u64)> {
-        let index = (self.first..self.end).contains(&offset).then(|| offset.abs_diff(self.first))?;
+    fn bit_of(&self, offset: Offset) -> Option<(usize, u64)> {
+        let index = (self.first..self.end).contains(&offset).then(|| offset.0.abs_diff(self.first.0))?;
         Some(((index / 64) as usize, 1 << (index % 64)))
     }
 }

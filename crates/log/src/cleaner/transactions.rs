@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use milena_records::{Batch, ControlType};
+use milena_types::Offset;
 
 use crate::aborted::AbortedTxn;
 
@@ -27,7 +28,7 @@ impl Transactions {
         Self { ahead: aborted, ..Self::default() }
     }
 
-    fn begin_up_to(&mut self, offset: i64) {
+    fn begin_up_to(&mut self, offset: Offset) {
         while let Some(aborted) = self.ahead.pop_if(|next| next.first_offset <= offset) {
             self.aborted.entry(aborted.producer_id).or_insert((aborted, false));
         }
@@ -35,7 +36,7 @@ impl Transactions {
 
     /// Processes a data batch. Returns true if it belongs to an aborted transaction.
     pub(super) fn batch(&mut self, batch: &Batch<'_>) -> bool {
-        self.begin_up_to(batch.last_offset());
+        self.begin_up_to(Offset(batch.last_offset()));
         if !batch.is_transactional() {
             return false;
         }
@@ -50,7 +51,7 @@ impl Transactions {
     /// Processes a control batch. `kind` is `None` if it has no record. Returns true if its transaction has no batches
     /// left.
     pub(super) fn marker(&mut self, batch: &Batch<'_>, kind: Option<ControlType>) -> bool {
-        self.begin_up_to(batch.last_offset());
+        self.begin_up_to(Offset(batch.last_offset()));
         match kind {
             None => true,
             Some(ControlType::Abort) => match self.aborted.remove(&batch.producer_id()) {

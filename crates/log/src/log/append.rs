@@ -4,6 +4,7 @@ use std::hint::black_box;
 use std::io::IoSlice;
 
 use milena_records::{AnyBatch, Batch, BatchError, BatchMut, any_batches};
+use milena_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
 
 use super::recent::Start;
@@ -26,11 +27,11 @@ const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of the first record of the first batch that was written; the log end offset when none was.
-    pub first_offset: i64,
+    pub first_offset: Offset,
     /// Offset of the last record of the last batch that was written; one below `first_offset` when none was.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// The skipped batches by input position, ascending. Does not allocate when empty.
-    pub unwritten: Vec<(usize, ProducerAppendError)>,
+    pub rejected: Vec<(usize, ProducerAppendError)>,
 }
 
 /// The origin of a batch.
@@ -43,7 +44,7 @@ enum Origin {
 /// Simulates an append to the active segment before anything is written.
 struct Plan<'c> {
     config: &'c LogConfig,
-    segment: i64,
+    segment: Offset,
     size: u64,
     first_timestamp: Option<i64>,
     /// Index entries that still fit; each batch may take one.
@@ -62,7 +63,7 @@ impl Plan<'_> {
             _ => self.now_ms.saturating_sub(self.since_ms),
         };
         let full = self.size + size > self.config.segment_bytes.min(MAX_SEGMENT_BYTES) || age > self.oldest_ms;
-        let far = batch.last_offset() - self.segment > i64::from(i32::MAX);
+        let far = Offset(batch.last_offset()) - self.segment > i64::from(i32::MAX);
         if (self.size > 0 && full) || far || self.free_entries == 0 {
             return false;
         }
@@ -92,7 +93,7 @@ impl Log {
         &mut self,
         batches: &mut [&mut [u8]],
         guards: &[Option<VerificationGuard>],
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<Appended> {
         self.append_from(Origin::Client, batches, guards, leader_epoch, now_ms)
@@ -107,7 +108,7 @@ impl Log {
         &mut self,
         batch: &mut [u8],
         guard: Option<VerificationGuard>,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<Appended> {
         self.append_from(Origin::Coordinator, &mut [batch], &[guard], leader_epoch, now_ms)
@@ -118,34 +119,34 @@ impl Log {
         origin: Origin,
         batches: &mut [&mut [u8]],
         guards: &[Option<VerificationGuard>],
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<Appended> {
         self.prefetch();
         self.writable()?;
         let mut next = self.log_end_offset;
-        let mut unwritten = Vec::new();
+        let mut rejected = Vec::new();
         let last = batches.len().saturating_sub(1);
         self.producers.begin_append();
         for (at, bytes) in batches.iter_mut().enumerate() {
             let mut batch = BatchMut::parse(bytes)?;
-            batch.set_base_offset(next);
-            batch.set_partition_leader_epoch(leader_epoch);
+            batch.set_base_offset(next.0);
+            batch.set_partition_leader_epoch(leader_epoch.0);
             let batch = batch.as_batch();
             let after = self.check_appendable(&AnyBatch::Batch(batch), next)?;
             match self.validate(&batch, origin, guards.get(at).copied().flatten(), at < last) {
                 Ok(()) => next = after,
-                Err(reason) => unwritten.push((at, reason)),
+                Err(reason) => rejected.push((at, reason)),
             }
         }
-        if !unwritten.is_empty() && next == self.log_end_offset {
-            return Ok(Appended { first_offset: next, last_offset: next - 1, unwritten });
+        if !rejected.is_empty() && next == self.log_end_offset {
+            return Ok(Appended { first_offset: next, last_offset: next - 1, rejected });
         }
         let appended = match batches {
             [one] => self.append_with_offsets(&[IoSlice::new(one)], now_ms),
-            many => self.append_with_offsets(&written(many, &unwritten), now_ms),
+            many => self.append_with_offsets(&written(many, &rejected), now_ms),
         };
-        appended.map(|appended| Appended { unwritten, ..appended })
+        appended.map(|appended| Appended { rejected, ..appended })
     }
 
     /// Prefetches the heap state that an append needs. After an idle period, or with many partitions, none of it is in
@@ -193,9 +194,9 @@ impl Log {
     }
 
     /// Validates a batch's size and that its offsets are not below `min`. Returns the next offset.
-    pub(super) fn check_appendable(&self, batch: &AnyBatch<'_>, min: i64) -> Result<i64> {
-        let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset());
-        if base_offset < min || last_offset < base_offset || last_offset == i64::MAX {
+    pub(super) fn check_appendable(&self, batch: &AnyBatch<'_>, min: Offset) -> Result<Offset> {
+        let (base_offset, last_offset) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
+        if base_offset < min || last_offset < base_offset || last_offset == Offset::MAX {
             return Err(LogError::OutOfOrder { base_offset, last_offset, log_end_offset: min });
         }
         let segment_bytes = self.config.segment_bytes.min(MAX_SEGMENT_BYTES);
@@ -209,7 +210,7 @@ impl Log {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
             return Err(BatchError::Truncated { needed: milena_records::BATCH_OVERHEAD, available: 0 }.into());
         };
-        let (first_offset, last_offset) = (checked(first).base_offset(), checked(last).last_offset());
+        let (first_offset, last_offset) = (Offset(checked(first).base_offset()), Offset(checked(last).last_offset()));
         let log_end = self.log_end_offset;
         assert!(first_offset >= log_end, "an append at offset {first_offset} is below the log end offset {log_end}");
         let before = (self.segments.len(), self.active().size);
@@ -219,14 +220,14 @@ impl Log {
         }
         for bytes in batches {
             if let AnyBatch::Batch(batch) = checked(bytes)
-                && self.epochs.latest() != Some(batch.partition_leader_epoch())
+                && self.epochs.latest() != Some(LeaderEpoch(batch.partition_leader_epoch()))
             {
-                self.epochs.assign(batch.partition_leader_epoch(), batch.base_offset());
+                self.epochs.assign(LeaderEpoch(batch.partition_leader_epoch()), Offset(batch.base_offset()));
             }
         }
         self.closed_cleanly = false;
         self.log_end_offset = last_offset + 1;
-        Ok(Appended { first_offset, last_offset, unwritten: Vec::new() })
+        Ok(Appended { first_offset, last_offset, rejected: Vec::new() })
     }
 
     /// Writes the batches in as few runs as rolling allows.
@@ -239,7 +240,7 @@ impl Log {
         while !batches.is_empty() {
             let run = self.run_length(batches, now_ms);
             if run == 0 {
-                let base_offset = checked(&batches[0]).base_offset();
+                let base_offset = Offset(checked(&batches[0]).base_offset());
                 self.roll_to(base_offset, now_ms)?;
                 assert!(
                     self.run_length(batches, now_ms) > 0,
@@ -296,13 +297,13 @@ impl Log {
     }
 
     /// The jitter subtracted from `segment.ms` for this segment, ms. Deterministic.
-    fn jitter(&self, base_offset: i64) -> i64 {
+    fn jitter(&self, base_offset: Offset) -> i64 {
         let limit = self.config.segment_jitter_ms.min(self.config.segment_ms);
         if limit <= 0 {
             return 0;
         }
         let seed = self.files.dir.as_os_str().as_encoded_bytes().iter();
-        let hash = seed.fold(base_offset as u64 ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
+        let hash = seed.fold(base_offset.0 as u64 ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
         });
         (hash >> 1) as i64 % limit
@@ -319,7 +320,12 @@ impl Log {
         for bytes in batches {
             let batch = checked(bytes);
             let size = batch.size() as u64;
-            active.record_batch(batch.last_offset(), batch.max_timestamp(), size, self.config.index_interval_bytes);
+            active.record_batch(
+                Offset(batch.last_offset()),
+                batch.max_timestamp(),
+                size,
+                self.config.index_interval_bytes,
+            );
             if let Some(aborted) =
                 batch.as_batch().and_then(ProducerBatch::of).and_then(|batch| self.producers.apply(&batch))
             {
@@ -327,8 +333,12 @@ impl Log {
             }
         }
         let first = checked(&batches[0]);
-        let start =
-            Start { offset: first.base_offset(), segment: active.base_offset, position, size: first.size() as u64 };
+        let start = Start {
+            offset: Offset(first.base_offset()),
+            segment: active.base_offset,
+            position,
+            size: first.size() as u64,
+        };
         self.recent.appended(start, bytes);
         Ok(())
     }
@@ -384,7 +394,7 @@ impl Log {
     }
 
     /// Stages *finish*, *snapshot* and *create*. Does not fsync, because the caller holds the log.
-    pub(super) fn roll_to(&mut self, base_offset: i64, now_ms: i64) -> Result<()> {
+    pub(super) fn roll_to(&mut self, base_offset: Offset, now_ms: i64) -> Result<()> {
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         if active.base_offset == base_offset {
@@ -413,8 +423,8 @@ impl Log {
 }
 
 /// The batches that were not skipped.
-fn written<'b>(batches: &'b [&mut [u8]], unwritten: &[(usize, ProducerAppendError)]) -> SmallVec<[IoSlice<'b>; 64]> {
-    let mut left_out = unwritten.iter().map(|(at, _)| *at).peekable();
+fn written<'b>(batches: &'b [&mut [u8]], rejected: &[(usize, ProducerAppendError)]) -> SmallVec<[IoSlice<'b>; 64]> {
+    let mut left_out = rejected.iter().map(|(at, _)| *at).peekable();
     let written = batches.iter().enumerate().filter(|(at, _)| left_out.next_if_eq(at).is_none());
     written.map(|(_, bytes)| IoSlice::new(bytes)).collect()
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_io::OpenMode;
+use milena_types::Offset;
 
 pub(crate) use source::Source;
 pub(crate) use target::Target;
@@ -26,7 +27,7 @@ pub(crate) struct LogVersion(Arc<Shared>, u64);
 /// The sizes that determine a segment's group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentSizes {
-    pub(crate) base_offset: i64,
+    pub(crate) base_offset: Offset,
     /// Size of the `.log` file, bytes.
     pub(crate) size: u64,
     /// Size of the `.index` entries, bytes.
@@ -39,7 +40,7 @@ pub(crate) struct SegmentSizes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LastWritten {
     /// Offset of its last record; `None` when its last batch is a marker.
-    pub(crate) data_offset: Option<i64>,
+    pub(crate) data_offset: Option<Offset>,
     pub(crate) epoch: i16,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct LastWritten {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleaningLimits {
     /// Last stable offset: nothing at or above it is cleaned.
-    pub last_stable_offset: i64,
+    pub last_stable_offset: Offset,
     /// `min.compaction.lag.ms`: a segment with a younger record is not cleaned.
     pub min_lag_ms: i64,
     /// `max.compaction.lag.ms`: an older record is cleaned regardless of the dirty ratio.
@@ -60,9 +61,9 @@ pub struct CleaningLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cleanable {
     /// First offset that was not cleaned yet.
-    pub first_dirty: i64,
+    pub first_dirty: Offset,
     /// Base offset of the first segment that can't be cleaned.
-    pub end: i64,
+    pub end: Offset,
     /// Bytes of the segments that begin below `first_dirty`.
     pub clean_bytes: u64,
     /// Bytes of the segments from `first_dirty` to `end`.
@@ -85,7 +86,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`LogView::cleanable`].
-    pub fn cleanable(&self, cleaned_to: Option<i64>, limits: &CleaningLimits) -> Result<Cleanable> {
+    pub fn cleanable(&self, cleaned_to: Option<Offset>, limits: &CleaningLimits) -> Result<Cleanable> {
         self.view_of_all().cleanable(cleaned_to, limits)
     }
 }
@@ -98,7 +99,7 @@ impl LogView {
     ///
     /// # Errors
     /// An index or batch header needed for a lag check can't be read.
-    pub fn cleanable(&self, cleaned_to: Option<i64>, limits: &CleaningLimits) -> Result<Cleanable> {
+    pub fn cleanable(&self, cleaned_to: Option<Offset>, limits: &CleaningLimits) -> Result<Cleanable> {
         let cleaned_to = cleaned_to.unwrap_or(self.log_start_offset);
         let reset = cleaned_to < self.log_start_offset || cleaned_to > self.end_offset;
         let first_dirty = if reset { self.log_start_offset } else { cleaned_to };
@@ -151,7 +152,7 @@ impl LogView {
 
     /// The byte position of the batch that holds `offset`, or the segment's size if no later batch exists. Requires a
     /// [view below an offset](Log::view_below).
-    pub(crate) fn position_of(&self, offset: i64) -> Result<u64> {
+    pub(crate) fn position_of(&self, offset: Offset) -> Result<u64> {
         let segment = &self.segments[segment_at(&self.segments, offset)];
         Ok(segment.locate(&self.files, offset)?.map_or(segment.size, |found| found.position))
     }
@@ -169,7 +170,7 @@ impl Log {
     }
 
     /// Opens a segment for reading from its start. `None` if it was removed or the log was truncated.
-    pub(crate) fn source(&self, version: &LogVersion, base_offset: i64) -> Result<Option<Source>> {
+    pub(crate) fn source(&self, version: &LogVersion, base_offset: Offset) -> Result<Option<Source>> {
         let at = self.finished_segments().binary_search_by_key(&base_offset, |segment| segment.base_offset);
         let (Ok(at), true) = (at, self.is_version(version)) else { return Ok(None) };
         let segment = &self.segments[at];
@@ -183,14 +184,13 @@ impl Log {
     /// The last write of each known producer.
     pub(crate) fn last_written(&self) -> HashMap<i64, LastWritten> {
         let last = |state: crate::ProducerState| {
-            let data_offset = (state.last_offset >= 0).then_some(state.last_offset);
-            (state.producer_id, LastWritten { data_offset, epoch: state.epoch })
+            (state.producer_id, LastWritten { data_offset: state.last_offset, epoch: state.epoch })
         };
         self.producers().map(last).collect()
     }
 
     /// Creates the files of a cleaned segment. `None` if the log was truncated or closed.
-    pub(crate) fn create_target(&self, version: &LogVersion, base_offset: i64) -> Result<Option<Target>> {
+    pub(crate) fn create_target(&self, version: &LogVersion, base_offset: Offset) -> Result<Option<Target>> {
         if !self.is_version(version) {
             return Ok(None);
         }

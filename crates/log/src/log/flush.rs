@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_io::{Disk, File};
+use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::Log;
@@ -48,12 +49,12 @@ pub struct Flush {
     dir: PathBuf,
     shared: Arc<Shared>,
     generation: u64,
-    end_offset: i64,
+    end_offset: Offset,
     /// Files with space reserved past their end, and their sizes in bytes.
     spare: Vec<(PathBuf, Arc<dyn File>, u64)>,
     data: Vec<(PathBuf, Arc<dyn File>)>,
     indexes: Vec<(PathBuf, Arc<dyn File>)>,
-    finished: Vec<i64>,
+    finished: Vec<Offset>,
     epochs: Option<String>,
     number: u64,
     /// The marks that this flush makes durable.
@@ -64,7 +65,7 @@ pub struct Flush {
 
 impl Flush {
     /// Everything below this offset is durable afterwards.
-    pub fn end_offset(&self) -> i64 {
+    pub fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
@@ -194,13 +195,13 @@ impl Log {
     }
 
     /// Everything below this offset is durable.
-    pub fn flushed_to(&self) -> i64 {
+    pub fn flushed_to(&self) -> Offset {
         self.flushed_to
     }
 
     /// Whether a segment was rolled since the last flush began. A flush fsyncs its indexes and lets the recovery point
     /// pass it.
-    pub fn wants_flush(&self) -> bool {
+    pub fn needs_flush(&self) -> bool {
         self.rolled
     }
 

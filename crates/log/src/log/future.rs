@@ -2,6 +2,7 @@
 //! directory has the suffix `-future`.
 
 use milena_records::any_batches;
+use milena_types::Offset;
 
 use super::Log;
 use crate::error::{IoContext, Result};
@@ -17,8 +18,8 @@ impl Log {
     pub fn truncate_to_common_epoch(&mut self, source: &Log) -> Result<()> {
         let mut ours = self.leader_epochs().iter().rev().map(|entry| entry.epoch);
         let common = ours.find(|epoch| source.leader_epochs().iter().any(|entry| entry.epoch == *epoch));
-        let end = |log: &Log, epoch| log.end_offset_for_epoch(epoch).end_offset;
-        let agreed = common.map_or(0, |epoch| end(self, epoch).min(end(source, epoch)));
+        let end = |log: &Log, epoch| log.end_offset_for_epoch(epoch).expect("both logs have this epoch").end_offset;
+        let agreed = common.map_or(Offset::ZERO, |epoch| end(self, epoch).min(end(source, epoch)));
         if agreed < source.log_start_offset() || agreed < self.log_start_offset() {
             return self.truncate_fully_and_start_at(source.log_start_offset());
         }
@@ -35,7 +36,7 @@ impl Log {
         for batch in any_batches(bytes).map_while(std::result::Result::ok) {
             batch.verify_crc()?;
             if whole == 0 {
-                first = batch.base_offset();
+                first = Offset(batch.base_offset());
             }
             whole += batch.size();
         }
@@ -56,7 +57,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io). The source stays the current log if the disk allows it.
-    pub fn take_place_of(&mut self, source: &mut Log, unique: u128) -> Result<()> {
+    pub fn replace_current(&mut self, source: &mut Log, unique: u128) -> Result<()> {
         self.writable()?;
         source.writable()?;
         assert_eq!(self.log_end_offset, source.log_end_offset, "the copy ends where the log does");

@@ -1,9 +1,14 @@
 //! Opens a log: lists its files, recovers from a crash and finds the log end offset.
 
+mod listing;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_io::{Disk, Entry};
+use milena_io::Disk;
+use milena_types::Offset;
+
+use listing::DirContents;
 
 use super::Log;
 use super::flush::ChangeCounters;
@@ -12,10 +17,7 @@ use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
-use crate::names::{
-    CLEANED, DELETED, EPOCHS, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before,
-    segment_offset,
-};
+use crate::names::{EPOCHS, PartitionFiles, TXN_INDEX};
 use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
 use crate::recover::{RecoveredSegment, has_gaps, rebuild};
 use crate::segment::Segment;
@@ -27,12 +29,12 @@ pub struct OpenParams {
     /// The log directory was shut down cleanly, so file sizes are trusted and nothing is scanned.
     pub clean: bool,
     /// From `recovery-point-offset-checkpoint`; 0 without an entry.
-    pub recovery_point: i64,
+    pub recovery_point: Offset,
     /// From `log-start-offset-checkpoint`; 0 without an entry. A new log starts here.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// From `cleaner-offset-checkpoint`; 0 without an entry. Offsets below it were compacted, whatever the current
     /// cleanup policy.
-    pub cleaned_to: i64,
+    pub cleaned_to: Offset,
     /// Wall clock, ms since 1970.
     pub now_ms: i64,
 }
@@ -45,13 +47,13 @@ pub struct Recovery {
     /// Bytes read from those segments.
     pub bytes_scanned: u64,
     /// Bytes truncated after the last valid batch, including later segments that were dropped.
-    pub bytes_cut: u64,
+    pub bytes_truncated: u64,
     /// Log end offset after truncation; `None` if nothing was truncated.
-    pub cut_at: Option<i64>,
+    pub truncated_at: Option<Offset>,
     /// Why the first invalid batch was rejected.
     pub reason: Option<String>,
     /// The file and byte position of that batch.
-    pub place: Option<(PathBuf, u64)>,
+    pub location: Option<(PathBuf, u64)>,
     /// Files that preserve truncated data that may be valid.
     pub kept: Vec<PathBuf>,
 }
@@ -104,7 +106,7 @@ struct Loader {
     /// The entries of the epoch checkpoint; `None` if it is missing or corrupt.
     epochs_in_file: Option<Vec<EpochEntry>>,
     /// Base offset of the first segment that was recovered.
-    recovered_from: Option<i64>,
+    recovered_from: Option<Offset>,
     /// Producer state built during recovery. It has each producer's recent batches, whereas a snapshot has only the
     /// last.
     producers: Option<Producers>,
@@ -118,123 +120,9 @@ struct InitialState {
     fresh: bool,
 }
 
-/// The files found in the directory, with segments in offset order.
-#[derive(Default)]
-struct DirContents {
-    segments: Vec<Segment>,
-    /// Base offsets of segments with missing index files.
-    unindexed: Vec<i64>,
-    /// Base offsets of segments with a transaction index.
-    aborting: Vec<i64>,
-    snapshots: Vec<i64>,
-}
-
 impl Loader {
-    fn remove(&self, name: &str) -> Result<()> {
-        let path = self.files.dir.join(name);
-        self.files.disk.remove_file(&path).context("removing", &path)
-    }
-
-    fn list(&self) -> Result<Vec<Entry>> {
-        let dir = &self.files.dir;
-        let entries = self.files.disk.list(dir).context("listing", dir)?;
-        Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
-    }
-
-    /// Removes leftovers of an interrupted deletion or compaction, and completes a pending swap. Returns the remaining
-    /// entries.
-    fn remove_temporary_files(&self) -> Result<Vec<Entry>> {
-        let entries = self.list()?;
-        let temporary = |entry: &Entry| [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix));
-        if !entries.iter().any(temporary) {
-            return Ok(entries);
-        }
-        let cleaned = |entry: &Entry| offset_before(&entry.name, CLEANED);
-        let min_cleaned = entries.iter().filter_map(cleaned).min().unwrap_or(i64::MAX);
-        for entry in &entries {
-            let swap = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= min_cleaned);
-            let deleted = entry.name.ends_with(DELETED) && !entry.name.ends_with(".checkpoint.deleted");
-            if deleted || entry.name.ends_with(CLEANED) || swap {
-                self.remove(&entry.name)?;
-            }
-        }
-        self.complete_swap()?;
-        self.list()
-    }
-
-    /// Deletes the segments that the `.swap` files replace, then gives those their final names.
-    fn complete_swap(&self) -> Result<()> {
-        let entries = self.list()?;
-        let swapped: Vec<&Entry> = entries.iter().filter(|entry| offset_before(&entry.name, SWAP).is_some()).collect();
-        let (mut min, mut end) = (i64::MAX, i64::MIN);
-        for entry in &swapped {
-            if let Some(base) = entry.name.strip_suffix(SWAP).and_then(|name| segment_offset(name, LOG)) {
-                min = min.min(base);
-                end = end.max(self.swap_end(&entry.name, base)?);
-            }
-        }
-        for entry in &entries {
-            if offset_before(&entry.name, "").is_some_and(|offset| min <= offset && offset < end) {
-                self.remove(&entry.name)?;
-            }
-        }
-        for entry in swapped {
-            let from = self.files.dir.join(&entry.name);
-            let to = self.files.dir.join(entry.name.trim_end_matches(SWAP));
-            self.files.disk.rename(&from, &to).context("renaming to", &to)?;
-        }
-        Ok(())
-    }
-
-    /// Offset after the last batch of a `.log.swap` file.
-    fn swap_end(&self, name: &str, base: i64) -> Result<i64> {
-        let path = self.files.dir.join(name);
-        let file = self.files.disk.open(&path, milena_io::OpenMode::Read).context("opening", &path)?;
-        let len = file.len().context("checking the size of", &path)?;
-        let mut scan = crate::scan::HeaderScan::new(&*file, 0, len);
-        let mut end = base;
-        while let Ok(Some(header)) = scan.next() {
-            end = header.last_offset + 1;
-        }
-        Ok(end)
-    }
-
-    /// Builds the segments from file names and sizes. Deletes orphaned index files.
-    fn load_segments(&self, entries: &[Entry]) -> Result<DirContents> {
-        let mut found = DirContents::default();
-        let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
-        for Entry { name, .. } in entries {
-            if let Some(base) = segment_offset(name, LOG) {
-                let path = self.files.dir.join(name);
-                let size = self
-                    .files
-                    .disk
-                    .metadata(&path)
-                    .context("checking the size of", &path)?
-                    .map_or(0, |found| found.len);
-                found.segments.push(Segment::existing(base, size));
-                let stem = name.trim_end_matches(LOG);
-                if !has(&format!("{stem}{INDEX}")) || !has(&format!("{stem}{TIME_INDEX}")) {
-                    found.unindexed.push(base);
-                }
-                if has(&format!("{stem}{TXN_INDEX}")) {
-                    found.aborting.push(base);
-                }
-            } else if let Some(offset) = segment_offset(name, SNAPSHOT) {
-                found.snapshots.push(offset);
-            } else if let Some(stem) = [INDEX, TIME_INDEX, TXN_INDEX].iter().find_map(|kind| name.strip_suffix(kind))
-                && segment_offset(stem, "").is_some()
-                && !has(&format!("{stem}{LOG}"))
-            {
-                self.remove(name)?;
-            }
-        }
-        found.segments.sort_by_key(|segment| segment.base_offset);
-        Ok(found)
-    }
-
     /// Loads the epochs, recovers if needed and finds the log end offset. Returns at least one segment.
-    fn find_log_end(&mut self, found: &mut DirContents) -> Result<(Vec<Segment>, i64)> {
+    fn find_log_end(&mut self, found: &mut DirContents) -> Result<(Vec<Segment>, Offset)> {
         let mut segments = std::mem::take(&mut found.segments);
         self.load_epochs(&segments)?;
         let mut end = None;
@@ -249,7 +137,7 @@ impl Loader {
             (None, None) => self.params.log_start_offset,
         };
         if segments.is_empty() || end < self.params.log_start_offset {
-            return Ok((vec![self.reset_to_log_start(segments)?], self.params.log_start_offset.max(0)));
+            return Ok((vec![self.reset_to_log_start(segments)?], self.params.log_start_offset.max(Offset::ZERO)));
         }
         Ok((segments, end))
     }
@@ -268,9 +156,7 @@ impl Loader {
         for segment in &segments[..unread] {
             let mut scan = segment.scan(&self.files, 0)?;
             while let Ok(Some(header)) = scan.next() {
-                if self.epochs.latest().is_none_or(|latest| header.leader_epoch > latest) {
-                    self.epochs.assign(header.leader_epoch, header.base_offset);
-                }
+                self.epochs.assign_if_newer(header.leader_epoch, header.base_offset);
             }
         }
         Ok(())
@@ -290,7 +176,7 @@ impl Loader {
 
     /// After a clean shutdown, rebuilds missing indexes. Only the last segment is truncated at an invalid batch.
     /// Returns the log end offset if the last segment was read.
-    fn index_missing(&mut self, segments: &mut [Segment], unindexed: &[i64]) -> Result<Option<i64>> {
+    fn index_missing(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<Option<Offset>> {
         let count = segments.len();
         for (at, segment) in segments.iter_mut().enumerate() {
             if !unindexed.contains(&segment.base_offset) {
@@ -316,7 +202,7 @@ impl Loader {
 
     /// Recovers the segments from the recovery point on, and reindexes earlier ones that lack indexes. Returns the log
     /// end offset.
-    fn recover(&mut self, segments: &mut Vec<Segment>, found: &DirContents) -> Result<i64> {
+    fn recover(&mut self, segments: &mut Vec<Segment>, found: &DirContents) -> Result<Offset> {
         let from = self.first_to_recover(segments);
         let first = segments[from].base_offset;
         self.index_missing_before(&mut segments[..from], &found.unindexed)?;
@@ -352,14 +238,14 @@ impl Loader {
         Ok(end)
     }
 
-    fn source<'s>(&'s self, segments: &'s [Segment], end: i64) -> RestoreSource<'s> {
+    fn source<'s>(&'s self, segments: &'s [Segment], end: Offset) -> RestoreSource<'s> {
         let expire = Some((self.params.now_ms, self.config.producer_id_expiration_ms));
         RestoreSource { files: &self.files, segments, end, clean: self.params.clean, expire }
     }
 
     /// Loads the transaction indexes of the segments that were not recovered, and rebuilds invalid ones.
-    fn load_aborted(&mut self, segments: &mut [Segment], end: i64, found: &DirContents) -> Result<()> {
-        let recovered = self.recovered_from.unwrap_or(i64::MAX);
+    fn load_aborted(&mut self, segments: &mut [Segment], end: Offset, found: &DirContents) -> Result<()> {
+        let recovered = self.recovered_from.unwrap_or(Offset::MAX);
         for at in 0..segments.len() {
             let base = segments[at].base_offset;
             if base >= recovered || !found.aborting.contains(&base) {
@@ -382,7 +268,7 @@ impl Loader {
     }
 
     /// Rebuilds a transaction index from the batches and replaces the file durably.
-    fn replace_aborted(&self, segments: &[Segment], at: usize, end: i64, snapshots: &[i64]) -> Result<()> {
+    fn replace_aborted(&self, segments: &[Segment], at: usize, end: Offset, snapshots: &[Offset]) -> Result<()> {
         let base = segments[at].base_offset;
         let mut producers = state_at(&self.source(segments, end), at, snapshots)?;
         let mut bytes = Vec::new();
@@ -394,7 +280,7 @@ impl Loader {
         self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
-    fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[i64]) -> Result<()> {
+    fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<()> {
         for segment in segments.iter_mut().filter(|segment| unindexed.contains(&segment.base_offset)) {
             let size = segment.size;
             let rebuilt = self.rebuild(segment, None)?;
@@ -410,7 +296,7 @@ impl Loader {
     /// Only compaction leaves offset gaps between segments. Any other gap means that the tail of the earlier segment
     /// was lost. Compaction starts at the first segment and stays below the recovery point, so with a known recovery
     /// point no compacted segment is read here.
-    fn gap(&self, end: i64, later: &[Segment], compacted: bool) -> Result<Option<String>> {
+    fn gap(&self, end: Offset, later: &[Segment], compacted: bool) -> Result<Option<String>> {
         let Some(base) = later.first().map(|next| next.base_offset) else { return Ok(None) };
         if base < end {
             return Ok(Some(format!("the next segment begins at {base}, below {end}")));
@@ -425,21 +311,21 @@ impl Loader {
     fn record_corruption(&mut self, segment: &Segment, position: u64, reason: Option<&String>) {
         if let Some(reason) = reason {
             self.recovery.reason = Some(reason.clone());
-            self.recovery.place = Some((segment.path(&self.files), position));
+            self.recovery.location = Some((segment.path(&self.files), position));
         }
     }
 
-    fn keep_tail(&mut self, segment: &Segment, size: u64, end: i64, force: bool) -> Result<()> {
+    fn keep_tail(&mut self, segment: &Segment, size: u64, end: Offset, force: bool) -> Result<()> {
         let kept = keep_tail(&self.files, segment, size, end, force)?;
         self.recovery.kept.extend(kept);
         Ok(())
     }
 
-    fn record_truncation(&mut self, reason: Option<String>, end: i64, bytes: u64) {
+    fn record_truncation(&mut self, reason: Option<String>, end: Offset, bytes: u64) {
         if reason.is_some() {
             self.recovery.reason = reason;
-            self.recovery.cut_at = Some(end);
-            self.recovery.bytes_cut += bytes;
+            self.recovery.truncated_at = Some(end);
+            self.recovery.bytes_truncated += bytes;
         }
     }
 
@@ -457,7 +343,7 @@ impl Loader {
 
     /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it. Otherwise
     /// scans the headers after the last index entry.
-    fn end_of(&self, last: &Segment, snapshots: &[i64]) -> Result<i64> {
+    fn end_of(&self, last: &Segment, snapshots: &[Offset]) -> Result<Offset> {
         let point = self.params.recovery_point;
         if point > last.base_offset && snapshots.contains(&point) {
             return Ok(point);
@@ -484,13 +370,13 @@ impl Loader {
         self.epochs.clear();
         self.recovered_from = None;
         self.producers = None;
-        Segment::create(&self.files, self.params.log_start_offset.max(0), self.config.new_length())
+        Segment::create(&self.files, self.params.log_start_offset.max(Offset::ZERO), self.config.new_length())
     }
 
     fn finish(
         mut self,
         mut segments: Vec<Segment>,
-        end: i64,
+        end: Offset,
         found: &DirContents,
         initial: &InitialState,
     ) -> Result<(Log, Recovery)> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_io::File;
+use milena_types::Offset;
 
 use super::recent::{End, Recent, Start};
 use super::{Log, LogView, Segment, segment_at};
@@ -21,27 +22,27 @@ pub struct Slice {
     /// Length in bytes; never 0.
     pub len: usize,
     /// Base offset of the segment.
-    pub segment: i64,
+    pub segment: Offset,
     /// The bytes may not be in the page cache.
     pub cold: bool,
     /// Records that are unexpectedly missing before the first batch.
-    pub missing: Option<Box<Missing>>,
+    pub missing: Option<Box<MissingRecords>>,
 }
 
 /// Records missing from a log because a file was lost, truncated or overwritten.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Missing {
+pub struct MissingRecords {
     /// The file that should contain or precede them.
     pub path: PathBuf,
     /// Its length, bytes.
     pub size: u64,
     /// The first offset that is known to be missing.
-    pub from: i64,
+    pub from: Offset,
     /// The first offset present after the gap.
-    pub to: i64,
+    pub to: Offset,
 }
 
-impl fmt::Display for Missing {
+impl fmt::Display for MissingRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, size, from, to } = self;
         write!(f, "the records from offset {from} to {to} (exclusive) are missing: {} has {size} bytes", path.display())
@@ -60,9 +61,9 @@ impl Log {
     /// corrupt file.
     pub fn read(
         &self,
-        offset: i64,
+        offset: Offset,
         max_bytes: usize,
-        end_offset: i64,
+        end_offset: Offset,
         at_least_one_batch: bool,
     ) -> Result<Option<Slice>> {
         if offset < self.log_start_offset || offset > self.log_end_offset {
@@ -75,7 +76,7 @@ impl Log {
 
     /// The first recently appended offset. Data and index entries from here on are in memory, barring memory pressure.
     /// At or past the log end offset if nothing is recent.
-    pub fn recent_from(&self) -> i64 {
+    pub fn recent_from(&self) -> Offset {
         self.recent.from()
     }
 
@@ -93,9 +94,9 @@ impl LogView {
     /// As [`Log::read`].
     pub fn read(
         &self,
-        offset: i64,
+        offset: Offset,
         max_bytes: usize,
-        end_offset: i64,
+        end_offset: Offset,
         at_least_one_batch: bool,
     ) -> Result<Option<Slice>> {
         if offset < self.log_start_offset {
@@ -113,7 +114,7 @@ struct Read<'l> {
     files: &'l PartitionFiles,
     segments: &'l [Segment],
     /// Exclusive end offset of `segments`.
-    log_end: i64,
+    log_end: Offset,
     /// `None` when reading through a view.
     recent: Option<&'l Recent>,
     /// `cleanup.policy` includes `compact`, so offset gaps are expected.
@@ -126,11 +127,17 @@ struct BatchLocation {
     at: usize,
     start: Start,
     /// Records missing before it.
-    missing: Option<Box<Missing>>,
+    missing: Option<Box<MissingRecords>>,
 }
 
 impl Read<'_> {
-    fn slice(&self, offset: i64, max_bytes: usize, end_offset: i64, at_least_one_batch: bool) -> Result<Option<Slice>> {
+    fn slice(
+        &self,
+        offset: Offset,
+        max_bytes: usize,
+        end_offset: Offset,
+        at_least_one_batch: bool,
+    ) -> Result<Option<Slice>> {
         let end_offset = end_offset.min(self.log_end);
         if offset >= end_offset {
             return Ok(None);
@@ -155,7 +162,7 @@ impl Read<'_> {
     }
 
     /// The first batch whose last offset is at or after `offset`, which is below the log end.
-    fn find(&self, offset: i64) -> Result<Option<BatchLocation>> {
+    fn find(&self, offset: Offset) -> Result<Option<BatchLocation>> {
         if let Some(start) = self.recent.and_then(|recent| recent.get(End::First, offset)) {
             return Ok(Some(BatchLocation { at: segment_at(self.segments, start.segment), start, missing: None }));
         }
@@ -170,13 +177,13 @@ impl Read<'_> {
         Ok(None)
     }
 
-    fn missing(&self, at: usize, from: i64, to: i64) -> Missing {
+    fn missing(&self, at: usize, from: Offset, to: Offset) -> MissingRecords {
         let segment = &self.segments[at];
-        Missing { path: segment.path(self.files), size: segment.size, from, to }
+        MissingRecords { path: segment.path(self.files), size: segment.size, from, to }
     }
 
     /// Handles an offset below the log end that has no batch at or after it.
-    fn nothing_from(&self, offset: i64) -> Result<Option<Slice>> {
+    fn nothing_from(&self, offset: Offset) -> Result<Option<Slice>> {
         if self.recent.is_none() {
             return Ok(None);
         }
@@ -187,7 +194,7 @@ impl Read<'_> {
 
     /// The first batch of a segment whose last offset is at or after `offset`, and its base offset. For a legacy
     /// wrapper message, returns the segment's base offset as a lower bound.
-    fn locate(&self, end: End, at: usize, offset: i64) -> Result<Option<(Start, i64)>> {
+    fn locate(&self, end: End, at: usize, offset: Offset) -> Result<Option<(Start, Offset)>> {
         let segment = &self.segments[at];
         let Some(header) = segment.locate(self.files, offset)? else { return Ok(None) };
         // The CRC does not cover the base offset, and a consumer would continue from a corrupt one.
@@ -204,12 +211,12 @@ impl Read<'_> {
     }
 
     /// Exclusive end offset of the segment at index `at`.
-    fn end_of(&self, at: usize) -> i64 {
+    fn end_of(&self, at: usize) -> Offset {
         self.segments.get(at + 1).map_or(self.log_end, |next| next.base_offset)
     }
 
     /// The byte position in the segment at index `at` where a read must stop to exclude `end_offset`.
-    fn end_position(&self, at: usize, end_offset: i64) -> Result<u64> {
+    fn end_position(&self, at: usize, end_offset: Offset) -> Result<u64> {
         let segment = &self.segments[at];
         if end_offset >= self.end_of(at) {
             return Ok(segment.size);

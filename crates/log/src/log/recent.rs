@@ -1,6 +1,7 @@
 //! Caches the positions of recent appends and reads, so that tailing and sequential readers need no index lookup or
 //! disk read. Also tracks, by bytes and by time, which offsets are assumed to be in the page cache.
 
+use milena_types::Offset;
 use parking_lot::Mutex;
 
 /// Number of append positions cached.
@@ -10,9 +11,9 @@ const APPENDS: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Start {
     /// The offset that was looked up. It lies within the batch.
-    pub(super) offset: i64,
+    pub(super) offset: Offset,
     /// Base offset of the segment.
-    pub(super) segment: i64,
+    pub(super) segment: Offset,
     /// Where the batch begins in the segment, bytes.
     pub(super) position: u64,
     /// Size of the batch, bytes.
@@ -29,17 +30,17 @@ pub(super) struct Recent {
     next: usize,
     found: Mutex<[Option<Start>; 2]>,
     /// The start of the recent range by size, and its next start after [`RECENT_BYTES`] more.
-    by_bytes: [i64; 2],
+    by_bytes: [Offset; 2],
     /// Bytes appended since `by_bytes[1]`.
     since: u64,
     /// The log end offsets at the last two calls of [`age`](Self::age).
-    by_time: [i64; 2],
+    by_time: [Offset; 2],
 }
 
 impl Default for Recent {
     fn default() -> Self {
         let (appends, next, found) = Default::default();
-        Self { appends, next, found, by_bytes: [i64::MAX; 2], since: 0, by_time: [i64::MIN; 2] }
+        Self { appends, next, found, by_bytes: [Offset::MAX; 2], since: 0, by_time: [Offset::MIN; 2] }
     }
 }
 
@@ -67,7 +68,7 @@ impl Recent {
     }
 
     /// Data appended before the previous call stops being recent.
-    pub(super) fn age(&mut self, log_end: i64) {
+    pub(super) fn age(&mut self, log_end: Offset) {
         self.by_time = [self.by_time[1], log_end];
     }
 
@@ -75,13 +76,13 @@ impl Recent {
         self.found.lock()[end as usize] = Some(start);
     }
 
-    pub(super) fn get(&self, end: End, offset: i64) -> Option<Start> {
+    pub(super) fn get(&self, end: End, offset: Offset) -> Option<Start> {
         let appended = self.appends.iter().flatten().find(|start| start.offset == offset).copied();
         appended.or_else(|| self.found.lock()[end as usize].filter(|start| start.offset == offset))
     }
 
     /// The first recent offset; at or past the log end if nothing is recent.
-    pub(super) fn from(&self) -> i64 {
+    pub(super) fn from(&self) -> Offset {
         self.by_bytes[0].max(self.by_time[0])
     }
 
@@ -96,18 +97,18 @@ mod tests {
     use super::*;
 
     fn append(recent: &mut Recent, offset: i64, bytes: u64) -> i64 {
-        recent.appended(Start { offset, segment: 0, position: 0, size: bytes }, bytes);
-        recent.from()
+        recent.appended(Start { offset: Offset(offset), segment: Offset(0), position: 0, size: bytes }, bytes);
+        recent.from().0
     }
 
     #[test]
     fn the_recent_range_begins_one_to_two_times_the_byte_limit_before_the_end() {
         let mut recent = Recent::default();
-        assert_eq!(recent.from(), i64::MAX);
+        assert_eq!(recent.from(), Offset::MAX);
         let begins = (100..).map(|offset| append(&mut recent, offset, RECENT_BYTES / 2)).take(7);
         assert_eq!(begins.collect::<Vec<_>>(), [100, 100, 100, 100, 102, 102, 104]);
         recent.clear();
-        assert_eq!(recent.from(), 104);
+        assert_eq!(recent.from(), Offset(104));
         assert_eq!(append(&mut recent, 50, 1), 50, "the log was truncated");
     }
 
@@ -116,11 +117,11 @@ mod tests {
         let mut recent = Recent::default();
         append(&mut recent, 100, RECENT_BYTES);
         append(&mut recent, 101, 1);
-        recent.age(102);
+        recent.age(Offset(102));
         assert_eq!(append(&mut recent, 102, 1), 100);
-        recent.age(103);
+        recent.age(Offset(103));
         recent.clear();
-        assert_eq!(recent.from(), 102);
+        assert_eq!(recent.from(), Offset(102));
         let begins = [103, 104, 105].map(|offset| append(&mut recent, offset, RECENT_BYTES));
         assert_eq!(begins, [102, 102, 104]);
         assert_eq!(append(&mut recent, 50, 1), 50, "the log was truncated");

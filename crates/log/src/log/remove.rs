@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_io::{Disk, OpenMode};
+use milena_types::Offset;
 
 use super::{Flush, Log, Shared};
 use crate::error::{IoContext, Result};
@@ -20,7 +21,7 @@ pub struct Removal {
     /// Producer snapshot of the segment that will be the first.
     snapshot: PathBuf,
     /// Base offset of that segment.
-    below: i64,
+    below: Offset,
 }
 
 impl Removal {

@@ -1,12 +1,14 @@
 //! Selects the oldest segments for deletion: by log start offset, then by size, then by age.
 
+use milena_types::Offset;
+
 use super::{Log, LogView};
 use crate::error::{IoContext, Result};
 
 /// The number of oldest segments due for deletion, by reason. Each reason applies to the segments left by the previous
 /// one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Due {
+pub struct DueSegments {
     /// Wholly below the log start offset.
     pub below_start: usize,
     /// The log still has at least `retention.bytes` without them.
@@ -15,7 +17,7 @@ pub struct Due {
     pub by_age: usize,
 }
 
-impl Due {
+impl DueSegments {
     /// The total for all reasons.
     pub fn count(&self) -> usize {
         self.below_start + self.by_size + self.by_age
@@ -27,7 +29,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`LogView::due_segments`].
-    pub fn due_segments(&self, high_watermark: i64, now_ms: i64) -> Result<Due> {
+    pub fn due_segments(&self, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
         let view = self.view_of_all();
         let due = view.due_segments(high_watermark, now_ms);
         assert!(self.is_intact(&view), "nothing has changed the log");
@@ -45,8 +47,8 @@ impl LogView {
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) if an index or file can't be read.
-    pub fn due_segments(&self, high_watermark: i64, now_ms: i64) -> Result<Due> {
-        let mut due = Due::default();
+    pub fn due_segments(&self, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
+        let mut due = DueSegments::default();
         let deletable = self.segments_below(high_watermark);
         let next_base = |at: usize| self.segments.get(at + 1).map(|next| next.base_offset);
         let starts_above = |at: usize| next_base(at).is_some_and(|next| next <= self.log_start_offset);
@@ -74,7 +76,7 @@ impl LogView {
     }
 
     /// The number of oldest segments that end at or below the high watermark, excluding an empty active segment.
-    fn segments_below(&self, high_watermark: i64) -> usize {
+    fn segments_below(&self, high_watermark: Offset) -> usize {
         let is_empty = self.segments.last().is_some_and(|last| last.size == 0);
         let count = self.segments.len() - usize::from(is_empty);
         (0..count).take_while(|at| self.segment_end(*at) <= high_watermark).count()

@@ -3,6 +3,7 @@
 
 use milena_io::FileExt;
 use milena_records::{AnyBatch, Decompressor};
+use milena_types::{LeaderEpoch, Offset};
 
 use super::{Log, LogView, Segment};
 use crate::error::{IoContext, LogError, Result};
@@ -14,9 +15,9 @@ pub struct TimestampOffset {
     /// The record's timestamp, ms since 1970.
     pub timestamp: i64,
     /// The record's offset.
-    pub offset: i64,
-    /// Leader epoch of its batch; -1 when unknown.
-    pub leader_epoch: i32,
+    pub offset: Offset,
+    /// Leader epoch of its batch, if it has one.
+    pub leader_epoch: Option<LeaderEpoch>,
 }
 
 impl Log {
@@ -92,7 +93,7 @@ impl LogView {
             if header.max_timestamp < timestamp {
                 continue;
             }
-            let matches = |time: i64, offset: i64| time >= timestamp && offset >= self.log_start_offset;
+            let matches = |time: i64, offset: Offset| time >= timestamp && offset >= self.log_start_offset;
             if let Some(found) = self.record_in(segment, &header, decompressor, matches)? {
                 return Ok(Some(found));
             }
@@ -126,7 +127,7 @@ impl LogView {
         segment: &Segment,
         header: &Header,
         decompressor: &mut Decompressor,
-        matches: impl Fn(i64, i64) -> bool,
+        matches: impl Fn(i64, Offset) -> bool,
     ) -> Result<Option<TimestampOffset>> {
         let path = segment.path(&self.files);
         let bad = |reason| LogError::BadRecord { path: path.clone(), position: header.position, reason };
@@ -141,12 +142,12 @@ impl LogView {
         };
         let found = match AnyBatch::first(&bytes)? {
             AnyBatch::Batch(batch) => batch.records(decompressor).map_err(bad)?.find_map(|record| {
-                record.map(|record| pick(record.timestamp(&batch), record.offset(&batch))).transpose()
+                record.map(|record| pick(record.timestamp(&batch), Offset(record.offset(&batch)))).transpose()
             }),
             AnyBatch::Legacy(message) => message
                 .records(decompressor)
                 .map_err(bad)?
-                .find_map(|record| record.map(|record| pick(record.timestamp, record.offset)).transpose()),
+                .find_map(|record| record.map(|record| pick(record.timestamp, Offset(record.offset))).transpose()),
         };
         found.transpose().map_err(bad)
     }

@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 
 use milena_records::{AnyBatch, BatchMut, EndTransaction};
+use milena_types::{LeaderEpoch, Offset};
 
 use super::{Log, Segment, Slice};
 use crate::aborted::AbortedTxn;
@@ -13,7 +14,7 @@ use crate::producers::{ProducerAppendError, VerificationGuard, VerificationStart
 
 /// A transaction marker that the coordinator asks to write to this partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Marker {
+pub struct TxnMarker {
     /// The transaction's producer.
     pub producer_id: i64,
     /// With transaction version 2, one higher than the epoch of the transaction's batches.
@@ -35,12 +36,12 @@ impl Log {
     /// or [`ProducerAppendError::CoordinatorFenced`].
     pub fn append_marker(
         &mut self,
-        marker: &Marker,
-        leader_epoch: i32,
+        marker: &TxnMarker,
+        leader_epoch: LeaderEpoch,
         now_ms: i64,
-    ) -> Result<std::result::Result<i64, ProducerAppendError>> {
+    ) -> Result<std::result::Result<Offset, ProducerAppendError>> {
         self.writable()?;
-        let Marker { producer_id, producer_epoch, end, transaction_version, log_append_time } = *marker;
+        let TxnMarker { producer_id, producer_epoch, end, transaction_version, log_append_time } = *marker;
         if let Err(reason) = self.producers.validate_marker(producer_id, producer_epoch, end, transaction_version) {
             return Ok(Err(reason));
         }
@@ -50,8 +51,8 @@ impl Log {
         }
         let mut bytes = builder.build().expect("a short batch without compression can be built");
         let mut batch = BatchMut::parse(&mut bytes)?;
-        batch.set_base_offset(self.log_end_offset);
-        batch.set_partition_leader_epoch(leader_epoch);
+        batch.set_base_offset(self.log_end_offset.0);
+        batch.set_partition_leader_epoch(leader_epoch.0);
         self.check_appendable(&AnyBatch::Batch(batch.as_batch()), self.log_end_offset)?;
         self.append_with_offsets(&[IoSlice::new(&bytes)], now_ms).map(|appended| Ok(appended.first_offset))
     }
@@ -77,12 +78,12 @@ impl Log {
 
     /// First offset of the oldest transaction that is open or whose marker is not known to be below the high watermark.
     /// Never below the log start offset.
-    pub fn first_unstable_offset(&self) -> Option<i64> {
+    pub fn first_unstable_offset(&self) -> Option<Offset> {
         self.producers.first_unstable_offset().map(|offset| offset.max(self.log_start_offset))
     }
 
     /// Records the high watermark and returns the last stable offset.
-    pub fn last_stable_offset(&mut self, high_watermark: i64) -> i64 {
+    pub fn last_stable_offset(&mut self, high_watermark: Offset) -> Offset {
         self.producers.replicated_to(high_watermark);
         self.first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
     }
@@ -92,7 +93,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io).
-    pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
+    pub fn aborted_transactions(&self, offset: Offset, slice: &Slice, end_offset: Offset) -> Result<Vec<AbortedTxn>> {
         let at = self.segment_at(slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted);
         collect_aborted_txns(
@@ -110,9 +111,9 @@ impl Log {
 pub(super) fn collect_aborted_txns<'l>(
     files: &PartitionFiles,
     segment: &Segment,
-    segment_end: i64,
+    segment_end: Offset,
     aborted: impl Iterator<Item = &'l Index<AbortedTxn>>,
-    (offset, slice, end_offset): (i64, &Slice, i64),
+    (offset, slice, end_offset): (Offset, &Slice, Offset),
 ) -> Result<Vec<AbortedTxn>> {
     let mut found = Vec::new();
     let mut aborted = aborted.peekable();

@@ -1,5 +1,7 @@
 //! Log truncation.
 
+use milena_types::Offset;
+
 use super::Log;
 use crate::error::{IoContext, Result};
 use crate::names::{SNAPSHOT, segment_offset};
@@ -14,20 +16,20 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) or a corrupt file. Either poisons the log.
-    pub fn truncate_to(&mut self, offset: i64) -> Result<bool> {
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<bool> {
         self.writable()?;
         if offset >= self.log_end_offset {
             return Ok(false);
         }
         let first = self.segments[0].base_offset;
-        let cut = if offset < first { self.restart_at(offset.max(0)) } else { self.truncate_log(offset) };
+        let cut = if offset < first { self.restart_at(offset.max(Offset::ZERO)) } else { self.truncate_log(offset) };
         if cut.is_err() {
             self.poison();
         }
         cut?;
         let (start, durable, end) = (self.log_start_offset, self.flushed_to, self.log_end_offset);
         assert!(
-            start.max(durable) <= end && end <= offset.max(0),
+            start.max(durable) <= end && end <= offset.max(Offset::ZERO),
             "truncated to {offset}: log start {start}, flushed {durable}, log end {end}"
         );
         Ok(true)
@@ -37,7 +39,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
-    pub fn truncate_fully_and_start_at(&mut self, offset: i64) -> Result<()> {
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<()> {
         self.writable()?;
         let restarted = self.restart_at(offset);
         if restarted.is_err() {
@@ -47,7 +49,7 @@ impl Log {
     }
 
     /// Stages *drop*, *names*, *cut*, *producers*. Also undoes a failed append, whose batches are above the log end offset.
-    pub(super) fn truncate_log(&mut self, offset: i64) -> Result<()> {
+    pub(super) fn truncate_log(&mut self, offset: Offset) -> Result<()> {
         self.supersede_flushes();
         self.recent.clear();
         self.drop_segments(|segment| segment.base_offset > offset)?;
@@ -66,7 +68,7 @@ impl Log {
     fn restore_producers(&mut self) -> Result<()> {
         let files = &self.files;
         let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
-        let snapshots: Vec<i64> = entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect();
+        let snapshots: Vec<Offset> = entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect();
         let (segments, end) = (&self.segments[..], self.log_end_offset);
         self.producers =
             restore(&RestoreSource { files, segments, end, clean: false, expire: None }, &snapshots)?.producers;
@@ -75,7 +77,7 @@ impl Log {
         Ok(())
     }
 
-    fn restart_at(&mut self, offset: i64) -> Result<()> {
+    fn restart_at(&mut self, offset: Offset) -> Result<()> {
         self.supersede_flushes();
         self.recent.clear();
         self.producers = Producers::default();

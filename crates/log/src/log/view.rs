@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_types::Offset;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Log, Segment, Slice, segment_at, transactions};
@@ -22,9 +23,9 @@ const MAX_SEGMENTS: usize = 8;
 pub struct LogView {
     pub(super) files: PartitionFiles,
     pub(super) segments: Vec<Segment>,
-    pub(super) log_start_offset: i64,
+    pub(super) log_start_offset: Offset,
     /// Exclusive end offset of these segments.
-    pub(super) end_offset: i64,
+    pub(super) end_offset: Offset,
     pub(super) config: Arc<LogConfig>,
     /// Transaction indexes of later segments. Filled only for views that need them.
     later_aborted: Vec<Index<AbortedTxn>>,
@@ -46,7 +47,7 @@ impl Log {
     }
 
     /// A view for reading from `offset` on. Does no I/O.
-    pub fn view_from(&self, offset: i64) -> LogView {
+    pub fn view_from(&self, offset: Offset) -> LogView {
         let from = self.segment_at(offset);
         let to = self.segments.len().min(from + MAX_SEGMENTS);
         self.view(self.segments[from..to].to_vec(), self.segment_end(to - 1))
@@ -58,14 +59,14 @@ impl Log {
     }
 
     /// A view of the inactive segments that start below `end`. Does no I/O.
-    pub(crate) fn view_below(&self, end: i64) -> LogView {
+    pub(crate) fn view_below(&self, end: Offset) -> LogView {
         let finished = self.finished_segments();
         let count = finished.partition_point(|segment| segment.base_offset < end);
         self.view(finished[..count].to_vec(), self.segments[count].base_offset)
     }
 
     /// A view of the aborted transactions whose markers are in the segment of `offset` or later. Does no I/O.
-    pub(crate) fn view_of_aborted_from(&self, offset: i64) -> LogView {
+    pub(crate) fn view_of_aborted_from(&self, offset: Offset) -> LogView {
         let mut view = self.view(Vec::new(), self.log_end_offset);
         let segments = &self.segments[self.segment_at(offset)..];
         view.later_aborted = segments.iter().filter_map(Segment::aborted).cloned().collect();
@@ -74,14 +75,14 @@ impl Log {
 
     /// As [`view_from`](Self::view_from), for `read_committed` fetches: includes the [aborted
     /// transactions](LogView::aborted_transactions).
-    pub fn view_of_committed_from(&self, offset: i64) -> LogView {
+    pub fn view_of_committed_from(&self, offset: Offset) -> LogView {
         let mut view = self.view_from(offset);
         let later = &self.segments[self.segment_at(offset) + view.segments.len()..];
         view.later_aborted = later.iter().filter_map(Segment::aborted).cloned().collect();
         view
     }
 
-    fn view(&self, segments: Vec<Segment>, end_offset: i64) -> LogView {
+    fn view(&self, segments: Vec<Segment>, end_offset: Offset) -> LogView {
         LogView {
             files: self.files.clone(),
             segments,
@@ -112,23 +113,23 @@ impl Log {
     }
 }
 
-/// Runs `look` on a view without holding the log's lock, and retries if the segments change meanwhile. After repeated
+/// Runs `read` on a view without holding the log's lock, and retries if the segments change meanwhile. After repeated
 /// conflicts, runs it under the lock. Returns the result with a guard for the log that it is valid for.
-pub fn look<T>(
+pub fn read_optimistically<T>(
     log: &Mutex<Log>,
     view: impl Fn(&Log) -> LogView,
-    mut look: impl FnMut(&LogView) -> T,
+    mut read: impl FnMut(&LogView) -> T,
 ) -> (T, MutexGuard<'_, Log>) {
     for _ in 0..MAX_OPTIMISTIC_READS {
         let view = view(&log.lock());
-        let found = look(&view);
+        let found = read(&view);
         let log = log.lock();
         if log.is_intact(&view) {
             return (found, log);
         }
     }
     let log = log.lock();
-    let found = look(&view(&log));
+    let found = read(&view(&log));
     (found, log)
 }
 
@@ -137,7 +138,7 @@ impl LogView {
     ///
     /// # Errors
     /// As [`Log::aborted_transactions`].
-    pub fn aborted_transactions(&self, offset: i64, slice: &Slice, end_offset: i64) -> Result<Vec<AbortedTxn>> {
+    pub fn aborted_transactions(&self, offset: Offset, slice: &Slice, end_offset: Offset) -> Result<Vec<AbortedTxn>> {
         let at = segment_at(&self.segments, slice.segment);
         let aborted = self.segments[at..].iter().filter_map(Segment::aborted).chain(&self.later_aborted);
         transactions::collect_aborted_txns(
@@ -151,7 +152,7 @@ impl LogView {
 
     /// The aborted transactions that overlap an offset range, and possibly others. Requires
     /// [`Log::view_of_aborted_from`].
-    pub(crate) fn aborted_between(&self, start: i64, end: i64) -> Result<Vec<AbortedTxn>> {
+    pub(crate) fn aborted_between(&self, start: Offset, end: Offset) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
         for aborted in &self.later_aborted {
             if !aborted.collect(&self.files, start, end, &mut found)? {
@@ -162,7 +163,7 @@ impl LogView {
     }
 
     /// Exclusive end offset of the segment at index `at`.
-    pub(super) fn segment_end(&self, at: usize) -> i64 {
+    pub(super) fn segment_end(&self, at: usize) -> Offset {
         self.segments.get(at + 1).map_or(self.end_offset, |next| next.base_offset)
     }
 }

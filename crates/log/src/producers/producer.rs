@@ -1,13 +1,14 @@
 //! One producer's epoch and recent batches, and the validation of its next batch.
 
 use milena_records::add_sequence;
+use milena_types::Offset;
 
 use super::verification::Verification;
 use super::{Content, ProducerAppendError, ProducerBatch, ProducerState};
 
 /// Batches retained per producer: the maximum it may have in flight.
 const MAX_RETAINED_BATCHES: usize = 5;
-/// No sequence, no offset, no epoch.
+/// No sequence, no timestamp, no epoch.
 const NONE: i8 = -1;
 
 /// A batch that was written.
@@ -15,7 +16,7 @@ const NONE: i8 = -1;
 struct Written {
     last_sequence: i32,
     offset_delta: i32,
-    last_offset: i64,
+    last_offset: Offset,
     timestamp: i64,
 }
 
@@ -26,7 +27,7 @@ impl Written {
         if self.last_sequence < 0 { first } else { first & i32::MAX }
     }
 
-    fn first_offset(&self) -> i64 {
+    fn first_offset(&self) -> Offset {
         self.last_offset - i64::from(self.offset_delta)
     }
 }
@@ -37,7 +38,7 @@ pub(crate) struct Producer {
     epoch: i16,
     count: u8,
     coordinator_epoch: i32,
-    current_txn_first_offset: i64,
+    current_txn_first_offset: Option<Offset>,
     last_timestamp: i64,
     /// The first `count` of them, oldest first.
     batches: [Written; MAX_RETAINED_BATCHES],
@@ -50,7 +51,7 @@ impl Producer {
             epoch: NONE.into(),
             count: 0,
             coordinator_epoch: NONE.into(),
-            current_txn_first_offset: NONE.into(),
+            current_txn_first_offset: None,
             last_timestamp: NONE.into(),
             batches: [Written::default(); MAX_RETAINED_BATCHES],
         }
@@ -66,12 +67,12 @@ impl Producer {
     }
 
     /// First offset of the open transaction.
-    pub(crate) fn open_transaction(&self) -> Option<i64> {
-        (self.current_txn_first_offset >= 0).then_some(self.current_txn_first_offset)
+    pub(crate) fn open_transaction(&self) -> Option<Offset> {
+        self.current_txn_first_offset
     }
 
     pub(crate) fn has_open_transaction(&self, epoch: i16) -> bool {
-        self.current_txn_first_offset >= 0 && self.epoch == epoch
+        self.current_txn_first_offset.is_some() && self.epoch == epoch
     }
 
     /// Fails if `batch` duplicates one of the retained batches.
@@ -102,7 +103,7 @@ impl Producer {
         if batch.has_sequences() && !self.is_in_sequence(batch, verification) {
             return Err(ProducerAppendError::OutOfOrderSequence);
         }
-        if batch.content == Content::Plain && self.current_txn_first_offset >= 0 {
+        if batch.content == Content::Plain && self.current_txn_first_offset.is_some() {
             return Err(ProducerAppendError::InvalidTransactionState);
         }
         Ok(())
@@ -131,7 +132,7 @@ impl Producer {
         coordinator_epoch: i32,
         transaction_version: i16,
     ) -> Result<(), ProducerAppendError> {
-        let is_late = epoch == self.epoch && transaction_version >= 2 && self.current_txn_first_offset >= 0;
+        let is_late = epoch == self.epoch && transaction_version >= 2 && self.current_txn_first_offset.is_some();
         if epoch < self.epoch || is_late {
             return Err(ProducerAppendError::InvalidProducerEpoch);
         }
@@ -150,7 +151,7 @@ impl Producer {
         self.last_timestamp = batch.timestamp;
         if let Content::End(end) = batch.content {
             self.coordinator_epoch = end.coordinator_epoch;
-            self.current_txn_first_offset = NONE.into();
+            self.current_txn_first_offset = None;
             return;
         }
         if usize::from(self.count) == MAX_RETAINED_BATCHES {
@@ -164,13 +165,13 @@ impl Producer {
             timestamp: batch.timestamp,
         };
         self.count += 1;
-        if batch.content == Content::Transactional && self.current_txn_first_offset < 0 {
-            self.current_txn_first_offset = batch.base_offset;
+        if batch.content == Content::Transactional && self.current_txn_first_offset.is_none() {
+            self.current_txn_first_offset = Some(batch.base_offset);
         }
     }
 
     pub(crate) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.current_txn_first_offset < 0 && now_ms.saturating_sub(self.last_timestamp) >= expiration_ms
+        self.current_txn_first_offset.is_none() && now_ms.saturating_sub(self.last_timestamp) >= expiration_ms
     }
 
     pub(crate) fn state(&self, producer_id: i64) -> ProducerState {
@@ -179,7 +180,7 @@ impl Producer {
             producer_id,
             epoch: self.epoch,
             last_sequence: last.map_or(NONE.into(), |last| last.last_sequence),
-            last_offset: last.map_or(NONE.into(), |last| last.last_offset),
+            last_offset: last.map(|last| last.last_offset),
             offset_delta: last.map_or(0, |last| last.offset_delta),
             timestamp: self.last_timestamp,
             coordinator_epoch: self.coordinator_epoch,
@@ -196,12 +197,12 @@ impl Producer {
             last_timestamp: state.timestamp,
             ..Self::new()
         };
-        if state.last_offset >= 0 {
+        if let Some(last_offset) = state.last_offset {
             producer.count = 1;
             producer.batches[0] = Written {
                 last_sequence: state.last_sequence,
                 offset_delta: state.offset_delta,
-                last_offset: state.last_offset,
+                last_offset,
                 timestamp: state.timestamp,
             };
         }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use milena_io::{Disk, FileExt, OpenMode};
+use milena_types::Offset;
 
 use super::{ProducerBatch, Producers, snapshot};
 use crate::aborted::AbortedTxn;
@@ -18,7 +19,7 @@ pub(crate) struct RestoreSource<'l> {
     pub(crate) files: &'l PartitionFiles,
     pub(crate) segments: &'l [Segment],
     /// Log end offset.
-    pub(crate) end: i64,
+    pub(crate) end: Offset,
     /// The shutdown was clean, so having no snapshot means having no producers.
     pub(crate) clean: bool,
     /// Wall clock and `producer.id.expiration.ms`, to drop expired producers from the snapshot.
@@ -30,7 +31,7 @@ pub(crate) struct RestoreSource<'l> {
 pub(crate) struct Restored {
     pub(crate) producers: Producers,
     /// Offset of the snapshot that was loaded.
-    pub(crate) snapshot: Option<i64>,
+    pub(crate) snapshot: Option<Offset>,
 }
 
 /// Rebuilds the state at the log end. Deletes snapshots that are corrupt, unneeded or past the end. The deletion is
@@ -38,7 +39,7 @@ pub(crate) struct Restored {
 ///
 /// An unreadable snapshot is skipped, because the log has the same information. Batches below the log start offset
 /// count while they exist. `snapshots` are the offsets of the snapshot files.
-pub(crate) fn restore(source: &RestoreSource<'_>, snapshots: &[i64]) -> Result<Restored> {
+pub(crate) fn restore(source: &RestoreSource<'_>, snapshots: &[Offset]) -> Result<Restored> {
     if source.clean && snapshots.is_empty() {
         return Ok(Restored::default());
     }
@@ -54,14 +55,14 @@ pub(crate) fn restore(source: &RestoreSource<'_>, snapshots: &[i64]) -> Result<R
 }
 
 /// The state at the base offset of the segment at index `at`. Read-only.
-pub(crate) fn state_at(source: &RestoreSource<'_>, at: usize, snapshots: &[i64]) -> Result<Producers> {
+pub(crate) fn state_at(source: &RestoreSource<'_>, at: usize, snapshots: &[Offset]) -> Result<Producers> {
     let end = source.segments[at].base_offset;
     let below = RestoreSource { segments: &source.segments[..=at], end, ..*source };
     read_state(&below, snapshots).map(|(restored, _)| restored.producers)
 }
 
 /// The state at the log end, and the corrupt or unneeded snapshots.
-fn read_state(source: &RestoreSource<'_>, snapshots: &[i64]) -> Result<(Restored, Vec<i64>)> {
+fn read_state(source: &RestoreSource<'_>, snapshots: &[Offset]) -> Result<(Restored, Vec<Offset>)> {
     let (useful, mut useless) = sorted(source, snapshots);
     let mut restored = Restored::default();
     let disk = &*source.files.disk;
@@ -88,10 +89,10 @@ fn read_state(source: &RestoreSource<'_>, snapshots: &[i64]) -> Result<(Restored
 
 /// Splits the snapshots into usable ones, ascending, and unneeded ones. Usable are those at segment base offsets, and
 /// the newest one in the last segment.
-fn sorted(source: &RestoreSource<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>) {
+fn sorted(source: &RestoreSource<'_>, snapshots: &[Offset]) -> (Vec<Offset>, Vec<Offset>) {
     let newest = snapshots.iter().copied().filter(|offset| *offset <= source.end).max();
-    let last_base = source.segments.last().map_or(i64::MAX, |last| last.base_offset);
-    let (mut useful, useless): (Vec<i64>, Vec<i64>) = snapshots.iter().partition(|offset| {
+    let last_base = source.segments.last().map_or(Offset::MAX, |last| last.base_offset);
+    let (mut useful, useless): (Vec<Offset>, Vec<Offset>) = snapshots.iter().partition(|offset| {
         let at_base = source.segments.binary_search_by_key(*offset, |segment| segment.base_offset).is_ok();
         **offset <= source.end && (at_base || (newest == Some(**offset) && **offset >= last_base))
     });
@@ -103,7 +104,7 @@ fn sorted(source: &RestoreSource<'_>, snapshots: &[i64]) -> (Vec<i64>, Vec<i64>)
 /// after corruption, as every reader of the log does.
 pub(crate) fn replay(
     source: &RestoreSource<'_>,
-    from: i64,
+    from: Offset,
     producers: &mut Producers,
     mut aborted: impl FnMut(AbortedTxn) -> Result<()>,
 ) -> Result<()> {
@@ -138,7 +139,7 @@ pub(crate) fn replay(
 }
 
 /// Writes a snapshot at `offset` without an fsync. The checksum detects a torn file.
-pub(crate) fn write_snapshot(files: &PartitionFiles, offset: i64, producers: &Producers) -> Result<()> {
+pub(crate) fn write_snapshot(files: &PartitionFiles, offset: Offset, producers: &Producers) -> Result<()> {
     let path = files.segment_file(offset, SNAPSHOT);
     let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
     if file.len().context("checking the size of", &path)? > 0 {

@@ -2,6 +2,7 @@
 //! a snapshot at the log end. Layout: version, checksum of the rest, count, then 46 bytes per producer.
 
 use milena_records::crc32c;
+use milena_types::Offset;
 
 use super::ProducerState;
 use crate::scan::field;
@@ -20,11 +21,11 @@ pub(crate) fn format(states: impl Iterator<Item = ProducerState>) -> Vec<u8> {
         bytes.extend_from_slice(&state.producer_id.to_be_bytes());
         bytes.extend_from_slice(&state.epoch.to_be_bytes());
         bytes.extend_from_slice(&state.last_sequence.to_be_bytes());
-        bytes.extend_from_slice(&state.last_offset.to_be_bytes());
+        bytes.extend_from_slice(&Offset::to_wire(state.last_offset).to_be_bytes());
         bytes.extend_from_slice(&state.offset_delta.to_be_bytes());
         bytes.extend_from_slice(&state.timestamp.to_be_bytes());
         bytes.extend_from_slice(&state.coordinator_epoch.to_be_bytes());
-        bytes.extend_from_slice(&state.current_txn_first_offset.to_be_bytes());
+        bytes.extend_from_slice(&Offset::to_wire(state.current_txn_first_offset).to_be_bytes());
     }
     let count = (bytes.len() - HEADER) / ENTRY;
     bytes[..2].copy_from_slice(&VERSION.to_be_bytes());
@@ -51,11 +52,11 @@ fn parse_entry(bytes: &[u8]) -> ProducerState {
         producer_id: i64::from_be_bytes(field(bytes, 0)),
         epoch: i16::from_be_bytes(field(bytes, 8)),
         last_sequence: i32::from_be_bytes(field(bytes, 10)),
-        last_offset: i64::from_be_bytes(field(bytes, 14)),
+        last_offset: Offset::from_wire(i64::from_be_bytes(field(bytes, 14))),
         offset_delta: i32::from_be_bytes(field(bytes, 22)),
         timestamp: i64::from_be_bytes(field(bytes, 26)),
         coordinator_epoch: i32::from_be_bytes(field(bytes, 34)),
-        current_txn_first_offset: i64::from_be_bytes(field(bytes, 38)),
+        current_txn_first_offset: Offset::from_wire(i64::from_be_bytes(field(bytes, 38))),
     }
 }
 
@@ -68,11 +69,11 @@ mod tests {
             producer_id,
             epoch: 3,
             last_sequence: 17,
-            last_offset: 99,
+            last_offset: Some(Offset(99)),
             offset_delta: 4,
             timestamp: 1_700_000_000_000,
             coordinator_epoch: -1,
-            current_txn_first_offset: -1,
+            current_txn_first_offset: None,
         }
     }
 
@@ -88,7 +89,8 @@ mod tests {
         kafkas.extend([0, 0, 1, 0xa2, 0x2e, 0xa8, 0x2a, 0x52]);
         kafkas.resize(10 + 46, 0xff);
         let states: Vec<ProducerState> = parse(&kafkas).unwrap().collect();
-        let expected = ProducerState { epoch: 0, last_sequence: 0, last_offset: 0, offset_delta: 0, ..state(0) };
+        let expected =
+            ProducerState { epoch: 0, last_sequence: 0, last_offset: Some(Offset(0)), offset_delta: 0, ..state(0) };
         assert_eq!(states, [ProducerState { timestamp: 0x01a2_2ea8_2a52, ..expected }]);
         assert_eq!(format(states.into_iter()), kafkas);
     }

@@ -6,8 +6,8 @@ fn sent(epoch: i16, base_sequence: i32, count: i64, base_offset: i64) -> Produce
         producer_id: 7,
         epoch,
         base_sequence,
-        base_offset,
-        last_offset: base_offset + count - 1,
+        base_offset: Offset(base_offset),
+        last_offset: Offset(base_offset + count - 1),
         timestamp: 1000 + base_offset,
         content: Content::Plain,
     }
@@ -27,14 +27,14 @@ fn outcomes(given: &[(i16, i32, i64)]) -> Vec<Result<i64, ProducerAppendError>> 
         outcomes.push(validated(&producers, &batch).map(|()| {
             producers.apply(&batch);
             next += count;
-            batch.base_offset
+            batch.base_offset.0
         }));
     }
     outcomes
 }
 
 fn duplicate(first_offset: i64) -> Result<i64, ProducerAppendError> {
-    Err(ProducerAppendError::Duplicate { first_offset, timestamp: 1000 + first_offset })
+    Err(ProducerAppendError::Duplicate { first_offset: Offset(first_offset), timestamp: 1000 + first_offset })
 }
 
 const GAP: Result<i64, ProducerAppendError> = Err(ProducerAppendError::OutOfOrderSequence);
@@ -84,7 +84,7 @@ fn batches_of_the_same_append_count_before_they_are_written() {
     producers.admit(&sent(0, 1, 1, 1));
     assert_eq!(
         validated(&producers, &sent(0, 1, 1, 2)),
-        Err(ProducerAppendError::Duplicate { first_offset: 1, timestamp: 1001 })
+        Err(ProducerAppendError::Duplicate { first_offset: Offset(1), timestamp: 1001 })
     );
     assert_eq!(validated(&producers, &sent(0, 2, 1, 2)), Ok(()));
     producers.begin_append();
@@ -111,7 +111,7 @@ fn a_snapshot_holds_the_last_batch_of_each_producer() {
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
     assert_eq!(
         validated(&restored, &sent(2, 4, 2, 6)),
-        Err(ProducerAppendError::Duplicate { first_offset: 4, timestamp: 1004 })
+        Err(ProducerAppendError::Duplicate { first_offset: Offset(4), timestamp: 1004 })
     );
     assert_eq!(validated(&restored, &sent(2, 2, 2, 6)), Err(ProducerAppendError::OutOfOrderSequence));
     assert_eq!(validated(&restored, &sent(2, 6, 1, 6)), Ok(()));
@@ -145,20 +145,22 @@ fn the_first_unstable_offset_is_that_of_the_first_open_or_unreplicated_transacti
     for (id, at) in [(7, 3), (8, 5), (9, 6), (8, 7)] {
         assert_eq!(producers.apply(&in_transaction(id, 0, (at == 7).into(), at)), None);
     }
-    assert_eq!(producers.first_unstable_offset(), Some(3));
+    assert_eq!(producers.first_unstable_offset(), Some(Offset(3)));
     let aborted = producers.apply(&marker(8, 1, false, 2, 8));
-    let eight = AbortedTxn { producer_id: 8, first_offset: 5, last_offset: 8, last_stable_offset: 3 };
+    let eight =
+        AbortedTxn { producer_id: 8, first_offset: Offset(5), last_offset: Offset(8), last_stable_offset: Offset(3) };
     assert_eq!(aborted, Some(eight));
     assert_eq!(producers.apply(&marker(7, 1, true, 2, 9)), None, "committed");
-    assert_eq!(producers.first_unstable_offset(), Some(3), "its marker is not replicated");
-    producers.replicated_to(9);
-    assert_eq!(producers.first_unstable_offset(), Some(3), "the high watermark has not passed it");
-    producers.replicated_to(10);
-    assert_eq!(producers.first_unstable_offset(), Some(6));
-    let nine = AbortedTxn { producer_id: 9, first_offset: 6, last_offset: 10, last_stable_offset: 11 };
+    assert_eq!(producers.first_unstable_offset(), Some(Offset(3)), "its marker is not replicated");
+    producers.replicated_to(Offset(9));
+    assert_eq!(producers.first_unstable_offset(), Some(Offset(3)), "the high watermark has not passed it");
+    producers.replicated_to(Offset(10));
+    assert_eq!(producers.first_unstable_offset(), Some(Offset(6)));
+    let nine =
+        AbortedTxn { producer_id: 9, first_offset: Offset(6), last_offset: Offset(10), last_stable_offset: Offset(11) };
     assert_eq!(producers.apply(&marker(9, 1, false, 2, 10)), Some(nine));
     assert_eq!(producers.apply(&marker(9, 1, false, 2, 11)), None, "nothing was open");
-    producers.replicated_to(12);
+    producers.replicated_to(Offset(12));
     assert_eq!(producers.first_unstable_offset(), None);
 }
 
@@ -221,7 +223,10 @@ fn a_coordinators_batch_without_sequences_is_validated_by_its_epoch() {
         producers.apply(&in_transaction(7, 1, -1, at));
     }
     assert_eq!(validated(&producers, &in_transaction(7, 0, -1, 2)), Err(ProducerAppendError::InvalidProducerEpoch));
-    assert_eq!(producers.states().next().map(|state| (state.last_sequence, state.last_offset)), Some((-1, 1)));
+    assert_eq!(
+        producers.states().next().map(|state| (state.last_sequence, state.last_offset)),
+        Some((-1, Some(Offset(1))))
+    );
 }
 
 fn start(epoch: i16, base_sequence: i32) -> VerificationStart {
@@ -303,6 +308,6 @@ fn open_transactions_survive_in_a_snapshot() {
     producers.apply(&in_transaction(8, 0, 0, 2));
     let restored = Producers::from_states(producers.states());
     assert_eq!(restored.states().collect::<Vec<_>>(), producers.states().collect::<Vec<_>>());
-    assert_eq!((restored.first_unstable_offset(), restored.has_open_transaction(8, 0)), (Some(1), true));
+    assert_eq!((restored.first_unstable_offset(), restored.has_open_transaction(8, 0)), (Some(Offset(1)), true));
     assert_eq!(restored.validate_marker(7, 2, ended(3), 2), Err(ProducerAppendError::CoordinatorFenced));
 }

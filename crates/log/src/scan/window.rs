@@ -7,6 +7,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use milena_io::File;
 use milena_records::layout::{ATTRIBUTES_AT, BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC, MAGIC_AT};
 use milena_records::{Batch, EndTransaction, legacy};
+use milena_types::Offset;
 
 use super::Header;
 
@@ -53,7 +54,7 @@ pub(crate) fn end_transaction(window: &mut Window<'_>, header: &Header) -> io::R
 
 /// Whether a valid batch with offsets from `min` on lies between the corruption at `from` and `end`. Assumes so if
 /// there are too many false candidates, to bound the startup time.
-pub(crate) fn has_valid_batch_after(file: &dyn File, from: u64, end: u64, min: i64) -> io::Result<bool> {
+pub(crate) fn has_valid_batch_after(file: &dyn File, from: u64, end: u64, min: Offset) -> io::Result<bool> {
     let buf = vec![0; BUFFER.min((end - from) as usize)];
     let mut window = Window { file, buf, start: 0, len: 0 };
     let mut left_to_sum = (end - from).saturating_mul(MAX_CHECKSUM_FACTOR);
@@ -82,12 +83,13 @@ pub(crate) fn has_valid_batch_after(file: &dyn File, from: u64, end: u64, min: i
 
 /// The first position in `bytes` at which a header may begin. A magic of 0 or 1 is too common to go by, so the offset must be near `min`
 /// and the length must not be zero.
-fn find_header(bytes: &[u8], min: i64) -> Option<usize> {
+fn find_header(bytes: &[u8], min: Offset) -> Option<usize> {
     let near = min..=min.saturating_add(i64::from(i32::MAX));
     let mut rest = bytes;
     while let [o0, o1, o2, o3, o4, o5, o6, o7, l0, l1, l2, l3, _, _, _, _, magic, ..] = *rest {
-        let is_legacy =
-            magic < 2 && l0 | l1 | l2 | l3 != 0 && near.contains(&i64::from_be_bytes([o0, o1, o2, o3, o4, o5, o6, o7]));
+        let is_legacy = magic < 2
+            && l0 | l1 | l2 | l3 != 0
+            && near.contains(&Offset(i64::from_be_bytes([o0, o1, o2, o3, o4, o5, o6, o7])));
         if is_legacy || magic == MAGIC as u8 {
             return Some(bytes.len() - rest.len());
         }
@@ -103,7 +105,7 @@ fn skip_hole(file: &dyn File, at: u64) -> io::Result<Option<u64>> {
 }
 
 /// The base offset at `position`, if a plausible batch header starts there.
-pub(crate) fn peek_base_offset(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Option<i64>> {
+pub(crate) fn peek_base_offset(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Option<Offset>> {
     if position >= end {
         return Ok(None);
     }
@@ -159,7 +161,7 @@ mod tests {
         let end = 1 << 43;
         file.write_at(b"damage", 0).unwrap();
         file.truncate(end).unwrap();
-        assert!(!has_valid_batch_after(&*file, 0, end, 0).unwrap());
+        assert!(!has_valid_batch_after(&*file, 0, end, Offset(0)).unwrap());
         let mut builder = BatchBuilder::new().base_offset(7);
         builder.push(0, None, Some(b"value"), &[]);
         let batch = builder.build().unwrap();
@@ -168,7 +170,7 @@ mod tests {
             file.truncate(0).unwrap();
             file.truncate(end).unwrap();
             file.write_at(&batch, at).unwrap();
-            assert!(has_valid_batch_after(&*file, 0, end, 7).unwrap(), "{at}");
+            assert!(has_valid_batch_after(&*file, 0, end, Offset(7)).unwrap(), "{at}");
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, FileExt, OpenMode};
+use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
 use crate::index::IndexEntry;
@@ -42,7 +43,7 @@ impl<E: IndexEntry> Cursor<E> {
     pub(super) fn read(
         disk: &dyn Disk,
         path: &Path,
-        base_offset: i64,
+        base_offset: Offset,
         follows: impl Fn(&E, &E) -> bool,
     ) -> Result<Option<(Self, Option<Fault>)>> {
         let bytes = match disk.open(path, OpenMode::Read).and_then(|file| file.read_all(LIMIT)) {

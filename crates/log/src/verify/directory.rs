@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::{Disk, OpenMode};
+use milena_types::Offset;
 
-use super::{Condition, Finding, Report, Verified, verify_partition};
+use super::{BrokerCondition, Finding, Verified, VerifyReport, verify_partition};
 use crate::directory::{Checkpoint, LogDirectory};
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{DirKind, PartitionDirName};
@@ -19,8 +20,8 @@ use crate::scan::{Window, check_batch};
 pub fn verify_directory(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    condition: Condition,
-    report: &mut dyn Report,
+    condition: BrokerCondition,
+    report: &mut dyn VerifyReport,
 ) -> Result<Verified> {
     let directory = LogDirectory::unlocked(Arc::clone(disk), dir);
     if let Err(error) = directory.meta_properties() {
@@ -32,15 +33,15 @@ pub fn verify_directory(
         let path = dir.join(&entry.name);
         let Some(name) = PartitionDirName::parse(&entry.name) else {
             if entry.name != "remote-log-index-cache" {
-                let what = "is not named topic-partition; a broker fails to start with this directory";
-                report.found(Finding { path, position: None, is_problem: true, what: what.to_owned() });
+                let description = "is not named topic-partition; a broker fails to start with this directory";
+                report.found(Finding { path, position: None, is_problem: true, description: description.to_owned() });
             }
             continue;
         };
         ends.entry((name.topic.clone(), name.partition)).or_insert(None);
         if name.kind == DirKind::Delete {
-            let what = "is pending deletion and was not checked".to_owned();
-            report.found(Finding { path, position: None, is_problem: false, what });
+            let description = "is pending deletion and was not checked".to_owned();
+            report.found(Finding { path, position: None, is_problem: false, description });
             continue;
         }
         match verify_partition(disk, &path, condition, None, report) {
@@ -51,7 +52,7 @@ pub fn verify_directory(
                 }
             }
             // A running broker deletes partitions.
-            Err(_) if condition == Condition::Running && !matches!(disk.metadata(&path), Ok(Some(_))) => {}
+            Err(_) if condition == BrokerCondition::Running && !matches!(disk.metadata(&path), Ok(Some(_))) => {}
             Err(error) => problem(report, &path, &error),
         }
         if name.topic == "__cluster_metadata" {
@@ -64,13 +65,13 @@ pub fn verify_directory(
     Ok(verified)
 }
 
-fn problem(report: &mut dyn Report, path: &Path, error: &LogError) {
-    let (position, what) = match error {
+fn problem(report: &mut dyn VerifyReport, path: &Path, error: &LogError) {
+    let (position, description) = match error {
         LogError::BadFile { reason, .. } => (None, reason.clone()),
         LogError::Io { operation, source, .. } => (None, format!("{operation}: {source}")),
         other => (None, other.to_string()),
     };
-    report.found(Finding { path: path.to_owned(), position, is_problem: true, what });
+    report.found(Finding { path: path.to_owned(), position, is_problem: true, description });
 }
 
 /// Checks that no checkpointed offset is past its log end and that no non-empty log is missing. `ends` has an entry for
@@ -79,9 +80,9 @@ fn problem(report: &mut dyn Report, path: &Path, error: &LogError) {
 fn checkpoint_fits(
     directory: &LogDirectory,
     checkpoint: Checkpoint,
-    condition: Condition,
-    ends: &BTreeMap<(String, i32), Option<i64>>,
-    report: &mut dyn Report,
+    condition: BrokerCondition,
+    ends: &BTreeMap<(String, i32), Option<Offset>>,
+    report: &mut dyn VerifyReport,
 ) {
     let path = directory.path().join(checkpoint.file_name());
     let offsets = match directory.read_checkpoint(checkpoint) {
@@ -90,28 +91,32 @@ fn checkpoint_fits(
     };
     for (topic, partition, offset) in offsets.iter() {
         let end = ends.get(&(topic.to_owned(), partition));
-        if end.is_none() && offset > 0 && checkpoint == Checkpoint::RecoveryPoint && condition != Condition::Running {
+        if end.is_none()
+            && offset > Offset::ZERO
+            && checkpoint == Checkpoint::RecoveryPoint
+            && condition != BrokerCondition::Running
+        {
             // After a crash the line may be that of a deleted topic.
-            let what = format!("has offset {offset} for {topic}-{partition}, whose directory is missing");
+            let description = format!("has offset {offset} for {topic}-{partition}, whose directory is missing");
             report.found(Finding {
                 path: path.clone(),
                 position: None,
-                is_problem: condition == Condition::Stopped,
-                what,
+                is_problem: condition == BrokerCondition::Stopped,
+                description,
             });
         }
         let Some(&Some(end)) = end else { continue };
-        if offset > end && condition != Condition::Running {
+        if offset > end && condition != BrokerCondition::Running {
             // The high watermark is not synced with its log, and startup clamps it to the log end.
             let is_problem = checkpoint != Checkpoint::HighWatermark;
-            let what = format!("has offset {offset} for {topic}-{partition}, whose log ends at {end}");
-            report.found(Finding { path: path.clone(), position: None, is_problem, what });
+            let description = format!("has offset {offset} for {topic}-{partition}, whose log ends at {end}");
+            report.found(Finding { path: path.clone(), position: None, is_problem, description });
         }
     }
 }
 
 /// Checks that each metadata snapshot consists of whole batches from a header to a footer.
-fn snapshots(disk: &Arc<dyn Disk>, dir: &Path, report: &mut dyn Report) -> Result<()> {
+fn snapshots(disk: &Arc<dyn Disk>, dir: &Path, report: &mut dyn VerifyReport) -> Result<()> {
     for entry in disk.list(dir).context("listing", dir)? {
         if !entry.name.ends_with(".checkpoint") {
             continue;
@@ -119,8 +124,8 @@ fn snapshots(disk: &Arc<dyn Disk>, dir: &Path, report: &mut dyn Report) -> Resul
         let path = dir.join(&entry.name);
         match verify_snapshot(disk, &path) {
             Ok(None) => {}
-            Ok(Some((position, what))) => {
-                report.found(Finding { path, position: Some(position), is_problem: true, what });
+            Ok(Some((position, description))) => {
+                report.found(Finding { path, position: Some(position), is_problem: true, description });
             }
             Err(error) => problem(report, &path, &error),
         }

@@ -4,9 +4,10 @@ use std::path::Path;
 
 use milena_io::{File, OpenMode};
 use milena_records::BATCH_OVERHEAD;
+use milena_types::{LeaderEpoch, Offset};
 
 use super::cursor::Cursor;
-use super::{Condition, Partition, Verified};
+use super::{BrokerCondition, Partition, Verified};
 use crate::aborted::AbortedTxn;
 use crate::directory::METADATA_PARTITION;
 use crate::error::{IoContext, Result};
@@ -22,28 +23,28 @@ const STEP: u64 = 4 << 20;
 pub(super) struct Checked {
     pub(super) verified: Verified,
     /// Offset after the last valid batch; the base offset if there is none.
-    pub(super) next_offset: i64,
+    pub(super) next_offset: Offset,
 }
 
 /// The state of a segment scan.
 struct SegmentScan {
-    base: i64,
+    base: Offset,
     offsets: Option<Cursor<OffsetEntry>>,
     times: Option<Cursor<TimeEntry>>,
     aborted: Option<Cursor<AbortedTxn>>,
     newest: TimeEntry,
-    next_offset: i64,
+    next_offset: Offset,
     position: u64,
     batches: u64,
     /// A batch of format 2 was seen.
     has_record_batches: bool,
     /// The last epoch reported as a mismatch.
-    reported_epoch: Option<i32>,
+    reported_epoch: Option<LeaderEpoch>,
 }
 
 impl SegmentScan {
     /// Skips the index entries of unreadable data without reporting them.
-    fn skip_entries(&mut self, position: u64, last_offset: i64) {
+    fn skip_entries(&mut self, position: u64, last_offset: Offset) {
         for cursor in self.offsets.iter_mut() {
             cursor.skip_while(|entry| entry.position <= position);
         }
@@ -58,12 +59,12 @@ impl SegmentScan {
 
 /// Why the offsets of an otherwise valid batch are wrong, if they are. The CRC does not cover the base offset. `following`
 /// is the next batch's base offset and `next` the next segment's.
-fn misplaced(walk: &SegmentScan, batch: &Header, following: Option<i64>, next: Option<i64>) -> Option<String> {
+fn misplaced(walk: &SegmentScan, batch: &Header, following: Option<Offset>, next: Option<Offset>) -> Option<String> {
     let (base, last, min) = (batch.base_offset, batch.last_offset, walk.next_offset);
     if base < min {
         return Some(format!("base offset {base} is below the minimum of {min}"));
     }
-    if last.saturating_sub(walk.base) > i64::from(i32::MAX) {
+    if last.saturating_since(walk.base) > i64::from(i32::MAX) {
         return Some(format!("last offset {last} is too far from the segment's base"));
     }
     if let Some(next) = next.filter(|next| last >= *next) {
@@ -76,7 +77,7 @@ fn misplaced(walk: &SegmentScan, batch: &Header, following: Option<i64>, next: O
 
 impl Partition<'_> {
     /// Checks the segment that starts at `base`. `next` is the next segment's base offset.
-    pub(super) fn segment(&mut self, base: i64, next: Option<i64>, is_last: bool) -> Checked {
+    pub(super) fn segment(&mut self, base: Offset, next: Option<Offset>, is_last: bool) -> Checked {
         let path = self.files.segment_file(base, LOG);
         // Read the indexes first, because entries are written after the batches they point to.
         let mut walk = SegmentScan {
@@ -103,12 +104,12 @@ impl Partition<'_> {
 
     /// Whether the next startup recovers this segment anyway, so that index faults are not problems.
     fn will_be_recovered(&self, is_last: bool) -> bool {
-        is_last && self.condition == Condition::Crashed
+        is_last && self.condition == BrokerCondition::Crashed
     }
 
     fn index<E: IndexEntry>(
         &mut self,
-        base: i64,
+        base: Offset,
         is_last: bool,
         follows: impl Fn(&E, &E) -> bool,
     ) -> Option<Cursor<E>> {
@@ -120,12 +121,12 @@ impl Partition<'_> {
             Ok(None) if is_last || E::SUFFIX == TXN_INDEX => {}
             Ok(None) => self.problem(&path, None, "is missing".to_owned()),
             Ok(Some((cursor, fault))) => {
-                if let Some((position, what)) = fault {
-                    self.found(&path, Some(position), !will_be_recovered, what);
+                if let Some((position, description)) = fault {
+                    self.found(&path, Some(position), !will_be_recovered, description);
                 }
                 // A clean shutdown trims the padding, except in the metadata log.
                 let is_metadata = self.files.dir.file_name().is_some_and(|name| name == METADATA_PARTITION);
-                if self.condition == Condition::Stopped && cursor.reserved > 0 && !is_metadata {
+                if self.condition == BrokerCondition::Stopped && cursor.reserved > 0 && !is_metadata {
                     let position = Some(cursor.end());
                     self.problem(&path, position, format!("{} bytes of zeros after the entries", cursor.reserved));
                 }
@@ -136,7 +137,7 @@ impl Partition<'_> {
     }
 
     /// Scans the batches. Returns false if it had to stop early.
-    fn walk(&mut self, path: &Path, walk: &mut SegmentScan, next: Option<i64>, is_last: bool) -> Result<bool> {
+    fn walk(&mut self, path: &Path, walk: &mut SegmentScan, next: Option<Offset>, is_last: bool) -> Result<bool> {
         let file = self.files.disk.open(path, OpenMode::Read).context("opening", path)?;
         let size = file.len().context("checking the size of", path)?;
         let mut window = Window::new(&*file, size);
@@ -146,7 +147,7 @@ impl Partition<'_> {
                 Ok(batch) => {
                     let following = peek_base_offset(&mut window, batch.end(), size).context("reading", path)?;
                     match misplaced(walk, &batch, following, next) {
-                        Some(what) => self.misplaced_batch(path, walk, &batch, is_last, &what),
+                        Some(description) => self.misplaced_batch(path, walk, &batch, is_last, &description),
                         None => {
                             self.transaction(walk, &batch, &mut window, is_last).context("reading", path)?;
                             self.aborted_entries(walk, &batch, &mut window, is_last).context("reading", path)?;
@@ -190,13 +191,13 @@ impl Partition<'_> {
         let read = file.read_at(&mut bytes, walk.position).context("reading", path)?;
         let header = Header::parse(&bytes[..read], walk.position, size).ok();
         let next = header.filter(|_| !torn);
-        let what = match (self.condition, next) {
+        let description = match (self.condition, next) {
             (_, Some(bad)) => {
                 let start = self.startup_action(is_last);
                 format!("{reason}: the offsets {} to {}, {} bytes; {start}", bad.base_offset, bad.last_offset, bad.size)
             }
-            (Condition::Running, None) if torn => format!("the end is being written ({reason})"),
-            (Condition::Crashed, None) if torn => {
+            (BrokerCondition::Running, None) if torn => format!("the end is being written ({reason})"),
+            (BrokerCondition::Crashed, None) if torn => {
                 let end = walk.next_offset;
                 format!(
                     "the end is torn ({reason}); the next startup truncates {following} and continues at offset {end}"
@@ -207,7 +208,7 @@ impl Partition<'_> {
                 format!("{reason}; {following} from here on, offset {offset} and later, can't be read; {start}")
             }
         };
-        self.found(path, Some(walk.position), !torn || self.condition == Condition::Stopped, what);
+        self.found(path, Some(walk.position), !torn || self.condition == BrokerCondition::Stopped, description);
         if let Some(bad) = next {
             walk.skip_entries(bad.position, bad.last_offset);
         }
@@ -216,10 +217,17 @@ impl Partition<'_> {
 
     /// Reports a batch with valid records but wrong offsets. The scan continues as if the batch had the expected base
     /// offset, so that later batches are checked against correct offsets.
-    fn misplaced_batch(&mut self, path: &Path, walk: &mut SegmentScan, batch: &Header, is_last: bool, what: &str) {
-        let what = format!("{what}: its records have wrong offsets; {}", self.startup_action(is_last));
-        self.problem(path, Some(batch.position), what);
-        let last_offset = walk.next_offset.saturating_add(batch.last_offset.saturating_sub(batch.base_offset));
+    fn misplaced_batch(
+        &mut self,
+        path: &Path,
+        walk: &mut SegmentScan,
+        batch: &Header,
+        is_last: bool,
+        description: &str,
+    ) {
+        let description = format!("{description}: its records have wrong offsets; {}", self.startup_action(is_last));
+        self.problem(path, Some(batch.position), description);
+        let last_offset = walk.next_offset.saturating_add(batch.last_offset.saturating_since(batch.base_offset));
         walk.skip_entries(batch.position, last_offset);
         walk.newest.timestamp = walk.newest.timestamp.max(batch.max_timestamp);
         walk.next_offset = last_offset.saturating_add(1);
@@ -258,15 +266,21 @@ impl Partition<'_> {
 
     /// Checks the offset index up to and including this batch, whose offsets are at least `min`. In formats 0 and 1
     /// an entry names the first or last offset of a whole append, depending on the Kafka version.
-    fn offset_entries(&mut self, cursor: &mut Cursor<OffsetEntry>, batch: &Header, min: i64, will_be_recovered: bool) {
+    fn offset_entries(
+        &mut self,
+        cursor: &mut Cursor<OffsetEntry>,
+        batch: &Header,
+        min: Offset,
+        will_be_recovered: bool,
+    ) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.position <= batch.position) {
-            let what = match entry.position == batch.position {
+            let description = match entry.position == batch.position {
                 true if entry.offset == batch.last_offset || (batch.is_legacy() && entry.offset >= min) => None,
                 true => Some(format!("offset {} where the batch ends at {}", entry.offset, batch.last_offset)),
                 false => Some(format!("no batch begins at byte {}, to which it points", entry.position)),
             };
-            if let Some(what) = what {
-                self.found(&cursor.path.clone(), Some(cursor.position()), !will_be_recovered, what);
+            if let Some(description) = description {
+                self.found(&cursor.path.clone(), Some(cursor.position()), !will_be_recovered, description);
             }
             cursor.advance();
         }
@@ -274,15 +288,15 @@ impl Partition<'_> {
 
     /// Checks the time index up to and including this batch, whose offsets are at least `min`. An entry may name any
     /// message inside a wrapper.
-    fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, min: i64, will_be_recovered: bool) {
+    fn time_entries(&mut self, cursor: &mut Cursor<TimeEntry>, batch: &Header, min: Offset, will_be_recovered: bool) {
         while let Some(entry) = cursor.peek().filter(|entry| entry.offset <= batch.last_offset) {
-            let what = match entry.offset == batch.last_offset || (batch.is_wrapper() && entry.offset >= min) {
+            let description = match entry.offset == batch.last_offset || (batch.is_wrapper() && entry.offset >= min) {
                 true if entry.timestamp == batch.max_timestamp => None,
                 true => Some(format!("timestamp {} where the batch has {}", entry.timestamp, batch.max_timestamp)),
                 false => Some(format!("offset {} is not the last offset of any batch", entry.offset)),
             };
-            if let Some(what) = what {
-                self.found(&cursor.path.clone(), Some(cursor.position()), !will_be_recovered, what);
+            if let Some(description) = description {
+                self.found(&cursor.path.clone(), Some(cursor.position()), !will_be_recovered, description);
             }
             cursor.advance();
         }
@@ -303,12 +317,12 @@ impl Partition<'_> {
         let aborts_records = self.in_transaction.remove(&batch.producer_id) && !end.committed;
         let entry = walk.aborted.as_ref().and_then(Cursor::peek);
         // The last segment's index is complete only after a clean shutdown.
-        let is_complete = !is_last || self.condition == Condition::Stopped;
+        let is_complete = !is_last || self.condition == BrokerCondition::Stopped;
         if aborts_records && is_complete && entry.is_none_or(|entry| entry.last_offset > batch.last_offset) {
             let (producer, offset) = (batch.producer_id, batch.last_offset);
-            let what =
+            let description =
                 format!("lacks the abort of producer {producer} at offset {offset}: its records count as committed");
-            self.problem(&self.files.segment_file(walk.base, TXN_INDEX), None, what);
+            self.problem(&self.files.segment_file(walk.base, TXN_INDEX), None, description);
         }
         Ok(())
     }
@@ -326,13 +340,18 @@ impl Partition<'_> {
             let is_abort = end_transaction(window, batch)?.is_some_and(|end| !end.committed);
             let is_its_marker =
                 is_abort && batch.producer_id == entry.producer_id && batch.last_offset == entry.last_offset;
-            let what = match is_its_marker && entry.is_valid(walk.base - 1, i64::MAX) {
+            let description = match is_its_marker && entry.is_valid(walk.base - 1, Offset::MAX) {
                 true => None,
                 false if is_its_marker => Some(format!("{entry} has inconsistent offsets")),
                 false => Some(format!("{entry} does not end with an abort marker")),
             };
-            if let Some(what) = what {
-                self.found(&cursor.path.clone(), Some(cursor.position()), !self.will_be_recovered(is_last), what);
+            if let Some(description) = description {
+                self.found(
+                    &cursor.path.clone(),
+                    Some(cursor.position()),
+                    !self.will_be_recovered(is_last),
+                    description,
+                );
             }
             cursor.advance();
         }
@@ -343,24 +362,20 @@ impl Partition<'_> {
     fn epoch(&mut self, path: &Path, walk: &mut SegmentScan, batch: &Header) {
         let Some(epochs) = &self.epochs else { return };
         let Some(first) = epochs.entries().first() else { return };
-        if batch.leader_epoch < 0
-            || batch.base_offset < first.start_offset
-            || walk.reported_epoch == Some(batch.leader_epoch)
-        {
+        let Some(epoch) = batch.leader_epoch else { return };
+        if batch.base_offset < first.start_offset || walk.reported_epoch == Some(epoch) {
             return;
         }
         let known = epochs.epoch_of(batch.base_offset);
-        let newer = epochs.latest().is_some_and(|latest| batch.leader_epoch > latest);
-        if known == Some(batch.leader_epoch) || (newer && self.condition != Condition::Stopped) {
+        let newer = epochs.latest().is_some_and(|latest| epoch > latest);
+        if known == Some(epoch) || (newer && self.condition != BrokerCondition::Stopped) {
             return;
         }
-        walk.reported_epoch = Some(batch.leader_epoch);
+        walk.reported_epoch = Some(epoch);
         let known = known.map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
-        let what = format!(
-            "leader epoch {} at offset {}; leader-epoch-checkpoint has {known}",
-            batch.leader_epoch, batch.base_offset
-        );
-        self.problem(path, Some(batch.position), what);
+        let description =
+            format!("leader epoch {epoch} at offset {}; leader-epoch-checkpoint has {known}", batch.base_offset);
+        self.problem(path, Some(batch.position), description);
     }
 
     /// Reports index entries past the last batch, and checks the final entry of a finished time index.
@@ -369,26 +384,26 @@ impl Partition<'_> {
         if let Some(cursor) = &walk.offsets
             && let Some(entry) = cursor.peek()
         {
-            let what = format!("points to byte {}, past the end of the log", entry.position);
-            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, what);
+            let description = format!("points to byte {}, past the end of the log", entry.position);
+            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, description);
         }
         if let Some(cursor) = &walk.aborted
             && let Some(entry) = cursor.peek()
         {
-            let what = format!("{entry} is past the end of the log");
-            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, what);
+            let description = format!("{entry} is past the end of the log");
+            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, description);
         }
         let Some(cursor) = &walk.times else { return };
         if let Some(entry) = cursor.peek() {
-            let what = format!("offset {} is past the end of the log", entry.offset);
-            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, what);
+            let description = format!("offset {} is past the end of the log", entry.offset);
+            self.found(&cursor.path, Some(cursor.position()), !will_be_recovered, description);
         }
         let last = cursor.last().map_or(-1, |entry| entry.timestamp);
         // Kafka 0.10.0 wrote timestamps but no time index; later versions create an empty one.
         let predates_index = cursor.last().is_none() && !walk.has_record_batches;
         if !is_last && !predates_index && last < walk.newest.timestamp {
-            let what = format!("ends with timestamp {last}; the segment has {}", walk.newest.timestamp);
-            self.problem(&cursor.path, None, what);
+            let description = format!("ends with timestamp {last}; the segment has {}", walk.newest.timestamp);
+            self.problem(&cursor.path, None, description);
         }
     }
 }

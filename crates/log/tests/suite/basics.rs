@@ -3,18 +3,19 @@
 use crate::common::*;
 use milena_io::{Disk, SimDisk};
 use milena_log::{EpochEnd, Log, LogConfig, LogError};
+use milena_types::{LeaderEpoch, Offset};
 
 #[test]
 fn consecutive_offsets_and_the_epoch_are_written_into_the_buffers() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &LogConfig::default(), true, 0);
     let (mut a, mut b) = (batch(3, 10, 5), batch(2, 20, 6));
-    let appended = log.append(&mut [&mut a, &mut b], &[], 7, 0).unwrap();
-    assert_eq!((appended.first_offset, appended.last_offset, log.log_end_offset()), (0, 4, 5));
+    let appended = log.append(&mut [&mut a, &mut b], &[], LeaderEpoch(7), 0).unwrap();
+    assert_eq!((appended.first_offset, appended.last_offset, log.log_end_offset()), (Offset(0), Offset(4), Offset(5)));
     let expected = [placed(0, 7, batch(3, 10, 5)), placed(3, 7, batch(2, 20, 6))].concat();
     assert_eq!([a, b].concat(), expected);
     assert_eq!(read_from(&log, 0, 1 << 20), expected);
-    assert_eq!((log.latest_epoch(), log.size()), (Some(7), expected.len() as u64));
+    assert_eq!((log.latest_epoch(), log.size()), (Some(LeaderEpoch(7)), expected.len() as u64));
 }
 
 #[test]
@@ -39,18 +40,25 @@ fn reading_begins_with_the_batch_of_the_offset_and_stops_at_the_end_offset() {
     let slice = |offset, max, end, whole| {
         log.read(offset, max, end, whole).unwrap().map(|slice| (slice.segment, slice.position, slice.len))
     };
-    assert_eq!(slice(0, 400, i64::MAX, true), Some((0, 0, 400)));
-    assert_eq!(slice(5, 400, i64::MAX, true), Some((0, 2 * 161, 400)));
-    assert_eq!(slice(5, 400, 8, true), Some((0, 2 * 161, 2 * 161)));
-    assert_eq!(slice(5, 400, 7, true), Some((0, 2 * 161, 161)));
-    assert_eq!(slice(5, 10, i64::MAX, true), Some((0, 2 * 161, 161)));
-    assert_eq!(slice(5, 10, i64::MAX, false), None);
-    assert_eq!(slice(8, 400, 8, true), None);
-    assert_eq!(slice(80, 400, i64::MAX, true), None);
-    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 50]);
-    assert_eq!(slice(48, 400, i64::MAX, true), Some((0, 24 * 161, 161)), "never over the end of a segment");
+    assert_eq!(slice(Offset(0), 400, Offset::MAX, true), Some((Offset(0), 0, 400)));
+    assert_eq!(slice(Offset(5), 400, Offset::MAX, true), Some((Offset(0), 2 * 161, 400)));
+    assert_eq!(slice(Offset(5), 400, Offset(8), true), Some((Offset(0), 2 * 161, 2 * 161)));
+    assert_eq!(slice(Offset(5), 400, Offset(7), true), Some((Offset(0), 2 * 161, 161)));
+    assert_eq!(slice(Offset(5), 10, Offset::MAX, true), Some((Offset(0), 2 * 161, 161)));
+    assert_eq!(slice(Offset(5), 10, Offset::MAX, false), None);
+    assert_eq!(slice(Offset(8), 400, Offset(8), true), None);
+    assert_eq!(slice(Offset(80), 400, Offset::MAX, true), None);
+    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 50].map(Offset));
+    assert_eq!(
+        slice(Offset(48), 400, Offset::MAX, true),
+        Some((Offset(0), 24 * 161, 161)),
+        "never over the end of a segment"
+    );
     for offset in [-1, 81] {
-        assert!(matches!(log.read(offset, 1, 90, true), Err(LogError::OffsetOutOfRange { start: 0, end: 80, .. })));
+        assert!(matches!(
+            log.read(Offset(offset), 1, Offset(90), true),
+            Err(LogError::OffsetOutOfRange { start: Offset(0), end: Offset(80), .. })
+        ));
     }
 }
 
@@ -64,7 +72,7 @@ fn every_offset_is_found_with_indexes_in_memory_and_on_disk() {
     }
     let check = |log: &Log| {
         for offset in (0..4500).rev() {
-            let slice = log.read(offset, 1, i64::MAX, true).unwrap().unwrap();
+            let slice = log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
             assert_eq!(slice.position, offset as u64 / 3 * 81, "offset {offset}");
         }
     };
@@ -99,13 +107,13 @@ fn a_segment_is_rolled_by_size_age_full_index_and_distance() {
     };
     let default = LogConfig::default;
     let by_size = LogConfig { segment_bytes: 322, ..default() };
-    assert_eq!(roll_after(by_size, (0..5).map(|_| batch(1, 100, 0)).collect()), [0, 2, 4]);
+    assert_eq!(roll_after(by_size, (0..5).map(|_| batch(1, 100, 0)).collect()), [0, 2, 4].map(Offset));
     let by_age = LogConfig { segment_ms: 100, ..default() };
-    assert_eq!(roll_after(by_age, [5, 105, 106, 50].map(|at| batch(1, 1, at)).into()), [0, 2]);
+    assert_eq!(roll_after(by_age, [5, 105, 106, 50].map(|at| batch(1, 1, at)).into()), [0, 2].map(Offset));
     let by_index = LogConfig { segment_index_bytes: 16, index_interval_bytes: 0, ..default() };
-    assert_eq!(roll_after(by_index, (0..4).map(|_| batch(1, 1, -1)).collect()), [0, 1, 2, 3]);
+    assert_eq!(roll_after(by_index, (0..4).map(|_| batch(1, 1, -1)).collect()), [0, 1, 2, 3].map(Offset));
     let far = vec![batch(i32::MAX, 1, 0), batch(1, 1, 0), batch(1, 1, 0)];
-    assert_eq!(roll_after(default(), far), [0, 1 << 31]);
+    assert_eq!(roll_after(default(), far), [0, 1 << 31].map(Offset));
 }
 
 #[test]
@@ -166,7 +174,7 @@ fn a_preallocated_segment_has_its_length_until_it_is_finished() {
     log.flush().unwrap();
     disk.kill_process();
     let (mut log, recovery) = open(&disk, &config, false, 4);
-    assert_eq!((recovery.cut_at, recovery.bytes_cut), (Some(4), 4096 - 161));
+    assert_eq!((recovery.truncated_at, recovery.bytes_truncated), (Some(Offset(4)), 4096 - 161));
     assert_eq!(length("00000000000000000003.log"), 161);
     append(&mut log, batch(1, 100, 4));
     log.roll(0).unwrap();
@@ -182,12 +190,12 @@ fn a_batch_that_no_segment_holds_is_rejected_and_leaves_nothing() {
     let (mut log, _) = open(&disk, &small(), true, 0);
     let mut large = batch(1, 5000, 0);
     assert!(matches!(
-        log.append(&mut [&mut large], &[], 0, 0),
+        log.append(&mut [&mut large], &[], LeaderEpoch(0), 0),
         Err(LogError::BatchTooLarge { segment_bytes: 4096, .. })
     ));
-    assert_eq!((log.log_end_offset(), append(&mut log, batch(1, 1, 0))), (0, 0));
+    assert_eq!((log.log_end_offset(), append(&mut log, batch(1, 1, 0))), (Offset(0), 0));
     let mut twice = [batch(1, 1, 0), batch(1, 1, 0)].concat();
-    assert!(matches!(log.append(&mut [&mut twice], &[], 0, 0), Err(LogError::Malformed(_))));
+    assert!(matches!(log.append(&mut [&mut twice], &[], LeaderEpoch(0), 0), Err(LogError::Malformed(_))));
 }
 
 #[test]
@@ -196,12 +204,18 @@ fn a_follower_keeps_offsets_and_epochs_and_may_skip_but_not_go_back() {
     let (mut log, _) = open(&disk, &LogConfig::default(), true, 0);
     let bytes = [placed(0, 1, batch(2, 5, 0)), placed(2, 3, batch(2, 5, 0)), placed(9, 3, batch(1, 5, 0))].concat();
     let appended = log.append_as_follower(&bytes, 0).unwrap();
-    assert_eq!((appended.first_offset, appended.last_offset), (0, 9));
+    assert_eq!((appended.first_offset, appended.last_offset), (Offset(0), Offset(9)));
     assert_eq!(read_from(&log, 0, 1 << 20), bytes);
-    assert_eq!(log.end_offset_for_epoch(1), EpochEnd { epoch: 1, end_offset: 2 });
-    assert_eq!(log.end_offset_for_epoch(3), EpochEnd { epoch: 3, end_offset: 10 });
+    assert_eq!(
+        log.end_offset_for_epoch(LeaderEpoch(1)),
+        Some(EpochEnd { epoch: LeaderEpoch(1), end_offset: Offset(2) })
+    );
+    assert_eq!(
+        log.end_offset_for_epoch(LeaderEpoch(3)),
+        Some(EpochEnd { epoch: LeaderEpoch(3), end_offset: Offset(10) })
+    );
     let back = placed(9, 3, batch(1, 5, 0));
-    assert!(matches!(log.append_as_follower(&back, 0), Err(LogError::OutOfOrder { log_end_offset: 10, .. })));
+    assert!(matches!(log.append_as_follower(&back, 0), Err(LogError::OutOfOrder { log_end_offset: Offset(10), .. })));
 }
 
 #[test]
@@ -213,8 +227,8 @@ fn a_clean_stop_leaves_kafkas_files_and_a_clean_start_reads_the_snapshot_only() 
     }
     let bytes = read_from(&log, 0, 1 << 20);
     log.close().unwrap();
-    assert_eq!(log.recovery_point(), 80);
-    assert!(matches!(log.append(&mut [], &[], 0, 0), Err(LogError::Poisoned { .. })));
+    assert_eq!(log.recovery_point(), Offset(80));
+    assert!(matches!(log.append(&mut [], &[], LeaderEpoch(0), 0), Err(LogError::Poisoned { .. })));
     drop(log);
     assert_eq!(
         names(&disk),
@@ -242,11 +256,14 @@ fn a_clean_stop_leaves_kafkas_files_and_a_clean_start_reads_the_snapshot_only() 
     }
     let before = disk.steps();
     let (mut log, recovery) = open(&disk, &small(), true, 80);
-    assert_eq!((log.log_end_offset(), log.recovery_point(), recovery), (80, 80, milena_log::Recovery::default()));
+    assert_eq!(
+        (log.log_end_offset(), log.recovery_point(), recovery),
+        (Offset(80), Offset(80), milena_log::Recovery::default())
+    );
     log.close().unwrap();
     assert_eq!(disk.steps(), before, "nothing was changed, so nothing is written");
     let (mut log, _) = open(&disk, &small(), true, 80);
-    log.assign_epoch(3, 80).unwrap();
+    log.assign_epoch(LeaderEpoch(3), Offset(80)).unwrap();
     log.close().unwrap();
     assert_eq!(disk.steps(), before, "nor for a leader that wrote nothing");
     disk.clear_faults();
@@ -263,7 +280,7 @@ fn without_a_confirmed_recovery_point_the_last_headers_give_the_log_end() {
     }
     log.close().unwrap();
     let (log, recovery) = open(&disk, &small(), true, 17);
-    assert_eq!((log.log_end_offset(), recovery.segments_scanned), (40, 0));
+    assert_eq!((log.log_end_offset(), recovery.segments_scanned), (Offset(40), 0));
 }
 
 #[test]
@@ -277,20 +294,23 @@ fn truncation_removes_records_epochs_and_index_entries_and_the_next_append_goes_
             kept.extend(placed(2 * at, 0, bytes.clone()));
         }
         let mut bytes = bytes;
-        log.append(&mut [&mut bytes], &[], at as i32 / 30, 0).unwrap();
+        log.append(&mut [&mut bytes], &[], LeaderEpoch(at as i32 / 30), 0).unwrap();
     }
     log.flush().unwrap();
-    assert!(log.truncate_to(41).unwrap());
-    assert_eq!((log.log_end_offset(), log.flushed_to(), log.latest_epoch()), (40, 40, Some(0)));
+    assert!(log.truncate_to(Offset(41)).unwrap());
+    assert_eq!(
+        (log.log_end_offset(), log.flushed_to(), log.latest_epoch()),
+        (Offset(40), Offset(40), Some(LeaderEpoch(0)))
+    );
     assert_eq!(read_from(&log, 0, 1 << 20), kept);
-    assert!(!log.truncate_to(40).unwrap());
+    assert!(!log.truncate_to(Offset(40)).unwrap());
     assert_eq!(append(&mut log, batch(1, 100, 5)), 40);
     log.close().unwrap();
     assert_eq!(time_entries(&disk, 0).last(), Some(&(1019, 39)));
-    log.truncate_to(0).unwrap_err();
+    log.truncate_to(Offset(0)).unwrap_err();
     let (mut log, _) = open(&disk, &small(), true, 41);
-    log.truncate_fully_and_start_at(1000).unwrap();
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.size()), (1000, 1000, 0));
+    log.truncate_fully_and_start_at(Offset(1000)).unwrap();
+    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.size()), (Offset(1000), Offset(1000), 0));
     assert_eq!(append(&mut log, batch(1, 100, 5)), 1000);
 }
 
@@ -315,20 +335,23 @@ fn a_deleted_log_leaves_its_name_at_once_and_its_directory_later() {
 fn a_log_with_only_a_new_leader_epoch_since_its_clean_start_needs_no_close() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
-    log.assign_epoch(1, 0).unwrap();
+    log.assign_epoch(LeaderEpoch(1), Offset(0)).unwrap();
     log.close().unwrap();
     let before = disk.steps();
     for epoch in 2..5 {
         let (mut log, _) = open(&disk, &small(), true, 0);
-        log.assign_epoch(epoch, 0).unwrap();
-        assert_eq!(log.end_offset_for_epoch(epoch), EpochEnd { epoch, end_offset: 0 });
+        log.assign_epoch(LeaderEpoch(epoch), Offset(0)).unwrap();
+        assert_eq!(
+            log.end_offset_for_epoch(LeaderEpoch(epoch)),
+            Some(EpochEnd { epoch: LeaderEpoch(epoch), end_offset: Offset(0) })
+        );
         log.close().unwrap();
         assert_eq!(disk.steps(), before);
     }
     let (mut log, _) = open(&disk, &small(), true, 0);
-    log.assign_epoch(5, 0).unwrap();
-    log.append(&mut [&mut batch(1, 1, 0)], &[], 5, 0).unwrap();
-    log.assign_epoch(6, 1).unwrap();
+    log.assign_epoch(LeaderEpoch(5), Offset(0)).unwrap();
+    log.append(&mut [&mut batch(1, 1, 0)], &[], LeaderEpoch(5), 0).unwrap();
+    log.assign_epoch(LeaderEpoch(6), Offset(1)).unwrap();
     log.close().unwrap();
     assert_eq!(file(&disk, "leader-epoch-checkpoint"), b"0\n2\n5 0\n6 1\n");
 }
@@ -340,7 +363,7 @@ fn a_log_with_only_new_leader_epochs_before_and_after_a_kill_keeps_its_files() {
     for at in 0..40 {
         append(&mut log, batch(2, 100, at));
     }
-    log.assign_epoch(1, 80).unwrap();
+    log.assign_epoch(LeaderEpoch(1), Offset(80)).unwrap();
     log.close().unwrap();
     assert_eq!(file(&disk, "leader-epoch-checkpoint"), b"0\n2\n0 0\n1 80\n");
     let (left, before) = (names(&disk), disk.trace().len());
@@ -349,8 +372,8 @@ fn a_log_with_only_new_leader_epochs_before_and_after_a_kill_keeps_its_files() {
     disk.kill_process();
     let (mut log, recovery) = open(&disk, &small(), false, 0);
     assert_eq!(recovery.segments_scanned, 2);
-    log.assign_epoch(2, 80).unwrap();
-    log.assign_epoch(3, 80).unwrap();
+    log.assign_epoch(LeaderEpoch(2), Offset(80)).unwrap();
+    log.assign_epoch(LeaderEpoch(3), Offset(80)).unwrap();
     log.close().unwrap();
     let mut changes = disk.trace().split_off(before);
     // There are none to remove.
@@ -361,7 +384,7 @@ fn a_log_with_only_new_leader_epochs_before_and_after_a_kill_keeps_its_files() {
     assert_eq!(names(&disk), left);
     disk.restart();
     let (mut log, recovery) = open(&disk, &small(), true, 80);
-    assert_eq!((recovery, log.log_end_offset()), (milena_log::Recovery::default(), 80));
+    assert_eq!((recovery, log.log_end_offset()), (milena_log::Recovery::default(), Offset(80)));
     assert_eq!(append(&mut log, batch(1, 100, 50)), 80);
 }
 
@@ -431,7 +454,10 @@ fn reserved_space_is_freed_at_a_close_and_after_a_kill() {
             log.close().unwrap();
         } else {
             disk.kill_process();
-            assert_eq!(open(&disk, &LogConfig::default(), false, log.recovery_point()).0.log_end_offset(), 11);
+            assert_eq!(
+                open(&disk, &LogConfig::default(), false, log.recovery_point().0).0.log_end_offset(),
+                Offset(11)
+            );
         }
         assert!(steps_since(&disk, before).contains(&cut), "closed: {close}");
     }
@@ -443,7 +469,7 @@ fn a_flush_that_a_truncation_overtakes_truncates_nothing_that_was_appended_since
     let mut log = with_reserved_space(&disk);
     log.roll(0).unwrap();
     let flush = log.begin_flush_of_finished().unwrap().unwrap();
-    log.truncate_to(9).unwrap();
+    log.truncate_to(Offset(9)).unwrap();
     for at in 9..20 {
         append(&mut log, batch(1, 9000, at));
     }

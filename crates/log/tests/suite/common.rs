@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_log::{Log, LogConfig, OpenParams, ProducerState, Recovery};
 use milena_records::{BATCH_OVERHEAD, Batch, BatchMut, batches};
+use milena_types::{LeaderEpoch, Offset};
 
 /// A batch that claims `count` records in `payload` bytes of noise. The log never parses them.
 pub(crate) fn batch(count: i32, payload: usize, max_timestamp: i64) -> Vec<u8> {
@@ -51,11 +52,11 @@ pub(crate) fn producers_of(bytes: &[u8]) -> Vec<ProducerState> {
             producer_id: batch.producer_id(),
             epoch: batch.producer_epoch(),
             last_sequence: batch.last_sequence(),
-            last_offset: batch.last_offset(),
+            last_offset: Some(Offset(batch.last_offset())),
             offset_delta: batch.last_offset_delta(),
             timestamp: batch.max_timestamp(),
             coordinator_epoch: -1,
-            current_txn_first_offset: -1,
+            current_txn_first_offset: None,
         });
     }
     states.sort_by_key(|state| state.producer_id);
@@ -87,20 +88,26 @@ pub(crate) fn small() -> LogConfig {
 }
 
 pub(crate) fn open(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64) -> (Log, Recovery) {
-    let params = OpenParams { clean, recovery_point, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+    let params = OpenParams {
+        clean,
+        recovery_point: Offset(recovery_point),
+        log_start_offset: Offset(0),
+        cleaned_to: Offset(0),
+        now_ms: 0,
+    };
     Log::open(Arc::new(disk.clone()), &dir(), Arc::new(config.clone()), params).unwrap()
 }
 
 pub(crate) fn append(log: &mut Log, bytes: Vec<u8>) -> i64 {
     let mut bytes = bytes;
-    log.append(&mut [&mut bytes], &[], 0, 0).unwrap().first_offset
+    log.append(&mut [&mut bytes], &[], LeaderEpoch(0), 0).unwrap().first_offset.0
 }
 
 /// All bytes of the log from `offset` on, read fetch by fetch.
 pub(crate) fn read_from(log: &Log, offset: i64, max_bytes: usize) -> Vec<u8> {
     let mut all = Vec::new();
     let mut offset = offset;
-    while let Some(slice) = log.read(offset, max_bytes, i64::MAX, true).unwrap() {
+    while let Some(slice) = log.read(Offset(offset), max_bytes, Offset::MAX, true).unwrap() {
         let mut bytes = vec![0; slice.len];
         slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
         let whole: Vec<Batch<'_>> = batches(&bytes).map_while(Result::ok).collect();

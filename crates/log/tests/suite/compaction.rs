@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use crate::common::{dir, disk, index_entries, names, open, read_from};
 use milena_io::{Disk, FaultKind, FileExt, Rng, SimDisk, SimRng};
 use milena_log::{
-    CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleaningLimits, Host, Log, LogConfig, Marker, OpenParams,
-    ProducerState,
+    CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost, CleaningLimits, Log, LogConfig, OpenParams,
+    ProducerState, TxnMarker,
 };
 use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor, EndTransaction, batches};
 use milena_testkit::rounds;
+use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
 /// How long the test keeps starting new seeds.
@@ -55,7 +56,7 @@ struct Seen {
 /// The records that a `read_committed` consumer sees.
 fn seen(log: &Log) -> Vec<Seen> {
     let (mut all, mut offset, end) = (Vec::new(), log.log_start_offset(), log.log_end_offset());
-    while let Some(slice) = log.read(offset, 700, i64::MAX, true).unwrap() {
+    while let Some(slice) = log.read(offset, 700, Offset::MAX, true).unwrap() {
         let mut bytes = vec![0; slice.len];
         slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
         let mut ahead = log.aborted_transactions(offset, &slice, end).unwrap();
@@ -63,7 +64,7 @@ fn seen(log: &Log) -> Vec<Seen> {
         let mut aborting = HashSet::new();
         for batch in batches(&bytes).map_while(Result::ok) {
             batch.verify_crc().unwrap();
-            while let Some(begun) = ahead.pop_if(|aborted| aborted.first_offset <= batch.last_offset()) {
+            while let Some(begun) = ahead.pop_if(|aborted| aborted.first_offset <= Offset(batch.last_offset())) {
                 aborting.insert(begun.producer_id);
             }
             if batch.is_control() {
@@ -71,7 +72,7 @@ fn seen(log: &Log) -> Vec<Seen> {
             } else if !(batch.is_transactional() && aborting.contains(&batch.producer_id())) {
                 seen_of(&batch, &mut all);
             }
-            offset = batch.next_offset();
+            offset = Offset(batch.next_offset());
         }
     }
     all
@@ -127,7 +128,7 @@ fn fill(log: &mut Log, rng: &mut SimRng, batches: u64, sequences: &mut HashMap<i
             bytes = crate::common::transactional(bytes);
             open.insert(producer_id);
         }
-        log.append(&mut [&mut bytes], &[], 3, 0).unwrap();
+        log.append(&mut [&mut bytes], &[], LeaderEpoch(3), 0).unwrap();
         if rng.below(4) == 0
             && let Some(producer_id) = open.pop_first()
         {
@@ -142,8 +143,8 @@ fn fill(log: &mut Log, rng: &mut SimRng, batches: u64, sequences: &mut HashMap<i
 
 fn end_transaction(log: &mut Log, rng: &mut SimRng, producer_id: i64) {
     let end = EndTransaction { committed: rng.below(2) == 0, coordinator_epoch: 3 };
-    let marker = Marker { producer_id, producer_epoch: 0, end, transaction_version: 1, log_append_time: false };
-    log.append_marker(&marker, 3, 10_000).unwrap().unwrap();
+    let marker = TxnMarker { producer_id, producer_epoch: 0, end, transaction_version: 1, log_append_time: false };
+    log.append_marker(&marker, LeaderEpoch(3), 10_000).unwrap().unwrap();
 }
 
 fn random_log(disk: &SimDisk, rng: &mut SimRng) -> Log {
@@ -168,15 +169,19 @@ struct Free<'d> {
     calls_left: u64,
 }
 
-impl Host for Free<'_> {
+impl CleanerHost for Free<'_> {
     fn should_continue(&mut self, _: u64) -> bool {
         let continues = self.calls_left > 0;
         self.calls_left = self.calls_left.saturating_sub(1);
         continues
     }
 
-    fn high_watermark(&self) -> i64 {
-        self.high_watermark
+    fn monotonic_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn high_watermark(&self) -> Offset {
+        Offset(self.high_watermark)
     }
 
     fn remove_later(&mut self, files: Vec<PathBuf>) {
@@ -188,7 +193,7 @@ impl Host for Free<'_> {
 }
 
 fn limits(now_ms: i64) -> CleaningLimits {
-    CleaningLimits { last_stable_offset: i64::MAX, min_lag_ms: 0, max_lag_ms: i64::MAX, now_ms }
+    CleaningLimits { last_stable_offset: Offset::MAX, min_lag_ms: 0, max_lag_ms: i64::MAX, now_ms }
 }
 
 fn clean(disk: &SimDisk, log: &Mutex<Log>, cleaned_to: i64, now_ms: i64) -> Result<Cleaned, CleanError> {
@@ -205,7 +210,7 @@ fn clean_with(
 ) -> Result<Cleaned, CleanError> {
     let (cleanable, high_watermark) = {
         let log = log.lock();
-        (log.cleanable(Some(cleaned_to), &limits(now_ms)).unwrap(), log.log_end_offset())
+        (log.cleanable(Some(Offset(cleaned_to)), &limits(now_ms)).unwrap(), log.log_end_offset())
     };
     let task = CleanTask {
         first_dirty: cleanable.first_dirty,
@@ -214,12 +219,12 @@ fn clean_with(
         delete_retention_ms: RETENTION_MS,
         max_record_bytes: i32::MAX,
     };
-    Cleaner::new(config).clean(log, task, &mut Free { disk, high_watermark, calls_left })
+    Cleaner::new(config).clean(log, task, &mut Free { disk, high_watermark: high_watermark.0, calls_left })
 }
 
 fn content(log: &Mutex<Log>) -> Vec<u8> {
     let log = log.lock();
-    read_from(&log, log.log_start_offset(), 700)
+    read_from(&log, log.log_start_offset().0, 700)
 }
 
 /// The expected result: each key's last record below `end`, tombstones until their delete horizon, and everything from
@@ -251,13 +256,13 @@ impl Model {
 /// Checks that index entries match their batches, offsets increase, and every remaining batch is found by any of its
 /// offsets.
 fn verify(disk: &SimDisk, log: &Log) {
-    let bytes = read_from(log, log.log_start_offset(), 333);
+    let bytes = read_from(log, log.log_start_offset().0, 333);
     let mut next = 0;
     for batch in batches(&bytes) {
         let batch = batch.unwrap();
         assert!(batch.base_offset() >= next);
         for offset in next..=batch.last_offset() {
-            let slice = log.read(offset, 1, i64::MAX, true).unwrap().unwrap();
+            let slice = log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
             let mut found = vec![0; slice.len];
             slice.file.read_at(&mut found, slice.position).unwrap();
             assert_eq!(found, batch.bytes(), "offset {offset}");
@@ -265,8 +270,8 @@ fn verify(disk: &SimDisk, log: &Log) {
         next = batch.next_offset();
     }
     for base in log.segment_base_offsets() {
-        for (offset, position) in index_entries(disk, base) {
-            let slice = log.read(offset, 1, i64::MAX, true).unwrap().unwrap();
+        for (offset, position) in index_entries(disk, base.0) {
+            let slice = log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
             assert_eq!((slice.segment, slice.position), (base, position), "index of {base}");
         }
     }
@@ -281,17 +286,17 @@ fn the_last_value_of_each_key_stays_and_tombstones_stay_until_their_horizon() {
         for round in 0..4 {
             let before = seen(&log.lock());
             let end = log.lock().segment_base_offsets().last().unwrap();
-            let expected = model.clean(&before, end, now_ms);
+            let expected = model.clean(&before, end.0, now_ms);
             let cleaned = clean(&disk, &log, cleaned_to, now_ms).unwrap();
-            assert_eq!(cleaned.end, end.max(cleaned_to));
+            assert_eq!(cleaned.end, end.max(Offset(cleaned_to)));
             let after = content(&log);
             assert_eq!(seen(&log.lock()), expected, "seed {seed}, round {round}");
-            for batch in batches(&after).map(Result::unwrap).filter(|batch| batch.last_offset() < end) {
+            for batch in batches(&after).map(Result::unwrap).filter(|batch| batch.last_offset() < end.0) {
                 let horizon = model.horizons.get(&batch.base_offset()).copied();
                 assert!(batch.delete_horizon() == horizon || horizon.is_none() || batch.count() == 0, "seed {seed}");
             }
             verify(&disk, &log.lock());
-            cleaned_to = cleaned.end;
+            cleaned_to = cleaned.end.0;
             now_ms += rng.below(2 * RETENTION_MS as u64) as i64;
             let mut log = log.lock();
             let producers: Vec<_> = log.producers().collect();
@@ -330,12 +335,12 @@ fn a_cleaning_with_a_small_map_cleans_a_prefix_and_the_next_one_continues() {
         let log = Mutex::new(random_log(&disk, &mut rng));
         let before = seen(&log.lock());
         let end = log.lock().segment_base_offsets().last().unwrap();
-        let expected = Model::default().clean(&before, end, 0);
+        let expected = Model::default().clean(&before, end.0, 0);
         let (mut cleaned_to, mut turns) = (0, 0);
-        while cleaned_to < end {
+        while cleaned_to < end.0 {
             let cleaned = clean_with(config, u64::MAX, &disk, &log, cleaned_to, 0).unwrap();
-            assert!(cleaned.end > cleaned_to && cleaned.end <= end);
-            (cleaned_to, turns) = (cleaned.end, turns + 1);
+            assert!(cleaned.end > Offset(cleaned_to) && cleaned.end <= end);
+            (cleaned_to, turns) = (cleaned.end.0, turns + 1);
         }
         assert_eq!(seen(&log.lock()), expected, "seed {seed}, {turns} turns");
     }
@@ -344,7 +349,7 @@ fn a_cleaning_with_a_small_map_cleans_a_prefix_and_the_next_one_continues() {
     let log = Mutex::new(random_log(&disk, &mut rng));
     let before = content(&log);
     let error = clean_with(one, u64::MAX, &disk, &log, 0, 0).unwrap_err();
-    assert!(matches!(error, CleanError::MapTooSmall { offset: 0 }), "{error}");
+    assert!(matches!(error, CleanError::MapTooSmall { offset: Offset(0) }), "{error}");
     assert_eq!(content(&log), before);
 }
 
@@ -357,7 +362,7 @@ fn a_cleaning_aborted_at_any_moment_leaves_a_log_that_can_be_cleaned() {
             let log = Mutex::new(random_log(&disk, &mut rng));
             let whole = clean_with(CONFIG, calls_left, &disk, &log, 0, 0);
             assert!(names(&disk).iter().all(|name| !name.contains(".cleaned") && !name.contains(".swap")));
-            let cancelled = matches!(whole, Err(CleanError::GivenUp));
+            let cancelled = matches!(whole, Err(CleanError::Aborted));
             clean(&disk, &log, 0, 0).unwrap();
             let fresh = crate::common::disk(seed);
             let other = Mutex::new(random_log(&fresh, &mut SimRng::new(seed)));
@@ -374,15 +379,19 @@ fn a_cleaning_aborted_at_any_moment_leaves_a_log_that_can_be_cleaned() {
 #[test]
 fn a_log_that_is_truncated_or_loses_segments_during_a_cleaning_is_left_unchanged() {
     struct Cut<'l>(&'l Mutex<Log>, bool);
-    impl Host for Cut<'_> {
+    impl CleanerHost for Cut<'_> {
         fn should_continue(&mut self, _: u64) -> bool {
             if !std::mem::replace(&mut self.1, true) {
-                self.0.lock().truncate_to(9).unwrap();
+                self.0.lock().truncate_to(Offset(9)).unwrap();
             }
             true
         }
-        fn high_watermark(&self) -> i64 {
-            i64::MAX
+        fn monotonic_time(&self) -> Duration {
+            Duration::ZERO
+        }
+
+        fn high_watermark(&self) -> Offset {
+            Offset::MAX
         }
         fn remove_later(&mut self, files: Vec<PathBuf>) {
             assert_eq!(files, Vec::<PathBuf>::new());
@@ -391,10 +400,10 @@ fn a_log_that_is_truncated_or_loses_segments_during_a_cleaning_is_left_unchanged
     let (disk, mut rng) = (disk(3), SimRng::new(3));
     let log = Mutex::new(random_log(&disk, &mut rng));
     let end = log.lock().segment_base_offsets().last().unwrap();
-    let task = CleanTask { first_dirty: 0, end, now_ms: 0, delete_retention_ms: 0, max_record_bytes: i32::MAX };
+    let task = CleanTask { first_dirty: Offset(0), end, now_ms: 0, delete_retention_ms: 0, max_record_bytes: i32::MAX };
     let error = Cleaner::new(CONFIG).clean(&log, task, &mut Cut(&log, false)).unwrap_err();
-    assert!(matches!(error, CleanError::GivenUp), "{error}");
-    assert!(log.lock().log_end_offset() <= 9);
+    assert!(matches!(error, CleanError::Aborted), "{error}");
+    assert!(log.lock().log_end_offset() <= Offset(9));
     log.lock().flush().unwrap();
 }
 
@@ -402,7 +411,7 @@ fn a_log_that_is_truncated_or_loses_segments_during_a_cleaning_is_left_unchanged
 fn a_damaged_batch_is_not_given_a_new_checksum() {
     let (disk, mut rng) = (disk(5), SimRng::new(5));
     let log = Mutex::new(random_log(&disk, &mut rng));
-    let slice = log.lock().read(0, 1, i64::MAX, true).unwrap().unwrap();
+    let slice = log.lock().read(Offset(0), 1, Offset::MAX, true).unwrap().unwrap();
     let mut byte = [0];
     slice.file.read_at(&mut byte, 70).unwrap();
     let path = dir().join("00000000000000000000.log");
@@ -420,7 +429,7 @@ fn a_batch_whose_offsets_reach_into_the_next_segment_is_not_taken_for_the_record
     for key in [b"only", b"same", b"same"] {
         let mut builder = BatchBuilder::new();
         builder.push(0, Some(key), Some(b"value"), &[]);
-        log.append(&mut [&mut builder.build().unwrap()], &[], 3, 0).unwrap();
+        log.append(&mut [&mut builder.build().unwrap()], &[], LeaderEpoch(3), 0).unwrap();
         log.roll(0).unwrap();
     }
     log.flush().unwrap();
@@ -459,7 +468,7 @@ fn crash(seed: u64, at: Option<u64>, disruption: Disruption) -> u64 {
         let active = log.segment_base_offsets().last().unwrap();
         (producers(&log), log.log_end_offset(), log.recovery_point(), active)
     };
-    let last = Model::default().clean(&before, active, 0);
+    let last = Model::default().clean(&before, active.0, 0);
     let first = disk.steps();
     match disruption {
         Disruption::Failure(kind) => disk.fail_at(at.map(|step| (first + step, kind))),
@@ -489,8 +498,8 @@ fn crash(seed: u64, at: Option<u64>, disruption: Disruption) -> u64 {
     } else {
         disk.kill_process()
     }
-    let (log, recovery) = open(&disk, &config(), false, recovery_point);
-    assert_eq!((recovery.bytes_cut, log.log_end_offset()), (0, end), "{recovery:?}");
+    let (log, recovery) = open(&disk, &config(), false, recovery_point.0);
+    assert_eq!((recovery.bytes_truncated, log.log_end_offset()), (0, end), "{recovery:?}");
     assert_eq!(producers(&log), known);
     let left = names(&disk);
     let temporary = [".cleaned", ".swap", ".deleted"];
@@ -507,7 +516,7 @@ fn crash(seed: u64, at: Option<u64>, disruption: Disruption) -> u64 {
     verify(&disk, &log);
     drop(log);
     disk.restart();
-    let (log, _) = open(&disk, &config(), true, end);
+    let (log, _) = open(&disk, &config(), true, end.0);
     assert_eq!(seen(&log), last);
     steps
 }
@@ -545,7 +554,7 @@ fn the_cleanable_range_ends_at_the_last_stable_offset_the_lag_and_the_active_seg
         let mut builder = BatchBuilder::new();
         builder.push(timestamp, Some(b"k"), Some(b"v"), &[]);
         let mut bytes = builder.build().unwrap();
-        log.append(&mut [&mut bytes], &[], 0, 0).unwrap();
+        log.append(&mut [&mut bytes], &[], LeaderEpoch(0), 0).unwrap();
         log.roll(0).unwrap();
     }
     let size = log.size() / 4;
@@ -555,15 +564,15 @@ fn the_cleanable_range_ends_at_the_last_stable_offset_the_lag_and_the_active_seg
         let found = log.cleanable(cleaned_to, &limits).unwrap();
         (found.first_dirty, found.end, found.clean_bytes / size, found.cleanable_bytes / size, found.delay_ms)
     };
-    assert_eq!(with(&|_| (), None), (0, 4, 0, 4, 0));
-    assert_eq!(with(&|_| (), Some(3)), (3, 4, 3, 1, 0));
-    assert_eq!(with(&|_| (), Some(99)), (0, 4, 0, 4, 0));
-    assert_eq!(with(&|it| it.last_stable_offset = 2, Some(1)), (1, 2, 1, 1, 0));
-    assert_eq!(with(&|it| it.last_stable_offset = 0, None), (0, 0, 0, 0, 0));
-    assert_eq!(with(&|it| it.min_lag_ms = 700, None), (0, 3, 0, 3, 0));
-    assert_eq!(with(&|it| it.max_lag_ms = 650, Some(1)), (1, 4, 1, 3, 150));
-    assert!(log.cleanable(Some(99), &limits(1000)).unwrap().reset);
-    assert!(log.cleanable(Some(4), &limits(1000)).unwrap().ratio() == 0.0);
+    assert_eq!(with(&|_| (), None), (Offset(0), Offset(4), 0, 4, 0));
+    assert_eq!(with(&|_| (), Some(Offset(3))), (Offset(3), Offset(4), 3, 1, 0));
+    assert_eq!(with(&|_| (), Some(Offset(99))), (Offset(0), Offset(4), 0, 4, 0));
+    assert_eq!(with(&|it| it.last_stable_offset = Offset(2), Some(Offset(1))), (Offset(1), Offset(2), 1, 1, 0));
+    assert_eq!(with(&|it| it.last_stable_offset = Offset(0), None), (Offset(0), Offset(0), 0, 0, 0));
+    assert_eq!(with(&|it| it.min_lag_ms = 700, None), (Offset(0), Offset(3), 0, 3, 0));
+    assert_eq!(with(&|it| it.max_lag_ms = 650, Some(Offset(1))), (Offset(1), Offset(4), 1, 3, 150));
+    assert!(log.cleanable(Some(Offset(99)), &limits(1000)).unwrap().reset);
+    assert!(log.cleanable(Some(Offset(4)), &limits(1000)).unwrap().ratio() == 0.0);
 }
 
 #[test]
@@ -574,9 +583,9 @@ fn recovery_accepts_compaction_gaps_under_another_cleanup_policy() {
     for key in ["x", "a", "b", "a", "z"] {
         let mut builder = BatchBuilder::new();
         builder.push(100, Some(key.as_bytes()), Some(b"v"), &[]);
-        log.append(&mut [&mut builder.build().unwrap()], &[], 0, 0).unwrap();
+        log.append(&mut [&mut builder.build().unwrap()], &[], LeaderEpoch(0), 0).unwrap();
     }
-    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 2, 4]);
+    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 2, 4].map(Offset));
     let log = Mutex::new(log);
     clean(&disk, &log, 0, 0).unwrap();
     let log = log.into_inner();
@@ -587,14 +596,15 @@ fn recovery_accepts_compaction_gaps_under_another_cleanup_policy() {
     disk.kill_process();
     let plain = Arc::new(LogConfig { compact: false, ..config });
     let reopen = |cleaned_to| {
-        let params = OpenParams { clean: false, recovery_point: 0, log_start_offset: 0, cleaned_to, now_ms: 0 };
+        let params =
+            OpenParams { clean: false, recovery_point: Offset(0), log_start_offset: Offset(0), cleaned_to, now_ms: 0 };
         Log::open(Arc::new(disk.clone()), &dir(), Arc::clone(&plain), params).unwrap()
     };
-    let (log, recovery) = reopen(4);
-    assert_eq!((recovery.cut_at, log.log_end_offset()), (None, 5), "{recovery:?}");
+    let (log, recovery) = reopen(Offset(4));
+    assert_eq!((recovery.truncated_at, log.log_end_offset()), (None, Offset(5)), "{recovery:?}");
     assert_eq!(read_from(&log, 0, 700), left);
     drop(log);
     disk.kill_process();
     // Nothing shows that the log was compacted.
-    assert_eq!(reopen(0).1.cut_at, Some(1));
+    assert_eq!(reopen(Offset(0)).1.truncated_at, Some(Offset(1)));
 }

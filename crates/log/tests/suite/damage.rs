@@ -3,6 +3,7 @@
 use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, Rng, SimDisk, SimRng, StepKind};
 use milena_log::{Log, LogConfig, LogError, Recovery};
+use milena_types::{LeaderEpoch, Offset};
 
 /// Forty batches of two records in two segments, closed cleanly. Returns their bytes.
 fn closed(disk: &SimDisk) -> Vec<u8> {
@@ -17,9 +18,9 @@ fn closed(disk: &SimDisk) -> Vec<u8> {
 
 fn all_is_found(log: &Log) {
     for offset in 0..80 {
-        let slice = log.read(offset, 1, i64::MAX, true).unwrap().unwrap();
+        let slice = log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
         let at = offset as u64 / 2 * 161;
-        assert_eq!(slice.segment as u64 / 2 * 161 + slice.position, at, "offset {offset}");
+        assert_eq!(slice.segment.0 as u64 / 2 * 161 + slice.position, at, "offset {offset}");
     }
 }
 
@@ -41,7 +42,7 @@ fn missing_indexes_are_rebuilt_after_a_clean_stop_too() {
             disk.remove_file(&dir().join(&missing)).unwrap();
             let (mut log, recovery) = open(&disk, &small(), clean, 80);
             let expected = if clean || missing.contains("50") { 1 } else { 2 };
-            assert_eq!((recovery.segments_scanned, recovery.cut_at), (expected, None), "{missing} {clean}");
+            assert_eq!((recovery.segments_scanned, recovery.truncated_at), (expected, None), "{missing} {clean}");
             all_is_found(&log);
             assert_eq!(read_from(&log, 0, 500), bytes);
             log.close().unwrap();
@@ -68,7 +69,7 @@ fn corrupt_indexes_are_rebuilt_after_a_crash_and_not_trusted_after_a_clean_stop(
                 write_file(&disk, &name, &content);
             }
             let (log, recovery) = open(&disk, &small(), clean, if clean { 80 } else { 0 });
-            assert_eq!((recovery.segments_scanned, log.log_end_offset()), (if clean { 0 } else { 2 }, 80));
+            assert_eq!((recovery.segments_scanned, log.log_end_offset()), (if clean { 0 } else { 2 }, Offset(80)));
             all_is_found(&log);
             assert_eq!(read_from(&log, 0, 500), bytes, "{damage} {clean}");
         }
@@ -118,13 +119,13 @@ fn a_torn_tail_is_truncated_and_the_next_append_takes_its_offset() {
         let bytes = closed(&disk);
         write_file(&disk, "00000000000000000050.log", &[whole.clone(), tail.clone()].concat());
         let (mut log, recovery) = open(&disk, &small(), false, 60);
+        assert_eq!(recovery.reason.clone().filter(|reported| reported.contains(reason)), recovery.reason, "{reason}");
+        assert_eq!((recovery.segments_scanned, recovery.bytes_truncated), (1, tail.len() as u64), "{reason}");
         assert_eq!(
-            recovery.reason.clone().filter(|aborted_in| aborted_in.contains(reason)),
-            recovery.reason,
+            (recovery.truncated_at, log.log_end_offset(), log.recovery_point()),
+            (Some(Offset(80)), Offset(80), Offset(60)),
             "{reason}"
         );
-        assert_eq!((recovery.segments_scanned, recovery.bytes_cut), (1, tail.len() as u64), "{reason}");
-        assert_eq!((recovery.cut_at, log.log_end_offset(), log.recovery_point()), (Some(80), 80, 60), "{reason}");
         assert_eq!(append(&mut log, batch(1, 5, 5)), 80);
         assert_eq!(read_from(&log, 0, 500), [bytes, placed(80, 0, batch(1, 5, 5))].concat());
     }
@@ -142,8 +143,8 @@ fn a_bad_batch_in_an_earlier_segment_drops_everything_after_it() {
     let bytes = closed(&disk);
     disk.flip_bit(&dir().join("00000000000000000000.log"), 161 * 10 + 100, 3);
     let (log, recovery) = open(&disk, &small(), false, 0);
-    assert_eq!((recovery.cut_at, recovery.bytes_cut), (Some(20), 161 * 30));
-    assert_eq!((log.log_end_offset(), log.size()), (20, 1610));
+    assert_eq!((recovery.truncated_at, recovery.bytes_truncated), (Some(Offset(20)), 161 * 30));
+    assert_eq!((log.log_end_offset(), log.size()), (Offset(20), 1610));
     assert_eq!(read_from(&log, 0, 500), bytes[..1610]);
     // Valid batches may follow the corruption, so the truncated data is saved in `.cut` files.
     let kept = ["00000000000000000020.log.1.cut", "00000000000000000050.log.1.cut"];
@@ -154,7 +155,7 @@ fn a_bad_batch_in_an_earlier_segment_drops_everything_after_it() {
     assert!(!names(&disk).iter().any(|name| name.starts_with("00000000000000000050") && !name.ends_with(".cut")));
     disk.kill_process();
     let (log, recovery) = open(&disk, &small(), false, 0);
-    assert_eq!((log.log_end_offset(), recovery.cut_at), (20, None));
+    assert_eq!((log.log_end_offset(), recovery.truncated_at), (Offset(20), None));
     assert_eq!(names(&disk).iter().filter(|name| name.ends_with(".cut")).count(), 2);
 }
 
@@ -169,7 +170,7 @@ fn truncated_data_is_saved_if_a_valid_batch_follows_the_corruption() {
         content[161 + if number == 1 { 100 } else { damage }] ^= 1 << 3;
         write_file(&disk, name, &content);
         let (_, recovery) = open(&disk, &small(), false, 60);
-        assert_eq!((recovery.cut_at, &recovery.place), (Some(52), &Some((dir().join(name), 161))));
+        assert_eq!((recovery.truncated_at, &recovery.location), (Some(Offset(52)), &Some((dir().join(name), 161))));
         assert_eq!(recovery.kept, [dir().join(format!("00000000000000000052.log.{number}.cut"))]);
         assert!(file(&disk, &format!("00000000000000000052.log.{number}.cut")) == content[161..]);
         disk.kill_process();
@@ -179,7 +180,7 @@ fn truncated_data_is_saved_if_a_valid_batch_follows_the_corruption() {
     content[14 * 161 + 100] ^= 1;
     write_file(&disk, name, &content);
     let (_, recovery) = open(&disk, &small(), false, 60);
-    assert_eq!((recovery.cut_at, recovery.kept), (Some(78), vec![]));
+    assert_eq!((recovery.truncated_at, recovery.kept), (Some(Offset(78)), vec![]));
 }
 
 #[test]
@@ -199,7 +200,7 @@ fn data_full_of_false_headers_is_saved_with_bounded_checksum_work() {
     closed(&disk);
     write_file(&disk, "00000000000000000050.log", &[sound, tail.clone()].concat());
     let (_, recovery) = open(&disk, &small(), false, 60);
-    assert_eq!((recovery.cut_at, recovery.bytes_cut), (Some(80), tail.len() as u64));
+    assert_eq!((recovery.truncated_at, recovery.bytes_truncated), (Some(Offset(80)), tail.len() as u64));
     assert_eq!(recovery.kept, [dir().join("00000000000000000080.log.1.cut")]);
 }
 
@@ -210,13 +211,15 @@ fn a_read_reports_missing_records_unless_compaction_removed_them() {
         let bytes = closed(&disk);
         write_file(&disk, "00000000000000000000.log", &bytes[..24 * 161]);
         let (log, _) = open(&disk, &LogConfig { compact, ..small() }, true, 80);
-        let slice = log.read(48, 1000, i64::MAX, true).unwrap().unwrap();
-        let aborted_in = slice.missing.map(|missing| (missing.from, missing.to, missing.size));
-        assert_eq!((slice.segment, aborted_in), (50, (!compact).then_some((48, 50, 24 * 161))));
+        let slice = log.read(Offset(48), 1000, Offset::MAX, true).unwrap().unwrap();
+        let reported = slice.missing.map(|missing| (missing.from, missing.to, missing.size));
+        assert_eq!((slice.segment, reported), (Offset(50), (!compact).then_some((Offset(48), Offset(50), 24 * 161))));
         write_file(&disk, "00000000000000000050.log", &[]);
         let (log, _) = open(&disk, &LogConfig { compact, ..small() }, true, 80);
-        let Err(LogError::Corrupt { position: 0, reason, .. }) = log.read(60, 1000, i64::MAX, true) else { panic!() };
-        assert!(log.log_end_offset() == 80 && reason.contains("from offset 60 to 80"), "{reason}");
+        let Err(LogError::Corrupt { position: 0, reason, .. }) = log.read(Offset(60), 1000, Offset::MAX, true) else {
+            panic!()
+        };
+        assert!(log.log_end_offset() == Offset(80) && reason.contains("from offset 60 to 80"), "{reason}");
     }
 }
 
@@ -232,7 +235,7 @@ fn offsets_missing_between_segments_end_the_log_unless_compaction_made_them() {
         }
         write_file(&disk, "00000000000000000000.log", &first);
         let (log, recovery) = open(&disk, &LogConfig { compact, ..small() }, false, 0);
-        assert_eq!((log.log_end_offset(), recovery.cut_at.is_some()), (expected, expected == 48));
+        assert_eq!((log.log_end_offset(), recovery.truncated_at.is_some()), (Offset(expected), expected == 48));
     }
 }
 
@@ -245,13 +248,13 @@ fn compaction_gaps_in_later_segments_show_that_an_earlier_gap_is_no_loss() {
             write_file(&disk, name, content);
         }
         let (log, recovery) = open(&disk, &small(), false, 0);
-        (log.log_end_offset(), recovery.cut_at)
+        (log.log_end_offset(), recovery.truncated_at)
     };
     let first = ("00000000000000000000.log", Vec::new());
     let second = |base| ("00000000000000000005.log", placed(base, 0, batch(2, 100, 5)));
     let third = ("00000000000000000020.log", placed(20, 0, batch(1, 100, 5)));
-    assert_eq!(ends_with(&[first.clone(), second(7), third.clone()]), (21, None));
-    assert_eq!(ends_with(&[first, second(5), third]), (0, Some(0)), "an end was lost");
+    assert_eq!(ends_with(&[first.clone(), second(7), third.clone()]), (Offset(21), None));
+    assert_eq!(ends_with(&[first, second(5), third]), (Offset(0), Some(Offset(0))), "an end was lost");
 }
 
 #[test]
@@ -272,9 +275,9 @@ fn flipped_bits_anywhere_never_panic_and_only_shorten_what_is_read() {
         let got = read_from(&log, 0, 700);
         // Base offset and epoch of the batch headers are outside of the checksum.
         assert!(got.len() <= bytes.len(), "round {round}");
-        let (log, _) = open(&disk, &small(), true, log.log_end_offset());
-        for offset in 0..log.log_end_offset().min(100) {
-            let _ = log.read(offset, 100, i64::MAX, true);
+        let (log, _) = open(&disk, &small(), true, log.log_end_offset().0);
+        for offset in 0..log.log_end_offset().min(Offset(100)).0 {
+            let _ = log.read(Offset(offset), 100, Offset::MAX, true);
         }
     }
 }
@@ -285,10 +288,10 @@ fn an_epoch_file_that_is_damaged_or_lost_is_rebuilt_from_the_batches() {
         let disk = disk(1);
         let (mut log, _) = open(&disk, &small(), true, 0);
         for epoch in [2, 2, 5] {
-            log.append(&mut [&mut batch(3, 10, 0)], &[], epoch, 0).unwrap();
+            log.append(&mut [&mut batch(3, 10, 0)], &[], LeaderEpoch(epoch), 0).unwrap();
             log.roll(0).unwrap();
         }
-        log.append(&mut [&mut batch(3, 10, 0)], &[], 6, 0).unwrap();
+        log.append(&mut [&mut batch(3, 10, 0)], &[], LeaderEpoch(6), 0).unwrap();
         log.close().unwrap();
         match lost {
             true => disk.remove_file(&dir().join("leader-epoch-checkpoint")).unwrap(),
@@ -297,7 +300,11 @@ fn an_epoch_file_that_is_damaged_or_lost_is_rebuilt_from_the_batches() {
         // Recovery after a crash reads only the last segment.
         let (mut log, _) = open(&disk, &small(), clean, if clean { 12 } else { 11 });
         let epochs: Vec<_> = log.leader_epochs().iter().map(|entry| (entry.epoch, entry.start_offset)).collect();
-        assert_eq!(epochs, [(2, 0), (5, 6), (6, 9)], "{clean} {lost}");
+        assert_eq!(
+            epochs,
+            [(LeaderEpoch(2), Offset(0)), (LeaderEpoch(5), Offset(6)), (LeaderEpoch(6), Offset(9))],
+            "{clean} {lost}"
+        );
         log.close().unwrap();
         assert_eq!(file(&disk, "leader-epoch-checkpoint"), b"0\n3\n2 0\n5 6\n6 9\n", "{clean} {lost}");
     }
@@ -320,7 +327,7 @@ fn leftovers_of_deletion_and_compaction_are_removed_or_completed() {
         write_file(&disk, name, content);
     }
     let (log, recovery) = open(&disk, &small(), true, 80);
-    assert_eq!((log.log_end_offset(), recovery), (80, Recovery::default()));
+    assert_eq!((log.log_end_offset(), recovery), (Offset(80), Recovery::default()));
     assert_eq!(read_from(&log, 0, 500), bytes);
     assert_eq!(names(&disk).len(), 9, "{:?}", names(&disk));
 }
@@ -329,12 +336,23 @@ fn leftovers_of_deletion_and_compaction_are_removed_or_completed() {
 fn a_log_that_ends_below_its_start_offset_restarts_there() {
     let disk = disk(1);
     closed(&disk);
-    let params =
-        milena_log::OpenParams { clean: false, recovery_point: 0, log_start_offset: 200, cleaned_to: 0, now_ms: 0 };
+    let params = milena_log::OpenParams {
+        clean: false,
+        recovery_point: Offset(0),
+        log_start_offset: Offset(200),
+        cleaned_to: Offset(0),
+        now_ms: 0,
+    };
     let open = || Log::open(std::sync::Arc::new(disk.clone()), &dir(), std::sync::Arc::new(small()), params).unwrap();
     let (mut log, recovery) = open();
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), recovery.cut_at), (200, 200, Some(200)));
-    assert_eq!((append(&mut log, batch(1, 1, 1)), log.segment_base_offsets().collect::<Vec<_>>()), (200, vec![200]));
+    assert_eq!(
+        (log.log_start_offset(), log.log_end_offset(), recovery.truncated_at),
+        (Offset(200), Offset(200), Some(Offset(200)))
+    );
+    assert_eq!(
+        (append(&mut log, batch(1, 1, 1)), log.segment_base_offsets().collect::<Vec<_>>()),
+        (200, vec![Offset(200)])
+    );
 }
 
 fn fault(kind: FaultKind, on: StepKind, path_contains: &str, times: u64) -> Fault {
@@ -352,16 +370,16 @@ fn a_full_disk_rejects_appends_serves_reads_and_recovers_without_a_hole() {
         disk.fail(fault(FaultKind::NoSpace, on, ".log", u64::MAX));
         let mut many: Vec<Vec<u8>> = (0..40).map(|at| batch(2, 100, at)).collect();
         let mut slices: Vec<&mut [u8]> = many.iter_mut().map(Vec::as_mut_slice).collect();
-        assert!(log.append(&mut slices, &[], 0, 0).unwrap_err().is_disk_full());
+        assert!(log.append(&mut slices, &[], LeaderEpoch(0), 0).unwrap_err().is_disk_full());
         assert_eq!((log.log_end_offset(), log.size(), log.is_poisoned()), (end, bytes.len() as u64, false));
         assert_eq!(read_from(&log, 0, 1 << 20), bytes);
         disk.clear_faults();
-        assert_eq!(log.append(&mut slices, &[], 0, 0).unwrap().first_offset, end);
+        assert_eq!(log.append(&mut slices, &[], LeaderEpoch(0), 0).unwrap().first_offset, end);
     }
     let bytes = read_from(&log, 0, 1 << 20);
     disk.kill_process();
     let (log, recovery) = open(&disk, &small(), false, 0);
-    assert_eq!((read_from(&log, 0, 1 << 20), recovery.cut_at), (bytes, None));
+    assert_eq!((read_from(&log, 0, 1 << 20), recovery.truncated_at), (bytes, None));
 }
 
 #[test]
@@ -372,9 +390,9 @@ fn a_failed_write_that_cannot_be_truncated_poisons_the_log() {
     disk.fail(fault(FaultKind::Io, StepKind::Write, ".log", 1));
     disk.fail(fault(FaultKind::Io, StepKind::Truncate, ".log", 1));
     let mut bytes = batch(1, 1, 1);
-    assert!(matches!(log.append(&mut [&mut bytes], &[], 0, 0), Err(LogError::Io { .. })));
-    assert!(matches!(log.append(&mut [&mut bytes], &[], 0, 0), Err(LogError::Poisoned { .. })));
-    assert_eq!((log.log_end_offset(), read_from(&log, 0, 1000).len()), (2, 161));
+    assert!(matches!(log.append(&mut [&mut bytes], &[], LeaderEpoch(0), 0), Err(LogError::Io { .. })));
+    assert!(matches!(log.append(&mut [&mut bytes], &[], LeaderEpoch(0), 0), Err(LogError::Poisoned { .. })));
+    assert_eq!((log.log_end_offset(), read_from(&log, 0, 1000).len()), (Offset(2), 161));
 }
 
 #[test]
@@ -387,7 +405,7 @@ fn a_failed_fsync_is_not_retried() {
     assert!(flush.sync().is_err());
     assert!(matches!(flush.sync(), Err(LogError::Poisoned { .. })));
     assert!(log.is_poisoned() && log.flush().is_err() && log.close().is_err());
-    assert_eq!(log.recovery_point(), 0);
+    assert_eq!(log.recovery_point(), Offset(0));
 }
 
 #[test]
@@ -399,15 +417,15 @@ fn a_flush_covers_only_earlier_appends_and_nothing_after_a_truncation() {
     append(&mut log, batch(2, 100, 1));
     flush.sync().unwrap();
     log.flushed(flush);
-    assert_eq!(log.recovery_point(), 2);
+    assert_eq!(log.recovery_point(), Offset(2));
     let flush = log.begin_flush().unwrap().unwrap();
     flush.sync().unwrap();
-    log.truncate_to(2).unwrap();
+    log.truncate_to(Offset(2)).unwrap();
     append(&mut log, batch(9, 100, 1));
     log.flushed(flush);
-    assert_eq!(log.recovery_point(), 2);
+    assert_eq!(log.recovery_point(), Offset(2));
     log.flush().unwrap();
-    assert_eq!((log.flushed_to(), log.begin_flush().unwrap().is_none()), (11, true));
+    assert_eq!((log.flushed_to(), log.begin_flush().unwrap().is_none()), (Offset(11), true));
 }
 
 #[test]
@@ -419,16 +437,20 @@ fn the_recovery_point_passes_no_segment_whose_indexes_are_not_synced() {
     log.roll(0).unwrap();
     flush.sync().unwrap();
     log.flushed(flush);
-    assert_eq!(log.recovery_point(), 0, "an unclean start must rebuild the first segment's indexes");
+    assert_eq!(log.recovery_point(), Offset(0), "an unclean start must rebuild the first segment's indexes");
     append(&mut log, batch(2, 100, 1));
     let flush = log.begin_flush_of_finished().unwrap().unwrap();
     flush.sync().unwrap();
     log.flushed(flush);
-    assert_eq!((log.recovery_point(), log.flushed_to()), (2, 2), "the last segment is left alone");
+    assert_eq!((log.recovery_point(), log.flushed_to()), (Offset(2), Offset(2)), "the last segment is left alone");
     log.flush().unwrap();
-    assert_eq!((log.recovery_point(), log.flushed_to()), (3, 4), "the next roll may come before the next checkpoint");
+    assert_eq!(
+        (log.recovery_point(), log.flushed_to()),
+        (Offset(3), Offset(4)),
+        "the next roll may come before the next checkpoint"
+    );
     log.roll(0).unwrap();
-    assert_eq!(log.recovery_point(), 2);
+    assert_eq!(log.recovery_point(), Offset(2));
 }
 
 #[test]
@@ -447,8 +469,8 @@ fn a_roll_syncs_nothing_and_a_power_loss_after_it_costs_nothing() {
         assert!(steps.iter().all(|step| !step.contains("Sync")), "{steps:?}");
         drop(log);
         disk.restart();
-        let (mut log, recovery) = open(&disk, &config, false, point);
-        assert_eq!((log.log_end_offset(), recovery.segments_scanned > 0), (16, true), "seed {seed}");
+        let (mut log, recovery) = open(&disk, &config, false, point.0);
+        assert_eq!((log.log_end_offset(), recovery.segments_scanned > 0), (Offset(16), true), "seed {seed}");
         assert_eq!(read_from(&log, 0, 1 << 20), bytes);
         log.close().unwrap();
         assert_eq!(index_entries(&disk, 0), [(5, 322), (9, 644), (13, 966)], "seed {seed}");
@@ -464,7 +486,7 @@ fn a_read_of_a_damaged_header_reports_corruption() {
         disk.flip_bit(&dir().join("00000000000000000000.log"), 161 + 8, 7);
         open(&disk, &small(), true, 80)
     };
-    assert!(matches!(log.read(3, 100, 80, true), Err(LogError::Corrupt { position: 161, .. })));
+    assert!(matches!(log.read(Offset(3), 100, Offset(80), true), Err(LogError::Corrupt { position: 161, .. })));
     let file = disk.open(&dir().join("00000000000000000000.log"), OpenMode::Read).unwrap();
     assert_eq!(file.read_all(1 << 20).unwrap().len(), 25 * 161);
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, RealDisk, StepKind};
 use milena_log::{
-    Checkpoint, CleanMarker, DirKind, Log, LogDirectory, LogError, MetaProperties, Offsets, read_topic_id,
+    Checkpoint, CheckpointOffsets, CleanMarker, DirKind, Log, LogDirectory, LogError, MetaProperties, read_topic_id,
     write_topic_id,
 };
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
 fn directory() -> LogDirectory {
     LogDirectory::open(Arc::new(disk(1)), Path::new("/data")).unwrap()
@@ -23,19 +24,19 @@ fn content(directory: &LogDirectory, name: &str) -> String {
 fn checkpoints_are_kafkas_text_and_survive_a_power_loss() {
     let disk = disk(1);
     let directory = LogDirectory::open(Arc::new(disk.clone()), Path::new("/data")).unwrap();
-    assert_eq!(directory.read_checkpoint(Checkpoint::LogStart).unwrap(), Offsets::default());
-    let mut offsets = Offsets::default();
-    offsets.insert("b", 0, 7);
-    offsets.insert("a", 12, 1 << 40);
+    assert_eq!(directory.read_checkpoint(Checkpoint::LogStart).unwrap(), CheckpointOffsets::default());
+    let mut offsets = CheckpointOffsets::default();
+    offsets.insert("b", 0, Offset(7));
+    offsets.insert("a", 12, Offset(1 << 40));
     directory.write_checkpoint(Checkpoint::RecoveryPoint, &offsets).unwrap();
     disk.restart();
     let directory = LogDirectory::open(Arc::new(disk), Path::new("/data")).unwrap();
     assert_eq!(content(&directory, "recovery-point-offset-checkpoint"), "0\n2\na 12 1099511627776\nb 0 7\n");
     let read = directory.read_checkpoint(Checkpoint::RecoveryPoint).unwrap();
-    assert_eq!((&read, read.get("a", 12), read.get("a", 0)), (&offsets, Some(1 << 40), None));
+    assert_eq!((&read, read.get("a", 12), read.get("a", 0)), (&offsets, Some(Offset(1 << 40)), None));
     directory.create_checkpoints(&Checkpoint::ALL).unwrap();
-    assert_eq!(directory.read_checkpoint(Checkpoint::Cleaner).unwrap(), Offsets::default());
-    directory.write_checkpoint(Checkpoint::RecoveryPoint, &Offsets::default()).unwrap();
+    assert_eq!(directory.read_checkpoint(Checkpoint::Cleaner).unwrap(), CheckpointOffsets::default());
+    directory.write_checkpoint(Checkpoint::RecoveryPoint, &CheckpointOffsets::default()).unwrap();
     assert_eq!(content(&directory, "recovery-point-offset-checkpoint"), "0\n0\n");
 }
 
@@ -43,12 +44,12 @@ fn checkpoints_are_kafkas_text_and_survive_a_power_loss() {
 fn the_clean_marker_is_taken_once() {
     let directory = directory();
     assert_eq!(directory.take_clean_marker().unwrap(), None);
-    directory.write_clean_marker(14).unwrap();
+    directory.write_clean_marker(Some(BrokerEpoch(14))).unwrap();
     assert_eq!(content(&directory, ".kafka_cleanshutdown"), "{\"version\":0,\"brokerEpoch\":14}");
-    assert_eq!(directory.take_clean_marker().unwrap(), Some(CleanMarker { broker_epoch: 14 }));
+    assert_eq!(directory.take_clean_marker().unwrap(), Some(CleanMarker { broker_epoch: Some(BrokerEpoch(14)) }));
     assert_eq!(directory.take_clean_marker().unwrap(), None);
     directory.disk().open(&directory.path().join(".kafka_cleanshutdown"), OpenMode::Create).unwrap();
-    assert_eq!(directory.take_clean_marker().unwrap(), Some(CleanMarker { broker_epoch: -1 }));
+    assert_eq!(directory.take_clean_marker().unwrap(), Some(CleanMarker { broker_epoch: None }));
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn meta_properties_are_written_and_read() {
     let meta = MetaProperties {
         version: 1,
         cluster_id: Some("MkU3OEVBNTcwNTJENDM2Qg".to_owned()),
-        node_id: Some(1),
+        node_id: Some(BrokerId(1)),
         directory_id: Some("VUK78uoJyllVz-GqkcCBCA".to_owned()),
     };
     directory.write_meta_properties(&meta, 0).unwrap();
@@ -132,7 +133,7 @@ fn an_append_without_descriptors_leaves_nothing_visible_and_succeeds_later() {
     let sent = |sequence| sent_by(7, 0, sequence, batch(1, 1500, 10));
     let append_five = |log: &mut Log| {
         let mut batches: Vec<_> = (1..6).map(sent).collect();
-        log.append(&mut batches.iter_mut().map(Vec::as_mut_slice).collect::<Vec<_>>(), &[], 0, 0)
+        log.append(&mut batches.iter_mut().map(Vec::as_mut_slice).collect::<Vec<_>>(), &[], LeaderEpoch(0), 0)
     };
     let mut failures = 0;
     for (step, also) in (1..30).flat_map(|step| kinds.map(|kind| (step, kind))) {
@@ -148,10 +149,10 @@ fn an_append_without_descriptors_leaves_nothing_visible_and_succeeds_later() {
         disk.clear_faults();
         disk.fail_at(None);
         let appended = append_five(&mut log).unwrap();
-        assert_eq!((appended.first_offset, appended.last_offset, appended.unwritten.len()), (1, 5, 0));
+        assert_eq!((appended.first_offset, appended.last_offset, appended.rejected.len()), (Offset(1), Offset(5), 0));
         log.close().unwrap();
         let (log, _) = open(&disk, &small(), false, 0);
-        assert_eq!((log.log_end_offset(), read_from(&log, 0, 1 << 20).len()), (6, 6 * sent(0).len()));
+        assert_eq!((log.log_end_offset(), read_from(&log, 0, 1 << 20).len()), (Offset(6), 6 * sent(0).len()));
     }
     assert!(failures > 20, "{failures}");
 }

@@ -3,13 +3,15 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_io::{Disk, FileExt, SimDisk};
 use milena_log::{
-    CleanTask, Cleaner, CleanerConfig, CleaningLimits, Condition, Finding, Host, Log, LogConfig, LogError, OpenParams,
-    Report, verify_partition,
+    BrokerCondition, CleanTask, Cleaner, CleanerConfig, CleanerHost, CleaningLimits, Finding, Log, LogConfig, LogError,
+    OpenParams, VerifyReport, verify_partition,
 };
 use milena_records::{AnyBatch, Batch, Decompressor, any_batches, batches};
+use milena_types::Offset;
 use parking_lot::Mutex;
 
 use crate::common::*;
@@ -59,10 +61,10 @@ fn disk_with(bases: &[i64]) -> SimDisk {
 
 fn read_all(log: &Log) -> Vec<u8> {
     let (mut all, mut offset) = (Vec::new(), log.log_start_offset());
-    while let Some(slice) = log.read(offset, 1 << 20, i64::MAX, true).unwrap() {
+    while let Some(slice) = log.read(offset, 1 << 20, Offset::MAX, true).unwrap() {
         let mut bytes = vec![0; slice.len];
         slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
-        offset = any_batches(&bytes).last().unwrap().unwrap().next_offset();
+        offset = Offset(any_batches(&bytes).last().unwrap().unwrap().next_offset());
         all.extend(bytes);
     }
     all
@@ -70,8 +72,8 @@ fn read_all(log: &Log) -> Vec<u8> {
 
 fn assert_serves_every_offset(log: &Log) {
     for (offset, _) in records() {
-        let slice = log.read(offset, 1, i64::MAX, true).unwrap().unwrap();
-        let position = position_of(slice.segment) + slice.position as usize;
+        let slice = log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
+        let position = position_of(slice.segment.0) + slice.position as usize;
         assert_eq!((position, slice.missing), (position_of(offset), None), "offset {offset}");
         assert_eq!(slice.len, AnyBatch::first(&LOG[position..]).unwrap().size());
     }
@@ -79,14 +81,14 @@ fn assert_serves_every_offset(log: &Log) {
 
 fn problems(disk: &SimDisk) -> Vec<String> {
     struct Problems(Vec<String>);
-    impl Report for Problems {
+    impl VerifyReport for Problems {
         fn found(&mut self, finding: Finding) {
-            self.0.extend(finding.is_problem.then_some(finding.what));
+            self.0.extend(finding.is_problem.then_some(finding.description));
         }
         fn progress(&mut self, _: u64) {}
     }
     let (disk, mut problems): (Arc<dyn Disk>, _) = (Arc::new(disk.clone()), Problems(Vec::new()));
-    verify_partition(&disk, &dir(), Condition::Stopped, None, &mut problems).unwrap();
+    verify_partition(&disk, &dir(), BrokerCondition::Stopped, None, &mut problems).unwrap();
     problems.0.into_iter().filter(|problem| problem != "is missing").collect()
 }
 
@@ -96,7 +98,7 @@ fn every_offset_is_served_after_any_start_and_batches_are_appended_to_the_same_s
     for (bases, clean) in [(&[0][..], false), (&[0], true), (&[0, 4, FORMAT_1, 21, 48], false)] {
         let disk = disk_with(bases);
         let (mut log, recovery) = open(&disk, &small(), clean, 0);
-        assert_eq!((log.log_end_offset(), recovery.reason), (END, None));
+        assert_eq!((log.log_end_offset(), recovery.reason), (Offset(END), None));
         assert_serves_every_offset(&log);
         assert_eq!(append(&mut log, batch(2, 10, T0)), END);
         log.close().unwrap();
@@ -136,9 +138,12 @@ fn indexes_of_old_kafka_versions_are_used_and_pass_verification() {
     // A scan from the start of the segment would fail now.
     disk.flip_bit(&dir().join(format!("{:020}.log", 0)), 8, 7);
     let (log, _) = open(&disk, &small(), true, 0);
-    assert!(matches!(log.read(50, 1, i64::MAX, true), Err(LogError::Corrupt { .. })));
+    assert!(matches!(log.read(Offset(50), 1, Offset::MAX, true), Err(LogError::Corrupt { .. })));
     for offset in 51..END {
-        assert_eq!(log.read(offset, 1, i64::MAX, true).unwrap().unwrap().position, position_of(offset) as u64);
+        assert_eq!(
+            log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap().position,
+            position_of(offset) as u64
+        );
     }
 }
 
@@ -149,18 +154,18 @@ fn records_are_found_by_timestamp_and_a_segment_without_timestamps_counts_by_its
     let (log, _) = open(&disk, &small(), true, 0);
     for time in T0 + 1..T0 + 610 {
         let found = log.offset_for_timestamp(time, &mut decompressor).unwrap();
-        assert_eq!(found.map(|found| (found.offset, found.timestamp)), records().into_iter().find(|it| it.1 >= time));
+        assert_eq!(found.map(|found| (found.offset.0, found.timestamp)), records().into_iter().find(|it| it.1 >= time));
     }
     assert_eq!(log.offset_for_timestamp(T0, &mut decompressor).unwrap(), None);
     let newest = log.max_timestamp_offset(&mut decompressor).unwrap().unwrap();
-    assert_eq!((newest.offset, newest.timestamp, newest.leader_epoch), (60, T0 + 605, -1));
+    assert_eq!((newest.offset, newest.timestamp, newest.leader_epoch), (Offset(60), T0 + 605, None));
 
     // Kafka 0.10.0 had no time index.
     write_file(&disk, &format!("{FORMAT_1:020}.timeindex"), &[]);
     write_file(&disk, &format!("{FORMAT_1:020}.index"), &[]);
     let (mut log, _) = open(&disk, &small(), true, 0);
-    assert_eq!(log.offset_for_timestamp(T0 + 600, &mut decompressor).unwrap().unwrap().offset, 60);
-    log.truncate_to(FORMAT_1).unwrap();
+    assert_eq!(log.offset_for_timestamp(T0 + 600, &mut decompressor).unwrap().unwrap().offset, Offset(60));
+    log.truncate_to(Offset(FORMAT_1)).unwrap();
     assert_eq!(log.max_timestamp_offset(&mut decompressor).unwrap(), None);
 }
 
@@ -168,16 +173,26 @@ fn records_are_found_by_timestamp_and_a_segment_without_timestamps_counts_by_its
 fn retention_and_compaction_lag_go_by_the_modification_time_in_format_0() {
     let config = LogConfig { retention_ms: 1000, ..small() };
     let (log, _) = open(&disk_with(&[0, FORMAT_1, END]), &config, true, 0);
-    let due = [1000, 1001, 1605, 1606].map(|after| log.due_segments(END, T0 + after).unwrap().by_age);
+    let due = [1000, 1001, 1605, 1606].map(|after| log.due_segments(Offset(END), T0 + after).unwrap().by_age);
     assert_eq!(due, [0, 1, 1, 2]);
-    let limits = |now_ms| CleaningLimits { last_stable_offset: END, min_lag_ms: 1000, max_lag_ms: i64::MAX, now_ms };
-    assert_eq!([999, 1000].map(|after| log.cleanable(None, &limits(T0 + after)).unwrap().end), [0, FORMAT_1]);
+    let limits =
+        |now_ms| CleaningLimits { last_stable_offset: Offset(END), min_lag_ms: 1000, max_lag_ms: i64::MAX, now_ms };
+    assert_eq!(
+        [999, 1000].map(|after| log.cleanable(None, &limits(T0 + after)).unwrap().end),
+        [0, FORMAT_1].map(Offset)
+    );
 }
 
 #[test]
 fn a_copy_has_the_same_bytes_and_truncation_removes_a_whole_wrapper() {
     let disk = disk_with(&[0]);
-    let params = OpenParams { clean: true, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+    let params = OpenParams {
+        clean: true,
+        recovery_point: Offset(0),
+        log_start_offset: Offset(0),
+        cleaned_to: Offset(0),
+        now_ms: 0,
+    };
     let config = Arc::new(LogConfig { segment_bytes: 300, ..small() });
     let (mut copy, _) = Log::open(Arc::new(disk), Path::new("/data/copy-0"), config, params).unwrap();
     let mut copied = 0;
@@ -185,21 +200,25 @@ fn a_copy_has_the_same_bytes_and_truncation_removes_a_whole_wrapper() {
         copied += copy.append_copy(&LOG[copied..LOG.len().min(copied + 400)], 0).unwrap();
     }
     assert_serves_every_offset(&copy);
-    copy.truncate_to(58).unwrap();
-    assert_eq!(copy.log_end_offset(), 56);
+    copy.truncate_to(Offset(58)).unwrap();
+    assert_eq!(copy.log_end_offset(), Offset(56));
     copy.append_copy(&LOG[position_of(56)..], 0).unwrap();
-    assert_eq!((copy.log_end_offset(), read_all(&copy)), (END, LOG.to_vec()));
+    assert_eq!((copy.log_end_offset(), read_all(&copy)), (Offset(END), LOG.to_vec()));
 }
 
 struct Unlimited;
 
-impl Host for Unlimited {
+impl CleanerHost for Unlimited {
     fn should_continue(&mut self, _: u64) -> bool {
         true
     }
 
-    fn high_watermark(&self) -> i64 {
-        END + 1
+    fn monotonic_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn high_watermark(&self) -> Offset {
+        Offset(END + 1)
     }
 
     fn remove_later(&mut self, _: Vec<PathBuf>) {}
@@ -208,8 +227,13 @@ impl Host for Unlimited {
 fn compacted(disk: &SimDisk, first_dirty: i64) -> Vec<u8> {
     let log = Mutex::new(open(disk, &LogConfig { compact: true, ..small() }, true, 0).0);
     let config = CleanerConfig { map_bytes: 1 << 20, load_factor: 0.9, buffer_bytes: 0, decompressed_bytes: 1 << 20 };
-    let task =
-        CleanTask { first_dirty, end: END, now_ms: T0 + 10_000, delete_retention_ms: 1000, max_record_bytes: 99 };
+    let task = CleanTask {
+        first_dirty: Offset(first_dirty),
+        end: Offset(END),
+        now_ms: T0 + 10_000,
+        delete_retention_ms: 1000,
+        max_record_bytes: 99,
+    };
     Cleaner::new(config).clean(&log, task, &mut Unlimited).unwrap();
     file(disk, &format!("{:020}.log", 0))
 }
@@ -239,7 +263,7 @@ fn recovery_keeps_the_modification_time() {
         write_file(&disk, &name, &bytes);
         disk.set_now_ms(T0 + 1);
         let (mut log, _) = open(&disk, &LogConfig::default(), clean, 0);
-        assert_eq!(log.log_end_offset(), 2000);
+        assert_eq!(log.log_end_offset(), Offset(2000));
         log.close().unwrap();
         assert_eq!(disk.modified_ms(&dir().join(name)).unwrap(), T0);
     }
@@ -267,5 +291,5 @@ fn retention_trusts_a_time_index_entry_that_names_a_message_inside_a_wrapper() {
     disk.set_now_ms(T0 + 1_000_000);
     write_file(&disk, &format!("{:020}.log", 0), LOG);
     let (log, _) = open(&disk, &LogConfig { retention_ms: 1000, ..small() }, true, 0);
-    assert_eq!(log.due_segments(END, newest + 1001).unwrap().by_age, 1);
+    assert_eq!(log.due_segments(Offset(END), newest + 1001).unwrap().by_age, 1);
 }

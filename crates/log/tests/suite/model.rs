@@ -14,10 +14,12 @@ use std::time::{Duration, Instant};
 use crate::common::{dir, disk, index_entries, read_from, time_entries};
 use milena_io::{Disk, FaultKind, Rng, SimDisk, SimRng};
 use milena_log::{
-    Checkpoint, DirKind, Log, LogConfig, LogDirectory, LogError, Offsets, OpenParams, ProducerAppendError, Recovery,
+    Checkpoint, CheckpointOffsets, DirKind, Log, LogConfig, LogDirectory, LogError, OpenParams, ProducerAppendError,
+    Recovery,
 };
 use milena_records::{Batch, BatchBuilder, Compression, Compressor, Decompressor, add_sequence, batches};
 use milena_testkit::rounds;
+use milena_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 const INTERVAL: u64 = 200;
 /// How long the test keeps starting new seeds.
@@ -115,8 +117,10 @@ fn choose_producer(log: &[Vec<u8>], bytes: Vec<u8>, random: u64) -> (Vec<u8>, Re
     match (random & 15, last, follow) {
         (0..=3, ..) => (bytes, Ok(())),
         (4, Some(last), _) => {
-            let again =
-                ProducerAppendError::Duplicate { first_offset: last.base_offset(), timestamp: last.max_timestamp() };
+            let again = ProducerAppendError::Duplicate {
+                first_offset: Offset(last.base_offset()),
+                timestamp: last.max_timestamp(),
+            };
             (last.bytes().to_vec(), Err(again))
         }
         (5, _, Some((epoch, _))) => (crate::common::sent_by(producer_id, epoch + 1, 0, bytes), Ok(())),
@@ -176,11 +180,12 @@ fn start(disk: &SimDisk, preallocate: bool) -> Result<(LogDirectory, Log, Recove
         }
     }
     let found = disk.metadata(&dir()).is_ok_and(|found| found.is_some());
-    let checkpointed =
-        |which| directory.read_checkpoint(which).map(|offsets| offsets.get("t", 0).filter(|_| found).unwrap_or(0));
+    let checkpointed = |which| {
+        directory.read_checkpoint(which).map(|offsets| offsets.get("t", 0).filter(|_| found).unwrap_or(Offset(0)))
+    };
     let recovery_point = checkpointed(Checkpoint::RecoveryPoint)?;
     let log_start_offset = checkpointed(Checkpoint::LogStart)?;
-    let params = OpenParams { clean, recovery_point, log_start_offset, cleaned_to: 0, now_ms: 0 };
+    let params = OpenParams { clean, recovery_point, log_start_offset, cleaned_to: Offset(0), now_ms: 0 };
     let (log, recovery) = Log::open(Arc::new(disk.clone()), &dir(), Arc::new(config(preallocate)), params)?;
     Ok((directory, log, recovery, clean))
 }
@@ -207,10 +212,10 @@ impl World {
 
     /// Writes both checkpoints and deletes the files of removed segments.
     fn checkpoint(&mut self) -> Result<(), LogError> {
-        let mut offsets = Offsets::default();
+        let mut offsets = CheckpointOffsets::default();
         offsets.insert("t", 0, self.log.recovery_point());
         self.directory.write_checkpoint(Checkpoint::RecoveryPoint, &offsets)?;
-        let mut offsets = Offsets::default();
+        let mut offsets = CheckpointOffsets::default();
         if self.log.log_start_needs_checkpoint() {
             offsets.insert("t", 0, self.log.log_start_offset());
         }
@@ -224,12 +229,12 @@ impl World {
 
     /// Raises the log start offset and removes `count` segments.
     fn remove(&mut self, offset: i64, count: usize) -> Result<(), LogError> {
-        self.log.set_log_start_offset(offset)?;
+        self.log.set_log_start_offset(Offset(offset))?;
         let removal = self.log.begin_removal(count)?;
         removal.sync()?;
         self.finished_flushed();
         let removed = self.log.remove_segments(removal, &mut self.deleted);
-        self.history.start = self.log.log_start_offset();
+        self.history.start = self.log.log_start_offset().0;
         removed
     }
 
@@ -239,7 +244,7 @@ impl World {
 
     fn finished_flushed(&mut self) {
         let last = self.log.segment_base_offsets().last().expect("a log has a segment");
-        self.flushed_below(self.history.durable.max(last));
+        self.flushed_below(self.history.durable.max(last.0));
     }
 
     fn flushed_below(&mut self, end: i64) {
@@ -274,12 +279,12 @@ impl World {
                 }
                 self.flushed();
                 self.checkpoint()?;
-                self.directory.write_clean_marker(1)?;
+                self.directory.write_clean_marker(Some(BrokerEpoch(1)))?;
                 self.disk.kill_process();
                 let (directory, log, recovery, clean) = start(&self.disk, self.preallocate)?;
                 assert!(clean && recovery == Recovery::default(), "a clean start scans nothing: {recovery:?}");
                 (self.directory, self.log) = (directory, log);
-                assert_eq!(self.log.log_start_offset(), self.history.start);
+                assert_eq!(self.log.log_start_offset(), Offset(self.history.start));
                 verify(&self.log, &self.history.batches.concat(), 0);
             }
             Operation::Truncate(random) => {
@@ -292,7 +297,7 @@ impl World {
                 kept.durable = kept.durable.min(kept.end());
                 self.durable_at_least = kept.durable;
                 self.written_at_least = kept.end();
-                self.log.truncate_to(offset)?;
+                self.log.truncate_to(Offset(offset))?;
                 self.history = kept;
                 self.checkpoint()?;
             }
@@ -305,7 +310,7 @@ impl World {
                 if random.is_multiple_of(4) {
                     self.log.roll(0)?;
                 }
-                let bases: Vec<i64> = self.log.segment_base_offsets().collect();
+                let bases: Vec<i64> = self.log.segment_base_offsets().map(|base| base.0).collect();
                 let count = (*random / 4) as usize % bases.len();
                 self.attempted_start = self.history.start.max(bases[count]);
                 self.remove(self.history.start, count)?;
@@ -318,10 +323,15 @@ impl World {
                 self.written_at_least = 0;
                 self.attempted_start = 0;
                 self.deleted.clear();
-                self.directory.write_checkpoint(Checkpoint::RecoveryPoint, &Offsets::default())?;
-                self.directory.write_checkpoint(Checkpoint::LogStart, &Offsets::default())?;
-                let params =
-                    OpenParams { clean: false, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+                self.directory.write_checkpoint(Checkpoint::RecoveryPoint, &CheckpointOffsets::default())?;
+                self.directory.write_checkpoint(Checkpoint::LogStart, &CheckpointOffsets::default())?;
+                let params = OpenParams {
+                    clean: false,
+                    recovery_point: Offset(0),
+                    log_start_offset: Offset(0),
+                    cleaned_to: Offset(0),
+                    now_ms: 0,
+                };
                 let opened =
                     Log::open(Arc::new(self.disk.clone()), &dir(), Arc::new(config(self.preallocate)), params)?.0;
                 std::mem::replace(&mut self.log, opened).delete()?;
@@ -332,11 +342,11 @@ impl World {
 
     fn append(&mut self, given: &[(Vec<u8>, u64)], epoch: i32) -> Result<(), LogError> {
         let mut next = self.history.end();
-        let (mut all, mut buffers, mut unwritten) = (self.history.batches.clone(), Vec::new(), Vec::new());
+        let (mut all, mut buffers, mut rejected) = (self.history.batches.clone(), Vec::new(), Vec::new());
         for (at, (bytes, random)) in given.iter().enumerate() {
             let (bytes, outcome) = choose_producer(&all, bytes.clone(), *random);
             if let Err(error) = outcome {
-                unwritten.push((at, error));
+                rejected.push((at, error));
             } else {
                 all.push(crate::common::placed(next, epoch, bytes.clone()));
                 next = Batch::parse(&all[all.len() - 1]).unwrap().next_offset();
@@ -345,10 +355,10 @@ impl World {
         }
         self.attempted = all.split_off(self.history.batches.len());
         let mut slices: Vec<&mut [u8]> = buffers.iter_mut().map(Vec::as_mut_slice).collect();
-        let appended = self.log.append(&mut slices, &[], epoch, 0)?;
-        assert_eq!((appended.first_offset, appended.last_offset), (self.history.end(), next - 1));
-        assert_eq!(appended.unwritten, unwritten);
-        let left_out = |at: &usize| unwritten.iter().any(|(place, _)| place == at);
+        let appended = self.log.append(&mut slices, &[], LeaderEpoch(epoch), 0)?;
+        assert_eq!((appended.first_offset, appended.last_offset), (Offset(self.history.end()), Offset(next - 1)));
+        assert_eq!(appended.rejected, rejected);
+        let left_out = |at: &usize| rejected.iter().any(|(place, _)| place == at);
         let written = buffers.into_iter().enumerate().filter(|(at, _)| !left_out(at)).map(|(_, bytes)| bytes);
         assert_eq!(written.collect::<Vec<_>>(), self.attempted);
         self.history.batches.append(&mut self.attempted);
@@ -362,12 +372,13 @@ impl World {
         if matches!(operation, Operation::Truncate(_) | Operation::Restart | Operation::Delete(_)) {
             return;
         }
-        self.history.start = start;
+        self.history.start = start.0;
         let lost = self.log.log_end_offset() < start;
         assert!(!lost, "{operation:?}: {error}");
-        assert_eq!(read_from(&self.log, start, 333), self.history.bytes_from(start), "{operation:?}: {error}");
+        assert_eq!(read_from(&self.log, start.0, 333), self.history.bytes_from(start.0), "{operation:?}: {error}");
         if self.log.is_poisoned() {
-            let rejected = self.log.append(&mut [&mut random_batch(&mut SimRng::new(3), &mut 4000)], &[], 98, 0);
+            let rejected =
+                self.log.append(&mut [&mut random_batch(&mut SimRng::new(3), &mut 4000)], &[], LeaderEpoch(98), 0);
             assert!(matches!(rejected, Err(LogError::Poisoned { .. })), "{operation:?}: {error}");
             return;
         }
@@ -394,7 +405,7 @@ impl World {
             batches: [self.history.batches.clone(), self.attempted.clone()].concat(),
             ..self.history.clone()
         };
-        let own = survived(&log, &recovery, &written).filter(|_| log.log_end_offset() >= self.durable_at_least);
+        let own = survived(&log, &recovery, &written).filter(|_| log.log_end_offset() >= Offset(self.durable_at_least));
         let with_unacknowledged =
             self.unacknowledged.as_ref().and_then(|unacknowledged| survived(&log, &recovery, unacknowledged));
         assert!(
@@ -406,9 +417,13 @@ impl World {
         );
         if with_unacknowledged.is_none() {
             let starts = self.history.durable_start..=self.attempted_start.max(self.history.start);
-            assert!(starts.contains(&log.log_start_offset()), "{} is not in {starts:?}", log.log_start_offset());
+            assert!(starts.contains(&log.log_start_offset().0), "{} is not in {starts:?}", log.log_start_offset());
             if clean || !power_loss {
-                assert!(log.log_end_offset() >= self.written_at_least, "records end at {}", log.log_end_offset());
+                assert!(
+                    log.log_end_offset() >= Offset(self.written_at_least),
+                    "records end at {}",
+                    log.log_end_offset()
+                );
             }
         }
         let deleted = [Some(&self.history), self.unacknowledged.as_ref()]
@@ -423,7 +438,7 @@ impl World {
         let next = self.log.log_end_offset();
         let mut rng = SimRng::new(7);
         let mut last = random_batch(&mut rng, &mut 5000);
-        assert_eq!(self.log.append(&mut [&mut last], &[], 99, 0).unwrap().first_offset, next);
+        assert_eq!(self.log.append(&mut [&mut last], &[], LeaderEpoch(99), 0).unwrap().first_offset, next);
         batches.push(last);
         let all = batches.concat();
         self.log.close().unwrap();
@@ -431,7 +446,7 @@ impl World {
         verify_indexes(&self.disk, &self.log, &all);
         self.deleted.clear();
         self.checkpoint().unwrap();
-        self.directory.write_clean_marker(1).unwrap();
+        self.directory.write_clean_marker(Some(BrokerEpoch(1))).unwrap();
         self.disk.restart();
         let (_, log, recovery, clean) = start(&self.disk, self.preallocate).unwrap();
         assert!(clean && recovery == Recovery::default());
@@ -448,28 +463,31 @@ fn survived(log: &Log, recovery: &Recovery, history: &History) -> Option<Vec<Vec
         return Some(Vec::new());
     }
     let mut kept = history.clone();
-    kept.batches.retain(|bytes| Batch::parse(bytes).unwrap().next_offset() <= end);
-    (kept.end() == end && kept.bytes_from(start) == read_from(log, start, 700)).then_some(kept.batches)
+    kept.batches.retain(|bytes| Batch::parse(bytes).unwrap().next_offset() <= end.0);
+    (kept.end() == end.0 && kept.bytes_from(start.0) == read_from(log, start.0, 700)).then_some(kept.batches)
 }
 
 /// Checks reads, timestamps and epochs against a scan of `bytes`, which includes batches below the log start offset.
 /// Epochs below `deleted` may be missing.
 fn verify(log: &Log, bytes: &[u8], deleted: i64) {
     let (start, first) = (log.log_start_offset(), log.segment_base_offsets().next().unwrap());
-    let after = batches(bytes).map(Result::unwrap).filter(|batch| batch.last_offset() >= start);
+    let after = batches(bytes).map(Result::unwrap).filter(|batch| batch.last_offset() >= start.0);
     let after: Vec<u8> = after.flat_map(|batch| batch.bytes().to_vec()).collect();
-    assert_eq!(read_from(log, start, 333), after);
+    assert_eq!(read_from(log, start.0, 333), after);
     let (mut positions, mut records, mut epochs) = (Vec::new(), Vec::new(), BTreeSet::new());
     for batch in batches(bytes) {
         let batch = batch.unwrap();
-        if batch.last_offset() >= deleted.max(start) {
-            assert_eq!(log.epoch_for_offset(batch.last_offset()), Some(batch.partition_leader_epoch()));
+        if batch.last_offset() >= deleted.max(start.0) {
+            assert_eq!(
+                log.epoch_for_offset(Offset(batch.last_offset())),
+                Some(LeaderEpoch(batch.partition_leader_epoch()))
+            );
             epochs.insert(batch.partition_leader_epoch());
         }
-        if batch.base_offset() < first {
+        if batch.base_offset() < first.0 {
             continue;
         }
-        let segment = log.segment_base_offsets().filter(|base| *base <= batch.base_offset()).max().unwrap();
+        let segment = log.segment_base_offsets().filter(|base| *base <= Offset(batch.base_offset())).max().unwrap();
         positions.push((batch.base_offset()..batch.next_offset(), segment, batch.size()));
         for record in batch.plain_records().unwrap() {
             let record = record.unwrap();
@@ -477,14 +495,14 @@ fn verify(log: &Log, bytes: &[u8], deleted: i64) {
         }
     }
     let end = positions.last().map_or(0, |(offsets, ..)| offsets.end);
-    assert_eq!(log.log_end_offset(), end.max(start));
+    assert_eq!(log.log_end_offset(), Offset(end.max(start.0)));
     let (mut at, mut segment) = (0, 0);
     for (offsets, base, size) in positions {
-        if base != segment {
-            (at, segment) = (0, base);
+        if base != Offset(segment) {
+            (at, segment) = (0, base.0);
         }
-        for offset in offsets.filter(|offset| *offset >= start) {
-            let slice = log.read(offset, 1, end, true).unwrap().unwrap();
+        for offset in offsets.filter(|offset| *offset >= start.0) {
+            let slice = log.read(Offset(offset), 1, Offset(end), true).unwrap().unwrap();
             assert_eq!((slice.segment, slice.position, slice.len), (base, at, size), "offset {offset}");
         }
         at += size as u64;
@@ -493,16 +511,16 @@ fn verify(log: &Log, bytes: &[u8], deleted: i64) {
     let mut stamps: Vec<i64> = records.iter().map(|(stamp, _)| *stamp).collect();
     stamps.extend([-1, i64::MAX]);
     for stamp in stamps {
-        let expected = records.iter().find(|record| record.0 >= stamp && record.1 >= start).copied();
+        let expected = records.iter().find(|record| record.0 >= stamp && record.1 >= start.0).copied();
         let found = log.offset_for_timestamp(stamp, &mut decompressor).unwrap();
-        assert_eq!(found.map(|found| (found.timestamp, found.offset)), expected, "timestamp {stamp}");
+        assert_eq!(found.map(|found| (found.timestamp, found.offset.0)), expected, "timestamp {stamp}");
     }
     let largest = records.iter().map(|(stamp, _)| *stamp).max();
     let found = log.max_timestamp_offset(&mut decompressor).unwrap();
     assert_eq!(found.map(|found| found.timestamp), largest);
     let known = log.leader_epochs().iter().filter(|entry| entry.start_offset < log.log_end_offset());
     assert!(known.clone().all(|entry| entry.start_offset >= start), "{:?}", log.leader_epochs());
-    let known = known.filter(|entry| entry.start_offset >= deleted);
+    let known = known.filter(|entry| entry.start_offset >= Offset(deleted));
     assert!(known.count() <= epochs.len(), "{:?} of {epochs:?}", log.leader_epochs());
     assert_eq!(log.producers().collect::<Vec<_>>(), crate::common::producers_of(bytes));
 }
@@ -510,11 +528,11 @@ fn verify(log: &Log, bytes: &[u8], deleted: i64) {
 /// Checks that the index files of a closed log match its batches.
 fn verify_indexes(disk: &SimDisk, log: &Log, bytes: &[u8]) {
     for base in log.segment_base_offsets() {
-        let end = log.segment_base_offsets().find(|next| *next > base).unwrap_or(i64::MAX);
+        let end = log.segment_base_offsets().find(|next| *next > base).unwrap_or(Offset::MAX);
         let (mut at, mut last_entry, mut expected, mut newest) = (0u64, 0u64, Vec::new(), vec![]);
         for batch in batches(bytes) {
             let batch = batch.unwrap();
-            if batch.base_offset() < base || batch.base_offset() >= end {
+            if batch.base_offset() < base.0 || batch.base_offset() >= end.0 {
                 continue;
             }
             if at - last_entry > INTERVAL {
@@ -526,8 +544,8 @@ fn verify_indexes(disk: &SimDisk, log: &Log, bytes: &[u8]) {
             }
             at += batch.size() as u64;
         }
-        assert_eq!(index_entries(disk, base), expected, "segment {base}");
-        let times = time_entries(disk, base);
+        assert_eq!(index_entries(disk, base.0), expected, "segment {base}");
+        let times = time_entries(disk, base.0);
         assert!(times.iter().all(|entry| newest.contains(entry)), "segment {base}: {times:?} of {newest:?}");
         assert!(times.is_sorted() && times.last() == newest.last(), "segment {base}: {times:?} of {newest:?}");
     }

@@ -4,6 +4,7 @@ use crate::common::*;
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Log, LogConfig, OpenParams, ProducerAppendError};
 use milena_records::crc32c;
+use milena_types::{LeaderEpoch, Offset};
 
 /// The batch of two records that producer `id` writes as its `number`th.
 fn nth(id: i64, number: i32) -> Vec<u8> {
@@ -26,10 +27,10 @@ fn last_sequence(log: &Log) -> Option<i32> {
     log.producers().find(|state| state.producer_id == 7).map(|state| state.last_sequence)
 }
 
-fn unwritten(log: &mut Log, given: &[Vec<u8>]) -> Vec<(usize, ProducerAppendError)> {
+fn rejected(log: &mut Log, given: &[Vec<u8>]) -> Vec<(usize, ProducerAppendError)> {
     let mut given = given.to_vec();
     let mut slices: Vec<&mut [u8]> = given.iter_mut().map(Vec::as_mut_slice).collect();
-    log.append(&mut slices, &[], 0, 0).unwrap().unwritten
+    log.append(&mut slices, &[], LeaderEpoch(0), 0).unwrap().rejected
 }
 
 fn snapshot(base: i64) -> String {
@@ -47,14 +48,14 @@ fn batches_of_one_append_are_validated_in_order_and_those_left_out_take_no_offse
     let given = [nth(7, 0), nth(7, 0), nth(7, 2), batch(2, 100, 5), nth(7, 1), nth(8, 9), nth(7, 1)];
     let again = |number: i64, first_offset| ProducerAppendError::Duplicate { first_offset, timestamp: 1000 + number };
     assert_eq!(
-        unwritten(&mut log, &given),
-        [(1, again(0, 0)), (2, ProducerAppendError::OutOfOrderSequence), (6, again(1, 4))]
+        rejected(&mut log, &given),
+        [(1, again(0, Offset(0))), (2, ProducerAppendError::OutOfOrderSequence), (6, again(1, Offset(4)))]
     );
     let stored =
         [placed(0, 0, nth(7, 0)), placed(2, 0, batch(2, 100, 5)), placed(4, 0, nth(7, 1)), placed(6, 0, nth(8, 9))];
     assert_eq!(read_from(&log, 0, 1 << 20), stored.concat());
-    assert_eq!(unwritten(&mut log, &[nth(7, 0)]), [(0, again(0, 0))]);
-    assert_eq!(log.log_end_offset(), 8);
+    assert_eq!(rejected(&mut log, &[nth(7, 0)]), [(0, again(0, Offset(0)))]);
+    assert_eq!(log.log_end_offset(), Offset(8));
 }
 
 #[test]
@@ -64,9 +65,9 @@ fn an_append_of_rejected_batches_only_writes_nothing() {
     let before = disk.steps();
     let mut batches = [nth(7, 41), nth(7, 39)];
     let [gap, again] = &mut batches;
-    let appended = log.append(&mut [gap, again], &[], 5, 0).unwrap();
-    assert_eq!((appended.first_offset, appended.last_offset, appended.unwritten.len()), (80, 79, 2));
-    assert_eq!((disk.steps(), log.latest_epoch()), (before, Some(0)));
+    let appended = log.append(&mut [gap, again], &[], LeaderEpoch(5), 0).unwrap();
+    assert_eq!((appended.first_offset, appended.last_offset, appended.rejected.len()), (Offset(80), Offset(79), 2));
+    assert_eq!((disk.steps(), log.latest_epoch()), (before, Some(LeaderEpoch(0))));
 }
 
 #[test]
@@ -79,12 +80,12 @@ fn recovery_restores_the_last_five_batches_also_across_a_roll() {
     let (mut log, _) = open(&disk, &small(), false, 0);
     let again = |number: i32| {
         let (first_offset, timestamp) = (i64::from(number) * 2, 1000 + i64::from(number));
-        ProducerAppendError::Duplicate { first_offset, timestamp }
+        ProducerAppendError::Duplicate { first_offset: Offset(first_offset), timestamp }
     };
     for number in 36..41 {
-        assert_eq!(unwritten(&mut log, &[nth(7, number)]), [(0, again(number))]);
+        assert_eq!(rejected(&mut log, &[nth(7, number)]), [(0, again(number))]);
     }
-    assert_eq!(unwritten(&mut log, &[nth(7, 35)]), [(0, ProducerAppendError::OutOfOrderSequence)]);
+    assert_eq!(rejected(&mut log, &[nth(7, 35)]), [(0, ProducerAppendError::OutOfOrderSequence)]);
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn a_clean_stop_makes_the_snapshot_of_a_roll_at_its_end_durable_even_after_a_cra
             disk.sync_dir(dir().parent().unwrap()).unwrap();
             disk.restart();
             let (log, _) = open(&disk, &small(), true, 80);
-            assert_eq!((last_sequence(&log), log.log_end_offset()), (Some(79), 80));
+            assert_eq!((last_sequence(&log), log.log_end_offset()), (Some(79), Offset(80)));
             assert!(snapshots(&disk).contains(&snapshot(80)), "seed {seed}");
         }
     }
@@ -172,12 +173,15 @@ fn a_snapshot_beyond_the_end_is_removed_for_good() {
     bytes.truncate(161 * 5 + 3);
     write_file(&disk, "00000000000000000050.log", &bytes);
     let (mut log, _) = open(&disk, &small(), false, 50);
-    assert_eq!((log.log_end_offset(), last_sequence(&log), snapshots(&disk)), (60, Some(59), vec![snapshot(50)]));
+    assert_eq!(
+        (log.log_end_offset(), last_sequence(&log), snapshots(&disk)),
+        (Offset(60), Some(59), vec![snapshot(50)])
+    );
     (0..10).for_each(|_| assert!(append(&mut log, batch(2, 100, 5)) >= 60));
     log.flush().unwrap();
     disk.restart();
     let (log, _) = open(&disk, &small(), false, 50);
-    assert_eq!((log.log_end_offset(), last_sequence(&log)), (80, Some(59)));
+    assert_eq!((log.log_end_offset(), last_sequence(&log)), (Offset(80), Some(59)));
 }
 
 #[test]
@@ -197,13 +201,13 @@ fn truncation_rolls_back_the_producer_state() {
     let disk = disk(1);
     let mut log = forty(&disk);
     for (offset, expected) in [(70, Some(69)), (50, Some(49)), (21, Some(19))] {
-        log.truncate_to(offset).unwrap();
+        log.truncate_to(Offset(offset)).unwrap();
         assert_eq!(last_sequence(&log), expected, "cut at {offset}");
     }
     assert!(snapshots(&disk).is_empty());
     write(&mut log, 10..40);
     assert_eq!(last_sequence(&log), Some(79));
-    log.truncate_fully_and_start_at(100).unwrap();
+    log.truncate_fully_and_start_at(Offset(100)).unwrap();
     assert_eq!((log.producers().count(), snapshots(&disk).len()), (0, 0));
 }
 
@@ -217,8 +221,8 @@ fn a_failed_append_rolls_back_the_producer_state_even_after_a_roll() {
         disk.fail(Fault { kind: FaultKind::NoSpace, on: StepKind::Write, path_contains, times: 1 });
         let mut given = [nth(7, 24), nth(7, 25)];
         let [first, second] = &mut given;
-        assert!(log.append(&mut [first, second], &[], 0, 0).is_err());
-        assert_eq!((log.log_end_offset(), last_sequence(&log)), (48, Some(47)), "{roll}");
+        assert!(log.append(&mut [first, second], &[], LeaderEpoch(0), 0).is_err());
+        assert_eq!((log.log_end_offset(), last_sequence(&log)), (Offset(48), Some(47)), "{roll}");
         disk.clear_faults();
         write(&mut log, 24..40);
         log.close().unwrap();
@@ -232,23 +236,29 @@ fn deleting_records_forgets_no_producer() {
     for clean in [true, false] {
         let disk = disk(1);
         let mut log = forty(&disk);
-        log.set_log_start_offset(80).unwrap();
+        log.set_log_start_offset(Offset(80)).unwrap();
         assert!(matches!(
-            unwritten(&mut log, &[nth(7, 39)])[..],
-            [(0, ProducerAppendError::Duplicate { first_offset: 78, .. })]
+            rejected(&mut log, &[nth(7, 39)])[..],
+            [(0, ProducerAppendError::Duplicate { first_offset: Offset(78), .. })]
         ));
         if clean {
             log.close().unwrap();
         }
         drop(log);
-        let params = OpenParams { clean, recovery_point: 80, log_start_offset: 80, cleaned_to: 0, now_ms: 0 };
+        let params = OpenParams {
+            clean,
+            recovery_point: Offset(80),
+            log_start_offset: Offset(80),
+            cleaned_to: Offset(0),
+            now_ms: 0,
+        };
         let opened = Log::open(std::sync::Arc::new(disk.clone()), &dir(), small().into(), params);
         let mut log = opened.unwrap().0;
         assert!(matches!(
-            unwritten(&mut log, &[nth(7, 39)])[..],
-            [(0, ProducerAppendError::Duplicate { first_offset: 78, .. })]
+            rejected(&mut log, &[nth(7, 39)])[..],
+            [(0, ProducerAppendError::Duplicate { first_offset: Offset(78), .. })]
         ));
-        assert_eq!(unwritten(&mut log, &[nth(7, 40)]), []);
+        assert_eq!(rejected(&mut log, &[nth(7, 40)]), []);
     }
 }
 
@@ -272,7 +282,13 @@ fn idle_producers_expire_and_are_not_loaded_from_a_snapshot() {
     log.expire_producers(1099);
     assert_eq!(log.producers().count(), 2);
     log.close().unwrap();
-    let params = OpenParams { clean: true, recovery_point: 3, log_start_offset: 0, cleaned_to: 0, now_ms: 1100 };
+    let params = OpenParams {
+        clean: true,
+        recovery_point: Offset(3),
+        log_start_offset: Offset(0),
+        cleaned_to: Offset(0),
+        now_ms: 1100,
+    };
     let mut log = Log::open(std::sync::Arc::new(disk), &dir(), config.into(), params).unwrap().0;
     let ids = |log: &Log| log.producers().map(|state| state.producer_id).collect::<Vec<_>>();
     assert_eq!(ids(&log), [8]);

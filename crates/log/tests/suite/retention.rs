@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::common::*;
 use milena_io::{Disk, FileExt, SimDisk};
-use milena_log::{Due, Log, LogConfig, LogError};
+use milena_log::{DueSegments, Log, LogConfig, LogError};
+use milena_types::Offset;
 
 /// Segments of two batches with one record each; their timestamps are 10, 11, 12, …
 fn ten_batches(disk: &SimDisk, config: LogConfig) -> Log {
@@ -12,7 +13,7 @@ fn ten_batches(disk: &SimDisk, config: LogConfig) -> Log {
     for timestamp in 10..20 {
         append(&mut log, batch(1, 100, timestamp));
     }
-    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 2, 4, 6, 8]);
+    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 2, 4, 6, 8].map(Offset));
     log
 }
 
@@ -21,7 +22,7 @@ fn unlimited() -> LogConfig {
 }
 
 fn due(log: &mut Log, high_watermark: i64, now_ms: i64) -> [usize; 3] {
-    let Due { below_start, by_size, by_age } = log.due_segments(high_watermark, now_ms).unwrap();
+    let DueSegments { below_start, by_size, by_age } = log.due_segments(Offset(high_watermark), now_ms).unwrap();
     [below_start, by_size, by_age]
 }
 
@@ -58,11 +59,11 @@ fn segments_are_deleted_by_size_while_the_rest_reaches_the_limit() {
 fn each_retention_rule_applies_to_the_segments_that_the_previous_one_leaves() {
     let limits = LogConfig { retention_bytes: 644, retention_ms: 100, ..LogConfig::default() };
     let mut log = ten_batches(&disk(1), limits.clone());
-    log.set_log_start_offset(3).unwrap();
+    log.set_log_start_offset(Offset(3)).unwrap();
     assert_eq!(due(&mut log, 10, 118), [1, 2, 1]);
     for compact in [false, true] {
         let mut log = ten_batches(&disk(1), LogConfig { delete: false, compact, ..limits.clone() });
-        log.set_log_start_offset(3).unwrap();
+        log.set_log_start_offset(Offset(3)).unwrap();
         assert_eq!(due(&mut log, 10, 118), [1, 0, 0], "without `delete` only the log start offset counts");
     }
 }
@@ -70,7 +71,7 @@ fn each_retention_rule_applies_to_the_segments_that_the_previous_one_leaves() {
 #[test]
 fn an_empty_last_segment_stays_and_one_below_the_log_start_offset_only_with_its_successor() {
     let mut log = ten_batches(&disk(1), LogConfig { retention_ms: 0, ..unlimited() });
-    log.set_log_start_offset(10).unwrap();
+    log.set_log_start_offset(Offset(10)).unwrap();
     assert_eq!(due(&mut log, 10, 19), [4, 0, 0]);
     log.roll(0).unwrap();
     assert_eq!(due(&mut log, 10, 1000), [5, 0, 0]);
@@ -108,12 +109,15 @@ fn nothing_is_deleted_because_an_index_is_damaged() {
 fn removed_segments_are_renamed_with_their_snapshots_and_stay_readable_through_open_files() {
     let disk = disk(1);
     let mut log = ten_batches(&disk, unlimited());
-    let held = log.read(0, 1 << 20, 10, true).unwrap().unwrap();
+    let held = log.read(Offset(0), 1 << 20, Offset(10), true).unwrap().unwrap();
     let before = read_from(&log, 4, 1 << 20);
     let deleted = remove(&mut log, 2);
-    assert_eq!((log.log_start_offset(), log.segment_base_offsets().next()), (4, Some(4)));
+    assert_eq!((log.log_start_offset(), log.segment_base_offsets().next()), (Offset(4), Some(Offset(4))));
     assert_eq!(read_from(&log, 4, 1 << 20), before);
-    assert!(matches!(log.read(3, 1, 10, true), Err(LogError::OffsetOutOfRange { offset: 3, start: 4, end: 10 })));
+    assert!(matches!(
+        log.read(Offset(3), 1, Offset(10), true),
+        Err(LogError::OffsetOutOfRange { offset: Offset(3), start: Offset(4), end: Offset(10) })
+    ));
     let expected = ["0.log", "0.index", "0.timeindex", "2.log", "2.index", "2.timeindex", "2.snapshot"];
     let expected = expected.map(|name| dir().join(format!("{:0>1$}.deleted", name, 20 + name.len() - 1)));
     assert_eq!(deleted, expected);
@@ -129,7 +133,7 @@ fn removed_segments_are_renamed_with_their_snapshots_and_stay_readable_through_o
     held.file.read_exact_at(&mut bytes, held.position).unwrap();
     drop(log);
     let (log, recovery) = open(&disk, &unlimited(), false, 0);
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), recovery.cut_at), (4, 10, None));
+    assert_eq!((log.log_start_offset(), log.log_end_offset(), recovery.truncated_at), (Offset(4), Offset(10), None));
     assert!(names(&disk).iter().all(|name| !name.ends_with(".deleted")), "a start removes them at once");
 }
 
@@ -139,18 +143,18 @@ fn a_removal_does_nothing_if_its_end_is_no_longer_a_segment_boundary() {
     let mut log = ten_batches(&disk, unlimited());
     let removal = log.begin_removal(3).unwrap();
     removal.sync().unwrap();
-    log.truncate_to(5).unwrap();
+    log.truncate_to(Offset(5)).unwrap();
     append(&mut log, batch(4, 200, 20));
     let mut deleted = Vec::new();
     log.remove_segments(removal, &mut deleted).unwrap();
-    assert_eq!((deleted.len(), log.log_start_offset()), (0, 0));
+    assert_eq!((deleted.len(), log.log_start_offset()), (0, Offset(0)));
     let other = log.begin_removal(1).unwrap();
     let (mut log, _) = open(&self::disk(2), &LogConfig { segment_bytes: 322, ..unlimited() }, true, 0);
     for timestamp in 10..20 {
         append(&mut log, batch(1, 100, timestamp));
     }
     log.remove_segments(other, &mut deleted).unwrap();
-    assert_eq!((deleted.len(), log.log_start_offset()), (0, 0));
+    assert_eq!((deleted.len(), log.log_start_offset()), (0, Offset(0)));
 }
 
 #[test]
@@ -163,7 +167,7 @@ fn a_disk_failure_during_a_removal_keeps_the_remaining_segments() {
     disk.fail(milena_io::Fault { kind, on, path_contains: "02.index".into(), times: 1 });
     let mut deleted = Vec::new();
     assert!(matches!(log.remove_segments(removal, &mut deleted), Err(LogError::Io { .. })));
-    assert_eq!((log.segment_base_offsets().next(), log.log_start_offset()), (Some(4), 6));
+    assert_eq!((log.segment_base_offsets().next(), log.log_start_offset()), (Some(Offset(4)), Offset(6)));
     assert_eq!(deleted.len(), 4);
     assert_eq!(read_from(&log, 6, 1 << 20).len(), 4 * 161);
     assert_eq!(due(&mut log, 10, 0), [1, 0, 0], "the next check finds the rest");

@@ -6,6 +6,7 @@ use crate::common::*;
 use milena_io::{Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Log, LogConfig, LogError, LogView, TimestampOffset};
 use milena_records::{BatchBuilder, Compression, Compressor, Decompressor};
+use milena_types::{LeaderEpoch, Offset};
 
 fn records(codec: Compression, stamps: &[i64], append_time: Option<i64>) -> Vec<u8> {
     let mut builder = BatchBuilder::new().compression(codec, codec.default_level());
@@ -22,7 +23,7 @@ fn records(codec: Compression, stamps: &[i64], append_time: Option<i64>) -> Vec<
 
 fn by_time(log: &Log, timestamp: i64) -> Option<(i64, i64)> {
     let found = log.offset_for_timestamp(timestamp, &mut Decompressor::new(1 << 20)).unwrap();
-    found.map(|found| (found.timestamp, found.offset))
+    found.map(|found| (found.timestamp, found.offset.0))
 }
 
 #[test]
@@ -40,13 +41,16 @@ fn the_first_record_at_or_after_a_timestamp_is_found_in_every_codec_and_segment(
         assert_eq!([51, 245, 450].map(|at| by_time(log, at)), [Some((130, 3)), Some((250, 8)), Some((450, 14))]);
         assert_eq!(by_time(log, 451), None);
         let largest = log.max_timestamp_offset(&mut Decompressor::new(1 << 20)).unwrap();
-        assert_eq!(largest, Some(TimestampOffset { timestamp: 450, offset: 14, leader_epoch: 0 }));
+        assert_eq!(
+            largest,
+            Some(TimestampOffset { timestamp: 450, offset: Offset(14), leader_epoch: Some(LeaderEpoch(0)) })
+        );
     };
     check(&log);
     log.close().unwrap();
     let (mut log, _) = open(&disk, &config, true, 15);
     check(&log);
-    log.set_log_start_offset(4).unwrap();
+    log.set_log_start_offset(Offset(4)).unwrap();
     assert_eq!([0, 120].map(|at| by_time(&log, at)), [Some((110, 4)), Some((150, 5))]);
 }
 
@@ -57,7 +61,7 @@ fn with_append_times_the_largest_timestamp_is_that_of_the_first_record_of_its_ba
     append(&mut log, records(Compression::None, &[1, 2, 3], Some(900)));
     append(&mut log, records(Compression::Lz4, &[5, 6], Some(900)));
     let largest = log.max_timestamp_offset(&mut Decompressor::new(1 << 20)).unwrap();
-    assert_eq!(largest.map(|found| (found.timestamp, found.offset)), Some((900, 0)));
+    assert_eq!(largest.map(|found| (found.timestamp, found.offset)), Some((900, Offset(0))));
     assert_eq!([4, 900, 901].map(|at| by_time(&log, at)), [Some((900, 0)), Some((900, 0)), None]);
 }
 
@@ -68,12 +72,12 @@ fn where_no_record_has_a_timestamp_the_first_one_stands_for_the_largest() {
     append(&mut log, records(Compression::None, &[-1, -1], None));
     append(&mut log, records(Compression::Lz4, &[-1], None));
     let largest = |log: &Log| log.max_timestamp_offset(&mut Decompressor::new(1 << 20)).unwrap();
-    let first = TimestampOffset { timestamp: -1, offset: 0, leader_epoch: 0 };
+    let first = TimestampOffset { timestamp: -1, offset: Offset(0), leader_epoch: Some(LeaderEpoch(0)) };
     assert_eq!(largest(&log), Some(first));
-    log.set_log_start_offset(2).unwrap();
+    log.set_log_start_offset(Offset(2)).unwrap();
     assert_eq!(largest(&log), Some(first));
     append(&mut log, records(Compression::None, &[0], None));
-    assert_eq!(largest(&log).map(|found| (found.timestamp, found.offset)), Some((0, 3)));
+    assert_eq!(largest(&log).map(|found| (found.timestamp, found.offset)), Some((0, Offset(3))));
 }
 
 #[test]
@@ -92,12 +96,12 @@ fn four_segments(disk: &SimDisk) -> Log {
     }
     log.close().unwrap();
     let (log, _) = open(disk, &config, true, 4);
-    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 1, 2, 3]);
+    assert_eq!(log.segment_base_offsets().collect::<Vec<_>>(), [0, 1, 2, 3].map(Offset));
     log
 }
 
 fn searched(search: &LogView, timestamp: i64) -> milena_log::Result<Option<i64>> {
-    Ok(search.offset_for_timestamp(timestamp, &mut Decompressor::new(1 << 20))?.map(|found| found.offset))
+    Ok(search.offset_for_timestamp(timestamp, &mut Decompressor::new(1 << 20))?.map(|found| found.offset.0))
 }
 
 #[test]
@@ -148,7 +152,7 @@ fn a_truncation_invalidates_a_concurrent_search() {
     let disk = disk(1);
     let mut log = four_segments(&disk);
     let search = log.view_since(Some(35));
-    log.truncate_to(3).unwrap();
+    log.truncate_to(Offset(3)).unwrap();
     append(&mut log, records(Compression::None, &[5], None));
     assert!(!log.is_intact(&search));
     assert_eq!(by_time(&log, 35), None);
@@ -159,21 +163,27 @@ fn a_view_reads_the_same_as_the_log_and_fills_its_caches() {
     let disk = disk(1);
     let mut log = four_segments(&disk);
     for offset in 0..4 {
-        let view = log.view_from(offset);
-        let slice = view.read(offset, 1, i64::MAX, true).unwrap().unwrap();
-        let same = log.read(offset, 1, i64::MAX, true).unwrap().unwrap();
+        let view = log.view_from(Offset(offset));
+        let slice = view.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
+        let same = log.read(Offset(offset), 1, Offset::MAX, true).unwrap().unwrap();
         assert_eq!((slice.segment, slice.position, slice.len), (same.segment, same.position, same.len));
         assert_eq!((slice.cold, same.cold, log.is_intact(&view)), (true, false, true));
     }
-    assert!(log.view_from(0).read(0, 1, i64::MAX, false).unwrap().is_none(), "the batch is longer");
-    assert!(log.view_from(3).read(3, 1, 3, true).unwrap().is_none(), "beyond the high watermark");
+    assert!(log.view_from(Offset(0)).read(Offset(0), 1, Offset::MAX, false).unwrap().is_none(), "the batch is longer");
+    assert!(
+        log.view_from(Offset(3)).read(Offset(3), 1, Offset(3), true).unwrap().is_none(),
+        "beyond the high watermark"
+    );
     disk.fail(Fault { kind: FaultKind::Io, on: StepKind::Read, path_contains: "index".into(), times: u64::MAX });
-    let view = log.view_from(1);
-    assert!(view.read(1, 1, i64::MAX, true).unwrap().is_some(), "its indexes are known");
+    let view = log.view_from(Offset(1));
+    assert!(view.read(Offset(1), 1, Offset::MAX, true).unwrap().is_some(), "its indexes are known");
     disk.clear_faults();
     append(&mut log, records(Compression::None, &[50], None));
     assert!(!log.is_intact(&view), "the log was rolled");
-    log.set_log_start_offset(2).unwrap();
-    let out_of_range = log.view_from(1).read(1, 1, i64::MAX, true);
-    assert!(matches!(out_of_range, Err(LogError::OffsetOutOfRange { offset: 1, start: 2, end: 5 })));
+    log.set_log_start_offset(Offset(2)).unwrap();
+    let out_of_range = log.view_from(Offset(1)).read(Offset(1), 1, Offset::MAX, true);
+    assert!(matches!(
+        out_of_range,
+        Err(LogError::OffsetOutOfRange { offset: Offset(1), start: Offset(2), end: Offset(5) })
+    ));
 }

@@ -3,8 +3,9 @@
 
 use crate::common::*;
 use milena_io::{Disk, FileExt, SimDisk};
-use milena_log::{AbortedTxn, Log, LogConfig, Marker, OpenParams, ProducerAppendError, VerificationStart};
+use milena_log::{AbortedTxn, Log, LogConfig, OpenParams, ProducerAppendError, TxnMarker, VerificationStart};
 use milena_records::{Batch, EndTransaction, batches};
+use milena_types::{LeaderEpoch, Offset};
 
 /// Segments of about ten batches; transactions begin without verification.
 fn config() -> LogConfig {
@@ -25,8 +26,8 @@ fn in_transaction(id: i64, epoch: i16, sequence: i32) -> Vec<u8> {
     transactional(sent_by(id, epoch, sequence, batch(1, 80, 1000)))
 }
 
-fn marker(id: i64, epoch: i16, committed: bool) -> Marker {
-    Marker {
+fn marker(id: i64, epoch: i16, committed: bool) -> TxnMarker {
+    TxnMarker {
         producer_id: id,
         producer_epoch: epoch,
         end: EndTransaction { committed, coordinator_epoch: 3 },
@@ -36,12 +37,12 @@ fn marker(id: i64, epoch: i16, committed: bool) -> Marker {
 }
 
 fn end(log: &mut Log, id: i64, epoch: i16, committed: bool) -> i64 {
-    log.append_marker(&marker(id, epoch, committed), 0, 2000).unwrap().unwrap()
+    log.append_marker(&marker(id, epoch, committed), LeaderEpoch(0), 2000).unwrap().unwrap().0
 }
 
 fn stable(log: &mut Log) -> i64 {
     let end = log.log_end_offset();
-    log.last_stable_offset(end)
+    log.last_stable_offset(end).0
 }
 
 /// One segment. Producer 1 stays open from offset 0, producer 2 aborts at 3 and 6, and producer 3 begins at 4 and
@@ -64,16 +65,16 @@ fn three_entries() -> [AbortedTxn; 3] {
         producer_id,
         first_offset,
         last_offset,
-        last_stable_offset: 0,
+        last_stable_offset: Offset(0),
     };
-    [entry(2, 1, 3), entry(2, 5, 6), entry(3, 4, 7)]
+    [entry(2, Offset(1), Offset(3)), entry(2, Offset(5), Offset(6)), entry(3, Offset(4), Offset(7))]
 }
 
 /// The aborted transactions returned for a read of at most `len` bytes from `offset` up to the log end.
 fn aborted_in(log: &Log, offset: i64, len: usize) -> Vec<AbortedTxn> {
     let end = log.log_end_offset();
-    let slice = log.read(offset, len, end, true).unwrap().unwrap();
-    log.aborted_transactions(offset, &slice, end).unwrap()
+    let slice = log.read(Offset(offset), len, end, true).unwrap().unwrap();
+    log.aborted_transactions(Offset(offset), &slice, end).unwrap()
 }
 
 fn txn_index(base: i64) -> String {
@@ -88,11 +89,11 @@ fn has_txn_index(disk: &SimDisk) -> bool {
 fn the_last_stable_offset_is_where_the_first_open_transaction_began() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
-    assert_eq!((stable(&mut log), log.first_unstable_offset()), (0, Some(0)));
-    log.set_log_start_offset(2).unwrap();
+    assert_eq!((stable(&mut log), log.first_unstable_offset()), (0, Some(Offset(0))));
+    log.set_log_start_offset(Offset(2)).unwrap();
     assert_eq!(stable(&mut log), 2, "not below the log start");
     assert_eq!(end(&mut log, 1, 1, true), 8);
-    assert_eq!(log.last_stable_offset(8), 2, "the marker is not replicated");
+    assert_eq!(log.last_stable_offset(Offset(8)), Offset(2), "the marker is not replicated");
     assert_eq!((stable(&mut log), log.first_unstable_offset()), (9, None));
     append(&mut log, in_transaction(1, 1, 0));
     assert_eq!(stable(&mut log), 9);
@@ -112,10 +113,10 @@ fn a_marker_is_one_batch_of_one_record_and_ends_the_transaction() {
     assert_eq!(EndTransaction::of(&written), Some(EndTransaction { committed: true, coordinator_epoch: 3 }));
     let state = log.producers().next().unwrap();
     assert_eq!((state.epoch, state.last_sequence, state.timestamp), (4, -1, 2000));
-    assert_eq!((state.coordinator_epoch, state.current_txn_first_offset), (3, -1));
+    assert_eq!((state.coordinator_epoch, state.current_txn_first_offset), (3, None));
     assert_eq!(opened(&disk, false, 0).producers().next(), Some(state), "recovery gives the same result");
-    let stamped = Marker { log_append_time: true, ..marker(7, 5, true) };
-    log.append_marker(&stamped, 0, 3000).unwrap().unwrap();
+    let stamped = TxnMarker { log_append_time: true, ..marker(7, 5, true) };
+    log.append_marker(&stamped, LeaderEpoch(0), 3000).unwrap().unwrap();
     assert_eq!(Batch::parse(&read_from(&log, 3, 1000)).unwrap().attributes(), 0x38);
 }
 
@@ -124,11 +125,14 @@ fn a_rejected_marker_writes_nothing() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     let before = disk.steps();
-    assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(ProducerAppendError::InvalidProducerEpoch));
+    assert_eq!(
+        log.append_marker(&marker(1, 0, true), LeaderEpoch(0), 0).unwrap(),
+        Err(ProducerAppendError::InvalidProducerEpoch)
+    );
     let mut late = marker(2, 3, true);
     late.end.coordinator_epoch = 2;
-    assert_eq!(log.append_marker(&late, 0, 0).unwrap(), Err(ProducerAppendError::CoordinatorFenced));
-    assert_eq!((disk.steps(), log.log_end_offset()), (before, 8));
+    assert_eq!(log.append_marker(&late, LeaderEpoch(0), 0).unwrap(), Err(ProducerAppendError::CoordinatorFenced));
+    assert_eq!((disk.steps(), log.log_end_offset()), (before, Offset(8)));
 }
 
 #[test]
@@ -137,12 +141,12 @@ fn a_transaction_needs_its_guard_when_verification_is_on() {
     let on = LogConfig { transaction_verification: true, ..config() };
     let (mut log, _) = open(&disk, &on, true, 0);
     let (mut first, mut second) = (in_transaction(7, 0, 0), in_transaction(7, 0, 1));
-    let unverified = log.append(&mut [&mut first], &[], 0, 0).unwrap().unwritten;
+    let unverified = log.append(&mut [&mut first], &[], LeaderEpoch(0), 0).unwrap().rejected;
     assert_eq!(unverified, [(0, ProducerAppendError::InvalidTransactionState)]);
     let start = VerificationStart { producer_id: 7, epoch: 0, base_sequence: 0, epoch_bumps: true, now_ms: 0 };
     let guard = log.begin_verification(&start).unwrap();
-    let appended = log.append(&mut [&mut first, &mut second], &[guard], 0, 0).unwrap();
-    assert_eq!((appended.unwritten.len(), appended.last_offset), (0, 1), "the second follows the first");
+    let appended = log.append(&mut [&mut first, &mut second], &[guard], LeaderEpoch(0), 0).unwrap();
+    assert_eq!((appended.rejected.len(), appended.last_offset), (0, Offset(1)), "the second follows the first");
     assert_eq!((log.begin_verification(&start), log.has_open_transaction(7, 0)), (Ok(None), true));
 }
 
@@ -154,9 +158,9 @@ fn a_read_returns_the_aborted_transactions_that_overlap_it() {
     assert_eq!(aborted_in(&log, 0, 10_000), [two, again, three]);
     assert_eq!(aborted_in(&log, 4, 10_000), [again, three]);
     assert_eq!(aborted_in(&log, 7, 10_000), [three]);
-    let slice = log.read(0, 10_000, 3, true).unwrap().unwrap();
+    let slice = log.read(Offset(0), 10_000, Offset(3), true).unwrap().unwrap();
     assert_eq!(
-        log.aborted_transactions(0, &slice, 3).unwrap(),
+        log.aborted_transactions(Offset(0), &slice, Offset(3)).unwrap(),
         [two],
         "transactions that begin after the end are omitted"
     );
@@ -172,9 +176,14 @@ fn a_transaction_over_several_segments_is_returned_for_each() {
     }
     let marker = end(&mut log, 7, 1, false);
     append(&mut log, in_transaction(8, 0, 0));
-    let entry = AbortedTxn { producer_id: 7, first_offset: 0, last_offset: marker, last_stable_offset: marker + 1 };
+    let entry = AbortedTxn {
+        producer_id: 7,
+        first_offset: Offset(0),
+        last_offset: Offset(marker),
+        last_stable_offset: Offset(marker + 1),
+    };
     for base in log.segment_base_offsets() {
-        assert_eq!(aborted_in(&log, base, 100), [entry]);
+        assert_eq!(aborted_in(&log, base.0, 100), [entry]);
     }
     assert_eq!(aborted_in(&log, marker + 1, 100), []);
     log.close().unwrap();
@@ -192,7 +201,7 @@ fn a_short_read_in_a_large_segment_returns_few_aborted_transactions() {
     }
     assert_eq!(aborted_in(&log, 0, 1 << 20).len(), 1000);
     let few = aborted_in(&log, 1000, 300);
-    assert_eq!(few[0].first_offset, 1000);
+    assert_eq!(few[0].first_offset, Offset(1000));
     assert!(few.len() < 6, "{}", few.len());
     write_file(&disk, &format!("{:020}.index", 0), &[0; 800]);
     log.close().unwrap();
@@ -225,7 +234,10 @@ fn open_transactions_and_the_index_survive_a_clean_stop() {
     three_aborted(&disk).close().unwrap();
     let mut log = opened(&disk, true, 8);
     assert_eq!((stable(&mut log), aborted_in(&log, 0, 10_000)), (0, three_entries().to_vec()));
-    assert_eq!(log.append_marker(&marker(1, 0, true), 0, 0).unwrap(), Err(ProducerAppendError::InvalidProducerEpoch));
+    assert_eq!(
+        log.append_marker(&marker(1, 0, true), LeaderEpoch(0), 0).unwrap(),
+        Err(ProducerAppendError::InvalidProducerEpoch)
+    );
     end(&mut log, 1, 1, false);
     assert_eq!(aborted_in(&log, 0, 10_000).len(), 4);
     log.close().unwrap();
@@ -279,7 +291,8 @@ fn segments_before_the_recovery_point_keep_their_index_and_get_the_state_from_th
     write_file(&disk, &txn_index(0), b"garbage");
     let (log, recovery) = open(&disk, &config(), false, 9);
     assert_eq!(recovery.segments_scanned, 2, "the last one, and the one with the damaged index");
-    let one = AbortedTxn { producer_id: 1, first_offset: 0, last_offset: 9, last_stable_offset: 10 };
+    let one =
+        AbortedTxn { producer_id: 1, first_offset: Offset(0), last_offset: Offset(9), last_stable_offset: Offset(10) };
     assert_eq!(aborted_in(&log, 0, 10_000), [&three_entries()[..], &[one]].concat());
     assert_eq!(aborted_in(&log, 8, 10_000), [one]);
 }
@@ -296,7 +309,7 @@ fn a_torn_batch_is_no_part_of_the_state_that_a_recovery_begins_with() {
     bytes[70] ^= 1;
     write_file(&disk, &format!("{:020}.log", 8), &bytes);
     let log = opened(&disk, false, 8);
-    assert_eq!((log.log_end_offset(), log.has_open_transaction(9, 0)), (8, false));
+    assert_eq!((log.log_end_offset(), log.has_open_transaction(9, 0)), (Offset(8), false));
     assert_eq!(log.producers().count(), 3);
 }
 
@@ -306,13 +319,13 @@ fn a_truncation_removes_markers_and_reopens_their_transactions() {
     let mut log = three_aborted(&disk);
     log.roll(0).unwrap();
     assert_eq!(end(&mut log, 1, 1, false), 8);
-    log.truncate_to(7).unwrap();
+    log.truncate_to(Offset(7)).unwrap();
     assert_eq!(aborted_in(&log, 0, 10_000), three_entries()[..2]);
     assert_eq!((log.has_open_transaction(3, 0), log.has_open_transaction(1, 0)), (true, true));
-    log.truncate_to(3).unwrap();
+    log.truncate_to(Offset(3)).unwrap();
     assert_eq!((aborted_in(&log, 0, 10_000), stable(&mut log)), (vec![], 0));
     assert!(!has_txn_index(&disk), "without an entry there is no file");
-    log.truncate_to(0).unwrap();
+    log.truncate_to(Offset(0)).unwrap();
     assert_eq!((stable(&mut log), log.producers().count()), (0, 0));
 }
 
@@ -321,7 +334,7 @@ fn a_segments_index_is_deleted_with_it() {
     let disk = disk(1);
     let mut log = three_aborted(&disk);
     log.roll(0).unwrap();
-    log.truncate_fully_and_start_at(100).unwrap();
+    log.truncate_fully_and_start_at(Offset(100)).unwrap();
     assert!(!has_txn_index(&disk));
     assert_eq!(stable(&mut log), 100);
 }
@@ -337,7 +350,7 @@ fn the_index_survives_a_power_loss_after_a_flush_and_a_roll() {
         assert!(point < log.log_end_offset(), "a start reads the segment again");
         drop(log);
         disk.restart();
-        let log = opened(&disk, false, point);
+        let log = opened(&disk, false, point.0);
         assert_eq!(aborted_in(&log, 0, 10_000), three_entries(), "seed {seed}");
     }
 }
@@ -349,9 +362,15 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
     log.expire_producers(i64::MAX);
     assert_eq!(log.producers().map(|state| state.producer_id).collect::<Vec<_>>(), [1]);
     log.close().unwrap();
-    let params = OpenParams { clean: true, recovery_point: 8, log_start_offset: 0, cleaned_to: 0, now_ms: i64::MAX };
+    let params = OpenParams {
+        clean: true,
+        recovery_point: Offset(8),
+        log_start_offset: Offset(0),
+        cleaned_to: Offset(0),
+        now_ms: i64::MAX,
+    };
     let log = Log::open(std::sync::Arc::new(disk), &dir(), config().into(), params).unwrap().0;
-    assert_eq!(log.first_unstable_offset(), Some(0));
+    assert_eq!(log.first_unstable_offset(), Some(Offset(0)));
 }
 
 #[test]
@@ -390,11 +409,11 @@ fn batches_of_a_coordinator_follow_each_other_without_sequences() {
     let mut log = open(&disk, &verifying, true, 0).0;
     let start = VerificationStart { producer_id: 7, epoch: 0, base_sequence: -1, epoch_bumps: true, now_ms: 1000 };
     let guard = log.begin_verification(&start).unwrap();
-    let unverified = log.append_as_coordinator(&mut in_transaction(7, 0, 0), None, 0, 1000).unwrap();
-    assert_eq!(unverified.unwritten, [(0, ProducerAppendError::InvalidTransactionState)]);
+    let unverified = log.append_as_coordinator(&mut in_transaction(7, 0, 0), None, LeaderEpoch(0), 1000).unwrap();
+    assert_eq!(unverified.rejected, [(0, ProducerAppendError::InvalidTransactionState)]);
     for guard in [guard, None] {
-        let appended = log.append_as_coordinator(&mut in_transaction(7, 0, 0), guard, 0, 1000).unwrap();
-        assert!(appended.unwritten.is_empty(), "{appended:?}");
+        let appended = log.append_as_coordinator(&mut in_transaction(7, 0, 0), guard, LeaderEpoch(0), 1000).unwrap();
+        assert!(appended.rejected.is_empty(), "{appended:?}");
     }
-    assert_eq!((log.log_end_offset(), stable(&mut log)), (2, 0));
+    assert_eq!((log.log_end_offset(), stable(&mut log)), (Offset(2), 0));
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use crate::common::*;
 use milena_io::{Disk, SimDisk};
 use milena_log::{
-    Condition, Finding, LogConfig, Marker, RebuildReport, RebuiltIndex, Report, Unreadable, rebuild_indexes,
-    verify_partition,
+    BrokerCondition, Finding, LogConfig, RebuildReport, RebuiltIndex, TxnMarker, UnreadableSegment, VerifyReport,
+    rebuild_indexes, verify_partition,
 };
 use milena_records::EndTransaction;
+use milena_types::{LeaderEpoch, Offset};
 
 #[derive(Default)]
 struct Reports {
@@ -18,10 +19,10 @@ struct Reports {
     changed: Vec<String>,
 }
 
-impl Report for Reports {
-    fn found(&mut self, Finding { path, position, is_problem, what }: Finding) {
+impl VerifyReport for Reports {
+    fn found(&mut self, Finding { path, position, is_problem, description }: Finding) {
         let at = position.map_or(String::new(), |position| format!("@{position}"));
-        let text = format!("{}{at}: {what}", path.file_name().unwrap().display());
+        let text = format!("{}{at}: {description}", path.file_name().unwrap().display());
         (if is_problem { &mut self.problems } else { &mut self.notes }).push(text);
     }
 
@@ -37,7 +38,7 @@ impl RebuildReport for Reports {
         }
     }
 
-    fn unreadable(&mut self, place: Unreadable) {
+    fn unreadable(&mut self, place: UnreadableSegment) {
         self.problems.push(format!("@{}: {}", place.position, place.reason));
     }
 
@@ -60,7 +61,7 @@ fn closed() -> SimDisk {
 const FIRST: &str = "00000000000000000000";
 const SECOND: &str = "00000000000000000050";
 
-fn checked(disk: &SimDisk, condition: Condition) -> Reports {
+fn checked(disk: &SimDisk, condition: BrokerCondition) -> Reports {
     let mut reports = Reports::default();
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     verify_partition(&disk, &dir(), condition, None, &mut reports).unwrap();
@@ -82,7 +83,7 @@ fn with_byte(disk: &SimDisk, name: &str, at: usize) {
 
 #[test]
 fn a_log_that_was_closed_has_no_problem_and_is_read_whole() {
-    let reports = checked(&closed(), Condition::Stopped);
+    let reports = checked(&closed(), BrokerCondition::Stopped);
     assert_eq!((reports.problems, reports.notes, reports.bytes), (vec![], vec![], 40 * 161));
 }
 
@@ -91,7 +92,7 @@ fn a_flipped_bit_is_found_at_its_batch_and_the_batches_after_are_checked_too() {
     let disk = closed();
     with_byte(&disk, &format!("{FIRST}.log"), 161 * 3 + 100);
     with_byte(&disk, &format!("{FIRST}.log"), 161 * 7 + 100);
-    let problems = checked(&disk, Condition::Running).problems;
+    let problems = checked(&disk, BrokerCondition::Running).problems;
     assert_eq!(problems.len(), 2, "{problems:?}");
     assert!(problems[0].starts_with(&format!("{FIRST}.log@483: CRC is ")), "{problems:?}");
     assert!(problems[1].starts_with(&format!("{FIRST}.log@1127: CRC is ")), "{problems:?}");
@@ -100,7 +101,7 @@ fn a_flipped_bit_is_found_at_its_batch_and_the_batches_after_are_checked_too() {
 #[test]
 fn an_overwritten_base_offset_is_one_finding_for_any_value() {
     for at in (0..8).flat_map(|first| (first + 1..8).map(move |second| [first, second])) {
-        for condition in [Condition::Stopped, Condition::Crashed] {
+        for condition in [BrokerCondition::Stopped, BrokerCondition::Crashed] {
             for (segment, batch) in [(FIRST, 3), (FIRST, 24), (SECOND, 5)] {
                 let disk = closed();
                 at.iter().for_each(|at| with_byte(&disk, &format!("{segment}.log"), 161 * batch + at));
@@ -108,7 +109,7 @@ fn an_overwritten_base_offset_is_one_finding_for_any_value() {
                 let place = format!("{segment}.log@{}: ", 161 * batch);
                 let found = (reports.problems, reports.notes);
                 assert!(found.0.len() == 1 && found.0[0].starts_with(&place), "{at:?} {batch}: {found:?}");
-                let recovered = segment == SECOND && condition == Condition::Crashed;
+                let recovered = segment == SECOND && condition == BrokerCondition::Crashed;
                 let start = if recovered { "files that end with .cut" } else { "a startup does not repair it" };
                 assert!(found.0[0].ends_with(start), "{found:?}");
             }
@@ -118,7 +119,9 @@ fn an_overwritten_base_offset_is_one_finding_for_any_value() {
 
 #[test]
 fn a_torn_end_is_a_problem_only_after_a_clean_shutdown() {
-    for (condition, problems) in [(Condition::Stopped, 1), (Condition::Crashed, 0), (Condition::Running, 0)] {
+    for (condition, problems) in
+        [(BrokerCondition::Stopped, 1), (BrokerCondition::Crashed, 0), (BrokerCondition::Running, 0)]
+    {
         let disk = closed();
         let name = format!("{SECOND}.log");
         let mut bytes = file(&disk, &name);
@@ -139,7 +142,7 @@ fn every_wrong_index_entry_is_found_at_its_byte() {
         let disk = closed();
         let name = format!("{FIRST}.{kind}");
         with_byte(&disk, &name, 2 * entry + at);
-        let problems = checked(&disk, Condition::Running).problems;
+        let problems = checked(&disk, BrokerCondition::Running).problems;
         assert!(problems.iter().any(|problem| problem.starts_with(&format!("{name}@"))), "{kind} {at}: {problems:?}");
     }
 }
@@ -156,7 +159,7 @@ fn findings_are_plain_words() {
     ] {
         let disk = closed();
         write_file(&disk, name, bytes);
-        let problems = checked(&disk, Condition::Stopped).problems;
+        let problems = checked(&disk, BrokerCondition::Stopped).problems;
         assert!(problems.iter().any(|problem| problem.contains(expected)), "{expected}: {problems:?}");
     }
 }
@@ -175,7 +178,7 @@ fn missing_files_truncated_files_and_those_of_another_partition_are_found() {
     for (number, damage) in damages.into_iter().enumerate() {
         let disk = closed();
         damage(&disk);
-        assert!(!checked(&disk, Condition::Stopped).problems.is_empty(), "damage {number}");
+        assert!(!checked(&disk, BrokerCondition::Stopped).problems.is_empty(), "damage {number}");
     }
 }
 
@@ -185,7 +188,7 @@ fn nothing_is_changed_by_a_check() {
     with_byte(&disk, &format!("{FIRST}.log"), 500);
     write_file(&disk, &format!("{FIRST}.index"), &[7; 30]);
     let before: Vec<_> = names(&disk).into_iter().map(|name| (file(&disk, &name), name)).collect();
-    checked(&disk, Condition::Crashed);
+    checked(&disk, BrokerCondition::Crashed);
     assert_eq!(before, names(&disk).into_iter().map(|name| (file(&disk, &name), name)).collect::<Vec<_>>());
 }
 
@@ -242,8 +245,8 @@ fn with_transactions() -> SimDisk {
     for (producer_id, committed) in [(7, false), (8, true)] {
         let end = EndTransaction { committed, coordinator_epoch: 1 };
         let (producer_epoch, transaction_version, log_append_time) = (1, 2, false);
-        let marker = Marker { producer_id, producer_epoch, end, transaction_version, log_append_time };
-        log.append_marker(&marker, 0, 2000).unwrap().unwrap();
+        let marker = TxnMarker { producer_id, producer_epoch, end, transaction_version, log_append_time };
+        log.append_marker(&marker, LeaderEpoch(0), 2000).unwrap().unwrap();
     }
     log.close().unwrap();
     disk
@@ -256,7 +259,7 @@ fn wrong_transaction_index_entries_are_found_and_rebuilt() {
     let sound = with_transactions();
     let bytes = file(&sound, TXN_INDEX);
     assert_eq!(bytes.len(), 34);
-    assert!(checked(&sound, Condition::Stopped).problems.is_empty());
+    assert!(checked(&sound, BrokerCondition::Stopped).problems.is_empty());
     assert!(rebuilt(&sound).changed.is_empty());
     // Corrupt version, producer, first offset, last offset and last stable offset; a truncated entry; an extra entry.
     let flipped = [1, 9, 17, 25, 26].map(|at| {
@@ -267,7 +270,7 @@ fn wrong_transaction_index_entries_are_found_and_rebuilt() {
     for damaged in flipped.into_iter().chain([bytes[..33].to_vec(), [&bytes[..], &bytes].concat()]) {
         let disk = with_transactions();
         write_file(&disk, TXN_INDEX, &damaged);
-        let problems = checked(&disk, Condition::Running).problems;
+        let problems = checked(&disk, BrokerCondition::Running).problems;
         assert!(problems.iter().any(|problem| problem.starts_with(TXN_INDEX)), "{damaged:?}: {problems:?}");
         assert_eq!(rebuilt(&disk).changed, [TXN_INDEX], "{damaged:?}");
         assert_eq!(file(&disk, TXN_INDEX), bytes, "{damaged:?}");
@@ -280,7 +283,7 @@ fn an_abort_that_its_index_lacks_is_found_and_entered_again() {
     missing.remove_file(&dir().join(TXN_INDEX)).unwrap();
     write_file(&emptied, TXN_INDEX, &[]);
     for disk in [missing, emptied] {
-        let problems = checked(&disk, Condition::Stopped).problems;
+        let problems = checked(&disk, BrokerCondition::Stopped).problems;
         assert!(
             matches!(&problems[..], [one] if one.starts_with(TXN_INDEX) && one.contains("producer 7")),
             "{problems:?}"
@@ -313,7 +316,7 @@ fn offsets_that_are_missing_between_segments_are_reported() {
     let disk = closed();
     let name = format!("{FIRST}.log");
     write_file(&disk, &name, &file(&disk, &name)[..161 * 24]);
-    let notes = checked(&disk, Condition::Stopped).notes;
+    let notes = checked(&disk, BrokerCondition::Stopped).notes;
     assert!(
         matches!(&notes[..], [one] if one.starts_with(SECOND) && one.contains("48 to 49 before it are lost")),
         "{notes:?}"
@@ -326,7 +329,7 @@ fn a_missing_partition_directory_is_detected_by_its_recovery_point() {
     let (root, shared): (_, Arc<dyn Disk>) = (dir().parent().unwrap().to_owned(), Arc::new(disk.clone()));
     write_file(&disk, root.join("recovery-point-offset-checkpoint").to_str().unwrap(), b"0\n2\ngone 0 7\nempty 0 0\n");
     let mut reports = Reports::default();
-    milena_log::verify_directory(&shared, &root, Condition::Stopped, &mut reports).unwrap();
+    milena_log::verify_directory(&shared, &root, BrokerCondition::Stopped, &mut reports).unwrap();
     let gone: Vec<_> =
         reports.problems.iter().filter(|problem| problem.ends_with("whose directory is missing")).collect();
     assert!(matches!(gone[..], [one] if one.contains("offset 7 for gone-0")), "{:?}", reports.problems);
@@ -338,8 +341,8 @@ fn a_read_that_begins_at_a_batch_with_offsets_beyond_its_segment_is_rejected() {
     with_byte(&disk, &format!("{FIRST}.log"), 4);
     let (log, _) = open(&disk, &small(), true, 0);
     for _ in 0..2 {
-        let read = log.read(0, 1000, i64::MAX, true);
+        let read = log.read(Offset(0), 1000, Offset::MAX, true);
         assert!(matches!(read, Err(milena_log::LogError::Corrupt { position: 0, .. })), "{read:?}");
     }
-    assert!(log.read(30, 1000, i64::MAX, true).unwrap().is_some());
+    assert!(log.read(Offset(30), 1000, Offset::MAX, true).unwrap().is_some());
 }

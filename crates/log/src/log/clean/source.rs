@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use milena_io::File;
 use milena_records::{AnyBatch, Batch, BatchError, Decompressor, any_batches};
+use milena_types::Offset;
 
 use crate::error::{IoContext, LogError, Result};
 
@@ -21,7 +22,7 @@ pub(crate) struct Source {
     pub(crate) end: u64,
     /// The offsets valid for the remaining batches: from after the last checked batch to the next segment's base
     /// offset.
-    pub(crate) offsets: Range<i64>,
+    pub(crate) offsets: Range<Offset>,
 }
 
 impl Source {
@@ -78,7 +79,7 @@ impl Source {
                 Batch::parse(converted)?
             }
         };
-        let (base, last) = (batch.base_offset(), batch.last_offset());
+        let (base, last) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
         let Range { start, end } = self.offsets;
         if base < start || last < base || last >= end {
             let reason =

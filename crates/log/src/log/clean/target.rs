@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use milena_io::{File, OpenMode};
 use milena_records::Batch;
+use milena_types::Offset;
 
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
@@ -28,7 +29,7 @@ struct Output {
 
 impl Output {
     /// Truncates any file left by an earlier cleaning.
-    fn create(files: &PartitionFiles, base_offset: i64, suffix: &str) -> Result<Self> {
+    fn create(files: &PartitionFiles, base_offset: Offset, suffix: &str) -> Result<Self> {
         let path = files.dir.join(segment_name(base_offset, suffix) + CLEANED);
         let file = files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         file.truncate(0).context("truncating", &path)?;
@@ -51,7 +52,7 @@ struct IndexOutput<E> {
 }
 
 impl<E: IndexEntry> IndexOutput<E> {
-    fn create(files: &PartitionFiles, base_offset: i64) -> Result<Self> {
+    fn create(files: &PartitionFiles, base_offset: Offset) -> Result<Self> {
         let output = Output::create(files, base_offset, E::SUFFIX)?;
         Ok(Self { output, pending: Vec::new(), last: None })
     }
@@ -60,7 +61,7 @@ impl<E: IndexEntry> IndexOutput<E> {
         self.output.written + self.pending.len() as u64
     }
 
-    fn push(&mut self, base_offset: i64, entry: E) -> Result<()> {
+    fn push(&mut self, base_offset: Offset, entry: E) -> Result<()> {
         entry.encode(base_offset, &mut self.pending);
         self.last = Some(entry);
         if self.pending.len() >= WRITE_OUT { self.write_out() } else { Ok(()) }
@@ -76,7 +77,7 @@ impl<E: IndexEntry> IndexOutput<E> {
 /// The new segment.
 #[derive(Debug)]
 pub(crate) struct Target {
-    base_offset: i64,
+    base_offset: Offset,
     log: Output,
     offsets: IndexOutput<OffsetEntry>,
     times: IndexOutput<TimeEntry>,
@@ -97,7 +98,7 @@ impl Target {
     /// Creates the files. Call with the log locked, so that `files` is the log's current directory.
     pub(crate) fn create(
         files: &PartitionFiles,
-        base_offset: i64,
+        base_offset: Offset,
         index_interval_bytes: u64,
         index_bytes: u64,
     ) -> Result<Self> {
@@ -118,7 +119,7 @@ impl Target {
 
     /// Accounts for the next batch to be written.
     pub(crate) fn note(&mut self, batch: &Batch<'_>) -> Result<()> {
-        let last_offset = batch.last_offset();
+        let last_offset = Offset(batch.last_offset());
         let size = batch.size() as u64;
         if self.noted + size > MAX_BYTES || last_offset - self.base_offset > i64::from(i32::MAX) {
             let reason = format!("offset {last_offset} in {} bytes is too far for a segment", self.noted + size);
@@ -202,7 +203,7 @@ impl Target {
     }
 
     /// Base offset of the new segment.
-    pub(crate) fn base_offset(&self) -> i64 {
+    pub(crate) fn base_offset(&self) -> Offset {
         self.base_offset
     }
 

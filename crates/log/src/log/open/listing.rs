@@ -1,0 +1,127 @@
+//! Lists a partition's directory, after finishing any interrupted deletion or compaction.
+
+use milena_io::Entry;
+use milena_types::Offset;
+
+use super::Loader;
+use crate::error::{IoContext, Result};
+use crate::names::{
+    CLEANED, DELETED, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, offset_before, segment_offset,
+};
+use crate::segment::Segment;
+
+/// The files found in the directory, with segments in offset order.
+#[derive(Default)]
+pub(super) struct DirContents {
+    pub(super) segments: Vec<Segment>,
+    /// Base offsets of segments with missing index files.
+    pub(super) unindexed: Vec<Offset>,
+    /// Base offsets of segments with a transaction index.
+    pub(super) aborting: Vec<Offset>,
+    pub(super) snapshots: Vec<Offset>,
+}
+
+impl Loader {
+    fn remove(&self, name: &str) -> Result<()> {
+        let path = self.files.dir.join(name);
+        self.files.disk.remove_file(&path).context("removing", &path)
+    }
+
+    fn list(&self) -> Result<Vec<Entry>> {
+        let dir = &self.files.dir;
+        let entries = self.files.disk.list(dir).context("listing", dir)?;
+        Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
+    }
+
+    /// Removes leftovers of an interrupted deletion or compaction, and completes a pending swap. Returns the remaining
+    /// entries.
+    pub(super) fn remove_temporary_files(&self) -> Result<Vec<Entry>> {
+        let entries = self.list()?;
+        let temporary = |entry: &Entry| [DELETED, CLEANED, SWAP].iter().any(|suffix| entry.name.ends_with(suffix));
+        if !entries.iter().any(temporary) {
+            return Ok(entries);
+        }
+        let cleaned = |entry: &Entry| offset_before(&entry.name, CLEANED);
+        let min_cleaned = entries.iter().filter_map(cleaned).min().unwrap_or(Offset::MAX);
+        for entry in &entries {
+            let swap = offset_before(&entry.name, SWAP).is_some_and(|offset| offset >= min_cleaned);
+            let deleted = entry.name.ends_with(DELETED) && !entry.name.ends_with(".checkpoint.deleted");
+            if deleted || entry.name.ends_with(CLEANED) || swap {
+                self.remove(&entry.name)?;
+            }
+        }
+        self.complete_swap()?;
+        self.list()
+    }
+
+    /// Deletes the segments that the `.swap` files replace, then gives those their final names.
+    fn complete_swap(&self) -> Result<()> {
+        let entries = self.list()?;
+        let swapped: Vec<&Entry> = entries.iter().filter(|entry| offset_before(&entry.name, SWAP).is_some()).collect();
+        let (mut min, mut end) = (Offset::MAX, Offset::MIN);
+        for entry in &swapped {
+            if let Some(base) = entry.name.strip_suffix(SWAP).and_then(|name| segment_offset(name, LOG)) {
+                min = min.min(base);
+                end = end.max(self.swap_end(&entry.name, base)?);
+            }
+        }
+        for entry in &entries {
+            if offset_before(&entry.name, "").is_some_and(|offset| min <= offset && offset < end) {
+                self.remove(&entry.name)?;
+            }
+        }
+        for entry in swapped {
+            let from = self.files.dir.join(&entry.name);
+            let to = self.files.dir.join(entry.name.trim_end_matches(SWAP));
+            self.files.disk.rename(&from, &to).context("renaming to", &to)?;
+        }
+        Ok(())
+    }
+
+    /// Offset after the last batch of a `.log.swap` file.
+    fn swap_end(&self, name: &str, base: Offset) -> Result<Offset> {
+        let path = self.files.dir.join(name);
+        let file = self.files.disk.open(&path, milena_io::OpenMode::Read).context("opening", &path)?;
+        let len = file.len().context("checking the size of", &path)?;
+        let mut scan = crate::scan::HeaderScan::new(&*file, 0, len);
+        let mut end = base;
+        while let Ok(Some(header)) = scan.next() {
+            end = header.last_offset + 1;
+        }
+        Ok(end)
+    }
+
+    /// Builds the segments from file names and sizes. Deletes orphaned index files.
+    pub(super) fn load_segments(&self, entries: &[Entry]) -> Result<DirContents> {
+        let mut found = DirContents::default();
+        let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
+        for Entry { name, .. } in entries {
+            if let Some(base) = segment_offset(name, LOG) {
+                let path = self.files.dir.join(name);
+                let size = self
+                    .files
+                    .disk
+                    .metadata(&path)
+                    .context("checking the size of", &path)?
+                    .map_or(0, |found| found.len);
+                found.segments.push(Segment::existing(base, size));
+                let stem = name.trim_end_matches(LOG);
+                if !has(&format!("{stem}{INDEX}")) || !has(&format!("{stem}{TIME_INDEX}")) {
+                    found.unindexed.push(base);
+                }
+                if has(&format!("{stem}{TXN_INDEX}")) {
+                    found.aborting.push(base);
+                }
+            } else if let Some(offset) = segment_offset(name, SNAPSHOT) {
+                found.snapshots.push(offset);
+            } else if let Some(stem) = [INDEX, TIME_INDEX, TXN_INDEX].iter().find_map(|kind| name.strip_suffix(kind))
+                && segment_offset(stem, "").is_some()
+                && !has(&format!("{stem}{LOG}"))
+            {
+                self.remove(name)?;
+            }
+        }
+        found.segments.sort_by_key(|segment| segment.base_offset);
+        Ok(found)
+    }
+}

@@ -1,0 +1,87 @@
+//! Shortens a segment: removes batches from its end, or frees the space reserved after them.
+
+use std::sync::OnceLock;
+
+use milena_types::Offset;
+
+use super::{RESERVE_FROM, Segment};
+use crate::error::{IoContext, Result};
+use crate::index::TimeEntry;
+use crate::names::PartitionFiles;
+use crate::scan::Header;
+
+impl Segment {
+    /// Frees spare space.
+    pub(crate) fn free_spare(&mut self, files: &PartitionFiles) -> Result<()> {
+        if self.spare { self.truncate_to_size(files) } else { Ok(()) }
+    }
+
+    /// Frees space past the end that may have been reserved before a crash.
+    pub(crate) fn free_reserved(&mut self, files: &PartitionFiles) -> Result<()> {
+        if self.size < RESERVE_FROM { Ok(()) } else { self.truncate_to_size(files) }
+    }
+
+    /// Truncates the file to `size`, which also frees reserved space.
+    pub(crate) fn truncate_to_size(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.file(files)?.truncate(self.size).context("truncating", &self.path(files))?;
+        self.spare = false;
+        if let Some(tail) = &mut self.tail {
+            tail.reserved = self.size;
+            tail.length = 0;
+        }
+        Ok(())
+    }
+
+    /// Removes the batch that holds `offset` and all later ones. Returns the base offset of the first one removed.
+    pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: Offset) -> Result<Option<Offset>> {
+        let Some(first) = self.locate(files, offset)? else {
+            // A retry of an interrupted truncation comes here too.
+            self.finish_truncation(files)?;
+            return Ok(None);
+        };
+        let base_offset =
+            self.scan(files, first.position)?.first_offset(&first).context("reading", &self.path(files))?;
+        let first = Header { base_offset, ..first };
+        self.tail = None;
+        let indexes = self.indexes_mut(files)?;
+        indexes.offsets.truncate_to_offset(files, first.base_offset)?;
+        indexes.times.truncate_to_offset(files, first.base_offset)?;
+        self.truncate_aborted(files, first.base_offset)?;
+        self.size = first.position;
+        self.indexes_synced = false;
+        self.finish_truncation(files)?;
+        Ok(Some(first.base_offset))
+    }
+
+    /// Brings the file and the newest timestamp in line with `size`.
+    fn finish_truncation(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.truncate_to_size(files)?;
+        // Fsync, so that a power loss cannot mix truncated data with later appends.
+        self.file(files)?.sync_data().context("syncing", &self.path(files))?;
+        let last = self.indexes(files)?.times.last();
+        self.newest = OnceLock::from(self.newest_after(files, last)?);
+        Ok(())
+    }
+
+    /// The newest timestamp when the time index ends with `last`.
+    fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
+        let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
+        let from = match last {
+            Some(last) => self.locate(files, last.offset)?.map_or(0, |header| header.position),
+            None => 0,
+        };
+        let mut scan = self.scan(files, from)?;
+        while let Some(header) = self.next_header(files, &mut scan)? {
+            if header.max_timestamp > newest.timestamp {
+                newest = TimeEntry { timestamp: header.max_timestamp, offset: header.last_offset };
+            }
+        }
+        Ok(newest)
+    }
+
+    fn truncate_aborted(&mut self, files: &PartitionFiles, offset: Offset) -> Result<()> {
+        let Some(aborted) = &mut self.aborted else { return Ok(()) };
+        aborted.truncate_to_offset(files, offset)?;
+        if aborted.len() == 0 { self.reset_aborted(files) } else { Ok(()) }
+    }
+}
