@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
+use milena_types::{BrokerEpoch, BrokerId};
 
 use crate::partition::{directory_lost, directory_migrating, directory_unassigned};
 
@@ -33,9 +34,9 @@ pub struct VersionRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     /// The node id.
-    pub id: i32,
+    pub id: BrokerId,
     /// Offset of the registration that gave the broker its epoch.
-    pub epoch: i64,
+    pub epoch: BrokerEpoch,
     /// Random id of the broker's process.
     pub incarnation_id: Uuid,
     /// Advertised listeners, in the order of the registration.
@@ -81,7 +82,7 @@ impl Broker {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Controller {
     /// The node id.
-    pub id: i32,
+    pub id: BrokerId,
     /// Random id of the controller's process.
     pub incarnation_id: Uuid,
     /// Whether it was ready for a ZooKeeper migration.
@@ -95,13 +96,13 @@ pub struct Controller {
 /// All registered brokers and controllers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    pub(crate) brokers: BTreeMap<i32, Arc<Broker>>,
-    pub(crate) controllers: BTreeMap<i32, Arc<Controller>>,
+    pub(crate) brokers: BTreeMap<BrokerId, Arc<Broker>>,
+    pub(crate) controllers: BTreeMap<BrokerId, Arc<Controller>>,
 }
 
 impl Cluster {
     /// Looks up a broker, fenced or not.
-    pub fn broker(&self, id: i32) -> Option<&Arc<Broker>> {
+    pub fn broker(&self, id: BrokerId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
     }
 
@@ -111,7 +112,7 @@ impl Cluster {
     }
 
     /// Looks up a controller.
-    pub fn controller(&self, id: i32) -> Option<&Arc<Controller>> {
+    pub fn controller(&self, id: BrokerId) -> Option<&Arc<Controller>> {
         self.controllers.get(&id)
     }
 
@@ -121,7 +122,7 @@ impl Cluster {
     }
 
     /// Whether a broker is registered and neither fenced nor shutting down.
-    pub fn is_active(&self, id: i32) -> bool {
+    pub fn is_active(&self, id: BrokerId) -> bool {
         self.brokers.get(&id).is_some_and(|b| b.is_active())
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use milena_types::BrokerId;
 use rpds::RedBlackTreeMapSync;
 
 /// A config resource type, as Kafka's numeric id.
@@ -52,7 +53,7 @@ impl ConfigResource {
     }
 
     /// One broker.
-    pub fn broker(id: i32) -> Self {
+    pub fn broker(id: BrokerId) -> Self {
         Self { kind: ConfigResourceType::BROKER, name: id.to_string() }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
+use milena_types::BrokerId;
 
 use crate::configs::ConfigResource;
 use crate::quotas::QuotaEntity;
@@ -27,9 +28,9 @@ pub struct Delta {
     /// Feature names whose level was written.
     pub features: BTreeSet<String>,
     /// Brokers registered, changed or unregistered.
-    pub brokers: BTreeSet<i32>,
+    pub brokers: BTreeSet<BrokerId>,
     /// Controllers registered or unregistered.
-    pub controllers: BTreeSet<i32>,
+    pub controllers: BTreeSet<BrokerId>,
     /// Topics and partitions.
     pub topics: TopicsDelta,
     /// Resources whose configuration changed, those of deleted topics included.

@@ -1,6 +1,7 @@
 //! Why a record cannot be applied to an image.
 
 use milena_protocol::Uuid;
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::version::MetadataVersionError;
 
@@ -12,7 +13,7 @@ pub enum ReplayError {
     #[error("cannot decode the metadata record at offset {offset}: {reason}")]
     Decode {
         /// Offset of the record in the metadata log, or its index in a snapshot.
-        offset: i64,
+        offset: Offset,
         /// The decoder's error message.
         reason: String,
     },
@@ -20,23 +21,23 @@ pub enum ReplayError {
     #[error("the record names broker {id}, which is not registered")]
     UnknownBroker {
         /// The broker's id.
-        id: i32,
+        id: BrokerId,
     },
     /// A change or removal has a broker epoch that differs from the registered one.
     #[error("the record names epoch {found} of broker {id}, which is registered with epoch {expected}")]
     BrokerEpoch {
         /// The broker's id.
-        id: i32,
+        id: BrokerId,
         /// The registered epoch.
-        expected: i64,
+        expected: BrokerEpoch,
         /// The record's epoch.
-        found: i64,
+        found: BrokerEpoch,
     },
     /// A removal names a controller that is not registered.
     #[error("the record names controller {id}, which is not registered")]
     UnknownController {
         /// The controller's id.
-        id: i32,
+        id: BrokerId,
     },
     /// A partition record or a removal names a topic id that does not exist.
     #[error("the record names topic id {id}, which does not exist")]
@@ -99,7 +100,7 @@ pub enum ReplayError {
     #[error("{found} at offset {offset}, but {expected}")]
     Transaction {
         /// Offset of the record.
-        offset: i64,
+        offset: Offset,
         /// The record's name.
         found: &'static str,
         /// The transaction state that conflicts with the record.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use milena_types::{LeaderEpoch, Offset};
+
 use crate::cluster::Cluster;
 use crate::configs::Configs;
 use crate::features::Features;
@@ -12,17 +14,24 @@ use crate::topics::Topics;
 /// The position in the metadata log that an image covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
-    /// Offset of the last record contained, -1 for none.
-    pub last_contained_offset: i64,
+    /// Offset of the last record contained; `None` before the first one.
+    pub last_contained_offset: Option<Offset>,
     /// Leader epoch of that record.
-    pub last_contained_epoch: i32,
+    pub last_contained_epoch: LeaderEpoch,
     /// Timestamp of the batch with that record, milliseconds since 1970; -1 for none.
     pub last_contained_timestamp: i64,
 }
 
+impl Provenance {
+    /// Offset of the first record that is not contained.
+    pub fn end_offset(&self) -> Offset {
+        self.last_contained_offset.map_or(Offset::ZERO, |last| last + 1)
+    }
+}
+
 impl Default for Provenance {
     fn default() -> Self {
-        Self { last_contained_offset: -1, last_contained_epoch: 0, last_contained_timestamp: -1 }
+        Self { last_contained_offset: None, last_contained_epoch: LeaderEpoch(0), last_contained_timestamp: -1 }
     }
 }
 

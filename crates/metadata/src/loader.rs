@@ -2,6 +2,7 @@
 //! discards the transaction's records.
 
 use milena_protocol::MetadataRecord;
+use milena_types::Offset;
 
 use crate::delta::Delta;
 use crate::error::ReplayError;
@@ -49,14 +50,14 @@ impl Loader {
     /// [`ReplayError`]; the loader must not be used further.
     pub fn load<'a, 'r: 'a>(
         &mut self,
-        base_offset: i64,
+        base_offset: Offset,
         records: impl IntoIterator<Item = &'a MetadataRecord<'r>>,
         provenance: Provenance,
     ) -> Result<Vec<Loaded>, ReplayError> {
         let mut published = Vec::new();
         let mut open = self.transaction.is_some();
         let mut builder = self.transaction.take().unwrap_or_else(|| ImageBuilder::new(&self.image));
-        for (offset, record) in (base_offset..).zip(records) {
+        for (offset, record) in (base_offset.0..).map(Offset).zip(records) {
             let wrong = |found, expected| Err(ReplayError::Transaction { offset, found, expected });
             match record {
                 MetadataRecord::BeginTransaction(_) if open => {
@@ -64,7 +65,7 @@ impl Loader {
                 }
                 MetadataRecord::BeginTransaction(_) => {
                     if offset > base_offset {
-                        let before = Provenance { last_contained_offset: offset - 1, ..provenance };
+                        let before = Provenance { last_contained_offset: Some(offset - 1), ..provenance };
                         published.push(self.publish(builder, before)?);
                     }
                     builder = ImageBuilder::new(&self.image);

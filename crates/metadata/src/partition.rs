@@ -2,10 +2,11 @@
 
 use milena_protocol::Uuid;
 use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
+use milena_types::{BrokerId, LeaderEpoch, PartitionEpoch};
 
 use crate::error::ReplayError;
 
-/// The leader id of a leaderless partition.
+/// The leader id of a leaderless partition in records and responses.
 pub const NO_LEADER: i32 = -1;
 /// The leader id in a change record that leaves the leader and leader epoch unchanged.
 pub const NO_LEADER_CHANGE: i32 = -2;
@@ -57,31 +58,31 @@ impl LeaderRecoveryState {
     }
 }
 
-/// One partition of a topic. Replica lists hold broker ids.
+/// One partition of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
     /// Assigned brokers; the first one is the preferred leader.
-    pub replicas: Vec<i32>,
+    pub replicas: Vec<BrokerId>,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
     /// In-sync replicas.
-    pub isr: Vec<i32>,
+    pub isr: Vec<BrokerId>,
     /// Replicas that a reassignment is removing.
-    pub removing_replicas: Vec<i32>,
+    pub removing_replicas: Vec<BrokerId>,
     /// Replicas a reassignment is adding.
-    pub adding_replicas: Vec<i32>,
+    pub adding_replicas: Vec<BrokerId>,
     /// The ELR: replicas outside the ISR that are known to hold all acknowledged records.
-    pub eligible_leader_replicas: Vec<i32>,
+    pub eligible_leader_replicas: Vec<BrokerId>,
     /// The last leaders before both the ISR and the ELR became empty.
-    pub last_known_elr: Vec<i32>,
-    /// Broker id of the leader, or [`NO_LEADER`].
-    pub leader: i32,
+    pub last_known_elr: Vec<BrokerId>,
+    /// The leader, if the partition has one.
+    pub leader: Option<BrokerId>,
     /// Whether the leader has to recover.
     pub leader_recovery_state: LeaderRecoveryState,
     /// Incremented whenever a change record sets a leader, even the same one.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// Incremented on every change.
-    pub partition_epoch: i32,
+    pub partition_epoch: PartitionEpoch,
 }
 
 impl Partition {
@@ -91,30 +92,33 @@ impl Partition {
     /// [`ReplayError::DirectoryCount`], or [`ReplayError::Value`] for an unknown recovery state.
     pub(crate) fn from_record(record: &PartitionRecord<'_>) -> Result<Self, ReplayError> {
         let partition = Self {
-            replicas: record.replicas.to_vec(),
+            replicas: BrokerId::list_from_wire(&record.replicas).to_vec(),
             directories: or_migrating(&record.directories, record.replicas.len()),
-            isr: record.isr.to_vec(),
-            removing_replicas: record.removing_replicas.to_vec(),
-            adding_replicas: record.adding_replicas.to_vec(),
-            eligible_leader_replicas: record.eligible_leader_replicas.as_deref().unwrap_or_default().to_vec(),
-            last_known_elr: record.last_known_elr.as_deref().unwrap_or_default().to_vec(),
-            leader: record.leader,
+            isr: BrokerId::list_from_wire(&record.isr).to_vec(),
+            removing_replicas: BrokerId::list_from_wire(&record.removing_replicas).to_vec(),
+            adding_replicas: BrokerId::list_from_wire(&record.adding_replicas).to_vec(),
+            eligible_leader_replicas: BrokerId::list_from_wire(
+                record.eligible_leader_replicas.as_deref().unwrap_or_default(),
+            )
+            .to_vec(),
+            last_known_elr: BrokerId::list_from_wire(record.last_known_elr.as_deref().unwrap_or_default()).to_vec(),
+            leader: BrokerId::from_wire(record.leader),
             leader_recovery_state: LeaderRecoveryState::parse(record.leader_recovery_state)?,
-            leader_epoch: record.leader_epoch,
-            partition_epoch: record.partition_epoch,
+            leader_epoch: LeaderEpoch(record.leader_epoch),
+            partition_epoch: PartitionEpoch(record.partition_epoch),
         };
         partition.check(record.topic_id, record.partition_id)?;
         Ok(partition)
     }
 
     /// The log directory of a broker's replica, or `None` if the broker is not a replica.
-    pub fn directory_of(&self, broker: i32) -> Option<Uuid> {
+    pub fn directory_of(&self, broker: BrokerId) -> Option<Uuid> {
         let at = self.replicas.iter().position(|id| *id == broker)?;
         self.directories.get(at).copied()
     }
 
     /// Returns the directory list with the entry for `broker` replaced by `directory`.
-    pub fn directories_with(&self, broker: i32, directory: Uuid) -> Vec<Uuid> {
+    pub fn directories_with(&self, broker: BrokerId, directory: Uuid) -> Vec<Uuid> {
         let pairs = self.replicas.iter().zip(&self.directories);
         pairs.map(|(id, before)| if *id == broker { directory } else { *before }).collect()
     }
@@ -122,9 +126,9 @@ impl Partition {
     /// Applies a change record. Absent lists are unchanged. Increments the partition epoch, and also the leader epoch
     /// if the record sets a leader.
     pub(crate) fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
-        fn set(list: &mut Vec<i32>, new: Option<&[i32]>) {
+        fn set(list: &mut Vec<BrokerId>, new: Option<&[i32]>) {
             if let Some(new) = new {
-                new.clone_into(list);
+                BrokerId::list_from_wire(new).clone_into(list);
             }
         }
         set(&mut self.replicas, change.replicas.as_deref());
@@ -137,13 +141,13 @@ impl Partition {
             self.directories = or_migrating(directories, self.replicas.len());
         }
         if change.leader != NO_LEADER_CHANGE {
-            self.leader = change.leader;
-            self.leader_epoch = self.leader_epoch.wrapping_add(1);
+            self.leader = BrokerId::from_wire(change.leader);
+            self.leader_epoch = self.leader_epoch.next();
         }
         if change.leader_recovery_state != -1 {
             self.leader_recovery_state = LeaderRecoveryState::parse(change.leader_recovery_state)?;
         }
-        self.partition_epoch = self.partition_epoch.wrapping_add(1);
+        self.partition_epoch = self.partition_epoch.next();
         self.check(change.topic_id, change.partition_id)
     }
 
@@ -154,7 +158,7 @@ impl Partition {
         }
         self.eligible_leader_replicas.clear();
         self.last_known_elr.clear();
-        self.partition_epoch = self.partition_epoch.wrapping_add(1);
+        self.partition_epoch = self.partition_epoch.next();
         true
     }
 
@@ -164,12 +168,6 @@ impl Partition {
         }
         let (replicas, directories) = (self.replicas.len(), self.directories.len());
         Err(ReplayError::DirectoryCount { topic_id, partition, replicas, directories })
-    }
-
-    /// The log directory of a broker's replica, or `None` if the broker is not a replica.
-    pub fn directory(&self, broker_id: i32) -> Option<Uuid> {
-        let index = self.replicas.iter().position(|r| *r == broker_id)?;
-        self.directories.get(index).copied()
     }
 }
 

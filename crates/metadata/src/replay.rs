@@ -9,6 +9,7 @@ use milena_protocol::messages::{
     RemoveTopicRecord, TopicRecord, UnregisterBrokerRecord, UserScramCredentialRecord,
 };
 use milena_protocol::{MetadataRecord, Uuid};
+use milena_types::{BrokerEpoch, BrokerId};
 
 use crate::cluster::{Broker, Controller, Endpoint, VersionRange};
 use crate::configs::{ConfigResource, ConfigResourceType};
@@ -68,11 +69,15 @@ impl ImageBuilder {
         match record {
             MetadataRecord::RegisterBroker(r) => self.register_broker(r),
             MetadataRecord::UnregisterBroker(r) => self.unregister_broker(r)?,
-            MetadataRecord::FenceBroker(r) => self.change_broker(r.id, r.epoch, |b| b.fenced = true)?,
-            MetadataRecord::UnfenceBroker(r) => self.change_broker(r.id, r.epoch, |b| b.fenced = false)?,
+            MetadataRecord::FenceBroker(r) => {
+                self.change_broker(BrokerId(r.id), BrokerEpoch(r.epoch), |b| b.fenced = true)?
+            }
+            MetadataRecord::UnfenceBroker(r) => {
+                self.change_broker(BrokerId(r.id), BrokerEpoch(r.epoch), |b| b.fenced = false)?
+            }
             MetadataRecord::BrokerRegistrationChange(r) => self.change_registration(r)?,
             MetadataRecord::RegisterController(r) => self.register_controller(r),
-            MetadataRecord::UnregisterController(r) => self.unregister_controller(r.controller_id)?,
+            MetadataRecord::UnregisterController(r) => self.unregister_controller(BrokerId(r.controller_id))?,
             MetadataRecord::Topic(r) => self.create_topic(r),
             MetadataRecord::Partition(r) => self.set_partition(r)?,
             MetadataRecord::PartitionChange(r) => self.change_partition(r)?,
@@ -131,8 +136,8 @@ impl ImageBuilder {
         let features =
             r.features.iter().map(|f| (f.name.to_string(), range(f.min_supported_version, f.max_supported_version)));
         let broker = Broker {
-            id: r.broker_id,
-            epoch: r.broker_epoch,
+            id: BrokerId(r.broker_id),
+            epoch: BrokerEpoch(r.broker_epoch),
             incarnation_id: r.incarnation_id,
             listeners: listeners.collect(),
             features: features.collect(),
@@ -144,12 +149,12 @@ impl ImageBuilder {
             cordoned_directories: r.cordoned_log_dirs.as_deref().map(<[Uuid]>::to_vec),
         };
         Arc::make_mut(&mut self.image.cluster).brokers.insert(broker.id, Arc::new(broker));
-        self.delta.brokers.insert(r.broker_id);
+        self.delta.brokers.insert(BrokerId(r.broker_id));
     }
 
     fn unregister_broker(&mut self, r: &UnregisterBrokerRecord) -> Result<(), ReplayError> {
-        self.change_broker(r.broker_id, r.broker_epoch, |_| {})?;
-        Arc::make_mut(&mut self.image.cluster).brokers.remove(&r.broker_id);
+        self.change_broker(BrokerId(r.broker_id), BrokerEpoch(r.broker_epoch), |_| {})?;
+        Arc::make_mut(&mut self.image.cluster).brokers.remove(&BrokerId(r.broker_id));
         Ok(())
     }
 
@@ -161,7 +166,7 @@ impl ImageBuilder {
         if !(0..=1).contains(&r.in_controlled_shutdown) {
             return bad("inControlledShutdown", r.in_controlled_shutdown);
         }
-        self.change_broker(r.broker_id, r.broker_epoch, |broker| {
+        self.change_broker(BrokerId(r.broker_id), BrokerEpoch(r.broker_epoch), |broker| {
             match r.fenced {
                 1 => broker.fenced = true,
                 -1 => broker.fenced = false,
@@ -180,7 +185,12 @@ impl ImageBuilder {
         })
     }
 
-    fn change_broker(&mut self, id: i32, epoch: i64, change: impl FnOnce(&mut Broker)) -> Result<(), ReplayError> {
+    fn change_broker(
+        &mut self,
+        id: BrokerId,
+        epoch: BrokerEpoch,
+        change: impl FnOnce(&mut Broker),
+    ) -> Result<(), ReplayError> {
         let cluster = Arc::make_mut(&mut self.image.cluster);
         let broker = cluster.brokers.get_mut(&id).ok_or(ReplayError::UnknownBroker { id })?;
         if broker.epoch != epoch {
@@ -196,17 +206,17 @@ impl ImageBuilder {
         let features =
             r.features.iter().map(|f| (f.name.to_string(), range(f.min_supported_version, f.max_supported_version)));
         let controller = Controller {
-            id: r.controller_id,
+            id: BrokerId(r.controller_id),
             incarnation_id: r.incarnation_id,
             zk_migration_ready: r.zk_migration_ready,
             listeners: r.end_points.iter().map(|e| endpoint(&e.name, &e.host, e.port, e.security_protocol)).collect(),
             features: features.collect(),
         };
         Arc::make_mut(&mut self.image.cluster).controllers.insert(controller.id, Arc::new(controller));
-        self.delta.controllers.insert(r.controller_id);
+        self.delta.controllers.insert(BrokerId(r.controller_id));
     }
 
-    fn unregister_controller(&mut self, id: i32) -> Result<(), ReplayError> {
+    fn unregister_controller(&mut self, id: BrokerId) -> Result<(), ReplayError> {
         let removed = Arc::make_mut(&mut self.image.cluster).controllers.remove(&id);
         removed.ok_or(ReplayError::UnknownController { id })?;
         self.delta.controllers.insert(id);

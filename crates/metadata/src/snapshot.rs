@@ -6,6 +6,7 @@ use milena_protocol::messages::{
     UserScramCredentialRecord, client_quota_record, register_broker_record, register_controller_record,
 };
 use milena_protocol::{MetadataRecord, Uuid};
+use milena_types::BrokerId;
 use std::borrow::Cow;
 
 use crate::cluster::{Broker, Controller};
@@ -161,10 +162,10 @@ fn broker_record(broker: &Broker, version: MetadataVersion) -> VersionedRecord<'
     let directories: &[Uuid] = if version.supports_directories() { &broker.directories } else { &[] };
     let cordoned = broker.cordoned_directories.as_deref().filter(|_| version.supports_cordoned_directories());
     let record = RegisterBrokerRecord {
-        broker_id: broker.id,
+        broker_id: broker.id.0,
         is_migrating_zk_broker: broker.is_migrating_zk_broker && record_version >= 2,
         incarnation_id: broker.incarnation_id,
-        broker_epoch: broker.epoch,
+        broker_epoch: broker.epoch.0,
         end_points: end_points.collect(),
         features: features.collect(),
         rack: broker.rack.as_deref().map(Cow::Borrowed),
@@ -189,7 +190,7 @@ fn controller_record(controller: &Controller) -> VersionedRecord<'_> {
         max_supported_version: range.max,
     });
     let record = RegisterControllerRecord {
-        controller_id: controller.id,
+        controller_id: controller.id.0,
         incarnation_id: controller.incarnation_id,
         zk_migration_ready: controller.zk_migration_ready,
         end_points: end_points.collect(),
@@ -202,20 +203,20 @@ impl Partition {
     /// Converts the partition to a record, omitting fields that the metadata version does not support.
     pub fn to_record(&self, topic_id: Uuid, partition_id: i32, version: MetadataVersion) -> VersionedRecord<'_> {
         let directories: &[Uuid] = if version.supports_directories() { &self.directories } else { &[] };
-        fn elr(list: &[i32], version: MetadataVersion) -> Option<Cow<'_, [i32]>> {
-            (version.supports_elr() && !list.is_empty()).then_some(Cow::Borrowed(list))
+        fn elr(list: &[BrokerId], version: MetadataVersion) -> Option<Cow<'_, [i32]>> {
+            (version.supports_elr() && !list.is_empty()).then_some(Cow::Borrowed(BrokerId::list_to_wire(list)))
         }
         let record = PartitionRecord {
             partition_id,
             topic_id,
-            replicas: Cow::Borrowed(&*self.replicas),
-            isr: Cow::Borrowed(&*self.isr),
-            removing_replicas: Cow::Borrowed(&*self.removing_replicas),
-            adding_replicas: Cow::Borrowed(&*self.adding_replicas),
-            leader: self.leader,
+            replicas: Cow::Borrowed(BrokerId::list_to_wire(&self.replicas)),
+            isr: Cow::Borrowed(BrokerId::list_to_wire(&self.isr)),
+            removing_replicas: Cow::Borrowed(BrokerId::list_to_wire(&self.removing_replicas)),
+            adding_replicas: Cow::Borrowed(BrokerId::list_to_wire(&self.adding_replicas)),
+            leader: BrokerId::to_wire(self.leader),
             leader_recovery_state: self.leader_recovery_state.value(),
-            leader_epoch: self.leader_epoch,
-            partition_epoch: self.partition_epoch,
+            leader_epoch: self.leader_epoch.0,
+            partition_epoch: self.partition_epoch.0,
             directories: Cow::Borrowed(directories),
             eligible_leader_replicas: elr(&self.eligible_leader_replicas, version),
             last_known_elr: elr(&self.last_known_elr, version),

@@ -11,6 +11,7 @@ use milena_metadata::{
 };
 use milena_protocol::messages::*;
 use milena_protocol::{MetadataRecord, Uuid, Writer};
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
 fn id(n: u8) -> Uuid {
     Uuid::from_bytes([n; 16])
@@ -143,7 +144,7 @@ fn after(records: &[MetadataRecord<'_>]) -> Image {
     apply(&Image::default(), records).0
 }
 
-fn refused(image: &Image, record: MetadataRecord<'_>) -> ReplayError {
+fn replay_error(image: &Image, record: MetadataRecord<'_>) -> ReplayError {
     image.apply([&record]).unwrap_err()
 }
 
@@ -242,11 +243,20 @@ fn every_change_bumps_the_partition_epoch_and_every_named_leader_the_leader_epoc
         let p = image.topics().get("t").unwrap().partition(0).unwrap().clone();
         (p.leader, p.leader_epoch, p.partition_epoch)
     };
-    assert_eq!(epochs(change(1, 0)), (1, 0, 1));
-    assert_eq!(epochs(PartitionChangeRecord { isr: Some(vec![1].into()), ..change(1, 0) }), (1, 0, 1));
-    assert_eq!(epochs(PartitionChangeRecord { leader: 2, ..change(1, 0) }), (2, 1, 1));
-    assert_eq!(epochs(PartitionChangeRecord { leader: 1, ..change(1, 0) }), (1, 1, 1));
-    assert_eq!(epochs(PartitionChangeRecord { leader: -1, ..change(1, 0) }), (-1, 1, 1));
+    assert_eq!(epochs(change(1, 0)), (Some(BrokerId(1)), LeaderEpoch(0), PartitionEpoch(1)));
+    assert_eq!(
+        epochs(PartitionChangeRecord { isr: Some(vec![1].into()), ..change(1, 0) }),
+        (Some(BrokerId(1)), LeaderEpoch(0), PartitionEpoch(1))
+    );
+    assert_eq!(
+        epochs(PartitionChangeRecord { leader: 2, ..change(1, 0) }),
+        (Some(BrokerId(2)), LeaderEpoch(1), PartitionEpoch(1))
+    );
+    assert_eq!(
+        epochs(PartitionChangeRecord { leader: 1, ..change(1, 0) }),
+        (Some(BrokerId(1)), LeaderEpoch(1), PartitionEpoch(1))
+    );
+    assert_eq!(epochs(PartitionChangeRecord { leader: -1, ..change(1, 0) }), (None, LeaderEpoch(1), PartitionEpoch(1)));
 }
 
 #[test]
@@ -262,14 +272,20 @@ fn a_change_replaces_only_the_lists_it_names() {
     };
     let (image, delta) = apply(&image, &[record.into()]);
     let p = image.topics().get_by_id(id(1)).unwrap().partition(0).unwrap();
-    assert_eq!((&p.replicas[..], &p.isr[..], &p.eligible_leader_replicas[..]), (&[1, 2][..], &[][..], &[1][..]));
-    assert_eq!((p.leader_recovery_state, p.directory(2)), (LeaderRecoveryState::Recovering, Some(id(102))));
+    assert_eq!(
+        [&p.replicas, &p.isr, &p.eligible_leader_replicas].map(|ids| BrokerId::list_to_wire(ids)),
+        [&[1, 2][..], &[], &[1]]
+    );
+    assert_eq!(
+        (p.leader_recovery_state, p.directory_of(BrokerId(2))),
+        (LeaderRecoveryState::Recovering, Some(id(102)))
+    );
     assert_eq!(delta.topics.changed, BTreeMap::from([(id(1), [0].into())]));
     assert!(delta.topics.created.is_empty());
     let (image, delta) = apply(&image, &[ClearElrRecord { topic_name: "".into() }.into()]);
     let p = image.topics().get("t").unwrap().partition(0).unwrap();
     assert!(p.eligible_leader_replicas.is_empty() && p.last_known_elr.is_empty());
-    assert_eq!((p.partition_epoch, delta.topics.changed.len()), (2, 1));
+    assert_eq!((p.partition_epoch, delta.topics.changed.len()), (PartitionEpoch(2), 1));
     let (_, delta) = apply(&image, &[ClearElrRecord { topic_name: "t".into() }.into()]);
     assert!(delta.is_empty(), "there was nothing left to clear");
 }
@@ -314,16 +330,16 @@ fn partitions_may_come_in_any_order_but_without_a_gap() {
 #[test]
 fn brokers_are_fenced_unfenced_changed_and_unregistered() {
     let image = after(&[feature("metadata.version", 33), register(5)]);
-    let broker = |image: &Image| image.cluster().broker(1).unwrap().clone();
+    let broker = |image: &Image| image.cluster().broker(BrokerId(1)).unwrap().clone();
     assert!(broker(&image).fenced);
     assert_eq!(broker(&image).directories, [id(101), id(102)], "sorted");
     let (image, delta) =
         apply(&image, &[BrokerRegistrationChangeRecord { fenced: -1, ..registration_change(5) }.into()]);
-    assert!(!broker(&image).fenced && image.cluster().is_active(1));
-    assert_eq!(delta.brokers, [1].into());
+    assert!(!broker(&image).fenced && image.cluster().is_active(BrokerId(1)));
+    assert_eq!(delta.brokers, [BrokerId(1)].into());
     let stopping = BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..registration_change(5) };
     let (image, _) = apply(&image, &[stopping.into()]);
-    assert!(!image.cluster().is_active(1));
+    assert!(!image.cluster().is_active(BrokerId(1)));
     let (image, _) = apply(&image, &[FenceBrokerRecord { id: 1, epoch: 5 }.into()]);
     assert!(broker(&image).fenced);
     let (image, _) = apply(&image, &[UnfenceBrokerRecord { id: 1, epoch: 5 }.into()]);
@@ -332,7 +348,7 @@ fn brokers_are_fenced_unfenced_changed_and_unregistered() {
     let (image, _) = apply(&image, &[dirs.into()]);
     assert_eq!(broker(&image).directories, [id(9)]);
     let (image, _) = apply(&image, &[UnregisterBrokerRecord { broker_id: 1, broker_epoch: 5 }.into()]);
-    assert!(image.cluster().broker(1).is_none());
+    assert!(image.cluster().broker(BrokerId(1)).is_none());
 }
 
 #[test]
@@ -366,35 +382,38 @@ fn entries_can_be_removed() {
 fn records_that_contradict_the_image_are_rejected() {
     let image = full();
     assert_eq!(
-        refused(&image, registration_change(4).into()),
-        ReplayError::BrokerEpoch { id: 1, expected: 5, found: 4 }
+        replay_error(&image, registration_change(4).into()),
+        ReplayError::BrokerEpoch { id: BrokerId(1), expected: BrokerEpoch(5), found: BrokerEpoch(4) }
     );
     let unknown = UnregisterBrokerRecord { broker_id: 2, broker_epoch: 5 };
-    assert_eq!(refused(&image, unknown.into()), ReplayError::UnknownBroker { id: 2 });
-    assert_eq!(refused(&image, partition(9, 0)), ReplayError::UnknownTopicId { id: id(9) });
+    assert_eq!(replay_error(&image, unknown.into()), ReplayError::UnknownBroker { id: BrokerId(2) });
+    assert_eq!(replay_error(&image, partition(9, 0)), ReplayError::UnknownTopicId { id: id(9) });
     let unknown = ReplayError::UnknownPartition { topic_id: id(1), partition: 7 };
-    assert_eq!(refused(&image, change(1, 7).into()), unknown);
-    assert!(matches!(refused(&image, change(1, -1).into()), ReplayError::UnknownPartition { .. }));
+    assert_eq!(replay_error(&image, change(1, 7).into()), unknown);
+    assert!(matches!(replay_error(&image, change(1, -1).into()), ReplayError::UnknownPartition { .. }));
     assert_eq!(
-        refused(&image, RemoveTopicRecord { topic_id: id(9) }.into()),
+        replay_error(&image, RemoveTopicRecord { topic_id: id(9) }.into()),
         ReplayError::UnknownTopicId { id: id(9) }
     );
     let clear = ClearElrRecord { topic_name: "zz".into() };
-    assert_eq!(refused(&image, clear.into()), ReplayError::UnknownTopic { name: "zz".to_owned() });
-    assert!(matches!(refused(&image, feature("metadata.version", 35)), ReplayError::MetadataVersion(_)));
+    assert_eq!(replay_error(&image, clear.into()), ReplayError::UnknownTopic { name: "zz".to_owned() });
+    assert!(matches!(replay_error(&image, feature("metadata.version", 35)), ReplayError::MetadataVersion(_)));
     assert!(matches!(
-        refused(&image, RemoveAccessControlEntryRecord { id: id(1) }.into()),
+        replay_error(&image, RemoveAccessControlEntryRecord { id: id(1) }.into()),
         ReplayError::UnknownAcl { .. }
     ));
     let controller = UnregisterControllerRecord { controller_id: 3 };
-    assert_eq!(refused(&image, controller.into()), ReplayError::UnknownController { id: 3 });
+    assert_eq!(replay_error(&image, controller.into()), ReplayError::UnknownController { id: BrokerId(3) });
     let recovery = PartitionChangeRecord { leader_recovery_state: 7, ..change(1, 0) };
-    assert!(matches!(refused(&image, recovery.into()), ReplayError::Value { field: "leaderRecoveryState", value: 7 }));
+    assert!(matches!(
+        replay_error(&image, recovery.into()),
+        ReplayError::Value { field: "leaderRecoveryState", value: 7 }
+    ));
     let fenced = BrokerRegistrationChangeRecord { fenced: 3, ..registration_change(5) };
-    assert!(matches!(refused(&image, fenced.into()), ReplayError::Value { field: "fenced", value: 3 }));
+    assert!(matches!(replay_error(&image, fenced.into()), ReplayError::Value { field: "fenced", value: 3 }));
     let directories = PartitionChangeRecord { directories: Some(vec![id(1)].into()), ..change(1, 0) };
     assert!(matches!(
-        refused(&image, directories.into()),
+        replay_error(&image, directories.into()),
         ReplayError::DirectoryCount { replicas: 2, directories: 1, .. }
     ));
 }

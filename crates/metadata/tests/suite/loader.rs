@@ -5,6 +5,7 @@ use milena_protocol::messages::{
     AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, ProducerIdsRecord, TopicRecord,
 };
 use milena_protocol::{MetadataRecord, Uuid};
+use milena_types::{LeaderEpoch, Offset};
 
 fn topic(name: &'static str) -> MetadataRecord<'static> {
     let mut bytes = [7; 16];
@@ -42,10 +43,16 @@ impl Log {
     fn batch(&mut self, records: &[MetadataRecord<'_>]) -> Result<Vec<(usize, i64)>, ReplayError> {
         let base = self.offset;
         self.offset += records.len() as i64;
-        let provenance =
-            Provenance { last_contained_offset: self.offset - 1, last_contained_epoch: 1, last_contained_timestamp: 5 };
-        let loaded = self.loader.load(base, records, provenance)?;
-        Ok(loaded.iter().map(|l| (l.image.topics().len(), l.image.provenance().last_contained_offset)).collect())
+        let provenance = Provenance {
+            last_contained_offset: Some(Offset(self.offset - 1)),
+            last_contained_epoch: LeaderEpoch(1),
+            last_contained_timestamp: 5,
+        };
+        let loaded = self.loader.load(Offset(base), records, provenance)?;
+        Ok(loaded
+            .iter()
+            .map(|l| (l.image.topics().len(), Offset::to_wire(l.image.provenance().last_contained_offset)))
+            .collect())
     }
 }
 
