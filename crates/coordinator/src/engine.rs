@@ -4,6 +4,7 @@ mod outbox;
 
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
 use milena_records::Compression;
+use milena_types::Offset;
 
 pub(crate) use outbox::{Outbox, Then, Write};
 
@@ -41,7 +42,7 @@ pub struct Input<'i, S> {
 #[derive(Debug, Clone, Copy)]
 pub struct Replayed<'r> {
     /// The record's offset.
-    pub offset: i64,
+    pub offset: Offset,
     /// The producer id, if the record is part of a transaction.
     pub producer_id: Option<i64>,
     /// The record type: the first two bytes of the key.

@@ -261,8 +261,8 @@ impl Engine for Groups {
             Request::CommitInTransaction { request, version, producer } => {
                 self.commit(ticket, &request, Origin::Transaction { producer, version }, cx);
             }
-            Request::Fetch { group, require_stable, most_bytes } => {
-                self.fetch(ticket, &group, require_stable, most_bytes, cx);
+            Request::Fetch { group, require_stable, max_bytes } => {
+                self.fetch(ticket, &group, require_stable, max_bytes, cx);
             }
             Request::DeleteOffsets(request) => self.delete_offsets(ticket, &request, cx),
             Request::List(filter) => self.list(ticket, &filter, cx),
@@ -293,7 +293,7 @@ impl Engine for Groups {
                 cx.reply(ticket, Reply::Commit(response.or_failed(outcome)));
             }
             (After::Deleted(ticket, reply), outcome) => cx.reply(ticket, reply.or_failed(outcome)),
-            (After::PendingHeartbeat(beat), outcome) => self.complete_heartbeat(beat, outcome, cx),
+            (After::PendingHeartbeat(pending), outcome) => self.complete_heartbeat(pending, outcome, cx),
             (After::Joined(joined), outcome) => self.classic_joined(joined, outcome, cx),
             (After::Downgraded(downgraded, after), outcome) => {
                 if outcome.is_ok() {

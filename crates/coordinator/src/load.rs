@@ -1,6 +1,7 @@
 //! Builds an engine's state from its partition's log.
 
 use milena_records::{Batch, Decompressor};
+use milena_types::Offset;
 
 use crate::engine::{Engine, Input};
 use crate::replay::{LoadError, replay_batch};
@@ -9,14 +10,14 @@ use crate::runtime::Runtime;
 /// Replays a partition's log into an engine, from start to end.
 pub struct Loader<E> {
     engine: E,
-    end_offset: i64,
+    end_offset: Offset,
     decompressor: Decompressor,
 }
 
 impl<E: Engine> Loader<E> {
     /// Starts with an empty engine. No batch may decompress to more than `max_decompressed_bytes`.
     pub fn new(engine: E, max_decompressed_bytes: usize) -> Self {
-        Self { engine, end_offset: 0, decompressor: Decompressor::new(max_decompressed_bytes) }
+        Self { engine, end_offset: Offset::ZERO, decompressor: Decompressor::new(max_decompressed_bytes) }
     }
 
     /// Read access to the engine.
@@ -30,7 +31,7 @@ impl<E: Engine> Loader<E> {
     /// [`LoadError`]; the partition can't be served then.
     pub fn replay(&mut self, batch: &Batch<'_>) -> Result<(), LoadError> {
         replay_batch(&mut self.engine, batch, &mut self.decompressor)?;
-        self.end_offset = batch.next_offset();
+        self.end_offset = Offset(batch.next_offset());
         Ok(())
     }
 

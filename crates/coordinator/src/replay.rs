@@ -2,6 +2,7 @@
 
 use milena_protocol::DecodeError;
 use milena_records::{Batch, ControlType, Decompressor, RecordError};
+use milena_types::Offset;
 
 use crate::engine::{Engine, Replayed};
 
@@ -12,7 +13,7 @@ pub enum LoadError {
     #[error("the batch at offset {offset}: {error}")]
     Records {
         /// The batch's first offset.
-        offset: i64,
+        offset: Offset,
         /// The cause.
         error: RecordError,
     },
@@ -20,7 +21,7 @@ pub enum LoadError {
     #[error("the record at offset {offset}: {error}")]
     Record {
         /// The record's offset.
-        offset: i64,
+        offset: Offset,
         /// The cause.
         error: DecodeError,
     },
@@ -32,7 +33,7 @@ pub(crate) fn replay_batch<E: Engine>(
     batch: &Batch<'_>,
     decompressor: &mut Decompressor,
 ) -> Result<(), LoadError> {
-    let unreadable = |error| LoadError::Records { offset: batch.base_offset(), error };
+    let unreadable = |error| LoadError::Records { offset: Offset(batch.base_offset()), error };
     let producer_id = batch.is_transactional().then(|| batch.producer_id());
     for record in batch.records(decompressor).map_err(unreadable)? {
         let record = record.map_err(unreadable)?;
@@ -46,7 +47,7 @@ pub(crate) fn replay_batch<E: Engine>(
             continue;
         }
         let Some((kind, key)) = key.split_first_chunk() else { continue };
-        let (offset, kind) = (record.offset(batch), i16::from_be_bytes(*kind));
+        let (offset, kind) = (Offset(record.offset(batch)), i16::from_be_bytes(*kind));
         engine
             .replay(&Replayed { offset, producer_id, kind, key, value: record.value })
             .map_err(|error| LoadError::Record { offset, error })?;

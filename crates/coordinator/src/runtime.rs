@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use milena_protocol::ErrorCode;
 use milena_records::{Batch, Decompressor};
+use milena_types::Offset;
 
 use crate::engine::{Cx, Engine, Input, Outbox, Then, Ticket, Write};
 use crate::replay::replay_batch;
@@ -18,17 +19,17 @@ pub struct Runtime<E: Engine> {
     timers: Timers<E::Timer>,
     outbox: Outbox<E>,
     /// Actions of appended writes, each with the high watermark it waits for.
-    uncommitted: VecDeque<(i64, Then<E>)>,
+    uncommitted: VecDeque<(Offset, Then<E>)>,
     /// Offset after the last record that was written.
-    end_offset: i64,
-    high_watermark: i64,
+    end_offset: Offset,
+    high_watermark: Offset,
     decompressor: Decompressor,
 }
 
 impl<E: Engine> Runtime<E> {
     pub(crate) fn new(
         engine: E,
-        end_offset: i64,
+        end_offset: Offset,
         decompressor: Decompressor,
         input: &mut Input<'_, E::Settings>,
     ) -> Self {
@@ -44,7 +45,7 @@ impl<E: Engine> Runtime<E> {
             },
             uncommitted: VecDeque::new(),
             end_offset,
-            high_watermark: 0,
+            high_watermark: Offset::ZERO,
             decompressor,
         };
         runtime.event(input, Engine::loaded);
@@ -57,7 +58,7 @@ impl<E: Engine> Runtime<E> {
     }
 
     /// Offset after the last record that was written.
-    pub fn end_offset(&self) -> i64 {
+    pub fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
@@ -103,9 +104,9 @@ impl<E: Engine> Runtime<E> {
 
     fn apply(&mut self, write: &Write<E>) {
         let batch = Batch::parse(&write.batch).expect("a batch that was built and appended");
-        let (base_offset, end_offset) = (batch.base_offset(), self.end_offset);
+        let (base_offset, end_offset) = (Offset(batch.base_offset()), self.end_offset);
         assert!(base_offset >= end_offset, "a write at offset {base_offset} is below the replayed offset {end_offset}");
-        self.end_offset = batch.next_offset();
+        self.end_offset = Offset(batch.next_offset());
         if write.replay {
             let replayed = replay_batch(&mut self.engine, &batch, &mut self.decompressor);
             assert!(replayed.is_ok(), "an engine can't replay what it wrote: {:?}", replayed.err());
@@ -113,14 +114,14 @@ impl<E: Engine> Runtime<E> {
     }
 
     /// Advances the high watermark and completes the writes below it.
-    pub fn committed(&mut self, input: &mut Input<'_, E::Settings>, high_watermark: i64) {
+    pub fn committed(&mut self, input: &mut Input<'_, E::Settings>, high_watermark: Offset) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         self.settle(input);
     }
 
     /// Applies a transaction marker that was appended outside this runtime. `end_offset` is the offset after the
     /// marker.
-    pub fn transaction_ended(&mut self, producer_id: i64, committed: bool, end_offset: i64) {
+    pub fn transaction_ended(&mut self, producer_id: i64, committed: bool, end_offset: Offset) {
         self.engine.replay_end_of_transaction(producer_id, committed);
         self.end_offset = self.end_offset.max(end_offset);
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_protocol::ErrorCode;
 use milena_records::{Batch, BatchMut, Compression};
+use milena_types::Offset;
 
 use crate::engine::{Engine, Input, Now, Ticket};
 use crate::load::Loader;
@@ -31,15 +32,15 @@ impl TestLog {
         }
     }
 
-    pub(crate) fn end_offset(&self) -> i64 {
-        self.batches.last().map_or(0, |batch| Batch::parse(batch).unwrap().next_offset())
+    pub(crate) fn end_offset(&self) -> Offset {
+        self.batches.last().map_or(Offset(0), |batch| Offset(Batch::parse(batch).unwrap().next_offset()))
     }
 
     fn append(&mut self, batch: &mut [u8]) -> Result<(), ErrorCode> {
         if let Some(error) = self.failure {
             return Err(error);
         }
-        BatchMut::parse(batch).unwrap().set_base_offset(self.end_offset());
+        BatchMut::parse(batch).unwrap().set_base_offset(self.end_offset().0);
         self.batches.push(batch.to_vec());
         Ok(())
     }

@@ -133,7 +133,7 @@ pub enum Request<'r> {
         /// Return UNSTABLE_OFFSET_COMMIT for offsets that are pending in an open transaction.
         require_stable: bool,
         /// Memory limit for the response, bytes. A larger one is rejected with INVALID_REQUEST.
-        most_bytes: usize,
+        max_bytes: usize,
     },
     /// OffsetDelete. All topics exist.
     DeleteOffsets(OffsetDeleteRequest<'r>),

@@ -66,7 +66,7 @@ impl Groups {
         ticket: Ticket,
         group: &OffsetFetchRequestGroup<'_>,
         require_stable: bool,
-        most_bytes: usize,
+        max_bytes: usize,
         cx: &mut GroupCx<'_, '_>,
     ) {
         let id = &*group.group_id;
@@ -76,7 +76,7 @@ impl Groups {
         if let Some(Err(error)) = checked {
             return cx.reply(ticket, Reply::Fetch(FetchedGroup { error, topics: Vec::new() }));
         }
-        match self.fetched(group, require_stable, most_bytes, &*cx.settings().metadata) {
+        match self.fetched(group, require_stable, max_bytes, &*cx.settings().metadata) {
             Some(topics) => {
                 cx.reply_when_committed(ticket, Reply::Fetch(FetchedGroup { error: ErrorCode::NONE, topics }));
             }
@@ -87,17 +87,17 @@ impl Groups {
         }
     }
 
-    /// Returns the requested offsets in request order, or `None` if they exceed `most_bytes` (a request can repeat a
+    /// Returns the requested offsets in request order, or `None` if they exceed `max_bytes` (a request can repeat a
     /// partition any number of times). Offsets of deleted topics are hidden even if their tombstones are missing.
     fn fetched(
         &self,
         group: &OffsetFetchRequestGroup<'_>,
         require_stable: bool,
-        most_bytes: usize,
+        max_bytes: usize,
         metadata: &dyn Metadata,
     ) -> Option<Vec<(String, Vec<FetchedOffset>)>> {
         let id = &*group.group_id;
-        let mut left = most_bytes;
+        let mut left = max_bytes;
         let mut fetched = |topic: &str, partition: i32| {
             let found = if require_stable && self.offsets.is_pending(id, topic, partition) {
                 FetchedOffset::none(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT)

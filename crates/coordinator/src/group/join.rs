@@ -55,7 +55,7 @@ impl Groups {
             return;
         }
         if self.consumers.get(&*join.request.group_id).is_some_and(|group| !group.is_empty()) {
-            return self.classic_joins(ticket, join, cx);
+            return self.handle_classic_join(ticket, join, cx);
         }
         if self.others.get(&*join.request.group_id).is_some_and(|group| !group.yields_to_classic()) {
             return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
@@ -222,9 +222,9 @@ impl ClassicGroup {
         }
         self.update(member, protocols, request);
         self.await_join(member, ticket, cx);
-        let how = if unchanged { "as the leader" } else { "with changed metadata" };
+        let reason = if unchanged { "as the leader" } else { "with changed metadata" };
         self.rebalance_with_members(
-            format_args!("member {member} rejoined {how}{}", ClientReason(&request.reason)),
+            format_args!("member {member} rejoined {reason}{}", ClientReason(&request.reason)),
             cx,
         );
     }

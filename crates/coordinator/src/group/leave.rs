@@ -43,7 +43,7 @@ impl Groups {
 
     pub(super) fn leave(&mut self, ticket: Ticket, request: &LeaveGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         if self.consumers.contains_key(&*request.group_id) {
-            return self.classic_leaves(ticket, request, cx);
+            return self.handle_classic_leave(ticket, request, cx);
         }
         let Some(group) = self.group(&request.group_id) else {
             let unknown =

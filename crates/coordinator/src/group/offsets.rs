@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::Uuid;
 use milena_protocol::messages::OffsetCommitValue;
+use milena_types::Offset;
 
 use super::consumer::Metadata;
 
@@ -21,11 +22,11 @@ pub(super) struct CommittedOffset {
     /// The topic id, or zero if unknown.
     pub(super) topic_id: Uuid,
     /// Log offset of the commit record.
-    pub(super) record_offset: i64,
+    pub(super) record_offset: Offset,
 }
 
 impl CommittedOffset {
-    pub(super) fn from_record(value: &OffsetCommitValue<'_>, record_offset: i64) -> Self {
+    pub(super) fn from_record(value: &OffsetCommitValue<'_>, record_offset: Offset) -> Self {
         Self {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_transaction_is_open_in_a_group_as_long_as_it_has_offsets_there() {
-        let committed = CommittedOffset::from_record(&OffsetCommitValue::default(), 7);
+        let committed = CommittedOffset::from_record(&OffsetCommitValue::default(), Offset(7));
         let mut offsets = Offsets::default();
         let open = |offsets: &Offsets| ["g", "h"].map(|group| offsets.has_open_transaction(group));
         offsets.put_pending(1, "g", "t", 0, committed.clone());

@@ -22,7 +22,7 @@ pub struct Assigned {
 impl Groups {
     pub(super) fn sync(&mut self, ticket: Ticket, request: &SyncGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
         if self.consumers.contains_key(&*request.group_id) {
-            return self.classic_syncs(ticket, request, cx);
+            return self.handle_classic_sync(ticket, request, cx);
         }
         if self.others.contains_key(&*request.group_id) {
             return cx.reply(ticket, Reply::Sync(sync_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));

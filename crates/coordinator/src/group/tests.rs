@@ -223,7 +223,7 @@ fn commit(harness: &mut Group, request: OffsetCommitRequest<'_>, version: i16) -
 
 fn fetch_all(harness: &mut Group, require_stable: bool) -> Vec<(String, Vec<FetchedOffset>)> {
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
-    match harness.call(Request::Fetch { group, require_stable, most_bytes: usize::MAX }) {
+    match harness.call(Request::Fetch { group, require_stable, max_bytes: usize::MAX }) {
         Reply::Fetch(fetched) => fetched.topics,
         other => panic!("{other:?}"),
     }
@@ -235,7 +235,7 @@ pub(crate) fn fetch(harness: &mut Group, partition: i32) -> i64 {
     let topics =
         vec![OffsetFetchRequestTopics { name: "t".into(), partition_indexes: partitions.into(), ..Default::default() }];
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(topics), ..Default::default() };
-    match harness.call(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX }) {
+    match harness.call(Request::Fetch { group, require_stable: false, max_bytes: usize::MAX }) {
         Reply::Fetch(fetched) => fetched.topics[0].1[0].offset,
         other => panic!("{other:?}"),
     }

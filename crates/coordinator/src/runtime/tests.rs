@@ -1,5 +1,6 @@
 use milena_protocol::messages::{OffsetCommitKey, OffsetCommitValue};
 use milena_protocol::{DecodeError, ErrorCode};
+use milena_types::Offset;
 
 use super::coordinator_error;
 use crate::engine::{Cx, Engine, Replayed, Ticket};
@@ -68,7 +69,7 @@ fn harness() -> Harness<Counter> {
 fn a_write_is_one_batch_that_is_replayed_before_the_reply() {
     let mut harness = harness();
     assert_eq!(harness.call(Request::Write(3)), Ok(3));
-    assert_eq!((harness.log.batches.len(), harness.log.end_offset()), (1, 3));
+    assert_eq!((harness.log.batches.len(), harness.log.end_offset()), (1, Offset(3)));
     assert_eq!(harness.call(Request::Write(0)), Ok(3));
     assert_eq!(harness.log.batches.len(), 1);
 }
@@ -104,7 +105,7 @@ fn a_failed_write_changes_nothing_and_returns_a_coordinator_error() {
     let mut harness = harness();
     harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
     assert_eq!(harness.call(Request::Write(2)), Err(ErrorCode::NOT_COORDINATOR));
-    assert_eq!((harness.call(Request::Read), harness.log.end_offset()), (Ok(0), 0));
+    assert_eq!((harness.call(Request::Read), harness.log.end_offset()), (Ok(0), Offset(0)));
     harness.log.failure = None;
     assert_eq!(harness.call(Request::Write(20_000)), Err(ErrorCode::UNKNOWN_SERVER_ERROR));
     assert_eq!(harness.call(Request::Write(1)), Ok(1));
@@ -136,7 +137,7 @@ fn markers_end_transactions() {
     for kind in [milena_records::ControlType::Commit, milena_records::ControlType::Abort] {
         let mut marker = milena_records::BatchBuilder::new().producer(9, 1, -1).transactional(true).control(true);
         marker.push_control(0, kind, &milena_records::end_transaction_marker(0));
-        log.batches.push(marker.base_offset(log.end_offset()).build().unwrap());
+        log.batches.push(marker.base_offset(log.end_offset().0).build().unwrap());
     }
     let harness: Harness<Counter> = Harness::load(log, ());
     assert_eq!(harness.runtime.engine().ended, [(9, true), (9, false)]);

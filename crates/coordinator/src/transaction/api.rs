@@ -99,7 +99,7 @@ pub enum Request<'r> {
     },
     /// EndTxn.
     End(End<'r>),
-    /// Aborts a timed-out transaction with the producer id that [`Effect::ProducerIdWanted`] requested.
+    /// Aborts a timed-out transaction with the producer id that [`Effect::ProducerIdRequired`] requested.
     Abort {
         /// The transactional id.
         id: &'r str,
@@ -127,7 +127,7 @@ pub enum Reply {
     /// To [`Request::Init`] and [`Request::End`]: the producer id and epoch to use from now on.
     Producer(Result<Producer, ErrorCode>),
     /// To [`Request::Init`] and [`Request::End`]: retry with an unused producer id.
-    ProducerIdWanted,
+    ProducerIdRequired,
     /// To [`Request::Add`], [`Request::Abort`] and [`Request::Marked`].
     Done(Result<(), ErrorCode>),
     /// To [`Request::Verify`]: one error code per partition, in request order.
@@ -144,7 +144,7 @@ pub enum Effect {
     /// Write the transaction's marker to its partitions, and report the result with [`Request::Marked`].
     WriteMarkers(Ended),
     /// Aborting a timed-out transaction needs a new producer id. Supply it with [`Request::Abort`].
-    ProducerIdWanted(Arc<str>),
+    ProducerIdRequired(Arc<str>),
 }
 
 /// A transaction whose commit or abort is decided.

@@ -45,7 +45,7 @@ impl Transactions {
             Err(error) => return cx.reply(ticket, Reply::Producer(Err(error))),
         };
         if bumps && known.is_exhausted() && end.fresh_id.is_none() {
-            return cx.reply(ticket, Reply::ProducerIdWanted);
+            return cx.reply(ticket, Reply::ProducerIdRequired);
         }
         let state = if end.committed { State::PrepareCommit } else { State::PrepareAbort };
         let mut next = decided(known, state, bumps, end.fresh_id, cx.now().wall_ms);
@@ -70,9 +70,9 @@ impl Transactions {
         if bumps && known.is_exhausted() && fresh_id.is_none() {
             return match requester {
                 Some(Requester::Producer(ticket) | Requester::Successor(ticket)) => {
-                    cx.reply(ticket, Reply::ProducerIdWanted)
+                    cx.reply(ticket, Reply::ProducerIdRequired)
                 }
-                None => cx.effect(Effect::ProducerIdWanted(Arc::clone(id))),
+                None => cx.effect(Effect::ProducerIdRequired(Arc::clone(id))),
             };
         }
         let mut next = decided(known, State::PrepareAbort, bumps, fresh_id, cx.now().wall_ms);

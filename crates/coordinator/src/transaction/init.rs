@@ -13,7 +13,7 @@ use crate::engine::Ticket;
 impl Transactions {
     pub(super) fn init(&mut self, ticket: Ticket, request: &Init<'_>, cx: &mut TransactionCx<'_, '_>) {
         let Some((id, known)) = self.all.get_key_value(request.id) else {
-            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdWanted) };
+            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdRequired) };
             let placeholder = Transaction::placeholder(fresh_id);
             let producer = Producer { id: fresh_id, epoch: 0 };
             let next = empty(&placeholder, producer, NO_EPOCH, request, cx);
@@ -32,7 +32,7 @@ impl Transactions {
         }
         let is_current_epoch = request.expected.is_none_or(|expected| expected.epoch == known.producer.epoch);
         let (producer, last_epoch) = if known.is_exhausted() && is_current_epoch {
-            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdWanted) };
+            let Some(fresh_id) = request.fresh_id else { return cx.reply(ticket, Reply::ProducerIdRequired) };
             let last_epoch = if request.expected.is_some() { known.producer.epoch } else { NO_EPOCH };
             (Producer { id: fresh_id, epoch: 0 }, last_epoch)
         } else {

@@ -33,7 +33,7 @@ pub struct Joined {
 
 impl Groups {
     /// Handles JoinGroup for a non-empty consumer group.
-    pub(in crate::group) fn classic_joins(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
+    pub(in crate::group) fn handle_classic_join(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         if let Err((member, error)) = self.classic_join(ticket, join, cx) {
             cx.reply(ticket, Reply::Join(join_error(&member, error)));
         }
@@ -108,7 +108,7 @@ impl Groups {
     }
 
     /// Handles SyncGroup in a consumer group. Returns the member's assignment as of its last JoinGroup.
-    pub(in crate::group) fn classic_syncs(
+    pub(in crate::group) fn handle_classic_sync(
         &self,
         ticket: Ticket,
         request: &SyncGroupRequest<'_>,
@@ -169,7 +169,7 @@ impl Groups {
     }
 
     /// Handles LeaveGroup in a consumer group, for members of either protocol.
-    pub(in crate::group) fn classic_leaves(
+    pub(in crate::group) fn handle_classic_leave(
         &self,
         ticket: Ticket,
         request: &LeaveGroupRequest<'_>,

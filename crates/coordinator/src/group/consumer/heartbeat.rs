@@ -58,7 +58,7 @@ impl Groups {
             _ if self.others.contains_key(&*request.group_id) => {
                 Err((ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {} is not a consumer group.", request.group_id)))
             }
-            LEAVE | LEAVE_TEMPORARILY => self.consumer_leaves(request, &mut records, cx),
+            LEAVE | LEAVE_TEMPORARILY => self.handle_consumer_leave(request, &mut records, cx),
             _ => self.handle_consumer_heartbeat(heartbeat, &mut records, cx),
         });
         let Outcome { response, resolve, downgraded } = match outcome {
@@ -75,18 +75,18 @@ impl Groups {
     /// Completes a heartbeat after its records have committed or failed.
     pub(in crate::group) fn complete_heartbeat(
         &mut self,
-        beat: PendingHeartbeat,
+        pending: PendingHeartbeat,
         outcome: Result<(), ErrorCode>,
         cx: &mut GroupCx<'_, '_>,
     ) {
         match outcome {
             Ok(()) => {
-                cx.reply(beat.ticket, Reply::ConsumerHeartbeat(beat.response));
-                if let Some(group) = beat.resolve {
+                cx.reply(pending.ticket, Reply::ConsumerHeartbeat(pending.response));
+                if let Some(group) = pending.resolve {
                     self.resolve(&group, cx);
                 }
             }
-            Err(error) => cx.reply(beat.ticket, Reply::ConsumerHeartbeat(rejected(error, String::new()))),
+            Err(error) => cx.reply(pending.ticket, Reply::ConsumerHeartbeat(rejected(error, String::new()))),
         }
     }
 
@@ -205,7 +205,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
     let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     let is_blank = |text: &Option<Str<'_>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
     if heartbeat.client_id.len() > MAX_CLIENT_ID_BYTES {
-        return invalid("ClientId is longer than a record can say.");
+        return invalid("ClientId is too long to be stored.");
     }
     if heartbeat.requires_member_id && request.member_id.trim().is_empty() {
         return invalid("MemberId can't be empty.");

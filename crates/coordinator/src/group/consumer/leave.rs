@@ -16,7 +16,7 @@ use crate::records::Records;
 impl Groups {
     /// Handles a leave heartbeat. A static member may leave temporarily and keeps its partitions until its session
     /// expires.
-    pub(super) fn consumer_leaves(
+    pub(super) fn handle_consumer_leave(
         &self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
         records: &mut Records,
@@ -84,12 +84,12 @@ impl Groups {
 
 impl ConsumerGroup {
     /// Writes the removal of the members in `gone`, which must not be empty. Downgrades the group if only
-    /// classic-protocol members remain. `how` is the verb for the log message.
+    /// classic-protocol members remain. `reason` is the verb for the log message.
     pub(super) fn drop_members(
         &self,
         id: &Arc<str>,
         gone: &[Arc<str>],
-        how: &str,
+        reason: &str,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Option<Downgraded> {
@@ -107,7 +107,7 @@ impl ConsumerGroup {
         }
         let hash = self.hash_of(self.members_with(None, gone), &*cx.settings().metadata);
         writing.epoch(self.epoch + 1, hash);
-        events::consumer_rebalance_started(id, self.epoch + 1, format_args!("member {} {how}", gone[0]));
+        events::consumer_rebalance_started(id, self.epoch + 1, format_args!("member {} {reason}", gone[0]));
         if self.members.len() == gone.len() {
             writing.target_epoch(self.epoch + 1, 0);
         }

@@ -54,7 +54,7 @@ impl Consumer {
     }
 
     /// Sends one heartbeat and applies the response.
-    pub(super) fn beat(&mut self, harness: &mut Group) -> ErrorCode {
+    pub(super) fn send_heartbeat(&mut self, harness: &mut Group) -> ErrorCode {
         let response = send(harness, self.request());
         if response.error_code == 0 {
             self.follow(&response);
@@ -82,7 +82,7 @@ pub(super) fn send(
 }
 
 /// A coordinator whose cluster has one topic.
-pub(super) fn over(partitions: usize) -> Group {
+pub(super) fn with_partitions(partitions: usize) -> Group {
     let mut settings = settings();
     settings.metadata = Cluster::of(1, &[("t", 1, partitions)]);
     Harness::load(TestLog::new(), settings)
@@ -108,7 +108,7 @@ pub(super) fn kinds(harness: &Group) -> Vec<Vec<i16>> {
 
 #[test]
 fn a_client_id_too_long_for_a_record_is_rejected() {
-    let mut harness = over(3);
+    let mut harness = with_partitions(3);
     let one = Consumer::new("m");
     let mut rejected = |client_id: &str| {
         let heartbeat =
@@ -124,15 +124,15 @@ fn a_client_id_too_long_for_a_record_is_rejected() {
 
 #[test]
 fn a_group_of_one_is_written_as_kafka_writes_it() {
-    let mut harness = over(3);
+    let mut harness = with_partitions(3);
     let mut one = Consumer::new("m");
-    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!(one.send_heartbeat(&mut harness), ErrorCode::NONE);
     assert_eq!((one.epoch, one.owned.len()), (2, 3));
     assert_eq!(described(&mut harness), ("Stable".into(), 2, 2));
-    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!(one.send_heartbeat(&mut harness), ErrorCode::NONE);
     harness.advance(2_000);
     harness.settings.metadata = Cluster::of(2, &[("t", 1, 4)]);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (3, 4));
     assert_eq!(one.leave(&mut harness, -1), ErrorCode::NONE);
     assert_eq!(described(&mut harness), ("Empty".into(), 4, 4));
@@ -141,37 +141,37 @@ fn a_group_of_one_is_written_as_kafka_writes_it() {
 
 #[test]
 fn partitions_move_only_after_they_are_revoked() {
-    let mut harness = over(4);
+    let mut harness = with_partitions(4);
     let (mut a, mut b) = (Consumer::new("a"), Consumer::new("b"));
-    a.beat(&mut harness);
+    a.send_heartbeat(&mut harness);
     // The next assignment is delayed by the assignment interval.
-    b.beat(&mut harness);
+    b.send_heartbeat(&mut harness);
     assert_eq!((b.epoch, b.owned.len()), (2, 0));
     harness.advance(1_000);
-    b.beat(&mut harness);
+    b.send_heartbeat(&mut harness);
     assert_eq!((b.epoch, b.owned.len(), described(&mut harness).0), (3, 0, "Reconciling".into()));
     let response = send(&mut harness, a.request());
     assert_eq!(
         (response.member_epoch, response.assignment.as_ref().unwrap().topic_partitions[0].partitions.len()),
         (2, 2)
     );
-    b.beat(&mut harness);
+    b.send_heartbeat(&mut harness);
     assert!(b.owned.is_empty(), "before they were revoked");
     a.follow(&response);
-    a.beat(&mut harness);
-    b.beat(&mut harness);
+    a.send_heartbeat(&mut harness);
+    b.send_heartbeat(&mut harness);
     assert_eq!((a.epoch, b.epoch), (3, 3));
     assert_eq!((a.owned.len(), b.owned.len(), a.owned.intersection(&b.owned).count()), (2, 2, 0));
     assert_eq!(described(&mut harness).0, "Stable");
     let mut harness = harness.restart();
     assert_eq!(described(&mut harness).0, "Stable");
-    assert_eq!((a.beat(&mut harness), b.beat(&mut harness)), (ErrorCode::NONE, ErrorCode::NONE));
+    assert_eq!((a.send_heartbeat(&mut harness), b.send_heartbeat(&mut harness)), (ErrorCode::NONE, ErrorCode::NONE));
     assert_eq!((a.owned.len(), b.owned.len()), (2, 2));
 }
 
 #[test]
 fn unsubscribed_topics_are_revoked_before_the_next_target_assignment() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     harness.settings.metadata = Cluster::of(1, &[("t", 1, 2), ("u", 2, 1)]);
     let mut one = Consumer::new("m");
     let reads = |names: &[&str], request: ConsumerGroupHeartbeatRequest<'static>| ConsumerGroupHeartbeatRequest {
@@ -199,48 +199,48 @@ fn unsubscribed_topics_are_revoked_before_the_next_target_assignment() {
 
 #[test]
 fn a_member_stays_in_its_epoch_until_it_has_revoked_all_required_partitions() {
-    let mut harness = over(3);
+    let mut harness = with_partitions(3);
     let mut one = Consumer::new("a");
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     for (other, left) in [("b", 2), ("c", 1)] {
         harness.advance(1_000);
-        Consumer::new(other).beat(&mut harness);
-        one.beat(&mut harness);
+        Consumer::new(other).send_heartbeat(&mut harness);
+        one.send_heartbeat(&mut harness);
         assert_eq!((one.epoch, one.owned.len()), (2, left));
     }
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (4, 1));
 }
 
 #[test]
 fn members_are_removed_after_the_session_or_revocation_timeout() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (mut a, mut b) = (Consumer::new("a"), Consumer::new("b"));
-    a.beat(&mut harness);
+    a.send_heartbeat(&mut harness);
     harness.advance(1_000);
-    b.beat(&mut harness);
+    b.send_heartbeat(&mut harness);
     send(&mut harness, a.request());
     // The member keeps sending heartbeats but does not revoke its partitions.
     for _ in 0..4 {
         harness.advance(5_000);
         send(&mut harness, ConsumerGroupHeartbeatRequest { topic_partitions: None, ..a.request() });
-        b.beat(&mut harness);
+        b.send_heartbeat(&mut harness);
     }
-    assert_eq!(a.beat(&mut harness), ErrorCode::UNKNOWN_MEMBER_ID);
-    b.beat(&mut harness);
+    assert_eq!(a.send_heartbeat(&mut harness), ErrorCode::UNKNOWN_MEMBER_ID);
+    b.send_heartbeat(&mut harness);
     assert_eq!(b.owned.len(), 2);
     harness.advance(45_000);
-    assert_eq!(b.beat(&mut harness), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(b.send_heartbeat(&mut harness), ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(described(&mut harness).0, "Empty");
 }
 
 #[test]
 fn epochs_fence() {
-    let mut harness = over(1);
+    let mut harness = with_partitions(1);
     let mut one = Consumer::new("m");
     let unknown = ConsumerGroupHeartbeatRequest { member_epoch: 5, ..one.request() };
     assert_eq!(send(&mut harness, unknown).error_code, ErrorCode::GROUP_ID_NOT_FOUND.0);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     let mut with = |epoch| send(&mut harness, ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..one.request() });
     assert_eq!(with(3).error_code, ErrorCode::FENCED_MEMBER_EPOCH.0);
     assert_eq!(with(1).error_code, ErrorCode::FENCED_MEMBER_EPOCH.0);
@@ -251,42 +251,42 @@ fn epochs_fence() {
     harness.advance(1_000);
     harness.settings.metadata = Cluster::of(2, &[("t", 1, 2)]);
     assert_eq!(send(&mut harness, one.request()).member_epoch, 3);
-    assert_eq!((one.beat(&mut harness), one.epoch), (ErrorCode::NONE, 3));
+    assert_eq!((one.send_heartbeat(&mut harness), one.epoch), (ErrorCode::NONE, 3));
     one.epoch = 0;
     one.owned.clear();
-    assert_eq!((one.beat(&mut harness), one.epoch, one.owned.len()), (ErrorCode::NONE, 3, 2));
+    assert_eq!((one.send_heartbeat(&mut harness), one.epoch, one.owned.len()), (ErrorCode::NONE, 3, 2));
 }
 
 #[test]
 fn a_static_member_gets_its_partitions_back() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let named = |id: &str| Consumer { instance: Some("i".to_owned()), ..Consumer::new(id) };
     let (mut first, mut second) = (named("first"), named("second"));
-    first.beat(&mut harness);
-    assert_eq!(second.beat(&mut harness), ErrorCode::UNRELEASED_INSTANCE_ID);
+    first.send_heartbeat(&mut harness);
+    assert_eq!(second.send_heartbeat(&mut harness), ErrorCode::UNRELEASED_INSTANCE_ID);
     assert_eq!(first.leave(&mut harness, -2), ErrorCode::NONE);
     let mut harness = harness.restart();
-    assert_eq!(second.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!(second.send_heartbeat(&mut harness), ErrorCode::NONE);
     assert_eq!((second.epoch, second.owned.len(), described(&mut harness).1), (2, 2, 2));
     first.epoch = 2;
-    assert_eq!(first.beat(&mut harness), ErrorCode::FENCED_INSTANCE_ID);
+    assert_eq!(first.send_heartbeat(&mut harness), ErrorCode::FENCED_INSTANCE_ID);
     harness.advance(50_000);
     assert_eq!(described(&mut harness).0, "Empty");
 }
 
 #[test]
 fn a_regex_is_resolved_after_the_heartbeat_and_again_when_topics_appear() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let mut one = Consumer { regex: Some("t|u.*".to_owned()), ..Consumer::new("m") };
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (1, 0));
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (2, 2));
     assert_eq!(kinds(&harness), [vec![5, 8], vec![16, 3], vec![7, 6, 8]]);
     harness.settings.metadata = Cluster::of(2, &[("t", 1, 2), ("tu", 3, 1), ("unit", 2, 1)]);
     harness.advance(10_001);
-    one.beat(&mut harness);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (3, 2));
     assert_eq!(described(&mut harness).0, "Stable");
     let bad = Consumer { regex: Some("(?=t)".to_owned()), ..Consumer::new("other") };
@@ -295,46 +295,46 @@ fn a_regex_is_resolved_after_the_heartbeat_and_again_when_topics_appear() {
 
 #[test]
 fn regexes_are_resolved_at_most_every_ten_seconds() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let regex = |id: &str, regex: &str| Consumer { regex: Some(regex.to_owned()), ..Consumer::new(id) };
     let (mut one, mut two) = (regex("one", "none"), regex("two", "t"));
-    one.beat(&mut harness);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!(
         described(&mut harness),
         ("Stable".into(), 1, 1),
         "a regex that matches no topic does not bump the epoch"
     );
-    two.beat(&mut harness);
+    two.send_heartbeat(&mut harness);
     harness.advance(10_000);
-    two.beat(&mut harness);
-    two.beat(&mut harness);
+    two.send_heartbeat(&mut harness);
+    two.send_heartbeat(&mut harness);
     assert_eq!((two.epoch, two.owned.len()), (1, 0));
     harness.advance(1);
-    two.beat(&mut harness);
-    two.beat(&mut harness);
+    two.send_heartbeat(&mut harness);
+    two.send_heartbeat(&mut harness);
     assert_eq!((two.epoch, two.owned.len()), (2, 2));
 }
 
 #[test]
 fn a_clock_that_was_set_back_does_not_delay_regex_resolution() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let regex = |id: &str, regex: &str| Consumer { regex: Some(regex.to_owned()), ..Consumer::new(id) };
     let (mut one, mut two) = (regex("one", "none"), regex("two", "t"));
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     harness.log.now.wall_ms -= 1_000;
-    two.beat(&mut harness);
-    two.beat(&mut harness);
+    two.send_heartbeat(&mut harness);
+    two.send_heartbeat(&mut harness);
     assert_eq!(two.owned.len(), 2);
 }
 
 #[test]
 fn partitions_pending_revocation_are_described_as_assigned() {
-    let mut harness = over(4);
+    let mut harness = with_partitions(4);
     let (mut one, mut two) = (Consumer::new("one"), Consumer::new("two"));
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     harness.advance(2_000);
-    two.beat(&mut harness);
+    two.send_heartbeat(&mut harness);
     let response = send(&mut harness, one.request());
     assert_eq!(response.assignment.unwrap().topic_partitions[0].partitions.len(), 2);
     let Reply::DescribeConsumers(group) = harness.call(Request::DescribeConsumers("g")) else {
@@ -354,9 +354,9 @@ fn partitions_pending_revocation_are_described_as_assigned() {
 
 #[test]
 fn offsets_are_committed_and_fetched_in_the_member_epoch() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let mut one = Consumer::new("m");
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     let mut by = |member: &str, epoch, version| {
         let mut request = commit_request(member, epoch, "t", &[(0, 7, "")]);
         request.topics[0].topic_id = Uuid::from_bytes([1; 16]);
@@ -368,7 +368,7 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
     assert_eq!([by("other", 2, 9), by("", -1, 9)].concat(), [ErrorCode::UNKNOWN_MEMBER_ID; 2]);
     harness.advance(1_000);
     harness.settings.metadata = Cluster::of(2, &[("t", 1, 3)]);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     // The member has owned partition 0 since epoch 2, and partition 2 since epoch 3.
     let mut request = commit_request("m", 2, "t", &[(0, 8, ""), (2, 8, "")]);
     request.topics[0].topic_id = Uuid::from_bytes([1; 16]);
@@ -381,7 +381,7 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
             member_epoch,
             ..Default::default()
         };
-        match harness.call(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX }) {
+        match harness.call(Request::Fetch { group, require_stable: false, max_bytes: usize::MAX }) {
             Reply::Fetch(fetched) => fetched.error,
             other => panic!("{other:?}"),
         }
@@ -391,17 +391,17 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
 
 #[test]
 fn a_group_without_members_changes_its_kind() {
-    let mut harness = over(1);
+    let mut harness = with_partitions(1);
     commit(&mut harness, commit_request("", -1, "t", &[(0, 5, "")]), 8);
     let mut one = Consumer::new("m");
-    assert_eq!((one.beat(&mut harness), fetch(&mut harness, 0)), (ErrorCode::NONE, 5));
+    assert_eq!((one.send_heartbeat(&mut harness), fetch(&mut harness, 0)), (ErrorCode::NONE, 5));
     one.leave(&mut harness, -1);
     let member = stable(&mut harness);
-    assert_eq!(one.beat(&mut harness), ErrorCode::GROUP_ID_NOT_FOUND);
+    assert_eq!(one.send_heartbeat(&mut harness), ErrorCode::GROUP_ID_NOT_FOUND);
     let mut harness = harness.restart();
     assert_eq!((heartbeat(&mut harness, &member, 1), state(&mut harness).as_str()), (ErrorCode::NONE, "Stable"));
     harness.advance(20_000);
-    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!(one.send_heartbeat(&mut harness), ErrorCode::NONE);
     let mut harness = harness.restart();
     assert_eq!((described(&mut harness).0.as_str(), state(&mut harness).as_str()), ("Stable", "Dead"));
     assert_eq!(fetch(&mut harness, 0), 5);
@@ -409,11 +409,11 @@ fn a_group_without_members_changes_its_kind() {
 
 #[test]
 fn a_failed_write_leaves_the_consumer_group_unchanged() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let mut one = Consumer::new("m");
     harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_eq!(one.beat(&mut harness), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(one.send_heartbeat(&mut harness), ErrorCode::NOT_COORDINATOR);
     harness.log.failure = None;
     assert_eq!(harness.runtime.engine().len(), 0);
-    assert_eq!((one.beat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
+    assert_eq!((one.send_heartbeat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use milena_protocol::messages::leave_group_request::MemberIdentity;
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, LeaveGroupRequest};
 
-use super::consumers::{Consumer, described, kinds, over, send};
+use super::consumers::{Consumer, described, kinds, send, with_partitions};
 use super::embedded::{assigned_in, assignment, subscription};
 use super::*;
 use crate::group::ConsumerHeartbeat;
@@ -46,10 +46,10 @@ fn rejoin(harness: &mut Group, member: &str, owned: &[i32]) -> (i32, BTreeSet<i3
 fn mixed(harness: &mut Group) -> (String, Consumer) {
     let member = classic(harness, None);
     let mut one = Consumer::new("m");
-    assert_eq!(one.beat(harness), ErrorCode::NONE);
+    assert_eq!(one.send_heartbeat(harness), ErrorCode::NONE);
     let (_, kept) = rejoin(harness, &member, &[0, 1]);
     rejoin(harness, &member, &kept.into_iter().collect::<Vec<_>>());
-    one.beat(harness);
+    one.send_heartbeat(harness);
     assert_eq!((described(harness).0.as_str(), one.owned.len()), ("Stable", 1));
     (member, one)
 }
@@ -74,11 +74,11 @@ fn send_later(harness: &mut Group, consumer: &Consumer) -> Ticket {
 
 #[test]
 fn the_first_member_of_the_consumer_protocol_makes_a_classic_group_a_consumer_group() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let member = classic(&mut harness, None);
     let before = kinds(&harness).len();
     let mut one = Consumer::new("m");
-    assert_eq!(one.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!(one.send_heartbeat(&mut harness), ErrorCode::NONE);
     assert_eq!((one.epoch, one.owned.len()), (2, 0), "the other member still owns the partitions");
     assert_eq!(kinds(&harness)[before..], [vec![-2, 5, 3, 7, 6, 8, 5, 3, 7, 7, 6, 8]]);
     let mut harness = harness.restart();
@@ -87,19 +87,19 @@ fn the_first_member_of_the_consumer_protocol_makes_a_classic_group_a_consumer_gr
     let (generation, kept) = rejoin(&mut harness, &member, &[0, 1]);
     assert_eq!((generation, kept.len()), (1, 1));
     assert_eq!(heartbeat(&mut harness, &member, 1), ErrorCode::REBALANCE_IN_PROGRESS);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!(one.owned.len(), 0);
     let kept: Vec<_> = kept.into_iter().collect();
     assert_eq!(rejoin(&mut harness, &member, &kept), (2, set(&kept)));
     assert_eq!(heartbeat(&mut harness, &member, 2), ErrorCode::NONE);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!(one.owned.len(), 1);
     assert_eq!(described(&mut harness), ("Stable".into(), 2, 2));
 }
 
 #[test]
 fn a_static_member_that_changes_its_protocol_in_a_stable_group_changes_nothing_else() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     classic(&mut harness, Some("i"));
     let mut one = Consumer { instance: Some("i".to_owned()), ..Consumer::new("m") };
     let response = send(&mut harness, ConsumerGroupHeartbeatRequest { server_assignor: None, ..one.request() });
@@ -110,33 +110,33 @@ fn a_static_member_that_changes_its_protocol_in_a_stable_group_changes_nothing_e
 
 #[test]
 fn members_waiting_in_a_classic_group_must_rejoin_after_the_upgrade() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let member = classic(&mut harness, None);
     let waits = consumer_join(&mut harness, "", None, &[]);
-    Consumer::new("m").beat(&mut harness);
+    Consumer::new("m").send_heartbeat(&mut harness);
     assert_eq!(joined(&mut harness, waits).unwrap().error_code, ErrorCode::REBALANCE_IN_PROGRESS.0);
     assert_eq!(rejoin(&mut harness, &member, &[]).0, 2);
 }
 
 #[test]
 fn members_keep_their_partitions_in_an_upgrade_during_a_rebalance() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let member = classic(&mut harness, None);
     // The next generation never gets an assignment, and another rebalance starts.
     let ticket = consumer_join(&mut harness, &member, None, &[0, 1]);
     assert_eq!(joined(&mut harness, ticket).unwrap().generation_id, 2);
     consumer_join(&mut harness, "", None, &[]);
     let mut one = Consumer::new("m");
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!((one.epoch, one.owned.len()), (3, 0));
 }
 
 #[test]
 fn a_classic_group_that_cannot_be_upgraded_keeps_working() {
     let rejected = |prepare: &dyn Fn(&mut Group) -> String| {
-        let mut harness = over(2);
+        let mut harness = with_partitions(2);
         let member = prepare(&mut harness);
-        assert_eq!(Consumer::new("m").beat(&mut harness), ErrorCode::GROUP_ID_NOT_FOUND);
+        assert_eq!(Consumer::new("m").send_heartbeat(&mut harness), ErrorCode::GROUP_ID_NOT_FOUND);
         assert_eq!((heartbeat(&mut harness, &member, 1), state(&mut harness).as_str()), (ErrorCode::NONE, "Stable"));
     };
     rejected(&|harness| stable(harness));
@@ -163,10 +163,10 @@ fn a_classic_group_that_cannot_be_upgraded_keeps_working() {
 
 #[test]
 fn a_failed_upgrade_write_leaves_the_classic_group() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let member = classic(&mut harness, None);
     harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_eq!(Consumer::new("m").beat(&mut harness), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(Consumer::new("m").send_heartbeat(&mut harness), ErrorCode::NOT_COORDINATOR);
     harness.log.failure = None;
     assert_eq!((heartbeat(&mut harness, &member, 1), state(&mut harness).as_str()), (ErrorCode::NONE, "Stable"));
     harness.advance(10_000);
@@ -175,7 +175,7 @@ fn a_failed_upgrade_write_leaves_the_classic_group() {
 
 #[test]
 fn the_group_is_classic_again_when_the_last_member_of_the_consumer_protocol_leaves() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (member, mut one) = mixed(&mut harness);
     let before = kinds(&harness).len();
     assert_eq!(one.leave(&mut harness, -1), ErrorCode::NONE);
@@ -193,7 +193,7 @@ fn the_group_is_classic_again_when_the_last_member_of_the_consumer_protocol_leav
 
 #[test]
 fn the_group_is_downgraded_when_its_last_consumer_protocol_member_times_out() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (member, _) = mixed(&mut harness);
     for _ in 0..9 {
         harness.advance(5_000);
@@ -205,7 +205,7 @@ fn the_group_is_downgraded_when_its_last_consumer_protocol_member_times_out() {
 #[test]
 fn the_migration_policy_can_forbid_a_downgrade() {
     for (downgrades, most) in [(false, 3), (true, 0)] {
-        let mut harness = over(2);
+        let mut harness = with_partitions(2);
         let (member, mut one) = mixed(&mut harness);
         (harness.settings.migration.downgrades, harness.settings.max_size) = (downgrades, most);
         one.leave(&mut harness, -1);
@@ -219,9 +219,9 @@ fn the_migration_policy_can_forbid_a_downgrade() {
 
 #[test]
 fn a_static_member_that_comes_back_with_the_classic_protocol_makes_the_group_classic_without_a_rebalance() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let mut one = Consumer { instance: Some("i".to_owned()), ..Consumer::new("m") };
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     let ticket = consumer_join(&mut harness, "", Some("i"), &[]);
     let response = joined(&mut harness, ticket).unwrap();
     assert_eq!((response.error_code, response.generation_id), (0, 2));
@@ -231,54 +231,54 @@ fn a_static_member_that_comes_back_with_the_classic_protocol_makes_the_group_cla
     assert_eq!(heartbeat(&mut harness, &response.member_id, 2), ErrorCode::NONE);
     // The reverse replacement: a classic-protocol member need not leave first.
     let mut back = Consumer { instance: Some("i".to_owned()), ..Consumer::new("n") };
-    assert_eq!((back.beat(&mut harness), back.owned.len()), (ErrorCode::NONE, 2));
+    assert_eq!((back.send_heartbeat(&mut harness), back.owned.len()), (ErrorCode::NONE, 2));
     assert_eq!(described(&mut harness).0, "Stable");
 }
 
 #[test]
 fn sessions_expire_after_an_uncommitted_upgrade_and_downgrade() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     mixed(&mut harness);
     harness.log.commits = false;
     send_later(&mut harness, &Consumer { epoch: -1, ..Consumer::new("m") });
     let mut other = Consumer::new("n");
-    let beat = send_later(&mut harness, &other);
+    let send_heartbeat = send_later(&mut harness, &other);
     harness.log.commits = true;
     harness.drive();
-    assert!(harness.reply(beat).is_some());
+    assert!(harness.reply(send_heartbeat).is_some());
     harness.advance(45_000);
-    assert_eq!(other.beat(&mut harness), ErrorCode::NONE);
+    assert_eq!(other.send_heartbeat(&mut harness), ErrorCode::NONE);
     assert_eq!((other.owned.len(), described(&mut harness).0.as_str()), (2, "Stable"));
 }
 
 #[test]
 fn unassigned_partitions_are_assigned_when_a_static_member_changes_its_protocol() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let ticket = consumer_join(&mut harness, "", Some("i"), &[]);
     harness.advance(3_000);
     let member = joined(&mut harness, ticket).unwrap().member_id.to_string();
     send_sync(&mut harness, &member, 1, &[(&member, &assignment(&set(&[0])))]);
     let mut one = Consumer { instance: Some("i".to_owned()), ..Consumer::new("m") };
-    assert_eq!((one.beat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
+    assert_eq!((one.send_heartbeat(&mut harness), one.owned.len()), (ErrorCode::NONE, 2));
 }
 
 #[test]
 fn a_member_keeps_unrevoked_partitions_across_an_upgrade_and_downgrade() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let member = classic(&mut harness, None);
     let mut one = Consumer::new("m");
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     one.leave(&mut harness, -1);
     let mut other = Consumer::new("n");
-    assert_eq!((other.beat(&mut harness), other.owned.len()), (ErrorCode::NONE, 0));
+    assert_eq!((other.send_heartbeat(&mut harness), other.owned.len()), (ErrorCode::NONE, 0));
     let (_, kept) = rejoin(&mut harness, &member, &[0, 1]);
     rejoin(&mut harness, &member, &kept.into_iter().collect::<Vec<_>>());
-    assert_eq!((other.beat(&mut harness), other.owned.len()), (ErrorCode::NONE, 1));
+    assert_eq!((other.send_heartbeat(&mut harness), other.owned.len()), (ErrorCode::NONE, 1));
 }
 
 #[test]
 fn members_of_both_protocols_leave_by_leave_group() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (member, _) = mixed(&mut harness);
     let left = leave(&mut harness, &[&member, "nobody", "m", &member]);
     assert_eq!(left, [ErrorCode::NONE, ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::NONE, ErrorCode::NONE]);
@@ -287,15 +287,15 @@ fn members_of_both_protocols_leave_by_leave_group() {
 
 #[test]
 fn a_member_that_does_not_join_or_sync_in_time_is_dropped() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (member, mut one) = mixed(&mut harness);
     harness.settings.metadata = Cluster::of(2, &[("t", 1, 3)]);
     harness.advance(1_000);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
     // The member sends heartbeats but no JoinGroup.
     for _ in 0..12 {
         harness.advance(5_000);
-        one.beat(&mut harness);
+        one.send_heartbeat(&mut harness);
         assert_eq!(heartbeat(&mut harness, &member, 2), ErrorCode::REBALANCE_IN_PROGRESS);
     }
     harness.advance(5_000);
@@ -305,18 +305,18 @@ fn a_member_that_does_not_join_or_sync_in_time_is_dropped() {
     // The member sends heartbeats but no SyncGroup.
     for _ in 0..12 {
         harness.advance(5_000);
-        one.beat(&mut harness);
+        one.send_heartbeat(&mut harness);
         heartbeat(&mut harness, &response.member_id, response.generation_id);
     }
-    one.beat(&mut harness);
-    one.beat(&mut harness);
+    one.send_heartbeat(&mut harness);
+    one.send_heartbeat(&mut harness);
     assert_eq!(heartbeat(&mut harness, &response.member_id, response.generation_id), ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(one.owned.len(), 3);
 }
 
 #[test]
 fn members_of_the_classic_protocol_commit_in_their_generation() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (member, _) = mixed(&mut harness);
     let mut by =
         |generation, version| commit(&mut harness, commit_request(&member, generation, "t", &[(0, 7, "")]), version);
@@ -326,7 +326,7 @@ fn members_of_the_classic_protocol_commit_in_their_generation() {
 
 #[test]
 fn requests_of_the_wrong_protocol_for_a_member_are_rejected() {
-    let mut harness = over(2);
+    let mut harness = with_partitions(2);
     let (member, one) = mixed(&mut harness);
     assert_eq!(heartbeat(&mut harness, "m", one.epoch), ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(heartbeat(&mut harness, "nobody", 2), ErrorCode::UNKNOWN_MEMBER_ID);
@@ -336,7 +336,7 @@ fn requests_of_the_wrong_protocol_for_a_member_are_rejected() {
     let malformed = send_join(&mut harness, join_request("", &["range"]));
     assert_eq!(joined(&mut harness, malformed).unwrap().error_code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL.0);
     harness.settings.consumer_max_size = 2;
-    assert_eq!(Consumer::new("third").beat(&mut harness), ErrorCode::GROUP_MAX_SIZE_REACHED);
+    assert_eq!(Consumer::new("third").send_heartbeat(&mut harness), ErrorCode::GROUP_MAX_SIZE_REACHED);
     let full = consumer_join(&mut harness, "", None, &[]);
     assert_eq!(joined(&mut harness, full).unwrap().error_code, ErrorCode::GROUP_MAX_SIZE_REACHED.0);
 }

@@ -2,6 +2,7 @@ use milena_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartit
 use milena_protocol::messages::{OffsetCommitKey, OffsetCommitValue, OffsetDeleteRequest};
 use milena_protocol::{Message, Reader};
 use milena_records::{Batch, BatchBuilder, ControlType, end_transaction_marker};
+use milena_types::Offset;
 
 use super::*;
 use crate::records::Records;
@@ -56,14 +57,14 @@ fn an_overflowing_retention_time_ends_in_the_past_as_in_kafka() {
 fn offset_fetch_respects_the_response_size_limit() {
     let mut harness = harness();
     assert_eq!(commit(&mut harness, commit_request("", -1, "t", &[(0, 5, "metadata")]), 8), [ErrorCode::NONE]);
-    let mut call = |times: usize, most_bytes: usize| {
+    let mut call = |times: usize, max_bytes: usize| {
         let topic = OffsetFetchRequestTopics {
             name: "t".into(),
             partition_indexes: vec![0; times].into(),
             ..Default::default()
         };
         let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
-        match harness.call(Request::Fetch { group, require_stable: false, most_bytes }) {
+        match harness.call(Request::Fetch { group, require_stable: false, max_bytes }) {
             Reply::Fetch(fetched) => (fetched.error, fetched.bytes()),
             other => panic!("{other:?}"),
         }
@@ -206,7 +207,7 @@ fn missing_tombstones_come_with_a_load_or_the_expiry_and_spare_new_offsets_and_t
         } else {
             harness.advance(600_000);
         }
-        assert_eq!((harness.log.end_offset(), harness.runtime.engine().committed_keys()), (4, 2));
+        assert_eq!((harness.log.end_offset(), harness.runtime.engine().committed_keys()), (Offset(4), 2));
         assert_eq!([0, 1, 2].map(|partition| fetch(&mut harness, partition)), [-1, 6, 7]);
     }
 }
@@ -227,14 +228,14 @@ fn pending(log: &TestLog, offset: i64) -> Vec<u8> {
     let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
     records.put(&key, &OffsetCommitValue { offset, ..Default::default() }, 4);
     let mut batch = records.finish().unwrap().remove(0);
-    milena_records::BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset());
+    milena_records::BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset().0);
     batch
 }
 
 fn marker(log: &TestLog, kind: ControlType) -> Vec<u8> {
     let mut marker = BatchBuilder::new().producer(9, 0, -1).transactional(true).control(true);
     marker.push_control(0, kind, &end_transaction_marker(0));
-    marker.base_offset(log.end_offset()).build().unwrap()
+    marker.base_offset(log.end_offset().0).build().unwrap()
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn load(mut log: TestLog, record_types: &[i16]) -> Group {
         builder.push(0, Some(&key), (*record_type > 0).then_some(&[0, 0][..]), &[]);
     }
     let mut batch = builder.build().unwrap();
-    BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset());
+    BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset().0);
     log.batches.push(batch);
     Harness::load(log, settings())
 }

@@ -11,7 +11,7 @@ use client::{Call, Client, Kind};
 
 use milena_testkit::seeds;
 
-use super::consumers::over;
+use super::consumers::with_partitions;
 use super::*;
 use crate::group::Migration;
 
@@ -37,7 +37,7 @@ struct Flight {
 /// The commits of one partition. Each commit's offset is its position in arrival order.
 #[derive(Debug, Default)]
 struct Commits {
-    came: i64,
+    last_sent: i64,
     /// Lower bound on the committed offset: this commit was acknowledged or read.
     floor: i64,
     rejected: BTreeSet<i64>,
@@ -62,7 +62,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, kinds: &[Kind], migration: Migration) -> Self {
-        let mut harness = over(PARTITIONS);
+        let mut harness = with_partitions(PARTITIONS);
         harness.settings.migration = migration;
         (harness.settings.max_size, harness.settings.consumer_max_size) = (50, 50);
         let client = |number: usize| Client::new(number, (number == 0).then(|| "i".to_owned()));
@@ -104,7 +104,7 @@ impl World {
 
     /// Crashes the coordinator, losing uncommitted writes, and starts a new one.
     fn restart(&mut self) {
-        let mut harness = std::mem::replace(&mut self.harness, over(1));
+        let mut harness = std::mem::replace(&mut self.harness, with_partitions(1));
         if let Some(committed) = self.committed.take() {
             harness.log.batches.truncate(committed);
         }
@@ -191,10 +191,10 @@ impl World {
     fn send(&mut self, call: Call) -> (Ticket, Option<(i32, i64)>) {
         let Call::Commit(partition, mut request) = call else { return (call.send(&mut self.harness), None) };
         let commits = &mut self.commits[partition as usize];
-        commits.came += 1;
-        request.topics[0].partitions[0].committed_offset = commits.came;
-        let came = commits.came;
-        (Call::Commit(partition, request).send(&mut self.harness), Some((partition, came)))
+        commits.last_sent += 1;
+        request.topics[0].partitions[0].committed_offset = commits.last_sent;
+        let last_sent = commits.last_sent;
+        (Call::Commit(partition, request).send(&mut self.harness), Some((partition, last_sent)))
     }
 
     fn record_heartbeat(&mut self, at: usize) {

@@ -26,7 +26,7 @@ fn harness_at(epoch: i16, state: State, version: i16) -> Partition {
 #[test]
 fn a_new_transactional_id_requests_a_producer_id_and_keeps_it() {
     let mut harness = harness(2);
-    assert_eq!(init(&mut harness, None, None), Reply::ProducerIdWanted);
+    assert_eq!(init(&mut harness, None, None), Reply::ProducerIdRequired);
     assert_eq!(producer_of(init(&mut harness, None, Some(7))), Ok(at(7, 0)));
     assert_eq!(producer_of(init(&mut harness, None, None)), Ok(at(7, 1)));
     let mut harness = harness.restart();
@@ -84,7 +84,7 @@ fn a_producer_continues_from_its_own_epoch_and_may_retry() {
 #[test]
 fn a_producer_with_exhausted_epochs_gets_a_new_id_also_on_a_retry() {
     let mut harness = harness_at(LAST_EPOCH, State::Empty, 2);
-    assert_eq!(init(&mut harness, Some(at(7, LAST_EPOCH)), None), Reply::ProducerIdWanted);
+    assert_eq!(init(&mut harness, Some(at(7, LAST_EPOCH)), None), Reply::ProducerIdRequired);
     assert_eq!(producer_of(init(&mut harness, Some(at(7, LAST_EPOCH)), Some(8))), Ok(at(8, 0)));
     assert_eq!(producer_of(init(&mut harness, Some(at(7, LAST_EPOCH)), Some(9))), Ok(at(8, 0)));
     assert_eq!(producer_of(init(&mut harness, None, Some(9))), Ok(at(8, 1)));
@@ -94,7 +94,7 @@ fn a_producer_with_exhausted_epochs_gets_a_new_id_also_on_a_retry() {
 fn an_end_with_the_last_epoch_brings_another_id_when_the_markers_are_written() {
     let mut harness = harness_at(LAST_EPOCH, State::Ongoing, 2);
     let last = at(7, LAST_EPOCH);
-    assert_eq!(harness.call(end_of(last, true, 2)), Reply::ProducerIdWanted);
+    assert_eq!(harness.call(end_of(last, true, 2)), Reply::ProducerIdRequired);
     let request = End { id: "x", producer: last, committed: true, client_version: 2, fresh_id: Some(8) };
     assert_eq!(producer_of(harness.call(Request::End(request))), Ok(at(8, 0)));
     let mut harness = harness.restart();
@@ -110,7 +110,7 @@ fn an_end_with_the_last_epoch_brings_another_id_when_the_markers_are_written() {
 fn a_timed_out_transaction_with_the_last_epoch_requests_a_new_id() {
     let mut harness = harness_at(LAST_EPOCH, State::Ongoing, 2);
     harness.advance(TIMEOUTS_INTERVAL_MS);
-    assert_eq!(harness.effects, [Effect::ProducerIdWanted(id())]);
+    assert_eq!(harness.effects, [Effect::ProducerIdRequired(id())]);
     harness.effects.clear();
     harness.call(Request::Abort { id: "x", fresh_id: 8 });
     let ended = markers(&mut harness);

@@ -138,9 +138,9 @@ impl Server {
             self.committed = harness.log.batches.len();
         }
         let pending = std::mem::take(&mut self.pending);
-        for (requested, how) in pending {
-            let Pending::Coordinator(ticket) = how else {
-                self.pending.push((requested, how));
+        for (requested, reason) in pending {
+            let Pending::Coordinator(ticket) = reason else {
+                self.pending.push((requested, reason));
                 continue;
             };
             match self.harness().reply(ticket) {
@@ -207,7 +207,7 @@ impl Server {
     fn perform(&mut self, rng: &mut fastrand::Rng, may_fail: bool) {
         let ended = match self.effects.pop_front() {
             Some(Effect::WriteMarkers(ended)) => ended,
-            Some(Effect::ProducerIdWanted(id)) => {
+            Some(Effect::ProducerIdRequired(id)) => {
                 let fresh_id = self.fresh_id();
                 self.harness().send(Request::Abort { id: &id, fresh_id });
                 return;
@@ -238,7 +238,7 @@ impl Server {
         let end = EndTransaction { committed: ended.committed, coordinator_epoch: 0 };
         let mut batch = end.marker(id, epoch, 0).build().expect("a marker");
         let harness = self.group();
-        BatchMut::parse(&mut batch).expect("a marker").set_base_offset(harness.log.end_offset());
+        BatchMut::parse(&mut batch).expect("a marker").set_base_offset(harness.log.end_offset().0);
         harness.log.batches.push(batch);
         let end_offset = harness.log.end_offset();
         harness.runtime.transaction_ended(id, ended.committed, end_offset);
