@@ -39,7 +39,7 @@ pub struct UnreachableReplicas {
     /// The setting.
     pub key: &'static str,
     /// Its value.
-    pub wanted: i64,
+    pub replication_factor: i64,
     /// How many brokers there are.
     pub brokers: usize,
     /// The feature that fails as a result.
@@ -48,9 +48,10 @@ pub struct UnreachableReplicas {
 
 impl fmt::Display for UnreachableReplicas {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, wanted, brokers, consequence } = self;
-        let there = if *brokers == 1 { "there is 1 broker".to_owned() } else { format!("there are {brokers} brokers") };
-        write!(f, "{key} is {wanted}, and {there}: {consequence}")
+        let Self { key, replication_factor, brokers, consequence } = self;
+        let available =
+            if *brokers == 1 { "there is 1 broker".to_owned() } else { format!("there are {brokers} brokers") };
+        write!(f, "{key} is {replication_factor}, and {available}: {consequence}")
     }
 }
 
@@ -242,7 +243,7 @@ impl BrokerConfig {
     }
 
     /// Whether the node started without a properties file as the only voter, with no controller listener.
-    pub fn is_closed_quorum_of_one(&self) -> bool {
+    pub fn is_standalone_quorum(&self) -> bool {
         self.built_in_defaults
             && self.is_controller()
             && self.voters.is_empty()
@@ -310,8 +311,10 @@ impl BrokerConfig {
             ("default.replication.factor", "topics cannot be created without an explicit replication factor"),
         ];
         let beyond = |(key, consequence): (&'static str, &'static str)| {
-            let wanted = self.integer(key).filter(|wanted| usize::try_from(*wanted).is_ok_and(|n| n > brokers))?;
-            Some(UnreachableReplicas { key, wanted, brokers, consequence })
+            let replication_factor = self
+                .integer(key)
+                .filter(|replication_factor| usize::try_from(*replication_factor).is_ok_and(|n| n > brokers))?;
+            Some(UnreachableReplicas { key, replication_factor, brokers, consequence })
         };
         NEEDED.into_iter().filter_map(beyond).collect()
     }

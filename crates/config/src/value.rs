@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use milena_types::BrokerId;
+
 use crate::error::ConfigError;
 
 /// The type of a configuration's value.
@@ -248,6 +250,12 @@ impl FromValue for i32 {
             Some(Value::Short(v)) => Self::from(*v),
             _ => 0,
         }
+    }
+}
+
+impl FromValue for BrokerId {
+    fn from_value(value: Option<&Value>) -> Self {
+        Self(i32::from_value(value))
     }
 }
 

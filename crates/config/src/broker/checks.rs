@@ -1,6 +1,8 @@
 //! Rules between the node's settings, with Kafka's error messages: roles and listeners, the quorum, related timeouts,
 //! and group limits.
 
+use milena_types::BrokerId;
+
 use super::{BrokerConfig, SecurityProtocol};
 use crate::error::ConfigError;
 use crate::value::Value;
@@ -33,7 +35,7 @@ fn node_id(config: &BrokerConfig) -> Result<(), ConfigError> {
 
 fn quorum(config: &BrokerConfig) -> Result<(), ConfigError> {
     let name = "controller.quorum.voters";
-    let voters: Vec<i32> = config.quorum_voters().iter().map(|v| v.id).collect();
+    let voters: Vec<BrokerId> = config.quorum_voters().iter().map(|v| v.id).collect();
     if voters.is_empty() {
         if config.list("controller.quorum.bootstrap.servers").is_empty() {
             let message = "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of \
@@ -44,7 +46,7 @@ fn quorum(config: &BrokerConfig) -> Result<(), ConfigError> {
         return Ok(());
     }
     let id = config.node_id();
-    let set = format!("Set({})", voters.iter().map(i32::to_string).collect::<Vec<_>>().join(", "));
+    let set = format!("Set({})", voters.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", "));
     match (config.is_controller(), voters.contains(&id)) {
         (true, false) => require(false, name, || {
             format!(
@@ -79,10 +81,10 @@ fn inter_broker_listener(config: &BrokerConfig) -> Result<(), ConfigError> {
 
 fn controller_listeners(config: &BrokerConfig) -> Result<(), ConfigError> {
     let name = "controller.listener.names";
-    let wanted = config.list(name);
+    let names = config.list(name);
     let listens = |n: &String| config.listeners().iter().any(|l| l.name == *n);
     match (config.is_broker(), config.is_controller()) {
-        (true, false) => require(!wanted.iter().any(listens), name, || {
+        (true, false) => require(!names.iter().any(listens), name, || {
             format!(
                 "{name} must not contain a value appearing in the 'listeners' configuration when running KRaft with \
                  just the broker role"
@@ -95,28 +97,28 @@ fn controller_listeners(config: &BrokerConfig) -> Result<(), ConfigError> {
                      process.roles=controller"
                 )
             })?;
-            all_controller_listeners_exist(config, wanted, listens)
+            all_controller_listeners_exist(config, names, listens)
         }
-        _ => all_controller_listeners_exist(config, wanted, listens),
+        _ => all_controller_listeners_exist(config, names, listens),
     }
 }
 
 fn all_controller_listeners_exist(
     config: &BrokerConfig,
-    wanted: &[String],
+    names: &[String],
     listens: impl Fn(&String) -> bool + Copy,
 ) -> Result<(), ConfigError> {
     let name = "controller.listener.names";
-    if config.is_closed_quorum_of_one() {
+    if config.is_standalone_quorum() {
         return Ok(());
     }
-    require(wanted.iter().any(listens), name, || {
+    require(names.iter().any(listens), name, || {
         format!(
             "{name} must contain at least one value appearing in the 'listeners' configuration when running the KRaft \
              controller role"
         )
     })?;
-    require(wanted.iter().all(listens), name, || {
+    require(names.iter().all(listens), name, || {
         format!(
             "{name} must only contain values appearing in the 'listeners' configuration when running the KRaft \
              controller role"

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use milena_types::BrokerId;
+
 use super::BrokerConfig;
 use crate::value::{FromValue, Value};
 
@@ -96,7 +98,7 @@ getters! {
     metadata_max_retention_bytes: i64 = "metadata.max.retention.bytes";
     metadata_max_retention_ms: i64 = "metadata.max.retention.ms";
     min_insync_replicas: i32 = "min.insync.replicas";
-    node_id: i32 = "node.id";
+    node_id: BrokerId = "node.id";
     num_io_threads: i32 = "num.io.threads";
     num_network_threads: i32 = "num.network.threads";
     num_partitions: i32 = "num.partitions";
@@ -165,6 +167,7 @@ mod tests {
             let definition = definition::broker().get(name).unwrap_or_else(|| panic!("{name}"));
             let expected = match definition.kind.name() {
                 "BOOLEAN" => "bool",
+                "INT" if *name == "node.id" => "BrokerId",
                 "INT" => "i32",
                 "SHORT" => "i16",
                 "LONG" => "i64",

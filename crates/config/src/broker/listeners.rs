@@ -2,6 +2,8 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use milena_types::BrokerId;
+
 use super::BrokerConfig;
 use crate::error::ConfigError;
 use crate::value::Value;
@@ -65,7 +67,7 @@ pub struct Listener {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voter {
     /// Node id.
-    pub id: i32,
+    pub id: BrokerId,
     /// Host or address, IPv6 without brackets.
     pub host: String,
     /// Port of its controller listener.

@@ -5,6 +5,7 @@ use std::path::Path;
 use milena_config::broker::DynamicConfig;
 use milena_config::describe::{self, Options};
 use milena_config::{BrokerConfig, Overrides, Settings, TopicConfig, quota, topic};
+use milena_types::BrokerId;
 
 fn built_in_defaults() -> BrokerConfig {
     BrokerConfig::load(&Settings::new()).unwrap()
@@ -15,10 +16,10 @@ fn overrides(pairs: &[(&str, &str)]) -> Overrides {
 }
 
 #[test]
-fn without_settings_the_node_is_a_closed_quorum_of_one() {
+fn without_settings_the_node_is_a_standalone_quorum() {
     let config = built_in_defaults();
-    assert_eq!(config.node_id(), 1);
-    assert!(config.is_broker() && config.is_controller() && config.is_closed_quorum_of_one());
+    assert_eq!(config.node_id(), BrokerId(1));
+    assert!(config.is_broker() && config.is_controller() && config.is_standalone_quorum());
     assert_eq!(config.log_dirs(), ["./milena-data"]);
     let listeners: Vec<String> =
         config.listeners().iter().map(|l| format!("{}://{}:{}", l.name, l.host, l.port)).collect();
