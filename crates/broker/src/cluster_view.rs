@@ -3,6 +3,7 @@
 
 use milena_metadata::{Broker, Cluster, Endpoint, Partition};
 use milena_protocol::{ErrorCode, Uuid};
+use milena_types::BrokerId;
 
 /// The brokers of one image, with their addresses at one listener.
 pub(crate) struct ClusterView<'i> {
@@ -36,11 +37,11 @@ impl<'i> ClusterView<'i> {
         self.reachable().filter(|(broker, _)| !broker.fenced)
     }
 
-    /// The broker to report as the controller: `preferred` if it is alive, else the first live broker, else -1.
-    pub(crate) fn controller_id(&self, preferred: i32) -> i32 {
+    /// The broker to report as the controller: `preferred` if it is alive, else the first live broker.
+    pub(crate) fn controller_id(&self, preferred: BrokerId) -> Option<BrokerId> {
         match self.node(preferred) {
-            Some(node) if !node.broker.fenced => preferred,
-            _ => self.alive().next().map_or(-1, |(broker, _)| broker.id),
+            Some(node) if !node.broker.fenced => Some(preferred),
+            _ => self.alive().next().map(|(broker, _)| broker.id),
         }
     }
 
@@ -48,31 +49,31 @@ impl<'i> ClusterView<'i> {
     ///
     /// # Errors
     /// LEADER_NOT_AVAILABLE without one, LISTENER_NOT_FOUND when the client can't reach it by its listener.
-    pub(crate) fn leader(&self, partition: &Partition) -> Result<i32, ErrorCode> {
-        match self.node(partition.leader) {
+    pub(crate) fn leader(&self, partition: &Partition) -> Result<BrokerId, ErrorCode> {
+        match partition.leader.and_then(|leader| self.node(leader)) {
             None => Err(ErrorCode::LEADER_NOT_AVAILABLE),
             Some(node) if node.endpoint.is_none() => Err(ErrorCode::LISTENER_NOT_FOUND),
-            Some(_) => Ok(partition.leader),
+            Some(node) => Ok(node.broker.id),
         }
     }
 
-    /// The replicas of a partition that are not available.
+    /// The replicas of a partition that are not available, for a response.
     pub(crate) fn offline_replicas(&self, partition: &Partition) -> Vec<i32> {
         let replicas = partition.replicas.iter().zip(&partition.directories);
-        replicas.filter(|&(&id, &directory)| !self.holds(id, directory)).map(|(&id, _)| id).collect()
+        replicas.filter(|&(&id, &directory)| !self.holds(id, directory)).map(|(id, _)| id.0).collect()
     }
 
     /// Whether a broker has the listener.
-    pub(crate) fn is_reachable(&self, id: i32) -> bool {
+    pub(crate) fn is_reachable(&self, id: BrokerId) -> bool {
         self.node(id).is_some_and(|node| node.endpoint.is_some())
     }
 
-    fn holds(&self, id: i32, directory: Uuid) -> bool {
+    fn holds(&self, id: BrokerId, directory: Uuid) -> bool {
         self.node(id)
             .is_some_and(|node| !node.broker.fenced && node.endpoint.is_some() && node.broker.has_online(directory))
     }
 
-    fn node(&self, id: i32) -> Option<&Node<'i>> {
+    fn node(&self, id: BrokerId) -> Option<&Node<'i>> {
         let at = self.nodes.binary_search_by_key(&id, |node| node.broker.id).ok()?;
         self.nodes.get(at)
     }

@@ -11,7 +11,6 @@ use std::time::Duration;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::storage::{DirectoryAssignment, Storage};
 use milena_runtime::Fatal;
-use milena_types::Offset;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::controller_channel::ControllerChannel;
@@ -138,7 +137,7 @@ impl LifecycleDriver {
     fn facts(&self, logs_recovered: bool, shutdown_requested: bool) -> BrokerFacts {
         let image = self.metadata.image();
         BrokerFacts {
-            metadata_offset: Offset::from_wire(image.provenance().last_contained_offset),
+            metadata_offset: image.provenance().last_contained_offset,
             metadata_version: image.features().metadata_version(),
             offline_dirs: self.storage.offline_ids(),
             cordoned_dirs: self.storage.cordoned_ids(),

@@ -8,6 +8,7 @@ use arc_swap::{ArcSwap, Guard};
 use milena_config::BrokerConfig;
 use milena_metadata::Image;
 use milena_replica::settings::LiveConfig;
+use milena_types::BrokerId;
 use tokio::sync::Notify;
 
 pub(crate) use published::Published;
@@ -15,7 +16,7 @@ pub(crate) use published::Published;
 /// Identity of this node.
 pub(crate) struct NodeIdentity {
     /// `node.id`.
-    pub id: i32,
+    pub id: BrokerId,
     /// The cluster's id.
     pub cluster_id: String,
 }
@@ -71,7 +72,7 @@ impl MetadataCache {
     pub(crate) fn for_test(image: Image, overrides: &[&str]) -> Arc<Self> {
         let mut settings = milena_config::Settings::new();
         overrides.iter().for_each(|text| settings.override_flag(text).unwrap());
-        let node = NodeIdentity { id: 1, cluster_id: "c".into() };
+        let node = NodeIdentity { id: BrokerId(1), cluster_id: "c".into() };
         Self::new(node, Published::new(image, 0), BrokerConfig::load(&settings).unwrap())
     }
 }

@@ -18,6 +18,7 @@ use milena_replica::replicas::Replicas;
 use milena_replica::settings::PartitionSettings;
 use milena_replica::storage::{AssignedReplica, Storage};
 use milena_runtime::ThreadPool;
+use milena_types::BrokerId;
 
 use crate::coordinators::Coordinators;
 use crate::metadata_cache::MetadataCache;
@@ -190,7 +191,9 @@ impl Publisher {
                     }
                 }
             }
-            if registration.leader == node_id && registration.leader_recovery_state == LeaderRecoveryState::Recovering {
+            if registration.leader == Some(node_id)
+                && registration.leader_recovery_state == LeaderRecoveryState::Recovering
+            {
                 self.recovered.lock().insert((topic.id, index), Arc::clone(registration));
             }
         }
@@ -200,7 +203,7 @@ impl Publisher {
 }
 
 /// The configuration with the dynamic settings of `image` applied. Invalid dynamic values are ignored.
-pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: i32) -> BrokerConfig {
+pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: BrokerId) -> BrokerConfig {
     let overrides = |resource: ConfigResource| -> Overrides {
         image.configs().get(&resource).map_or_else(Overrides::new, |map| Overrides::clone(map))
     };

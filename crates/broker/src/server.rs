@@ -21,7 +21,7 @@ use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, Task, ThreadPool};
-use milena_types::{BrokerEpoch, BrokerId};
+use milena_types::BrokerEpoch;
 use tokio::sync::mpsc;
 
 use crate::auto_topics::AutoTopics;
@@ -136,7 +136,7 @@ impl Broker {
         let previous_epoch = storage.previous_broker_epoch();
         let registration =
             Registration { cluster_id: cluster_id.clone(), incarnation_id, listeners, rack, previous_epoch };
-        let channel = ControllerChannel::new(transport, BrokerId(config.node_id()));
+        let channel = ControllerChannel::new(transport, config.node_id());
         let node = NodeIdentity { id: config.node_id(), cluster_id };
         let metadata = MetadataCache::new(node, Published::new(image, 0), config);
         let (replicas, auto_topics) = (Arc::<Replicas>::default(), Arc::<AutoTopics>::default());

@@ -13,7 +13,7 @@ use milena_io::Rng;
 use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
 use milena_protocol::messages::NoOpRecord;
 use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
-use milena_types::{BrokerId, Offset};
+use milena_types::Offset;
 
 use crate::apis::{self, Context};
 use crate::cluster::heartbeat;
@@ -136,7 +136,7 @@ impl Engine {
             Event::LeadershipGained => {
                 assert!(self.active.is_none(), "the controller is already active");
                 let timeout_ms = u64::try_from(self.static_config.broker_session_timeout_ms()).unwrap_or(0);
-                let local = (BrokerId(self.static_config.node_id()), self.incarnation_id);
+                let local = (self.static_config.node_id(), self.incarnation_id);
                 let sessions =
                     BrokerSessions::new(local, Duration::from_millis(timeout_ms), &self.committed.image, now);
                 let pending = Pending::new(&self.committed, &self.static_config);
@@ -208,8 +208,8 @@ impl Engine {
     fn fence_expired_broker(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
         while let Some(id) = sessions.take_expired(now) {
-            let Some(broker) = pending.image.cluster().broker(id.0).filter(|broker| !broker.fenced) else { continue };
-            if id.0 != self.static_config.node_id() {
+            let Some(broker) = pending.image.cluster().broker(id).filter(|broker| !broker.fenced) else { continue };
+            if id != self.static_config.node_id() {
                 tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
             }
             let records = heartbeat::fence(pending.view(), broker);

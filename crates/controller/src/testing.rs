@@ -9,15 +9,15 @@ use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::register_broker_record::BrokerFeature;
 use milena_protocol::messages::{CreateTopicsRequest, FeatureLevelRecord, RegisterBrokerRecord};
 use milena_protocol::{MetadataRecord, Uuid};
-use milena_types::Offset;
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::view::View;
 
 /// An unfenced broker with one directory.
 pub(crate) fn broker(id: i32) -> Broker {
     Broker {
-        id,
-        epoch: i64::from(id),
+        id: BrokerId(id),
+        epoch: BrokerEpoch(i64::from(id)),
         incarnation_id: Uuid::ONE,
         listeners: Vec::new(),
         features: milena_metadata::features()
@@ -48,9 +48,9 @@ fn registration(broker: &Broker) -> MetadataRecord<'static> {
         max_supported_version: range.max,
     };
     RegisterBrokerRecord {
-        broker_id: broker.id,
+        broker_id: broker.id.0,
         incarnation_id: broker.incarnation_id,
-        broker_epoch: broker.epoch,
+        broker_epoch: broker.epoch.0,
         features: broker.features.iter().map(feature).collect(),
         rack: broker.rack.clone().map(Cow::Owned),
         fenced: broker.fenced,

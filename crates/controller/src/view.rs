@@ -27,7 +27,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// STALE_BROKER_EPOCH when the broker is not registered, or has another epoch.
     pub(crate) fn broker(&self, id: BrokerId, epoch: BrokerEpoch) -> Result<&'a Broker, ErrorCode> {
-        let broker = self.image.cluster().broker(id.0).filter(|broker| broker.epoch == epoch.0);
+        let broker = self.image.cluster().broker(id).filter(|broker| broker.epoch == epoch);
         broker.map(|broker| &**broker).ok_or(ErrorCode::STALE_BROKER_EPOCH)
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_io::{Disk, Rng};
 use milena_log::{LogDirectory, LogError, MetaProperties};
 use milena_protocol::Uuid;
+use milena_types::BrokerId;
 
 /// The file whose presence marks a directory as formatted.
 pub(crate) const FILE_NAME: &str = "meta.properties";
@@ -80,9 +81,9 @@ pub enum DirectoryError {
         /// The directory.
         dir: PathBuf,
         /// The node id stored in the directory.
-        stored: i32,
+        stored: BrokerId,
         /// The configured node id.
-        configured: i32,
+        configured: BrokerId,
     },
     /// Two directories have the same id, so one is a copy of the other.
     #[error("Found duplicate directory.id {id} in {} and {}", first.display(), second.display())]
@@ -121,7 +122,7 @@ impl Directories {
         disk: &Arc<dyn Disk>,
         dirs: &[PathBuf],
         metadata_dir: &Path,
-        node_id: i32,
+        node_id: BrokerId,
         rng: &mut dyn Rng,
         now_ms: i64,
     ) -> Result<Self, DirectoryError> {
@@ -190,7 +191,7 @@ impl DirectoryScan {
     }
 
     /// Checks the formatted directories; returns their cluster id.
-    pub(crate) fn verify(&self, cluster_id: Option<&str>, node_id: i32) -> Result<Option<String>, DirectoryError> {
+    pub(crate) fn verify(&self, cluster_id: Option<&str>, node_id: BrokerId) -> Result<Option<String>, DirectoryError> {
         let mut expected = cluster_id.map(str::to_owned);
         for (index, (dir, properties)) in self.formatted.iter().enumerate() {
             if let Some(found) = &properties.cluster_id {

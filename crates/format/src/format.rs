@@ -12,6 +12,7 @@ use milena_protocol::messages::{FeatureLevelRecord, UserScramCredentialRecord};
 use milena_protocol::{MetadataRecord, Uuid};
 use milena_quorum::{KRAFT_VERSIONS, QuorumError, create_dir, write_bootstrap_snapshot};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
+use milena_types::BrokerId;
 
 use crate::directories::{DirectoryError, DirectoryScan};
 use crate::quorum_mode::{InitialController, QuorumMode, QuorumModeError};
@@ -22,7 +23,7 @@ pub struct FormatOptions {
     /// Id of the cluster; any text.
     pub cluster_id: String,
     /// Id of the node.
-    pub node_id: i32,
+    pub node_id: BrokerId,
     /// All log directories.
     pub dirs: Vec<PathBuf>,
     /// The directory in `dirs` that holds the metadata log.

@@ -3,6 +3,7 @@
 
 use milena_protocol::Uuid;
 use milena_raft::VoterEndpoint;
+use milena_types::BrokerId;
 
 /// How the quorum's voters are found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub enum QuorumMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialController {
     /// The node id.
-    pub id: i32,
+    pub id: BrokerId,
     /// Id of its metadata directory.
     pub directory_id: Uuid,
     /// Its controller listener.
@@ -142,7 +143,7 @@ fn parse_voters(text: &str, listener: &str) -> Result<Vec<InitialController>, Qu
 
 fn parse_voter(text: &str, listener: &str) -> Result<InitialController, String> {
     let (id, rest) = text.split_once('@').ok_or("No @ found in dynamic voter string.")?;
-    let id = id.parse().ok().filter(|id| *id >= 0).ok_or(format!("Failed to parse node id in {text}."))?;
+    let id = id.parse().ok().and_then(BrokerId::from_wire).ok_or(format!("Failed to parse node id in {text}."))?;
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => {
             let (host, rest) =
@@ -182,7 +183,7 @@ mod tests {
         assert_eq!(standalone, Ok(QuorumMode::Standalone { endpoint: endpoint() }));
         let directory_id = "VUK78uoJyllVz-GqkcCBCA".parse().unwrap();
         let voters = choose(|a| a.initial_controllers = Some("1@[::1]:29093:VUK78uoJyllVz-GqkcCBCA"));
-        let voter = InitialController { id: 1, directory_id, endpoint: endpoint() };
+        let voter = InitialController { id: BrokerId(1), directory_id, endpoint: endpoint() };
         assert_eq!(voters, Ok(QuorumMode::InitialControllers(vec![voter])));
     }
 

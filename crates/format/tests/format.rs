@@ -10,6 +10,7 @@ use milena_protocol::Uuid;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
 use milena_raft::VoterEndpoint;
 use milena_records::batches;
+use milena_types::BrokerId;
 
 const NOW: i64 = 1_796_068_410_000;
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -31,7 +32,7 @@ fn endpoint() -> VoterEndpoint {
 fn options(dirs: &[&Path], mode: QuorumMode) -> FormatOptions {
     FormatOptions {
         cluster_id: CLUSTER.to_owned(),
-        node_id: 1,
+        node_id: BrokerId(1),
         dirs: dirs.iter().map(|d| d.to_path_buf()).collect(),
         metadata_dir: dirs[0].to_path_buf(),
         is_controller: true,
@@ -94,7 +95,7 @@ fn the_snapshot_for_static_voters_is_kafkas_byte_for_byte() {
 fn the_snapshots_of_the_other_modes_have_kafkas_sizes() {
     assert_eq!(checkpoint(QuorumMode::Standalone { endpoint: endpoint() }).len(), 494);
     assert_eq!(checkpoint(QuorumMode::NoInitialControllers).len(), 427);
-    let voter = InitialController { id: 1, directory_id: uuid(5), endpoint: endpoint() };
+    let voter = InitialController { id: BrokerId(1), directory_id: uuid(5), endpoint: endpoint() };
     assert_eq!(checkpoint(QuorumMode::InitialControllers(vec![voter])).len(), 494);
 }
 
@@ -139,7 +140,7 @@ fn a_broker_gets_no_snapshot() {
 #[test]
 fn a_listed_controller_takes_the_directory_id_of_the_list() {
     let (_, disk) = sim();
-    let voter = InitialController { id: 1, directory_id: uuid(5), endpoint: endpoint() };
+    let voter = InitialController { id: BrokerId(1), directory_id: uuid(5), endpoint: endpoint() };
     let dirs = [Path::new("/d"), Path::new("/e")];
     format(&disk, &options(&dirs, QuorumMode::InitialControllers(vec![voter])), &mut SimRng::new(1), NOW).unwrap();
     let loaded = load(&disk, &["/d", "/e"], 1).unwrap();
@@ -149,7 +150,7 @@ fn a_listed_controller_takes_the_directory_id_of_the_list() {
 
 fn load(disk: &Arc<dyn Disk>, dirs: &[&str], node_id: i32) -> Result<Directories, DirectoryError> {
     let dirs: Vec<std::path::PathBuf> = dirs.iter().map(Into::into).collect();
-    Directories::load(disk, &dirs, &dirs[0], node_id, &mut SimRng::new(9), NOW)
+    Directories::load(disk, &dirs, &dirs[0], BrokerId(node_id), &mut SimRng::new(9), NOW)
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn directories_that_do_not_belong_together_are_rejected_with_kafkas_messages() {
     format(&disk, &options(&[Path::new("/f")], QuorumMode::StaticVoters), &mut SimRng::new(1), NOW).unwrap();
     assert!(error(&["/d", "/f"], 1).starts_with("Found duplicate directory.id"));
     assert_eq!(error(&["/d", "/d"], 1), "/d is named more than once in the configuration");
-    let reserved = InitialController { id: 1, directory_id: Uuid::ONE, endpoint: endpoint() };
+    let reserved = InitialController { id: BrokerId(1), directory_id: Uuid::ONE, endpoint: endpoint() };
     let mode = QuorumMode::InitialControllers(vec![reserved]);
     format(&disk, &options(&[Path::new("/g")], mode), &mut SimRng::new(1), NOW).unwrap();
     assert_eq!(error(&["/g"], 1), "Invalid reserved directory ID AAAAAAAAAAAAAAAAAAAAAQ found in /g");
@@ -246,8 +247,8 @@ fn formatting_can_be_repeated_after_a_crash_at_every_step() {
         let loaded = load(&disk, &["/d", "/e"], 1).unwrap();
         assert_eq!(loaded.cluster_id, CLUSTER, "crash at step {step}");
         assert_eq!(read(&disk, CHECKPOINT).len(), 494, "crash at step {step}");
-        let voters = MetadataLogOptions::static_voter_ids([1]);
-        let options = MetadataLogOptions::new(dirs[0].to_owned(), 1, loaded.id(dirs[0]).unwrap(), voters);
+        let voters = MetadataLogOptions::static_voter_ids([BrokerId(1)]);
+        let options = MetadataLogOptions::new(dirs[0].to_owned(), BrokerId(1), loaded.id(dirs[0]).unwrap(), voters);
         let log = MetadataLog::open(disk, options, NOW).unwrap();
         assert_eq!(log.image().features().metadata_version().level(), 33);
     }

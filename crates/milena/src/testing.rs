@@ -25,6 +25,7 @@ use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng};
 use milena_node::{Node, controller_listener};
 use milena_raft::VoterEndpoint;
+use milena_types::BrokerId;
 use tempfile::TempDir;
 
 /// Overrides of the server defaults: few threads and partitions, no rebalance delay, and no periodic log tasks.
@@ -152,7 +153,7 @@ impl Broker {
         let endpoint = VoterEndpoint { name: controller.name, host: controller.host, port: controller.port };
         let options = FormatOptions {
             cluster_id: "milena-testing".to_owned(),
-            node_id: 1,
+            node_id: BrokerId(1),
             dirs: vec![self.data_dir()],
             metadata_dir: self.data_dir(),
             is_controller: true,

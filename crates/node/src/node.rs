@@ -49,7 +49,7 @@ impl Node {
     /// [`NodeError`]. Nothing was changed when the configuration, a listener or the directories are at fault.
     pub async fn start(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
         roles::check_supported(&config)?;
-        let node_id = BrokerId(config.node_id());
+        let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
         let (mut directories, formatted) = directories::prepare(&env, &config, may_format)?;
         let options = directories::metadata_options(&config, &directories);

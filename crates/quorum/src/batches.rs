@@ -8,6 +8,7 @@ use milena_protocol::messages::{
 use milena_protocol::{EncodeError, Message, MetadataRecord, Reader, Uuid, Writer};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use milena_records::{Batch, BatchBuilder, BuildError, ControlType};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::error::QuorumError;
 
@@ -19,7 +20,7 @@ pub(crate) const MAX_BATCH_BYTES: usize = 8 << 20;
 /// A control record of the metadata log or of a snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ControlRecord {
-    LeaderChange { leader_id: i32, voters: Vec<i32>, granting_voters: Vec<i32> },
+    LeaderChange { leader_id: BrokerId, voters: Vec<BrokerId>, granting_voters: Vec<BrokerId> },
     SnapshotHeader { last_contained_log_timestamp: i64 },
     SnapshotFooter,
     KRaftVersion(i16),
@@ -36,15 +37,15 @@ pub(crate) enum BatchRecords<'a> {
 /// The base offset, leader epoch and timestamp of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchPosition {
-    pub(crate) base_offset: i64,
-    pub(crate) epoch: i32,
+    pub(crate) base_offset: Offset,
+    pub(crate) epoch: LeaderEpoch,
     /// Timestamp of the batch and all its records, milliseconds since 1970.
     pub(crate) timestamp: i64,
 }
 
 impl BatchPosition {
     fn builder(self) -> BatchBuilder {
-        BatchBuilder::new().base_offset(self.base_offset).leader_epoch(self.epoch)
+        BatchBuilder::new().base_offset(self.base_offset.0).leader_epoch(self.epoch.0)
     }
 }
 
@@ -95,9 +96,9 @@ impl ControlRecord {
         let mut w = Writer::new();
         let kind = match self {
             Self::LeaderChange { leader_id, voters, granting_voters } => {
-                let voter = |id: &i32| leader_change_message::Voter { voter_id: *id, ..Default::default() };
+                let voter = |id: &BrokerId| leader_change_message::Voter { voter_id: id.0, ..Default::default() };
                 let message = LeaderChangeMessage {
-                    leader_id: *leader_id,
+                    leader_id: leader_id.0,
                     voters: voters.iter().map(voter).collect(),
                     granting_voters: granting_voters.iter().map(voter).collect(),
                     ..Default::default()
@@ -134,9 +135,10 @@ impl ControlRecord {
             ControlType::Abort | ControlType::Commit => return Ok(None),
             ControlType::LeaderChange => {
                 let message = LeaderChangeMessage::decode(&mut r, 0).map_err(text)?;
-                let ids = |voters: &[leader_change_message::Voter]| voters.iter().map(|v| v.voter_id).collect();
+                let ids =
+                    |voters: &[leader_change_message::Voter]| voters.iter().map(|v| BrokerId(v.voter_id)).collect();
                 Self::LeaderChange {
-                    leader_id: message.leader_id,
+                    leader_id: BrokerId(message.leader_id),
                     voters: ids(&message.voters),
                     granting_voters: ids(&message.granting_voters),
                 }
@@ -167,7 +169,7 @@ fn voter_to_wire(voter: &Voter) -> voters_record::Voter<'_> {
         port: e.port,
     });
     voters_record::Voter {
-        voter_id: voter.key.id,
+        voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory_id,
         endpoints: endpoints.collect(),
         kraft_version_feature: voters_record::KRaftVersionFeature {
@@ -185,7 +187,7 @@ fn voter_from_wire(voter: &voters_record::Voter<'_>) -> Voter {
     };
     let range = &voter.kraft_version_feature;
     Voter {
-        key: ReplicaKey { id: voter.voter_id, directory_id: voter.voter_directory_id },
+        key: ReplicaKey { id: BrokerId(voter.voter_id), directory_id: voter.voter_directory_id },
         endpoints: voter.endpoints.iter().map(endpoint).collect(),
         kraft_versions: (range.min_supported_version, range.max_supported_version),
     }
@@ -214,6 +216,6 @@ pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<BatchRecords<'a>, String> 
 }
 
 /// A voter from the static configuration. It has no directory id and supports only `kraft.version` 0.
-pub(crate) fn static_voter(id: i32, endpoints: Vec<VoterEndpoint>) -> Voter {
+pub(crate) fn static_voter(id: BrokerId, endpoints: Vec<VoterEndpoint>) -> Voter {
     Voter { key: ReplicaKey { id, directory_id: Uuid::ZERO }, endpoints, kraft_versions: (0, 0) }
 }

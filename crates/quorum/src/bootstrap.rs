@@ -7,6 +7,7 @@ use milena_metadata::{ConfigResourceType, Image, METADATA_VERSION, MetadataVersi
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::{BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord};
 use milena_raft::VoterSet;
+use milena_types::Offset;
 
 use crate::batches::encode_value;
 use crate::error::QuorumError;
@@ -44,7 +45,8 @@ pub(crate) fn first_records(
         records.push(VersionedRecord::new(MetadataRecord::FeatureLevel(record), 0));
     }
     let image = Image::default().apply(records.iter().map(|r| &r.record));
-    let (image, _) = image.map_err(|source| QuorumError::Replay { base_offset: 0, last_offset: 0, source })?;
+    let (image, _) =
+        image.map_err(|source| QuorumError::Replay { base_offset: Offset::ZERO, last_offset: Offset::ZERO, source })?;
     if image.features().elr_enabled() {
         let config = ConfigRecord {
             resource_type: ConfigResourceType::BROKER.0,

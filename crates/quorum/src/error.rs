@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use milena_log::LogError;
 use milena_metadata::ReplayError;
 use milena_raft::ElectionStateError;
+use milena_types::{BrokerId, Offset};
 
 /// An error of the metadata log. Committed records stay on disk.
 #[derive(Debug, thiserror::Error)]
@@ -27,9 +28,9 @@ pub enum QuorumError {
     #[error("metadata log, offsets {base_offset} to {last_offset}: {source}")]
     Replay {
         /// First offset of the batch.
-        base_offset: i64,
+        base_offset: Offset,
         /// Last offset of the batch.
-        last_offset: i64,
+        last_offset: Offset,
         /// The cause.
         source: ReplayError,
     },
@@ -39,7 +40,7 @@ pub enum QuorumError {
         /// The file or directory.
         path: PathBuf,
         /// Base offset of the batch.
-        offset: i64,
+        offset: Offset,
         /// The cause.
         reason: String,
     },
@@ -55,7 +56,7 @@ pub enum QuorumError {
         /// Byte position of the corrupt batch.
         position: u64,
         /// The expected base offset of the batch.
-        offset: i64,
+        offset: Offset,
         /// Why the batch is invalid.
         reason: String,
     },
@@ -67,7 +68,7 @@ pub enum QuorumError {
         /// Why it cannot be read.
         reason: String,
         /// The log start offset.
-        log_start_offset: i64,
+        log_start_offset: Offset,
     },
     /// The start of the log was deleted, and no snapshot covers it.
     #[error("{}: the metadata log begins at offset {log_start_offset}, but there is no snapshot up to there", dir.display())]
@@ -75,7 +76,7 @@ pub enum QuorumError {
         /// The directory of the metadata log.
         dir: PathBuf,
         /// The log start offset.
-        log_start_offset: i64,
+        log_start_offset: Offset,
     },
     /// The file `quorum-state` cannot be parsed.
     #[error("{}: {source}", path.display())]
@@ -92,7 +93,7 @@ pub enum QuorumError {
     )]
     NotTheOnlyVoter {
         /// This node.
-        node_id: i32,
+        node_id: BrokerId,
         /// The id of its metadata directory.
         directory_id: String,
         /// Ids of the voters.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use milena_io::{Disk, File, FileExt, OpenMode};
 use milena_records::layout::{BATCH_OVERHEAD, MAGIC, MAGIC_AT};
 use milena_records::{Batch, BatchError, batches};
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::error::{IoContext, QuorumError};
 use crate::files::METADATA_DIR;
@@ -19,7 +20,7 @@ const WINDOW: usize = 32 << 20;
 struct InvalidBatch {
     position: u64,
     /// The expected base offset of the batch.
-    offset: i64,
+    offset: Offset,
     reason: String,
 }
 
@@ -27,11 +28,11 @@ struct InvalidBatch {
 #[derive(Debug, Default)]
 pub(crate) struct ValidRange {
     /// Offset of the first batch.
-    pub(crate) start: i64,
+    pub(crate) start: Offset,
     /// Offset after the last valid batch.
-    pub(crate) end: i64,
+    pub(crate) end: Offset,
     /// Epoch of the last valid batch, or 0 if there is none.
-    pub(crate) epoch: i32,
+    pub(crate) epoch: LeaderEpoch,
 }
 
 /// Scans all batches for a bad one that is followed by a valid one. A missing log counts as empty.
@@ -44,7 +45,7 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<ValidRange, QuorumErr
         return Ok(range);
     }
     let segments = segments(disk, dir)?;
-    range.start = segments.first().map_or(0, |(base_offset, _)| *base_offset);
+    range.start = segments.first().map_or(Offset::ZERO, |(base_offset, _)| *base_offset);
     range.end = range.start;
     let mut bad: Option<(PathBuf, InvalidBatch)> = None;
     for (base_offset, path) in segments {
@@ -73,7 +74,7 @@ pub(crate) fn replay(
     disk: &dyn Disk,
     dir: &Path,
     range: &ValidRange,
-    offset: i64,
+    offset: Offset,
     mut sink: impl FnMut(&Batch<'_>) -> Result<(), QuorumError>,
 ) -> Result<(), QuorumError> {
     let mut next = offset;
@@ -86,11 +87,13 @@ pub(crate) fn replay(
         loop {
             let bytes = window(&*file, position, &path)?;
             let mut used = 0;
-            for batch in batches(&bytes).map_while(Result::ok).take_while(|batch| batch.next_offset() <= range.end) {
+            for batch in
+                batches(&bytes).map_while(Result::ok).take_while(|batch| Offset(batch.next_offset()) <= range.end)
+            {
                 used += batch.size();
-                if batch.last_offset() >= next {
+                if Offset(batch.last_offset()) >= next {
                     sink(&batch)?;
-                    next = batch.next_offset();
+                    next = Offset(batch.next_offset());
                 }
             }
             if used == 0 {
@@ -134,10 +137,10 @@ fn corrupt(path: PathBuf, bad: InvalidBatch) -> QuorumError {
 }
 
 /// The segment files, ascending by base offset.
-fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(i64, PathBuf)>, QuorumError> {
+fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Offset, PathBuf)>, QuorumError> {
     let entries = disk.list(dir).context("cannot list", dir)?;
     let base = |name: &str| name.strip_suffix(".log").filter(|n| n.len() == 20).and_then(|n| n.parse().ok());
-    let mut found: Vec<(i64, PathBuf)> =
+    let mut found: Vec<(Offset, PathBuf)> =
         entries.iter().filter(|e| !e.is_dir).filter_map(|e| Some((base(&e.name)?, dir.join(&e.name)))).collect();
     found.sort_unstable();
     Ok(found)
@@ -163,9 +166,10 @@ fn first_invalid(file: &dyn File, path: &Path, range: &mut ValidRange) -> Result
         for batch in batches(&bytes) {
             let batch = batch.and_then(|batch| batch.verify_crc().map(|()| batch));
             let reason = match batch {
-                Ok(batch) if batch.base_offset() == range.end => {
+                Ok(batch) if Offset(batch.base_offset()) == range.end => {
                     used += batch.size();
-                    (range.end, range.epoch) = (batch.next_offset(), batch.partition_leader_epoch());
+                    (range.end, range.epoch) =
+                        (Offset(batch.next_offset()), LeaderEpoch(batch.partition_leader_epoch()));
                     continue;
                 }
                 Ok(batch) => format!("its base offset is {}", batch.base_offset()),
@@ -200,7 +204,7 @@ fn has_valid_batch_after(file: &dyn File, bad: &InvalidBatch, path: &Path) -> Re
     }
 }
 
-fn is_later(batch: &Batch<'_>, offset: i64) -> bool {
-    let plausible = batch.base_offset() >= offset && batch.count() > 0 && batch.partition_leader_epoch() >= 0;
+fn is_later(batch: &Batch<'_>, offset: Offset) -> bool {
+    let plausible = Offset(batch.base_offset()) >= offset && batch.count() > 0 && batch.partition_leader_epoch() >= 0;
     plausible && batch.verify_crc().is_ok()
 }

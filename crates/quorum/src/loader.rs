@@ -6,6 +6,7 @@ use std::path::Path;
 use milena_metadata::{Delta, Image, Loaded, Loader, Provenance, Update};
 use milena_raft::VoterSet;
 use milena_records::Batch;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::batches::{BatchRecords, ControlRecord, decode};
 use crate::error::QuorumError;
@@ -42,12 +43,13 @@ impl MetadataLoader {
 
     /// Loads the next committed batch of the log in `dir`, and returns the changes to publish.
     pub(crate) fn load(&mut self, dir: &Path, batch: &Batch<'_>) -> Result<Vec<Update>, QuorumError> {
-        let (offset, last_offset, epoch) = (batch.base_offset(), batch.last_offset(), batch.partition_leader_epoch());
+        let (offset, last_offset) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
+        let epoch = LeaderEpoch(batch.partition_leader_epoch());
         let contents = decode(batch).map_err(|reason| QuorumError::Batch { path: dir.to_owned(), offset, reason })?;
         let loaded = match contents {
             BatchRecords::Data(records) => {
                 let provenance = Provenance {
-                    last_contained_offset: last_offset,
+                    last_contained_offset: Some(last_offset),
                     last_contained_epoch: epoch,
                     last_contained_timestamp: batch.max_timestamp(),
                 };
@@ -56,7 +58,7 @@ impl MetadataLoader {
             }
             BatchRecords::Control(records) => self.load_control(records).into_iter().collect(),
         };
-        self.position = SnapshotId { end_offset: batch.next_offset(), epoch };
+        self.position = SnapshotId { end_offset: Offset(batch.next_offset()), epoch };
         self.bytes_since_snapshot += batch.size() as u64;
         self.oldest_unsnapshotted.get_or_insert(batch.max_timestamp());
         Ok(loaded.into_iter().map(|loaded| Update { loaded, kraft_version: self.kraft_version }).collect())

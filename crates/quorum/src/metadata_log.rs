@@ -124,7 +124,7 @@ impl MetadataLog {
 
     /// The first offset in the log.
     pub fn log_start_offset(&self) -> Offset {
-        Offset(self.raft.log().log_start_offset())
+        self.raft.log().log_start_offset()
     }
 
     /// The epoch this node leads.
@@ -215,7 +215,7 @@ impl MetadataLog {
     /// As [`maybe_snapshot`](Self::maybe_snapshot).
     pub fn snapshot(&mut self, now_ms: i64) -> Result<SnapshotId, QuorumError> {
         let id = self.loader.position;
-        assert!(Offset(id.end_offset) <= self.high_watermark(), "snapshot {id:?} holds uncommitted records");
+        assert!(id.end_offset <= self.high_watermark(), "snapshot {id:?} holds uncommitted records");
         let quorum = QuorumRecords {
             last_contained_log_timestamp: self.image().provenance().last_contained_timestamp,
             kraft_version: self.loader.kraft_version,
@@ -245,11 +245,17 @@ fn open_log(disk: &Arc<dyn Disk>, dir: &Path, options: &MetadataLogOptions, now_
     snapshot::remove_leftovers(&**disk, dir)?;
     let config =
         LogConfig { segment_bytes: options.segment_bytes, segment_ms: options.segment_ms, ..LogConfig::default() };
-    let params = OpenParams { clean: false, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms };
+    let params = OpenParams {
+        clean: false,
+        recovery_point: Offset::ZERO,
+        log_start_offset: Offset::ZERO,
+        cleaned_to: Offset::ZERO,
+        now_ms,
+    };
     let (log, recovery) = Log::open(disk.clone(), dir, Arc::new(config), params)?;
-    if let Some(offset) = recovery.cut_at {
+    if let Some(offset) = recovery.truncated_at {
         let reason = recovery.reason.as_deref().unwrap_or("the batch is incomplete");
-        tracing::warn!("{}: truncated {} bytes at offset {offset}: {reason}", dir.display(), recovery.bytes_cut);
+        tracing::warn!("{}: truncated {} bytes at offset {offset}: {reason}", dir.display(), recovery.bytes_truncated);
     }
     if read_topic_id(&**disk, dir)?.is_none() {
         write_topic_id(&**disk, dir, METADATA_TOPIC_ID)?;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use milena_protocol::Uuid;
 use milena_raft::VoterSet;
+use milena_types::BrokerId;
 
 use crate::batches::static_voter;
 
@@ -13,7 +14,7 @@ pub struct MetadataLogOptions {
     /// The log directory that holds the metadata log (`metadata.log.dir`).
     pub metadata_dir: PathBuf,
     /// `node.id`.
-    pub node_id: i32,
+    pub node_id: BrokerId,
     /// The metadata directory's id.
     pub directory_id: Uuid,
     /// `controller.quorum.voters`, for a quorum whose voters are not in the log.
@@ -36,7 +37,7 @@ pub struct MetadataLogOptions {
 
 impl MetadataLogOptions {
     /// Options with Kafka's defaults.
-    pub fn new(metadata_dir: PathBuf, node_id: i32, directory_id: Uuid, static_voters: VoterSet) -> Self {
+    pub fn new(metadata_dir: PathBuf, node_id: BrokerId, directory_id: Uuid, static_voters: VoterSet) -> Self {
         Self {
             metadata_dir,
             node_id,
@@ -53,7 +54,7 @@ impl MetadataLogOptions {
     }
 
     /// The voter set of `controller.quorum.voters` that names node ids only.
-    pub fn static_voter_ids(ids: impl IntoIterator<Item = i32>) -> VoterSet {
+    pub fn static_voter_ids(ids: impl IntoIterator<Item = BrokerId>) -> VoterSet {
         VoterSet::new(ids.into_iter().map(|id| static_voter(id, Vec::new())))
     }
 }

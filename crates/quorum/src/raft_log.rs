@@ -11,7 +11,7 @@ use std::time::Duration;
 use milena_io::Disk;
 use milena_log::{Log, LogError, read_file, replace_file};
 use milena_raft::{Effect, ElectionState, Event, Quorum, VoterSet};
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::batches::{BatchPosition, ControlRecord, MAX_BATCH_BYTES, MAX_BATCH_RECORDS, control_batch, data_batch};
 use crate::error::QuorumError;
@@ -49,7 +49,7 @@ pub(crate) struct RaftLog {
 
 impl RaftLog {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, log: Log, quorum: Quorum) -> Self {
-        let end_offset = Offset(log.log_end_offset());
+        let end_offset = log.log_end_offset();
         let (unflushed, flushed) = (Vec::new(), VecDeque::new());
         Self { disk, dir, log, quorum, unflushed, end_offset, flushed, high_watermark: Offset::ZERO, failure: None }
     }
@@ -67,7 +67,7 @@ impl RaftLog {
     }
 
     pub(crate) fn epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.quorum.state().epoch())
+        self.quorum.state().epoch()
     }
 
     pub(crate) fn end_offset(&self) -> Offset {
@@ -86,7 +86,7 @@ impl RaftLog {
     pub(crate) fn elect(
         &mut self,
         start: Event,
-        leader_id: i32,
+        leader_id: BrokerId,
         kraft_version: i16,
         first_records: Vec<ControlRecord>,
     ) -> Result<(), QuorumError> {
@@ -160,7 +160,7 @@ impl RaftLog {
 
     /// The only error that leaves the log usable is a full disk between two appends.
     fn write(&mut self, batch: &UnflushedBatch, now_ms: i64) -> Result<(), QuorumError> {
-        let epoch = self.epoch().0;
+        let epoch = self.epoch();
         let at = BatchPosition { base_offset: self.log.log_end_offset(), epoch, timestamp: now_ms };
         let (mut bytes, continues_append) = match batch {
             UnflushedBatch::Control(records) => (control_batch(at, records)?, false),
@@ -176,11 +176,11 @@ impl RaftLog {
         }
         retry_out_of_files(|| self.log.flush()).map_err(|error| self.fail(error.into()))?;
         let end_offset = self.log.log_end_offset();
-        self.flushed.push_back((Offset(end_offset), bytes));
+        self.flushed.push_back((end_offset, bytes));
         for effect in self.quorum.on(Event::Flushed { end_offset }) {
             let Effect::AdvanceHighWatermark(offset) = effect else { unreachable!("a flush caused {effect:?}") };
-            assert!((self.high_watermark.0..=end_offset).contains(&offset), "high watermark {offset} is out of range");
-            self.high_watermark = Offset(offset);
+            assert!((self.high_watermark..=end_offset).contains(&offset), "high watermark {offset} is out of range");
+            self.high_watermark = offset;
         }
         Ok(())
     }

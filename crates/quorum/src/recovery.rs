@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use milena_io::Disk;
 use milena_log::read_file;
 use milena_metadata::{Loader, VersionedRecord};
+use milena_types::Offset;
 
 use crate::batches::encode_value;
 use crate::error::{IoContext, QuorumError};
@@ -21,7 +22,7 @@ pub(crate) struct Recovered {
     /// The encoded bootstrap records of a new cluster.
     pub(crate) bootstrap: Vec<Vec<u8>>,
     /// If the newest snapshot is ahead of the log, the offset at which the fully truncated log must start.
-    pub(crate) restart_at: Option<i64>,
+    pub(crate) restart_at: Option<Offset>,
 }
 
 /// Loads the snapshots and the checked log. Changes nothing on disk.
@@ -85,7 +86,7 @@ fn newest_readable(
         }
     }
     match corrupt {
-        _ if log_start_offset == 0 => Ok(None),
+        _ if log_start_offset == Offset::ZERO => Ok(None),
         Some((path, reason)) => Err(QuorumError::Snapshot { path, reason, log_start_offset }),
         None => Err(QuorumError::MissingSnapshot { dir: dir.to_owned(), log_start_offset }),
     }
@@ -114,7 +115,7 @@ impl Recovered {
             });
             let quorum = match quorum {
                 Ok(quorum) => quorum,
-                Err(reason) => return Err(QuorumError::Snapshot { path, reason, log_start_offset: 0 }),
+                Err(reason) => return Err(QuorumError::Snapshot { path, reason, log_start_offset: Offset::ZERO }),
             };
             self.loader.kraft_version = self.loader.kraft_version.max(quorum.kraft_version);
             self.loader.voters_unlogged |= quorum.voters.is_some();

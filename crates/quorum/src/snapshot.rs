@@ -9,6 +9,7 @@ use milena_metadata::{Image, ImageBuilder, Provenance};
 use milena_protocol::MetadataRecord;
 use milena_raft::VoterSet;
 use milena_records::batches;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::batches::{BatchPosition, BatchRecords, ControlRecord, MAX_BATCH_BYTES, control_batch, data_batch, decode};
 use crate::error::{IoContext, QuorumError};
@@ -25,14 +26,14 @@ const PART_SUFFIX: &str = ".checkpoint.part";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
     /// First offset that is not contained.
-    pub end_offset: i64,
+    pub end_offset: Offset,
     /// Leader epoch of the last record contained.
-    pub epoch: i32,
+    pub epoch: LeaderEpoch,
 }
 
 impl SnapshotId {
     /// The snapshot that formatting writes. It holds the bootstrap records, not an image.
-    pub(crate) const BOOTSTRAP: Self = Self { end_offset: 0, epoch: 0 };
+    pub(crate) const BOOTSTRAP: Self = Self { end_offset: Offset::ZERO, epoch: LeaderEpoch(0) };
 
     /// The file's name.
     pub(crate) fn file_name(self) -> String {
@@ -114,14 +115,14 @@ struct SnapshotWriter<'a> {
 }
 
 impl<'a> SnapshotWriter<'a> {
-    fn create(disk: &dyn Disk, path: &'a Path, epoch: i32, timestamp: i64) -> Result<Self, QuorumError> {
+    fn create(disk: &dyn Disk, path: &'a Path, epoch: LeaderEpoch, timestamp: i64) -> Result<Self, QuorumError> {
         // A file of an earlier, interrupted attempt may be read-only already.
         match disk.remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context("cannot remove", path)?,
             _ => {}
         }
         let file = disk.open(path, OpenMode::CreateNew).context("cannot create", path)?;
-        Ok(Self { file, path, at: BatchPosition { base_offset: 0, epoch, timestamp }, size: 0 })
+        Ok(Self { file, path, at: BatchPosition { base_offset: Offset::ZERO, epoch, timestamp }, size: 0 })
     }
 
     fn control(&mut self, records: &[ControlRecord]) -> Result<(), QuorumError> {
@@ -157,7 +158,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapsh
     let mut builder = ImageBuilder::new(&Image::default());
     let quorum = read_records(disk, dir, id, |record| builder.replay(record).map_err(|e| e.to_string()))?;
     let provenance = Provenance {
-        last_contained_offset: id.end_offset - 1,
+        last_contained_offset: Some(id.end_offset - 1),
         last_contained_epoch: id.epoch,
         last_contained_timestamp: quorum.last_contained_log_timestamp,
     };

@@ -2,6 +2,7 @@
 //! version, 0 or 1, matches `kraft.version`.
 
 use milena_protocol::Uuid;
+use milena_types::{BrokerId, LeaderEpoch};
 use serde_json::{Map, Value, json};
 
 use crate::voters::{ReplicaKey, VoterSet};
@@ -10,9 +11,9 @@ use crate::voters::{ReplicaKey, VoterSet};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ElectionState {
     /// The epoch.
-    pub epoch: i32,
+    pub epoch: LeaderEpoch,
     /// The epoch's leader.
-    pub leader_id: Option<i32>,
+    pub leader_id: Option<BrokerId>,
     /// The candidate that this replica voted for in the epoch. The directory id is zero in version 0 of the file.
     pub voted: Option<ReplicaKey>,
 }
@@ -34,18 +35,18 @@ pub enum ElectionStateError {
 impl ElectionState {
     /// The file's content for a `kraft.version`; version 0 also lists the voters' ids.
     pub fn to_json(&self, kraft_version: i16, voters: &VoterSet) -> String {
-        let leader_id = self.leader_id.unwrap_or(-1);
-        let voted_id = self.voted.map_or(-1, |v| v.id);
+        let leader_id = BrokerId::to_wire(self.leader_id);
+        let voted_id = BrokerId::to_wire(self.voted.map(|v| v.id));
         let content = if kraft_version == 0 {
-            let ids: Vec<Value> = voters.iter().map(|v| json!({ "voterId": v.key.id })).collect();
+            let ids: Vec<Value> = voters.iter().map(|v| json!({ "voterId": v.key.id.0 })).collect();
             json!({
-                "clusterId": "", "leaderId": leader_id, "leaderEpoch": self.epoch, "votedId": voted_id,
+                "clusterId": "", "leaderId": leader_id, "leaderEpoch": self.epoch.0, "votedId": voted_id,
                 "appliedOffset": 0, "currentVoters": ids, "data_version": 0,
             })
         } else {
             let directory_id = self.voted.map_or(Uuid::ZERO, |v| v.directory_id);
             json!({
-                "leaderId": leader_id, "leaderEpoch": self.epoch, "votedId": voted_id,
+                "leaderId": leader_id, "leaderEpoch": self.epoch.0, "votedId": voted_id,
                 "votedDirectoryId": directory_id.to_string(), "data_version": 1,
             })
         };
@@ -64,12 +65,10 @@ impl ElectionState {
         if !(0..=1).contains(&version) {
             return Err(ElectionStateError::Version(version));
         }
-        let epoch = number(object, "leaderEpoch")?;
-        if epoch < 0 {
-            return Err(ElectionStateError::Field("leaderEpoch"));
-        }
-        let leader_id = Some(number(object, "leaderId")?).filter(|id| *id >= 0);
-        let voted_id = Some(number(object, "votedId")?).filter(|id| *id >= 0);
+        let epoch =
+            LeaderEpoch::from_wire(number(object, "leaderEpoch")?).ok_or(ElectionStateError::Field("leaderEpoch"))?;
+        let leader_id = BrokerId::from_wire(number(object, "leaderId")?);
+        let voted_id = BrokerId::from_wire(number(object, "votedId")?);
         let directory_id = match object.get("votedDirectoryId").and_then(Value::as_str) {
             Some(text) => text.parse().map_err(|_| ElectionStateError::Field("votedDirectoryId"))?,
             None => Uuid::ZERO,
@@ -89,13 +88,13 @@ mod tests {
     use crate::voters::Voter;
 
     fn voters() -> VoterSet {
-        let key = ReplicaKey { id: 1, directory_id: Uuid::ZERO };
+        let key = ReplicaKey { id: BrokerId(1), directory_id: Uuid::ZERO };
         VoterSet::new([Voter { key, endpoints: vec![], kraft_versions: (0, 1) }])
     }
 
     #[test]
     fn a_leader_of_a_static_quorum_is_written_as_kafka_writes_it() {
-        let state = ElectionState { epoch: 1, leader_id: Some(1), voted: None };
+        let state = ElectionState { epoch: LeaderEpoch(1), leader_id: Some(BrokerId(1)), voted: None };
         let text = state.to_json(0, &voters());
         assert_eq!(
             text,
@@ -106,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_leader_of_a_dynamic_quorum_is_written_as_kafka_writes_it() {
-        let state = ElectionState { epoch: 1, leader_id: Some(1), voted: None };
+        let state = ElectionState { epoch: LeaderEpoch(1), leader_id: Some(BrokerId(1)), voted: None };
         let text = state.to_json(1, &voters());
         assert_eq!(
             text,
@@ -118,7 +117,11 @@ mod tests {
     #[test]
     fn a_vote_keeps_its_directory_in_version_1() {
         let directory_id = "VUK78uoJyllVz-GqkcCBCA".parse().unwrap();
-        let state = ElectionState { epoch: 7, leader_id: None, voted: Some(ReplicaKey { id: 3, directory_id }) };
+        let state = ElectionState {
+            epoch: LeaderEpoch(7),
+            leader_id: None,
+            voted: Some(ReplicaKey { id: BrokerId(3), directory_id }),
+        };
         assert_eq!(ElectionState::from_json(&state.to_json(1, &voters())), Ok(state));
     }
 

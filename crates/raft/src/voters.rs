@@ -3,12 +3,13 @@
 use std::fmt;
 
 use milena_protocol::Uuid;
+use milena_types::BrokerId;
 
 /// A replica of the metadata log: a node and its metadata directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     /// The node id.
-    pub id: i32,
+    pub id: BrokerId,
     /// Id of the directory with the log; zero when unknown, as for voters named in the static configuration.
     pub directory_id: Uuid,
 }

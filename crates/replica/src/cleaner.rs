@@ -10,8 +10,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_log::{Checkpoint, CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, Host};
+use milena_log::{Checkpoint, CleanError, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
 use milena_runtime::{Shutdown, Task};
+use milena_types::Offset;
 use parking_lot::{Condvar, Mutex};
 
 use crate::partition::Partition;
@@ -157,7 +158,7 @@ impl Shared {
                 log_cleaning(&partition, number, &chosen, &cleaned);
                 true
             }
-            Ok(Err(CleanError::GivenUp)) => {
+            Ok(Err(CleanError::Aborted)) => {
                 tracing::info!(%partition, thread = number, "the cleaning was aborted");
                 false
             }
@@ -217,12 +218,12 @@ impl Shared {
     /// Ensures that the range to clean is below the recovery point, including the checkpointed one. Recovery then never
     /// scans it for a torn tail, where offsets removed by compaction would look like data loss once the topic is no
     /// longer compacted.
-    fn fsync_before_cleaning(&self, partition: &Arc<Partition>, end: i64) -> Result<(), CleanError> {
+    fn fsync_before_cleaning(&self, partition: &Arc<Partition>, end: Offset) -> Result<(), CleanError> {
         if partition.log().recovery_point() < end {
             partition.flush(false)?;
         }
         if partition.log().recovery_point() < end {
-            return Err(CleanError::GivenUp);
+            return Err(CleanError::Aborted);
         }
         Ok(self.storage.checkpoint(&self.replicas, Checkpoint::RecoveryPoint)?)
     }
@@ -246,7 +247,7 @@ struct Cleaning<'c> {
     yielded_at: Duration,
 }
 
-impl Host for Cleaning<'_> {
+impl CleanerHost for Cleaning<'_> {
     fn should_continue(&mut self, bytes: u64) -> bool {
         let (partition, shared, env) = (self.partition, self.shared, self.shared.storage.env());
         if env.monotonic() >= self.yielded_at + YIELD_INTERVAL {
@@ -270,8 +271,12 @@ impl Host for Cleaning<'_> {
         }
     }
 
-    fn high_watermark(&self) -> i64 {
+    fn high_watermark(&self) -> Offset {
         self.partition.high_watermark()
+    }
+
+    fn monotonic_time(&self) -> Duration {
+        self.shared.storage.env().monotonic()
     }
 
     fn remove_later(&mut self, files: Vec<PathBuf>) {
@@ -287,7 +292,7 @@ fn log_cleaning(partition: &Partition, thread: usize, chosen: &LogToClean, clean
     let seconds = stats.time.as_secs_f64();
     let rate = stats.bytes_read as f64 / (1 << 20) as f64 / seconds.max(1e-9);
     tracing::info!(
-        %partition, thread, from = chosen.cleanable.first_dirty, to = cleaned.end,
+        %partition, thread, from = chosen.cleanable.first_dirty.0, to = cleaned.end.0,
         mb_read = %mb(stats.bytes_read), mb_left = %mb(stats.bytes_written),
         size_reduction = %format_args!("{:.1}%", part(stats.bytes_written, stats.bytes_read)),
         messages_read = stats.messages_read, messages_left = stats.messages_written,

@@ -192,6 +192,8 @@ fn millis(ms: i64) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use milena_types::Offset;
+
     use std::path::Path;
 
     use arc_swap::ArcSwap;
@@ -216,7 +218,7 @@ mod tests {
         let is_recent_after = |seconds| {
             clock.advance(Duration::from_secs(seconds));
             work.tick();
-            replicas.topics().partitions().all(|partition| partition.is_recent(0))
+            replicas.topics().partitions().all(|partition| partition.is_recent(Offset(0)))
         };
         assert_eq!([30, 29, 1].map(is_recent_after), [true, true, false]);
     }

@@ -148,7 +148,7 @@ impl Mover {
                 return self.throttle_changed.notify_one();
             }
             let copied = partition.copy_chunk(future, self.env.now_ms()).and_then(|copied| {
-                if copied == 0 || future.log().wants_flush() {
+                if copied == 0 || future.log().needs_flush() {
                     future.flush()?;
                 }
                 Ok(copied)

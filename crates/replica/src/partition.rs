@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering}
 
 use arc_swap::{ArcSwap, Guard};
 use milena_io::FileOwner;
-use milena_log::{Appended, Checkpoint, EpochEnd, Log, LogError, Marker, ProducerAppendError};
+use milena_log::{Appended, Checkpoint, EpochEnd, Log, LogError, ProducerAppendError, TxnMarker};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replication::ReplicaState;
 pub use milena_replication::{CommitTicket, Leadership};
-use milena_types::{BrokerId, LeaderEpoch, Offset};
+use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::directory::Directory;
@@ -80,15 +80,15 @@ pub struct Partition {
     leader_epoch: AtomicI32,
     is_leader: AtomicBool,
     /// How far the ISR lets the high watermark advance.
-    high_watermark_limit: AtomicI64,
-    high_watermark: AtomicI64,
+    high_watermark_limit: AtomicOffset,
+    high_watermark: AtomicOffset,
     /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
-    last_stable_offset: AtomicI64,
-    log_start: AtomicI64,
+    last_stable_offset: AtomicOffset,
+    log_start: AtomicOffset,
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
     /// Reads from this offset on are served from memory.
-    recent_from: AtomicI64,
+    recent_from: AtomicOffset,
     settings: ArcSwap<PartitionSettings>,
     retired: AtomicBool,
     failing: AtomicBool,
@@ -107,7 +107,7 @@ impl Partition {
         topic: Arc<TopicIdentity>,
         index: i32,
         directory: Arc<Directory>,
-        (mut log, high_watermark): (Log, i64),
+        (mut log, high_watermark): (Log, Offset),
         node_id: BrokerId,
         settings: Arc<PartitionSettings>,
         flusher: &Arc<Flusher>,
@@ -124,12 +124,12 @@ impl Partition {
             state: Mutex::new(ReplicaState::new(node_id)),
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
-            high_watermark_limit: AtomicI64::new(high_watermark),
-            high_watermark: AtomicI64::new(high_watermark),
-            last_stable_offset: AtomicI64::new(log.last_stable_offset(high_watermark)),
-            log_start: AtomicI64::new(log.log_start_offset()),
+            high_watermark_limit: AtomicOffset::new(high_watermark),
+            high_watermark: AtomicOffset::new(high_watermark),
+            last_stable_offset: AtomicOffset::new(log.last_stable_offset(high_watermark)),
+            log_start: AtomicOffset::new(log.log_start_offset()),
             cleaned_to: AtomicI64::new(-1),
-            recent_from: AtomicI64::new(log.recent_from()),
+            recent_from: AtomicOffset::new(log.recent_from()),
             settings: ArcSwap::new(settings),
             retired: AtomicBool::new(false),
             failing: AtomicBool::new(false),
@@ -197,7 +197,7 @@ impl Partition {
     /// As [`append_as_leader`](Self::append_as_leader). The inner error says why the marker may not be written.
     pub fn append_marker(
         self: &Arc<Self>,
-        marker: &Marker,
+        marker: &TxnMarker,
         leader_epoch: Option<LeaderEpoch>,
         now_ms: i64,
     ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
@@ -209,7 +209,7 @@ impl Partition {
     fn append_with<T>(
         self: &Arc<Self>,
         required_epoch: Option<LeaderEpoch>,
-        append: impl FnOnce(&mut Log, i32) -> Result<T, LogError>,
+        append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<T, LogError>,
     ) -> Result<(T, CommitTicket), AppendError> {
         let (appended, ticket, after) = {
             let mut log = self.log.lock();
@@ -221,9 +221,9 @@ impl Partition {
             if !self.is_leader() || required_epoch.is_some_and(|required| required != leader_epoch) {
                 return Err(AppendError::NotLeader);
             }
-            let appended = append(&mut log, leader_epoch.0).inspect_err(|error| self.failed(error))?;
+            let appended = append(&mut log, leader_epoch).inspect_err(|error| self.failed(error))?;
             self.recent_from.store(log.recent_from(), Ordering::Relaxed);
-            let ticket = CommitTicket { leader_epoch, end_offset: Offset(log.log_end_offset()) };
+            let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
             (appended, ticket, self.after_append(&mut log))
         };
         self.request_flushes(&after);
@@ -263,7 +263,7 @@ impl Partition {
     }
 
     /// Call when records found by [`read`](Self::read) can't be read from the segment with this base offset.
-    pub fn read_failed(&self, segment: i64, source: std::io::Error) {
+    pub fn read_failed(&self, segment: Offset, source: std::io::Error) {
         let path = self.log().dir().join(format!("{segment:020}.log"));
         self.note_error(&LogError::Io { operation: "reading", path, source });
     }
@@ -285,16 +285,16 @@ impl Partition {
     }
 
     /// Largest known leader epoch that is not above `epoch`, and where it ended. The current epoch ends at the log end.
-    pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         let log = self.log.lock();
-        if epoch >= 0 && epoch == self.leader_epoch().0 {
-            return EpochEnd { epoch, end_offset: log.log_end_offset() };
+        if epoch >= LeaderEpoch(0) && epoch == self.leader_epoch() {
+            return Some(EpochEnd { epoch, end_offset: log.log_end_offset() });
         }
         log.end_offset_for_epoch(epoch)
     }
 
     /// The checkpoint entries for the log's directory and the future replica's; `None` where there is no entry.
-    pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, i64)>; 2] {
+    pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, Offset)>; 2] {
         // The directory changes only while the log is locked.
         let log = self.log();
         let here = match which {
@@ -317,13 +317,13 @@ impl Partition {
     }
 
     /// First offset that is not compacted; `None` while nothing is.
-    pub fn cleaned_to(&self) -> Option<i64> {
-        Some(self.cleaned_to.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
+    pub fn cleaned_to(&self) -> Option<Offset> {
+        Offset::from_wire(self.cleaned_to.load(Ordering::Acquire))
     }
 
     /// Sets the first dirty offset. The caller writes the checkpoint.
-    pub fn set_cleaned_to(&self, offset: Option<i64>) {
-        self.cleaned_to.store(offset.unwrap_or(-1), Ordering::Release);
+    pub fn set_cleaned_to(&self, offset: Option<Offset>) {
+        self.cleaned_to.store(Offset::to_wire(offset), Ordering::Release);
     }
 
     /// The log's mutex, for callers that lock it repeatedly.
@@ -406,13 +406,13 @@ impl Partition {
     }
 
     /// The high watermark: the offset after the last committed record, which is the last that consumers may see.
-    pub fn high_watermark(&self) -> i64 {
+    pub fn high_watermark(&self) -> Offset {
         self.high_watermark.load(Ordering::Acquire)
     }
 
     /// Advances the high watermark towards `end`, as far as the ISR allows, and updates the last stable offset. The log
     /// must be locked.
-    fn advance_high_watermark(&self, log: &mut Log, end: i64) {
+    fn advance_high_watermark(&self, log: &mut Log, end: Offset) {
         let end = end.min(self.high_watermark_limit.load(Ordering::Relaxed));
         let (before, log_end) = (self.high_watermark(), log.log_end_offset());
         assert!((before..=log_end).contains(&end), "high watermark {end} is outside of {before}..={log_end}");
@@ -421,12 +421,12 @@ impl Partition {
     }
 
     /// Offset of the first record that belongs to an open transaction, else the high watermark.
-    pub fn last_stable_offset(&self) -> i64 {
+    pub fn last_stable_offset(&self) -> Offset {
         self.last_stable_offset.load(Ordering::Acquire)
     }
 
     /// First offset that can be read.
-    pub fn log_start_offset(&self) -> i64 {
+    pub fn log_start_offset(&self) -> Offset {
         self.log_start.load(Ordering::Acquire)
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use milena_log::{Due, Log, LogError, LogView};
+use milena_log::{DueSegments, Log, LogError, LogView};
 
 use crate::partition::Partition;
 use crate::storage::Storage;
@@ -16,16 +16,16 @@ use crate::storage::Storage;
 ///
 /// # Errors
 /// When the disk fails. Segments removed before the failure stay removed.
-pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Result<Due, LogError> {
+pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Result<DueSegments, LogError> {
     let now_ms = storage.env().now_ms();
     if partition.is_retired() || partition.log().is_poisoned() {
-        return Ok(Due::default());
+        return Ok(DueSegments::default());
     }
     let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
-    let (due, mut log) = partition.look(Log::view_of_all, due);
+    let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
     let due = due?;
     if due.count() == 0 || partition.is_retired() {
-        return Ok(Due::default());
+        return Ok(DueSegments::default());
     }
     if due.count() == log.segment_base_offsets().count() {
         log.roll(now_ms)?;
@@ -42,13 +42,13 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
     match removed {
         // The whole partition was deleted in the meantime.
-        Err(_) if partition.is_retired() => Ok(Due::default()),
+        Err(_) if partition.is_retired() => Ok(DueSegments::default()),
         removed => removed.map(|()| due),
     }
 }
 
 /// Logs one line for each reason for which segments were deleted.
-fn log_deletion(partition: &Partition, due: &Due) {
+fn log_deletion(partition: &Partition, due: &DueSegments) {
     let (config, log_start_offset) = (&partition.settings().log, partition.log_start_offset());
     let reasons = [
         (due.below_start, "below the log start offset".to_owned()),
@@ -56,7 +56,7 @@ fn log_deletion(partition: &Partition, due: &Due) {
         (due.by_age, format!("older than retention.ms={}", config.retention_ms)),
     ];
     for (segments, reason) in reasons.into_iter().filter(|(segments, _)| *segments > 0) {
-        tracing::info!(%partition, segments, log_start_offset, %reason, "segments deleted");
+        tracing::info!(%partition, segments, log_start_offset = log_start_offset.0, %reason, "segments deleted");
     }
 }
 
@@ -70,6 +70,8 @@ pub(crate) fn delete_old_segments_or_log(partition: &Arc<Partition>, storage: &S
 
 #[cfg(test)]
 mod tests {
+    use milena_types::Offset;
+
     use std::path::{Path, PathBuf};
     use std::time::Duration;
 
@@ -126,7 +128,7 @@ mod tests {
             names.iter().filter(|entry| entry.name.ends_with(".deleted")).count()
         }
 
-        fn run(&self) -> Due {
+        fn run(&self) -> DueSegments {
             delete_old_segments(&self.partition, &self.storage).unwrap()
         }
     }
@@ -136,9 +138,9 @@ mod tests {
         let world = World::new(&[("log.retention.ms", "60000"), ("log.segment.delete.delay.ms", "5000")]);
         assert_eq!(world.run().count(), 0);
         world.clock.advance(DAY);
-        assert_eq!(world.run(), Due { by_age: 3, ..Due::default() });
-        assert_eq!((world.partition.log_start_offset(), world.partition.high_watermark()), (3, 3));
-        assert_eq!(world.partition.log().segment_base_offsets().collect::<Vec<_>>(), [3]);
+        assert_eq!(world.run(), DueSegments { by_age: 3, ..DueSegments::default() });
+        assert_eq!((world.partition.log_start_offset(), world.partition.high_watermark()), (Offset(3), Offset(3)));
+        assert_eq!(world.partition.log().segment_base_offsets().collect::<Vec<_>>(), [Offset(3)]);
         assert_eq!(world.deleted(), 3 * 3 + 2);
         world.clock.advance(Duration::from_millis(4999));
         world.storage.delete_due();
@@ -187,7 +189,7 @@ mod tests {
         world.storage.delete_later(&world.partition);
         world.clock.advance(DAY);
         world.storage.delete_due();
-        let late = world.partition.read(0, 1000, true, Isolation::Uncommitted);
+        let late = world.partition.read(Offset(0), 1000, true, Isolation::Uncommitted);
         assert!(matches!(late, Err(LogError::Io { .. })), "its files are closed and gone");
         assert!(!world.partition.directory().is_offline());
     }

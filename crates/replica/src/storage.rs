@@ -273,7 +273,7 @@ impl Storage {
         for (directory, closed) in online.into_iter().zip(closed) {
             closed?;
             if synced && !directory.unsynced.load(Ordering::Relaxed) && !directory.is_offline() {
-                directory.files.write_clean_marker(broker_epoch.0)?;
+                directory.files.write_clean_marker(Some(broker_epoch))?;
             }
             directory.files.unlock()?;
         }

@@ -7,6 +7,7 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::ops::{Add, AddAssign, Sub};
 use std::str::FromStr;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytemuck::TransparentWrapper;
 
@@ -162,6 +163,29 @@ impl Sub for Offset {
     #[inline]
     fn sub(self, earlier: Self) -> i64 {
         self.0 - earlier.0
+    }
+}
+
+/// An offset that threads share. The methods are those of [`AtomicI64`].
+#[derive(Debug, Default)]
+pub struct AtomicOffset(AtomicI64);
+
+impl AtomicOffset {
+    /// Starts at `offset`.
+    pub const fn new(offset: Offset) -> Self {
+        Self(AtomicI64::new(offset.0))
+    }
+
+    /// The current offset.
+    #[inline]
+    pub fn load(&self, order: Ordering) -> Offset {
+        Offset(self.0.load(order))
+    }
+
+    /// Replaces the offset.
+    #[inline]
+    pub fn store(&self, offset: Offset, order: Ordering) {
+        self.0.store(offset.0, order);
     }
 }
 

@@ -9,6 +9,7 @@ use milena_coordinator::group::{GroupSettings, Groups, Migration, Request};
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
+use milena_types::{BrokerId, Offset};
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine};
 use crate::metadata_cache::MetadataCache;
@@ -94,7 +95,7 @@ impl fmt::Debug for Cluster {
 
 impl Metadata for Cluster {
     fn version(&self) -> i64 {
-        self.image.provenance().last_contained_offset
+        Offset::to_wire(self.image.provenance().last_contained_offset)
     }
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {
@@ -128,6 +129,6 @@ impl Metadata for Cluster {
 
 /// The racks of a partition's replicas.
 fn racks(image: &Image, partition: &Partition) -> Vec<String> {
-    let broker = |id: &i32| image.cluster().broker(*id);
+    let broker = |id: &BrokerId| image.cluster().broker(*id);
     partition.replicas.iter().filter_map(broker).filter_map(|broker| broker.rack.clone()).collect()
 }

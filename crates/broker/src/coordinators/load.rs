@@ -27,9 +27,9 @@ enum Failure {
     #[error(transparent)]
     Read(#[from] std::io::Error),
     #[error("the batch at offset {offset}: {error}")]
-    Batch { offset: i64, error: BatchError },
+    Batch { offset: Offset, error: BatchError },
     #[error("the message at offset {offset}: {error}")]
-    Legacy { offset: i64, error: RebuildError },
+    Legacy { offset: Offset, error: RebuildError },
     #[error(transparent)]
     Replay(#[from] LoadError),
     #[error("the coordinator has ended")]
@@ -62,7 +62,7 @@ pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
                 let took = started.elapsed();
                 tracing::info!(%partition, "loaded {} from {bytes} bytes in {took:.1?}", loader.engine().summary());
             }
-            shard.replayed(loader, Offset(end));
+            shard.replayed(loader, end);
         }
         Err(error) if error.is_out_of_files() => shard.retry_load(RETRY_BACKOFF_MS),
         Err(Failure::Ended) => {}
@@ -73,7 +73,7 @@ pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     }
 }
 
-fn read<E: CoordinatorEngine>(shard: &Shard<E>, end: i64) -> Result<(Loader<E>, u64), Failure> {
+fn read<E: CoordinatorEngine>(shard: &Shard<E>, end: Offset) -> Result<(Loader<E>, u64), Failure> {
     let partition = &shard.partition;
     let chunk = usize::try_from(shard.load_buffer_bytes()).unwrap_or(1);
     let mut loader = Loader::new(E::empty(), MAX_DECOMPRESSED_BYTES);
@@ -94,11 +94,11 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>, end: i64) -> Result<(Loader<E>, 
                 Err(_) if offset > before => break,
                 Err(error) => return Err(Failure::Batch { offset, error }),
             };
-            batch.verify_crc().map_err(|error| Failure::Batch { offset: batch.base_offset(), error })?;
-            if batch.last_offset() >= offset {
+            batch.verify_crc().map_err(|error| Failure::Batch { offset: Offset(batch.base_offset()), error })?;
+            if Offset(batch.last_offset()) >= offset {
                 replay(&mut loader, &batch, &mut decompressor)?;
             }
-            offset = batch.next_offset().max(offset);
+            offset = offset.max(Offset(batch.next_offset()));
             bytes += batch.size() as u64;
         }
         if offset == before {
@@ -118,7 +118,8 @@ fn replay<E: CoordinatorEngine>(
         AnyBatch::Batch(batch) => Ok(loader.replay(batch)?),
         AnyBatch::Legacy(message) => {
             let offset = batch.last_offset();
-            let bytes = message.to_batch(decompressor).map_err(|error| Failure::Legacy { offset, error })?;
+            let bytes =
+                message.to_batch(decompressor).map_err(|error| Failure::Legacy { offset: Offset(offset), error })?;
             Ok(loader.replay(&Batch::parse(&bytes).expect("a batch that was just built"))?)
         }
     }

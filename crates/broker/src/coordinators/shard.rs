@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use milena_coordinator::{Input, Loader, Now, Runtime, Ticket};
 use milena_io::Rng;
-use milena_log::{LogError, Marker, VerificationGuard};
+use milena_log::{LogError, TxnMarker, VerificationGuard};
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{AppendError, CommitListener, CommitTicket, Partition};
 use milena_types::{LeaderEpoch, Offset};
@@ -52,7 +52,7 @@ struct Active<E: CoordinatorEngine> {
     runtime: Runtime<E>,
     waiting: FxHashMap<Ticket, Waiter<E::Reply>>,
     /// Request deadlines, in ticks. The value is the offset that must be committed to avoid the timeout.
-    deadlines: BTreeMap<(i64, Ticket), i64>,
+    deadlines: BTreeMap<(i64, Ticket), Offset>,
     tickets: u64,
 }
 
@@ -67,7 +67,7 @@ struct Waiter<R> {
 impl<E: CoordinatorEngine> Active<E> {
     /// Fails requests that have waited too long for a commit and returns the next deadline. The engine is not notified:
     /// the records are in the log and take effect when they are committed.
-    fn time_out(&mut self, ticks_ms: i64, high_watermark: i64) -> Option<i64> {
+    fn time_out(&mut self, ticks_ms: i64, high_watermark: Offset) -> Option<i64> {
         let waited = self.waiting.len();
         while let Some(first) = self.deadlines.first_entry()
             && (first.key().0 <= ticks_ms || *first.get() <= high_watermark)
@@ -106,9 +106,9 @@ impl<E: CoordinatorEngine> Shard<E> {
     }
 
     /// The high watermark, as far as it commits this shard's records: in another epoch it commits none.
-    fn high_watermark(&self) -> i64 {
+    fn high_watermark(&self) -> Offset {
         let high_watermark = self.partition.high_watermark();
-        if self.partition.leader_epoch() == self.leader_epoch { high_watermark } else { 0 }
+        if self.partition.leader_epoch() == self.leader_epoch { high_watermark } else { Offset::ZERO }
     }
 
     /// A weak reference to this shard.
@@ -143,7 +143,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         let mut state = self.state.lock();
         let end = match &*state {
             State::Loading(Loading { replayed: Some(replayed), .. }) => replayed.1,
-            State::Active(active) => Offset(active.runtime.end_offset()),
+            State::Active(active) => active.runtime.end_offset(),
             State::Loading(_) | State::Ended => return,
         };
         let effects = match (self.commit_status(end), &mut *state) {
@@ -262,7 +262,7 @@ impl<E: CoordinatorEngine> Shard<E> {
     ///
     /// # Errors
     /// The error code for the WriteTxnMarkers response.
-    pub(super) fn append_marker(&self, marker: &Marker, now_ms: i64) -> Result<CommitTicket, ErrorCode> {
+    pub(super) fn append_marker(&self, marker: &TxnMarker, now_ms: i64) -> Result<CommitTicket, ErrorCode> {
         let mut state = self.state.lock();
         if matches!(*state, State::Loading(_)) {
             return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
@@ -270,7 +270,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         let appended = self.partition.append_marker(marker, Some(self.leader_epoch), now_ms);
         let ticket = appended.map_err(|error| self.partition.append_error(&error))?.map_err(marker_error)?;
         if let State::Active(active) = &mut *state {
-            active.runtime.transaction_ended(marker.producer_id, marker.end.committed, ticket.end_offset.0);
+            active.runtime.transaction_ended(marker.producer_id, marker.end.committed, ticket.end_offset);
         }
         Ok(ticket)
     }
@@ -356,7 +356,7 @@ impl<E: CoordinatorEngine> Shard<E> {
 
     fn append(&self, batch: &mut [u8], guard: Option<VerificationGuard>, now_ms: i64) -> Result<(), ErrorCode> {
         match self.partition.append_as_coordinator(batch, guard, self.leader_epoch, now_ms) {
-            Ok((appended, _)) => appended.unwritten.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
+            Ok((appended, _)) => appended.rejected.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
             Err(_) if !self.is_current() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(AppendError::Log(LogError::BatchTooLarge { .. })) => Err(ErrorCode::RECORD_LIST_TOO_LARGE),
             Err(_) => Err(ErrorCode::KAFKA_STORAGE_ERROR),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use milena_config::BrokerConfig;
 use milena_coordinator::group::Groups;
 use milena_coordinator::transaction::{Effect, Ended, Request, TransactionSettings, Transactions};
-use milena_log::Marker;
+use milena_log::TxnMarker;
 use milena_protocol::{ErrorCode, Str};
 use milena_records::{Compression, EndTransaction, TimestampType};
 use parking_lot::Mutex;
@@ -91,7 +91,7 @@ impl MarkerWriter {
         let writer = Arc::clone(self);
         Arc::new(move |shard, effect| match effect {
             Effect::WriteMarkers(ended) => writer.end(shard, ended),
-            Effect::ProducerIdWanted(id) => {
+            Effect::ProducerIdRequired(id) => {
                 writer.aborts.lock().insert(id);
                 writer.abort_added.notify_one();
             }
@@ -106,13 +106,13 @@ impl MarkerWriter {
         &self,
         topic: &str,
         partition: i32,
-        marker: Marker,
+        marker: TxnMarker,
     ) -> Result<(Arc<Partition>, CommitTicket), ErrorCode> {
         let topics = self.replicas.topics();
         let hosted = topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let to = hosted.leader(partition)?;
         let log_append_time = to.settings().records.timestamp_type == TimestampType::LogAppendTime;
-        let (marker, now_ms) = (Marker { log_append_time, ..marker }, self.shared.env.now_ms());
+        let (marker, now_ms) = (TxnMarker { log_append_time, ..marker }, self.shared.env.now_ms());
         let shard = if topic == Groups::TOPIC { self.groups.shard_at(partition) } else { None };
         let ticket = match shard.filter(|shard| shard.is_current()) {
             Some(shard) => shard.append_marker(&marker, now_ms)?,
@@ -127,7 +127,7 @@ impl MarkerWriter {
 
     /// Writes a transaction's markers and reports the completed partitions to its coordinator.
     fn end(&self, shard: &Shard<Transactions>, ended: Ended) {
-        let marker = Marker {
+        let marker = TxnMarker {
             producer_id: ended.producer.id,
             producer_epoch: ended.producer.epoch,
             end: EndTransaction { committed: ended.committed, coordinator_epoch: shard.leader_epoch.0 },

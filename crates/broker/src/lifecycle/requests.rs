@@ -10,7 +10,7 @@ use milena_protocol::messages::{
     alter_partition_request, assign_replicas_to_dirs_request as assign, broker_registration_request,
 };
 use milena_protocol::{ErrorCode, Uuid};
-use milena_types::{BrokerEpoch, Offset};
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::state::{Heartbeat, HeartbeatReply};
 use crate::controller_channel::{ControllerChannel, check};
@@ -109,9 +109,9 @@ impl ControllerChannel {
         let topics = leaders.chunk_by(|((one, _), _), ((next, _), _)| one == next).map(|leaders| {
             let partitions = leaders.iter().map(|((_, index), partition)| alter_partition_request::PartitionData {
                 partition_index: *index,
-                leader_epoch: partition.leader_epoch,
-                partition_epoch: partition.partition_epoch,
-                new_isr: partition.isr.clone().into(),
+                leader_epoch: partition.leader_epoch.0,
+                partition_epoch: partition.partition_epoch.0,
+                new_isr: BrokerId::list_to_wire(&partition.isr).into(),
                 leader_recovery_state: LeaderRecoveryState::Recovered.value(),
                 ..Default::default()
             });

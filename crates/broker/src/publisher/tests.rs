@@ -8,7 +8,7 @@ use milena_records::BatchBuilder;
 
 use milena_replica::testing::partitions::{NODE, led_by};
 use milena_runtime::Env;
-use milena_types::BrokerEpoch;
+use milena_types::{BrokerEpoch, Offset};
 
 use super::*;
 use crate::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
@@ -105,8 +105,8 @@ fn checkpointed() -> Cluster {
     cluster.append(9);
     let partition = cluster.partition(0).unwrap();
     partition.flush(true).unwrap();
-    partition.change_log_start(|log| log.set_log_start_offset(3)).unwrap();
-    partition.set_cleaned_to(Some(5));
+    partition.change_log_start(|log| log.set_log_start_offset(Offset(3))).unwrap();
+    partition.set_cleaned_to(Some(Offset(5)));
     cluster.checkpoint();
     assert_eq!(Checkpoint::ALL.map(|which| cluster.lines(which).join("")), ["t 0 8", "t 0 3", "t 0 9", "t 0 5"]);
     cluster
@@ -291,7 +291,7 @@ fn a_recreated_topic_has_no_records_of_one_whose_directory_could_not_be_renamed(
     cluster.disk.clear_faults();
     cluster.create(2, &[&[1]]);
     let partition = cluster.partition(0).unwrap();
-    assert_eq!((partition.topic.id, partition.high_watermark()), (id(2), 0));
+    assert_eq!((partition.topic.id, partition.high_watermark()), (id(2), Offset(0)));
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_topic_recreated_just_before_a_power_loss_has_no_old_records() {
             AssignedReplica { topic, index: 0, leadership: led_by(1, 0, &[1]), settings, directory: id(101) };
         again.publisher.storage.scan_log_dirs().unwrap();
         let opened = again.publisher.storage.open_all(vec![requested], 1).unwrap();
-        assert_eq!(opened.partitions[0].high_watermark(), 0, "seed {seed}");
+        assert_eq!(opened.partitions[0].high_watermark(), Offset(0), "seed {seed}");
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use milena_metadata::{Broker, NO_LEADER, Partition};
+use milena_metadata::{Broker, Partition};
 use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationChangeRecord};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -74,7 +74,7 @@ fn next_state(
 ) -> BrokerState {
     if request.want_shut_down {
         let mut partitions = view.image.topics().iter().flat_map(|topic| &topic.partitions);
-        let must_hand_over = !broker.fenced && !request.want_fence && partitions.any(|p| p.leader == broker.id);
+        let must_hand_over = !broker.fenced && !request.want_fence && partitions.any(|p| p.leader == Some(broker.id));
         return if must_hand_over { BrokerState::ControlledShutdown } else { BrokerState::ShutdownNow };
     }
     let stays_fenced = broker.fenced && (!is_caught_up || broker.in_controlled_shutdown);
@@ -99,7 +99,7 @@ pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
 /// Unfences a broker, then elects leaders for the leaderless partitions that can now have one.
 fn unfence(view: View<'_>, broker: &Broker) -> Records {
     let mut records = vec![BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change_of(broker) }.into()];
-    records.extend(elect_all(view, BrokerChange::Unfenced(BrokerId(broker.id)), |p| p.leader == NO_LEADER));
+    records.extend(elect_all(view, BrokerChange::Unfenced(broker.id), |p| p.leader.is_none()));
     records
 }
 
@@ -126,9 +126,9 @@ fn fail_directories(view: View<'_>, broker: &Broker, offline: &[Uuid], records: 
 }
 
 fn leave_isr(view: View<'_>, broker: &Broker, affected: impl Fn(&Partition) -> bool) -> Records {
-    elect_all(view, BrokerChange::Leaving(BrokerId(broker.id)), |p| p.isr.contains(&broker.id) && affected(p))
+    elect_all(view, BrokerChange::Leaving(broker.id), |p| p.isr.contains(&broker.id) && affected(p))
 }
 
 fn change_of(broker: &Broker) -> BrokerRegistrationChangeRecord<'static> {
-    BrokerRegistrationChangeRecord { broker_id: broker.id, broker_epoch: broker.epoch, ..Default::default() }
+    BrokerRegistrationChangeRecord { broker_id: broker.id.0, broker_epoch: broker.epoch.0, ..Default::default() }
 }

@@ -76,7 +76,7 @@ pub(crate) fn register_broker(
         return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
     }
     let id = BrokerId::from_wire(request.broker_id).ok_or(ErrorCode::INVALID_REGISTRATION)?;
-    let registered = view.image.cluster().broker(id.0);
+    let registered = view.image.cluster().broker(id);
     let previous = registered.filter(|broker| broker.incarnation_id != request.incarnation_id);
     if previous.is_some_and(|broker| sessions.get(broker).is_some()) {
         return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
@@ -92,14 +92,14 @@ pub(crate) fn register_broker(
     let mut records = Records::new();
     if let Some(previous) = previous {
         assert!(previous.fenced, "broker {id} is unfenced but has no session");
-        if previous.epoch != request.previous_broker_epoch && view.image.features().elr_enabled() {
+        if previous.epoch != BrokerEpoch(request.previous_broker_epoch) && view.image.features().elr_enabled() {
             records = elect_all(view, BrokerChange::UncleanShutdown(id), |partition| {
-                partition.isr.contains(&id.0) || partition.eligible_leader_replicas.contains(&id.0)
+                partition.isr.contains(&id) || partition.eligible_leader_replicas.contains(&id)
             });
         }
     }
     let amended = registered.filter(|_| previous.is_none());
-    let epoch = BrokerEpoch(amended.map_or(view.next_offset.0, |broker| broker.epoch));
+    let epoch = amended.map_or(BrokerEpoch(view.next_offset.0), |broker| broker.epoch);
     match amended {
         Some(broker) => _ = sessions.touch(broker, now),
         None => sessions.start(id, request.incarnation_id, view.next_offset + records.len() as i64, now),
@@ -128,7 +128,8 @@ fn checked_directories(view: View<'_>, request: &BrokerRegistrationRequest<'_>) 
     }
     let mut dirs = request.log_dirs.to_vec();
     dirs.sort_unstable_by_key(Uuid::kafka_order);
-    let owns_one = |other: &Broker| other.id != request.broker_id && other.directories.iter().any(|d| dirs.contains(d));
+    let owns_one =
+        |other: &Broker| other.id != BrokerId(request.broker_id) && other.directories.iter().any(|d| dirs.contains(d));
     let is_invalid = dirs.is_empty()
         || dirs.iter().any(Uuid::is_reserved)
         || dirs.windows(2).any(|pair| pair[0] == pair[1])

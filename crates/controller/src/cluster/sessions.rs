@@ -48,10 +48,10 @@ impl BrokerSessions {
             if !broker.fenced && self.get(broker).is_none() {
                 self.touch(broker, now);
             }
-            if let Some(session) = self.sessions.get_mut(&BrokerId(broker.id)) {
+            if let Some(session) = self.sessions.get_mut(&broker.id) {
                 session.shutdown_offset = None;
                 if session.incarnation_id == broker.incarnation_id {
-                    session.registration_offset = Offset(broker.epoch);
+                    session.registration_offset = Offset(broker.epoch.0);
                 }
             }
         }
@@ -64,7 +64,7 @@ impl BrokerSessions {
 
     /// The session of a registered broker, unless it has expired.
     pub(crate) fn get(&self, broker: &Broker) -> Option<&BrokerSession> {
-        self.sessions.get(&BrokerId(broker.id)).filter(|session| session.incarnation_id == broker.incarnation_id)
+        self.sessions.get(&broker.id).filter(|session| session.incarnation_id == broker.incarnation_id)
     }
 
     /// Starts the session of a broker whose registration is at `registration_offset`.
@@ -82,9 +82,9 @@ impl BrokerSessions {
 
     /// Extends or starts the session of a registered broker.
     pub(crate) fn touch(&mut self, broker: &Broker, now: Duration) -> &mut BrokerSession {
-        let id = BrokerId(broker.id);
+        let id = broker.id;
         if self.get(broker).is_none() {
-            self.start(id, broker.incarnation_id, Offset(broker.epoch), now);
+            self.start(id, broker.incarnation_id, Offset(broker.epoch.0), now);
         }
         let session = self.sessions.get_mut(&id).expect("the session was started above");
         session.expires_at = session.expires_at.map(|_| now + self.timeout);

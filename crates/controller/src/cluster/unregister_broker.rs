@@ -2,6 +2,7 @@
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{UnregisterBrokerRecord, UnregisterBrokerRequest, UnregisterBrokerResponse};
+use milena_types::BrokerId;
 
 use crate::error::ApiError;
 use crate::view::{Records, View};
@@ -12,7 +13,7 @@ pub(crate) fn unregister_broker(
     view: View<'_>,
     request: &UnregisterBrokerRequest,
 ) -> (Records, UnregisterBrokerResponse<'static>) {
-    match unregister(view, request.broker_id) {
+    match unregister(view, BrokerId(request.broker_id)) {
         Ok(records) => (records, UnregisterBrokerResponse::default()),
         Err(error) => (Records::new(), reject(error)),
     }
@@ -23,12 +24,14 @@ pub(crate) fn reject(error: ApiError) -> UnregisterBrokerResponse<'static> {
     UnregisterBrokerResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }
 
-fn unregister(view: View<'_>, broker_id: i32) -> Result<Records, ApiError> {
+fn unregister(view: View<'_>, broker_id: BrokerId) -> Result<Records, ApiError> {
     let fail = |code, rest| Err(ApiError::new(code, format!("Broker ID {broker_id} is {rest}")));
     match view.image.cluster().broker(broker_id) {
         None => fail(ErrorCode::BROKER_ID_NOT_REGISTERED, "not currently registered"),
         Some(broker) if !broker.fenced => fail(ErrorCode::INVALID_REQUEST, "running"),
-        Some(broker) => Ok(vec![UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch }.into()]),
+        Some(broker) => {
+            Ok(vec![UnregisterBrokerRecord { broker_id: broker_id.0, broker_epoch: broker.epoch.0 }.into()])
+        }
     }
 }
 
@@ -54,6 +57,6 @@ mod tests {
         let (records, response) = unregister_broker(node.view(), &UnregisterBrokerRequest { broker_id: 2 });
         assert_eq!(response, UnregisterBrokerResponse::default());
         node.commit(&records);
-        assert!(node.image.cluster().broker(2).is_none());
+        assert!(node.image.cluster().broker(BrokerId(2)).is_none());
     }
 }

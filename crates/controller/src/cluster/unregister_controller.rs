@@ -4,6 +4,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::{
     UnregisterControllerRecord, UnregisterControllerRequest, UnregisterControllerResponse,
 };
+use milena_types::BrokerId;
 
 use crate::error::ApiError;
 use crate::view::{Records, View};
@@ -13,7 +14,7 @@ pub(crate) fn unregister_controller(
     view: View<'_>,
     request: &UnregisterControllerRequest,
 ) -> (Records, UnregisterControllerResponse<'static>) {
-    match unregister(view, request.controller_id) {
+    match unregister(view, BrokerId(request.controller_id)) {
         Ok(records) => (records, UnregisterControllerResponse::default()),
         Err(error) => (Records::new(), reject(error)),
     }
@@ -24,13 +25,13 @@ pub(crate) fn reject(error: ApiError) -> UnregisterControllerResponse<'static> {
     UnregisterControllerResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }
 
-fn unregister(view: View<'_>, controller_id: i32) -> Result<Records, ApiError> {
+fn unregister(view: View<'_>, controller_id: BrokerId) -> Result<Records, ApiError> {
     if controller_id == view.config.node_id() {
         let message = "Controller cannot unregister itself while it is active.";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     match view.image.cluster().controller(controller_id) {
-        Some(_) => Ok(vec![UnregisterControllerRecord { controller_id }.into()]),
+        Some(_) => Ok(vec![UnregisterControllerRecord { controller_id: controller_id.0 }.into()]),
         None => {
             let message = format!("Controller ID {controller_id} is not currently registered.");
             Err(ApiError::new(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message))
@@ -65,6 +66,6 @@ mod tests {
         let (records, response) = unregister_controller(node.view(), &UnregisterControllerRequest { controller_id: 2 });
         assert_eq!(response, UnregisterControllerResponse::default());
         node.commit(&records);
-        assert!(node.image.cluster().controller(2).is_none());
+        assert!(node.image.cluster().controller(BrokerId(2)).is_none());
     }
 }

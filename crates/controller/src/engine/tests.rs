@@ -14,6 +14,7 @@ use milena_metadata::{Broker, LeaderRecoveryState, MetadataVersion, Partition, b
 use milena_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use milena_protocol::messages::*;
 use milena_protocol::{ApiKey, Message, Reader, Writer};
+use milena_types::{BrokerId, Offset};
 
 use super::*;
 use crate::testing::{config, create_request};
@@ -165,7 +166,7 @@ impl Cluster {
     }
 
     fn broker(&self, id: i32) -> &Broker {
-        self.committed.image.cluster().broker(id).unwrap()
+        self.committed.image.cluster().broker(BrokerId(id)).unwrap()
     }
 
     /// Partition 0 of the topic `a`.
@@ -217,7 +218,7 @@ impl Cluster {
     fn heartbeat_request(&self, broker_id: i32) -> BrokerHeartbeatRequest<'static> {
         BrokerHeartbeatRequest {
             broker_id,
-            broker_epoch: self.broker(broker_id).epoch,
+            broker_epoch: self.broker(broker_id).epoch.0,
             current_metadata_offset: self.committed.high_watermark.0 - 1,
             cordoned_log_dirs: Some(Vec::new().into()),
             ..Default::default()
@@ -239,13 +240,14 @@ impl Cluster {
     fn isr_request(&self, isr: &[i32]) -> AlterPartitionRequest<'static> {
         let partition = self.partition();
         let change = alter_partition_request::PartitionData {
-            leader_epoch: partition.leader_epoch,
-            partition_epoch: partition.partition_epoch,
+            leader_epoch: partition.leader_epoch.0,
+            partition_epoch: partition.partition_epoch.0,
             new_isr: isr.to_vec().into(),
             ..Default::default()
         };
         let topics = vec![alter_partition_request::TopicData { topic_id: self.topic_id(), partitions: vec![change] }];
-        AlterPartitionRequest { broker_id: partition.leader, broker_epoch: self.broker(partition.leader).epoch, topics }
+        let broker_id = BrokerId::to_wire(partition.leader);
+        AlterPartitionRequest { broker_id, broker_epoch: self.broker(broker_id).epoch.0, topics }
     }
 
     fn alter_isr(&mut self, isr: &[i32]) -> alter_partition_response::PartitionData<'static> {

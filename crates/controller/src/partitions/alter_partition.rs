@@ -9,9 +9,9 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_request::PartitionData as RequestedChange;
 use milena_protocol::messages::alter_partition_response::{PartitionData, TopicData};
 use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
-use milena_types::{BrokerEpoch, BrokerId};
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
-use super::change::PartitionChangeBuilder;
+use super::change::{PartitionChangeBuilder, id_list};
 use crate::view::{Records, View};
 
 const FIRST_VERSION_WITH_BROKER_EPOCHS: i16 = 3;
@@ -64,7 +64,7 @@ fn alter(
         let members = change.new_isr_with_epochs.iter();
         members.map(|member| (BrokerId(member.broker_id), BrokerEpoch::from_wire(member.broker_epoch))).collect()
     };
-    let isr: Vec<i32> = members.iter().map(|(id, _)| id.0).collect();
+    let isr: Vec<BrokerId> = members.iter().map(|(id, _)| *id).collect();
     let recovery_state = check_isr(partition, &isr, change.leader_recovery_state)?;
     if !members.iter().all(|member| is_eligible(view, *member)) {
         return Err(ErrorCode::INELIGIBLE_REPLICA);
@@ -76,10 +76,10 @@ fn alter(
         partition_index: change.partition_index,
         error_code: ErrorCode::NONE.0,
         leader_id: leader.0,
-        leader_epoch: partition.leader_epoch.wrapping_add(i32::from(bumps_leader_epoch)),
-        isr: isr.into(),
+        leader_epoch: partition.leader_epoch.0.wrapping_add(i32::from(bumps_leader_epoch)),
+        isr: id_list(&isr),
         leader_recovery_state: recovery_state.value(),
-        partition_epoch: partition.partition_epoch.wrapping_add(i32::from(record.is_some())),
+        partition_epoch: partition.partition_epoch.0.wrapping_add(i32::from(record.is_some())),
     };
     records.extend(record.map(Into::into));
     Ok(response)
@@ -88,10 +88,11 @@ fn alter(
 /// The sender must be the leader and know the current epochs. A sender that knows newer ones has heard from a newer
 /// controller.
 fn check_epochs(sender: BrokerId, partition: &Partition, change: &RequestedChange<'_>) -> Result<(), ErrorCode> {
-    match (change.leader_epoch.cmp(&partition.leader_epoch), change.partition_epoch.cmp(&partition.partition_epoch)) {
+    let (leader_epoch, partition_epoch) = (LeaderEpoch(change.leader_epoch), PartitionEpoch(change.partition_epoch));
+    match (leader_epoch.cmp(&partition.leader_epoch), partition_epoch.cmp(&partition.partition_epoch)) {
         (Ordering::Greater, _) | (_, Ordering::Greater) => Err(ErrorCode::NOT_CONTROLLER),
         (Ordering::Less, _) => Err(ErrorCode::FENCED_LEADER_EPOCH),
-        _ if sender.0 != partition.leader => Err(ErrorCode::INVALID_REQUEST),
+        _ if Some(sender) != partition.leader => Err(ErrorCode::INVALID_REQUEST),
         (_, Ordering::Less) => Err(ErrorCode::INVALID_UPDATE_VERSION),
         _ => Ok(()),
     }
@@ -99,9 +100,9 @@ fn check_epochs(sender: BrokerId, partition: &Partition, change: &RequestedChang
 
 /// The ISR must consist of distinct replicas and contain the leader. A recovering leader is its only member, and a
 /// recovered one never becomes recovering. Returns the parsed recovery state.
-fn check_isr(partition: &Partition, isr: &[i32], recovery_state: i8) -> Result<LeaderRecoveryState, ErrorCode> {
+fn check_isr(partition: &Partition, isr: &[BrokerId], recovery_state: i8) -> Result<LeaderRecoveryState, ErrorCode> {
     let distinct_replicas = partition.replicas.iter().filter(|id| isr.contains(id)).count();
-    if distinct_replicas != isr.len() || !isr.contains(&partition.leader) {
+    if distinct_replicas != isr.len() || !partition.leader.is_some_and(|leader| isr.contains(&leader)) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     if recovery_state == LeaderRecoveryState::Recovered.value() {
@@ -113,6 +114,6 @@ fn check_isr(partition: &Partition, isr: &[i32], recovery_state: i8) -> Result<L
 
 /// Only an active broker may be in the ISR, and only the incarnation whose fetches the leader has seen.
 fn is_eligible(view: View<'_>, (id, epoch): Member) -> bool {
-    let broker = view.image.cluster().broker(id.0);
-    broker.is_some_and(|broker| broker.is_active() && epoch.is_none_or(|epoch| epoch.0 == broker.epoch))
+    let broker = view.image.cluster().broker(id);
+    broker.is_some_and(|broker| broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch))
 }

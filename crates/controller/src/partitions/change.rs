@@ -1,6 +1,8 @@
 //! The one builder of `PartitionChangeRecord`. It elects the leader and keeps the ISR, the eligible leader replicas
 //! (ELR, KIP-966) and the last known leader consistent.
 
+use std::borrow::Cow;
+
 use milena_metadata::{ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, Topic};
 use milena_protocol::Uuid;
 use milena_protocol::messages::PartitionChangeRecord;
@@ -53,9 +55,9 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     partition: &'a Partition,
     election: Option<Election>,
     broker_change: Option<BrokerChange>,
-    isr: Vec<i32>,
+    isr: Vec<BrokerId>,
     /// The replicas that end a reassignment.
-    replicas: Option<Vec<i32>>,
+    replicas: Option<Vec<BrokerId>>,
     directory: Option<(BrokerId, Uuid)>,
     recovery_state: LeaderRecoveryState,
 }
@@ -83,18 +85,18 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Takes a broker's change into account, with an online election.
     pub(crate) fn broker_change(mut self, change: BrokerChange) -> Self {
         if let BrokerChange::Leaving(id) | BrokerChange::UncleanShutdown(id) = change {
-            self.isr.retain(|member| *member != id.0);
+            self.isr.retain(|member| *member != id);
         }
         Self { broker_change: Some(change), ..self }.election(Election::Online)
     }
 
     /// Sets the ISR and the recovery state that the leader has requested.
-    pub(crate) fn isr(self, isr: Vec<i32>, recovery_state: LeaderRecoveryState) -> Self {
+    pub(crate) fn isr(self, isr: Vec<BrokerId>, recovery_state: LeaderRecoveryState) -> Self {
         Self { isr, recovery_state, ..self }
     }
 
     /// Keeps only these replicas, in this order, and ends any ongoing reassignment.
-    pub(crate) fn replicas(mut self, replicas: Vec<i32>) -> Self {
+    pub(crate) fn replicas(mut self, replicas: Vec<BrokerId>) -> Self {
         self.isr.retain(|id| replicas.contains(id));
         Self { replicas: Some(replicas), ..self }
     }
@@ -113,106 +115,110 @@ impl<'a> PartitionChangeBuilder<'a> {
         let leader = self.elect(&mut elr);
         // Without ELR, the last member of the ISR is never removed.
         if self.isr != partition.isr && (features.elr_enabled() || !self.isr.is_empty()) {
-            record.isr = Some(self.isr.clone().into());
+            record.isr = Some(id_list(&self.isr));
         }
         let isr_shrinks = record.isr.is_some() && partition.isr.iter().any(|id| !self.isr.contains(id));
         // A new leader epoch also fences the fetches of removed replicas.
         let bumps_leader_epoch = partition.replicas.iter().any(|id| !self.target_replicas().contains(id))
             || (isr_shrinks && features.metadata_version().bumps_leader_epoch_on_isr_shrink());
         if leader != partition.leader || bumps_leader_epoch {
-            record.leader = leader;
+            record.leader = BrokerId::to_wire(leader);
         }
         if self.recovery_state != partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.value();
         }
         if elr != partition.eligible_leader_replicas {
-            record.eligible_leader_replicas = Some(elr.into());
+            record.eligible_leader_replicas = Some(id_list(&elr));
         }
         self.set_last_known_leader(&mut record);
         self.set_assignment(&mut record);
         (record != unchanged).then_some(record)
     }
 
-    fn target_replicas(&self) -> &[i32] {
+    fn target_replicas(&self) -> &[BrokerId] {
         self.replicas.as_deref().unwrap_or(&self.partition.replicas)
     }
 
     /// While the ISR is below `min.insync.replicas` the high watermark stands still, so the replicas that leave it keep
     /// all committed records.
-    fn target_elr(&self) -> Vec<i32> {
+    fn target_elr(&self) -> Vec<BrokerId> {
         if !self.view.image.features().elr_enabled() || self.isr.len() >= self.min_isr() {
             return Vec::new();
         }
-        let is_eligible = |id: &i32| {
-            let lost_data = self.broker_change == Some(BrokerChange::UncleanShutdown(BrokerId(*id)));
+        let is_eligible = |id: &BrokerId| {
+            let lost_data = self.broker_change == Some(BrokerChange::UncleanShutdown(*id));
             !self.isr.contains(id) && !lost_data && self.target_replicas().contains(id)
         };
         let before = self.partition.eligible_leader_replicas.iter().chain(&self.partition.isr);
-        let mut elr: Vec<i32> = before.copied().filter(is_eligible).collect();
+        let mut elr: Vec<BrokerId> = before.copied().filter(is_eligible).collect();
         elr.sort_unstable();
         elr.dedup();
         elr
     }
 
     /// Returns the leader. One from outside the ISR becomes its only member.
-    fn elect(&mut self, elr: &mut Vec<i32>) -> i32 {
+    fn elect(&mut self, elr: &mut Vec<BrokerId>) -> Option<BrokerId> {
         let (current, replicas) = (self.partition.leader, self.target_replicas());
-        let is_valid = |id: &i32| {
+        let is_valid = |id: &BrokerId| {
             let has_committed_records = self.isr.contains(id) || (self.isr.is_empty() && elr.contains(id));
-            has_committed_records && self.may_lead(BrokerId(*id))
+            has_committed_records && self.may_lead(*id)
         };
         let clean = match self.election {
             None => return current,
-            Some(Election::Preferred) => replicas.first().copied().filter(is_valid).or(Some(current)),
-            Some(_) => std::iter::once(current).chain(replicas.iter().copied()).find(is_valid),
+            Some(Election::Preferred) => match replicas.first().copied().filter(is_valid) {
+                None => return current,
+                preferred => preferred,
+            },
+            Some(_) => current.into_iter().chain(replicas.iter().copied()).find(is_valid),
         };
         if let Some(leader) = clean {
-            if leader != current && elr.contains(&leader) {
+            if clean != current && elr.contains(&leader) {
                 self.isr = vec![leader];
                 elr.retain(|id| *id != leader);
             }
-            return leader;
+            return clean;
         }
-        let Some(leader) = self.unclean_leader(elr) else { return NO_LEADER };
+        let leader = self.unclean_leader(elr)?;
         self.isr = vec![leader];
         self.recovery_state = LeaderRecoveryState::Recovering;
         elr.clear();
-        leader
+        Some(leader)
     }
 
     /// Picks a leader that may lack committed records: the last known leader if both ISR and ELR are empty, or else any
     /// replica if an unclean election is allowed.
-    fn unclean_leader(&self, elr: &[i32]) -> Option<i32> {
+    fn unclean_leader(&self, elr: &[BrokerId]) -> Option<BrokerId> {
         if let [last] = self.partition.last_known_elr[..]
             && self.view.image.features().elr_enabled()
             && self.isr.is_empty()
             && elr.is_empty()
-            && self.may_lead(BrokerId(last))
+            && self.may_lead(last)
         {
             return Some(last);
         }
-        let leader = self.target_replicas().iter().copied().find(|id| self.may_lead(BrokerId(*id)))?;
+        let leader = self.target_replicas().iter().copied().find(|id| self.may_lead(*id))?;
         let enabled = self.topic_config("unclean.leader.election.enable");
         let enabled = enabled.map_or(self.view.config.unclean_leader_election_enable(), |value| value == "true");
         (enabled || self.election == Some(Election::Unclean)).then_some(leader)
     }
 
     fn may_lead(&self, id: BrokerId) -> bool {
-        let Some(broker) = self.view.image.cluster().broker(id.0) else { return false };
+        let Some(broker) = self.view.image.cluster().broker(id) else { return false };
         let is_active = match self.broker_change {
             Some(BrokerChange::Unfenced(changed)) if changed == id => true,
             Some(BrokerChange::Leaving(changed) | BrokerChange::UncleanShutdown(changed)) if changed == id => false,
             _ => broker.is_active(),
         };
-        is_active && self.partition.directory_of(id.0).is_none_or(|directory| broker.has_online(directory))
+        is_active && self.partition.directory_of(id).is_none_or(|directory| broker.has_online(directory))
     }
 
     /// Records the last known leader when the ISR becomes empty, and clears it when there is a leader again.
     fn set_last_known_leader(&self, record: &mut PartitionChange) {
-        let (known, before) = (&self.partition.last_known_elr, self.partition.leader);
+        let (known, before) =
+            (BrokerId::list_to_wire(&self.partition.last_known_elr), BrokerId::to_wire(self.partition.leader));
         let leader = if record.leader == NO_LEADER_CHANGE { before } else { record.leader };
         let isr_emptied = record.isr.as_deref().is_some_and(<[i32]>::is_empty);
-        if isr_emptied && known[..] != [before] {
+        if isr_emptied && known != [before] {
             record.last_known_elr = Some(vec![before].into());
         } else if !known.is_empty() && (leader != NO_LEADER || !self.view.image.features().elr_enabled()) {
             record.last_known_elr = Some(Vec::new().into());
@@ -221,15 +227,15 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     fn set_assignment(&self, record: &mut PartitionChange) {
         let partition = self.partition;
-        let directory_of = |id: &i32| match self.directory {
-            Some((broker, directory)) if broker.0 == *id => Some(directory),
+        let directory_of = |id: &BrokerId| match self.directory {
+            Some((broker, directory)) if broker == *id => Some(directory),
             _ => partition.directory_of(*id),
         };
         let directories: Vec<Uuid> = self.target_replicas().iter().filter_map(directory_of).collect();
         record.directories = (directories != partition.directories).then(|| directories.into());
         if let Some(replicas) = &self.replicas {
-            let emptied = |list: &[i32]| (!list.is_empty()).then(|| Vec::new().into());
-            record.replicas = (*replicas != partition.replicas).then(|| replicas.clone().into());
+            let emptied = |list: &[BrokerId]| (!list.is_empty()).then(|| Vec::new().into());
+            record.replicas = (*replicas != partition.replicas).then(|| id_list(replicas));
             record.removing_replicas = emptied(&partition.removing_replicas);
             record.adding_replicas = emptied(&partition.adding_replicas);
         }
@@ -248,4 +254,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         let of_topic = configs.topic(&self.topic.name).and_then(|values| values.get(name)).map(String::as_str);
         of_topic.or_else(|| configs.value(&ConfigResource::default_broker(), name))
     }
+}
+
+/// A list of brokers for a record or response.
+pub(crate) fn id_list(ids: &[BrokerId]) -> Cow<'static, [i32]> {
+    BrokerId::list_to_wire(ids).to_vec().into()
 }

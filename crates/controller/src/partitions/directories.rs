@@ -56,7 +56,7 @@ fn assign(
     if !partition.replicas.contains(&broker.id) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let id = BrokerId(broker.id);
+    let id = broker.id;
     let builder = PartitionChangeBuilder::new(view, topic, index, partition).directory(id, directory);
     Ok(if broker.has_online(directory) { builder } else { builder.broker_change(BrokerChange::Leaving(id)) }.build())
 }

@@ -1,6 +1,6 @@
 //! ElectLeaders: preferred leader election, and unclean election for leaderless partitions.
 
-use milena_metadata::{NO_LEADER, Partition, Topic};
+use milena_metadata::{Partition, Topic};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use milena_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -113,8 +113,8 @@ fn change(
 ) -> Result<PartitionChange, ApiError> {
     let preferred = partition.replicas.first().copied();
     let is_done = match kind {
-        Election::Preferred => Some(partition.leader) == preferred,
-        _ => partition.leader != NO_LEADER,
+        Election::Preferred => partition.leader.is_some() && partition.leader == preferred,
+        _ => partition.leader.is_some(),
     };
     if is_done {
         let message = "Leader election not needed for topic partition.";

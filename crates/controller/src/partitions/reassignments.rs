@@ -17,6 +17,7 @@ use milena_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
 };
+use milena_types::BrokerId;
 
 use super::change::{PartitionChange, PartitionChangeBuilder};
 use crate::error::{ApiError, MessageBudget, truncated};
@@ -107,7 +108,7 @@ fn alter(
     let index = requested.partition_index;
     let partition = topic.partition(index);
     let partition = partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-    let to = match requested.replicas.as_deref() {
+    let to = match requested.replicas.as_deref().map(BrokerId::list_from_wire) {
         Some(target) => {
             check_manual(image, target, None)?;
             check_factor(partition, target, same_factor)?;
@@ -119,13 +120,13 @@ fn alter(
     if let Some(new) = to.iter().find(|id| !partition.replicas.contains(id)) {
         return fail(format!("Replication is not supported, and broker {new} has no replica of {name}-{index}."));
     }
-    if !to.contains(&partition.leader) {
+    if !partition.leader.is_some_and(|leader| to.contains(&leader)) {
         return fail(format!("Replication is not supported, so the leader of {name}-{index} has to stay."));
     }
     Ok(PartitionChangeBuilder::new(view, topic, index, partition).replicas(to).build())
 }
 
-fn check_factor(partition: &Partition, target: &[i32], same_factor: bool) -> Result<(), ApiError> {
+fn check_factor(partition: &Partition, target: &[BrokerId], same_factor: bool) -> Result<(), ApiError> {
     let current = before(partition).map_or(partition.replicas.len(), |before| before.len());
     if !same_factor || current == target.len() {
         return Ok(());
@@ -135,7 +136,7 @@ fn check_factor(partition: &Partition, target: &[i32], same_factor: bool) -> Res
 }
 
 /// The replicas before the ongoing reassignment, or `None` if there is no reassignment.
-fn before(partition: &Partition) -> Option<Vec<i32>> {
+fn before(partition: &Partition) -> Option<Vec<BrokerId>> {
     let before = partition.replicas.iter().copied().filter(|id| !partition.adding_replicas.contains(id));
     is_reassigning(partition).then(|| before.collect())
 }
@@ -167,9 +168,9 @@ fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> Option<OngoingT
         let partition = topic.partition(partition_index).filter(|partition| is_reassigning(partition))?;
         Some(OngoingPartitionReassignment {
             partition_index,
-            replicas: Cow::Borrowed(&partition.replicas),
-            adding_replicas: Cow::Borrowed(&partition.adding_replicas),
-            removing_replicas: Cow::Borrowed(&partition.removing_replicas),
+            replicas: Cow::Borrowed(BrokerId::list_to_wire(&partition.replicas)),
+            adding_replicas: Cow::Borrowed(BrokerId::list_to_wire(&partition.adding_replicas)),
+            removing_replicas: Cow::Borrowed(BrokerId::list_to_wire(&partition.removing_replicas)),
         })
     };
     let partitions: Vec<_> = indexes.filter_map(one).collect();
@@ -181,6 +182,7 @@ mod tests {
     use milena_protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
     use milena_protocol::messages::{PartitionRecord, TopicRecord};
     use milena_protocol::{MetadataRecord, Uuid};
+    use milena_types::LeaderEpoch;
 
     use super::*;
     use crate::testing::{TestNode, broker, image};
@@ -252,9 +254,12 @@ mod tests {
         assert_eq!((records.len(), code, message), (1, 0, String::new()));
         node.commit(&records);
         let partition = node.image.topics().get("t").unwrap().partition(0).unwrap();
-        assert_eq!((&partition.replicas[..], &partition.isr[..], partition.leader), (&[1, 2][..], &[2, 1][..], 1));
+        assert_eq!(
+            (&partition.replicas[..], &partition.isr[..], partition.leader),
+            (BrokerId::list_from_wire(&[1, 2][..]), BrokerId::list_from_wire(&[2, 1][..]), Some(BrokerId(1)))
+        );
         assert_eq!(partition.directories, [broker(1).directories[0], broker(2).directories[0]]);
-        assert_eq!(partition.leader_epoch, 1);
+        assert_eq!(partition.leader_epoch, LeaderEpoch(1));
         assert_eq!(alter(&node, "t", 0, Some(&[1]), false).1, ErrorCode::INVALID_REPLICATION_FACTOR.0);
         let (records, ..) = alter(&node, "t", 0, Some(&[2, 1]), false);
         let MetadataRecord::PartitionChange(change) = &records[0] else { panic!("{records:?}") };
@@ -290,7 +295,10 @@ mod tests {
         assert_eq!((records.len(), code), (1, 0));
         node.commit(&records);
         let partition = node.image.topics().get("t").unwrap().partition(1).unwrap();
-        assert_eq!((&partition.replicas[..], &partition.isr[..]), (&[1][..], &[1][..]));
+        assert_eq!(
+            (&partition.replicas[..], &partition.isr[..]),
+            (BrokerId::list_from_wire(&[1][..]), BrokerId::list_from_wire(&[1][..]))
+        );
         assert_eq!(listed(&node, None), [("t".to_owned(), vec![2])]);
     }
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use milena_metadata::{Image, directory_migrating, directory_unassigned};
 use milena_protocol::messages::PartitionRecord;
 use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
+use milena_types::BrokerId;
 
 use crate::error::ApiError;
 use crate::topics::placement::has_uncordoned_directory;
@@ -13,7 +14,11 @@ use crate::topics::placement::has_uncordoned_directory;
 ///
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT with Kafka's message.
-pub(crate) fn check_manual(image: &Image, replicas: &[i32], replication_factor: Option<usize>) -> Result<(), ApiError> {
+pub(crate) fn check_manual(
+    image: &Image,
+    replicas: &[BrokerId],
+    replication_factor: Option<usize>,
+) -> Result<(), ApiError> {
     let fail = |rest: String| {
         let message = format!("The manual partition assignment includes {rest}");
         Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message))
@@ -48,14 +53,14 @@ pub(crate) fn check_manual(image: &Image, replicas: &[i32], replication_factor: 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Replicas {
     /// All replicas. The first is the preferred leader.
-    pub(crate) assigned: Vec<i32>,
+    pub(crate) assigned: Vec<BrokerId>,
     /// The initial ISR: replicas that are neither fenced nor in controlled shutdown.
-    pub(crate) in_sync: Vec<i32>,
+    pub(crate) in_sync: Vec<BrokerId>,
 }
 
 impl Replicas {
     /// Assigns these brokers and derives the initial ISR.
-    pub(crate) fn new(image: &Image, assigned: Vec<i32>) -> Self {
+    pub(crate) fn new(image: &Image, assigned: Vec<BrokerId>) -> Self {
         let in_sync = assigned.iter().copied().filter(|id| image.cluster().is_active(*id)).collect();
         Self { assigned, in_sync }
     }
@@ -88,9 +93,9 @@ pub(crate) fn partition_record(
     let record = PartitionRecord {
         partition_id,
         topic_id,
-        leader: replicas.in_sync[0],
-        replicas: Cow::Owned(replicas.assigned),
-        isr: Cow::Owned(replicas.in_sync),
+        leader: replicas.in_sync[0].0,
+        replicas: Cow::Owned(BrokerId::list_to_wire(&replicas.assigned).to_vec()),
+        isr: Cow::Owned(BrokerId::list_to_wire(&replicas.in_sync).to_vec()),
         leader_epoch: 0,
         partition_epoch: 0,
         directories: Cow::Owned(directories),
@@ -100,7 +105,7 @@ pub(crate) fn partition_record(
 }
 
 /// The log directory of a new replica: the broker's only directory, or a placeholder that lets the broker choose.
-fn directory(image: &Image, broker: i32) -> Uuid {
+fn directory(image: &Image, broker: BrokerId) -> Uuid {
     match image.cluster().broker(broker).map(|b| &*b.directories) {
         Some([]) => directory_migrating(),
         Some([only]) => *only,
@@ -117,7 +122,8 @@ mod tests {
     fn error(replicas: &[i32], factor: Option<usize>) -> String {
         let cordoned = Broker { cordoned_directories: Some(broker(3).directories), ..broker(3) };
         let image = image([broker(1), broker(2), cordoned]);
-        check_manual(&image, replicas, factor).map_or_else(|e| e.message.unwrap().into_owned(), |()| String::new())
+        check_manual(&image, BrokerId::list_from_wire(replicas), factor)
+            .map_or_else(|e| e.message.unwrap().into_owned(), |()| String::new())
     }
 
     #[test]
@@ -146,7 +152,7 @@ mod tests {
         let two = Broker { directories: vec![Uuid::from_bytes([7; 16]), Uuid::from_bytes([8; 16])], ..broker(2) };
         let none = Broker { directories: Vec::new(), ..broker(3) };
         let image = image([broker(1), two, none]);
-        let replicas = Replicas { assigned: vec![1, 2, 3], in_sync: vec![2] };
+        let replicas = Replicas { assigned: vec![BrokerId(1), BrokerId(2), BrokerId(3)], in_sync: vec![BrokerId(2)] };
         let MetadataRecord::Partition(record) = partition_record(&image, Uuid::ONE, 0, replicas) else {
             panic!("not a partition")
         };

@@ -12,6 +12,7 @@ use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use milena_protocol::messages::{ConfigRecord, CreateTopicsRequest, CreateTopicsResponse, TopicRecord};
 use milena_protocol::{ErrorCode, Uuid};
+use milena_types::BrokerId;
 
 use crate::configs::records::{MAX_VALUE_LENGTH, clear_elr_records, value_too_long};
 use crate::duplicates::Duplicates;
@@ -207,9 +208,10 @@ fn manually_assigned(view: View<'_>, topic: &CreatableTopic<'_>) -> Result<Vec<R
         if by_index.contains_key(&index) {
             return Err(fail(format!("Found multiple manual partition assignments for partition {index}")));
         }
-        check_manual(view.image, &assignment.broker_ids, replication_factor)?;
+        let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
+        check_manual(view.image, brokers, replication_factor)?;
         replication_factor = Some(assignment.broker_ids.len());
-        let replicas = Replicas::new(view.image, assignment.broker_ids.to_vec());
+        let replicas = Replicas::new(view.image, brokers.to_vec());
         if !replicas.has_leader() {
             return Err(no_active_broker(index));
         }

@@ -6,6 +6,7 @@ use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssig
 use milena_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use milena_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use milena_protocol::{ErrorCode, Str};
+use milena_types::BrokerId;
 
 use crate::duplicates::Duplicates;
 use crate::error::ApiError;
@@ -130,8 +131,9 @@ fn manually_assigned(
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     }
     let check = |(index, assignment): (i32, &CreatePartitionsAssignment<'_>)| {
-        check_manual(view.image, &assignment.broker_ids, Some(replication_factor(topic)))?;
-        let replicas = Replicas::new(view.image, assignment.broker_ids.to_vec());
+        let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
+        check_manual(view.image, brokers, Some(replication_factor(topic)))?;
+        let replicas = Replicas::new(view.image, brokers.to_vec());
         if replicas.has_leader() { Ok(replicas) } else { Err(no_active_broker(index)) }
     };
     (partition_index(topic)..).zip(assignments).map(check).collect()

@@ -3,6 +3,7 @@
 
 use milena_io::Rng;
 use milena_metadata::{Broker, Image};
+use milena_types::BrokerId;
 
 /// Why placement failed, with Kafka's messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +33,7 @@ pub(crate) fn place(
     partitions: usize,
     replication_factor: i16,
     rng: &mut dyn Rng,
-) -> Result<Vec<Vec<i32>>, PlacementError> {
+) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     let mut racks = Racks::new(image, rng);
     let requested = usize::try_from(replication_factor).ok().filter(|n| *n > 0);
     let requested = requested.ok_or(PlacementError::NonPositive(replication_factor))?;
@@ -56,14 +57,14 @@ pub(crate) fn has_uncordoned_directory(broker: &Broker) -> bool {
 /// A ring of brokers. Each is returned at most once per round, and each round starts one position later.
 #[derive(Default)]
 struct Ring {
-    brokers: Vec<i32>,
+    brokers: Vec<BrokerId>,
     start: usize,
     given: usize,
     round: usize,
 }
 
 impl Ring {
-    fn next(&mut self, round: usize) -> Option<i32> {
+    fn next(&mut self, round: usize) -> Option<BrokerId> {
         let len = self.brokers.len();
         if len == 0 {
             return None;
@@ -122,7 +123,7 @@ impl Racks {
     }
 
     /// Returns the replicas of one partition. Requires at least `requested` brokers, one of them unfenced.
-    fn place(&mut self, requested: usize, rng: &mut dyn Rng) -> Vec<i32> {
+    fn place(&mut self, requested: usize, rng: &mut dyn Rng) -> Vec<BrokerId> {
         // Shuffle after one round per possible leader, or the pattern would repeat.
         if self.round == self.unfenced && self.unfenced > 1 {
             self.shuffle(rng);
@@ -187,7 +188,7 @@ mod tests {
             assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), 3, "{replicas:?}");
         }
         for leader in 1..=4 {
-            assert_eq!(placed.iter().filter(|r| r[0] == leader).count(), 10, "broker {leader}");
+            assert_eq!(placed.iter().filter(|r| r[0] == BrokerId(leader)).count(), 10, "broker {leader}");
         }
     }
 
@@ -196,7 +197,7 @@ mod tests {
         let rack = |id: i32| Some(["a", "b", "c"][id as usize % 3].to_owned());
         let brokers = (0..9).map(|id| Broker { rack: rack(id), ..broker(id) });
         for replicas in place(&image(brokers), 50, 3, &mut SimRng::new(2)).unwrap() {
-            let racks: BTreeSet<i32> = replicas.iter().map(|id| id % 3).collect();
+            let racks: BTreeSet<i32> = replicas.iter().map(|id| id.0 % 3).collect();
             assert_eq!(racks.len(), 3, "{replicas:?}");
         }
     }
@@ -205,10 +206,10 @@ mod tests {
     fn a_fenced_broker_never_leads_and_comes_last() {
         let image = image([broker(1), broker(2), Broker { fenced: true, ..broker(3) }]);
         for replicas in place(&image, 20, 2, &mut SimRng::new(3)).unwrap() {
-            assert!(!replicas.contains(&3), "{replicas:?}");
+            assert!(!replicas.contains(&BrokerId(3)), "{replicas:?}");
         }
         for replicas in place(&image, 20, 3, &mut SimRng::new(3)).unwrap() {
-            assert_eq!(replicas[2], 3, "{replicas:?}");
+            assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
         }
     }
 

@@ -77,7 +77,7 @@ fn report_start(node: &Node, data_dirs: &str, started: Instant) {
         let how = if report.clean { "stopped in order" } else { "not stopped in order" };
         print_line(format_args!(
             "milena: {} partitions, {how} last time; {} checked, {} bytes cut",
-            found.partitions, found.recovered, found.bytes_cut
+            found.partitions, found.recovered, found.bytes_truncated
         ));
     }
     for (name, address) in node.addresses() {

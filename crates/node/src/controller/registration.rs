@@ -22,12 +22,12 @@ impl LocalController {
         if listeners.is_empty() {
             listeners.push(controller_listener(config));
         }
-        Self { id: BrokerId(config.node_id()), incarnation_id, listeners }
+        Self { id: config.node_id(), incarnation_id, listeners }
     }
 
     /// Whether the metadata version has controller registrations, and this process has none.
     pub(super) fn must_register(&self, image: &Image) -> bool {
-        let registered = image.cluster().controller(self.id.0);
+        let registered = image.cluster().controller(self.id);
         image.features().metadata_version().supports_controller_registration()
             && registered.is_none_or(|controller| controller.incarnation_id != self.incarnation_id)
     }

@@ -12,6 +12,7 @@ use milena_protocol::messages::*;
 use milena_protocol::{ErrorCode, Message, Reader, Writer};
 use milena_quorum::{MetadataLogOptions, write_bootstrap_snapshot};
 use milena_runtime::{Fatal, block_on};
+use milena_types::BrokerId;
 
 use super::*;
 
@@ -45,7 +46,8 @@ fn formatted(seed: u64, release: Option<&str>) -> SimDisk {
 }
 
 fn open(env: &Env) -> Result<MetadataLog, QuorumError> {
-    let options = MetadataLogOptions::new(DIR.into(), 1, uuid(10), MetadataLogOptions::static_voter_ids([1]));
+    let options =
+        MetadataLogOptions::new(DIR.into(), BrokerId(1), uuid(10), MetadataLogOptions::static_voter_ids([BrokerId(1)]));
     MetadataLog::open(env.disk().clone(), options, NOW)
 }
 
@@ -195,9 +197,9 @@ fn records_too_large_for_a_batch_fail_only_their_request() {
 #[test]
 fn the_controller_registers_once_the_metadata_version_allows_it() {
     let (_, mut driver) = running(&formatted(1, Some("3.5")));
-    assert!(driver.image().cluster().controller(1).is_none());
+    assert!(driver.image().cluster().controller(BrokerId(1)).is_none());
     let updates = upgrade(&mut driver, "metadata.version", 21);
-    let registered = updates.last().unwrap().loaded.image.cluster().controller(1).unwrap();
+    let registered = updates.last().unwrap().loaded.image.cluster().controller(BrokerId(1)).unwrap();
     assert_eq!((registered.incarnation_id, registered.listeners[0].port), (uuid(1), 2));
 }
 
@@ -209,10 +211,7 @@ fn a_kraft_version_upgrade_is_published_and_records_the_voter() {
     let topics = vec![describe_quorum_request::TopicData { topic_name: "__cluster_metadata".into(), partitions }];
     let quorum: DescribeQuorumResponse<'_> = call(&mut driver, &DescribeQuorumRequest { topics });
     let partition = &quorum.topics[0].partitions[0];
-    assert_eq!(
-        (last.kraft_version, last.loaded.image.provenance().last_contained_offset + 1),
-        (1, partition.high_watermark)
-    );
+    assert_eq!((last.kraft_version, last.loaded.image.provenance().end_offset().0), (1, partition.high_watermark));
     assert_eq!((partition.current_voters[0].replica_directory_id, quorum.nodes[0].listeners[0].port), (uuid(10), 2));
     assert_eq!(create(&mut driver, &["a"]).0, [ErrorCode::NONE]);
 }
@@ -229,13 +228,16 @@ fn partitions_come_online_after_kafkas_clean_stop() {
         file.write_at(&bytes, 0).unwrap();
     }
     let mut driver = start(&env, 1).unwrap();
-    let log_dirs = driver.image().cluster().broker(1).unwrap().directories.clone().into();
+    let log_dirs = driver.image().cluster().broker(BrokerId(1)).unwrap().directories.clone().into();
     let request = BrokerRegistrationRequest { log_dirs, previous_broker_epoch: 153, ..registration(1, 1) };
     assert_eq!(join(&mut driver, &request), 182, "after the leader change and the controller's registration");
     let partitions: Vec<_> = driver.image().topics().iter().flat_map(|topic| &topic.partitions).collect();
     assert_eq!(partitions.len(), 6);
     for partition in partitions {
-        assert_eq!((partition.leader, &partition.isr[..], partition.eligible_leader_replicas.len()), (1, &[1][..], 0));
+        assert_eq!(
+            (partition.leader, &partition.isr[..], partition.eligible_leader_replicas.len()),
+            (Some(BrokerId(1)), &[BrokerId(1)][..], 0)
+        );
     }
 }
 
@@ -275,7 +277,7 @@ fn no_acknowledged_topic_is_lost_by_a_crash_at_any_step() {
         let topics = driver.image().topics();
         assert!(acknowledged.iter().all(|name| topics.get(name).is_some()), "crash at step {step}");
         let leaders = |topic: &milena_metadata::Topic| topic.partitions.iter().map(|p| p.leader).collect::<Vec<_>>();
-        assert!(topics.iter().all(|topic| leaders(topic) == [1, 1]), "crash at step {step}");
+        assert!(topics.iter().all(|topic| leaders(topic) == [Some(BrokerId(1)); 2]), "crash at step {step}");
     }
 }
 
@@ -291,9 +293,9 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
         tokio::time::pause();
         let (controller, image, mut updates) =
             Controller::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1)).unwrap();
-        assert!(image.cluster().controller(1).is_some() && updates.is_empty());
+        assert!(image.cluster().controller(BrokerId(1)).is_some() && updates.is_empty());
         let handle = controller.handle();
-        let is_fenced = |update: Update| update.loaded.image.cluster().broker(2).unwrap().fenced;
+        let is_fenced = |update: Update| update.loaded.image.cluster().broker(BrokerId(2)).unwrap().fenced;
         let registered: BrokerRegistrationResponse =
             decoded(send(&handle, encoded(&registration(2, 7))).await.unwrap());
         assert!(is_fenced(updates.try_recv().unwrap()));

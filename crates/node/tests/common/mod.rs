@@ -18,6 +18,7 @@ use milena_node::{Node as Broker, NodeError, controller_listener};
 use milena_raft::VoterEndpoint;
 use milena_testkit::client::RawClient;
 use milena_testkit::server::{CLUSTER_ID, Server};
+use milena_types::BrokerId;
 pub use tempfile::TempDir;
 
 /// `--override` settings for every node under test. The initial task delay keeps periodic log tasks from running.
@@ -162,7 +163,7 @@ fn format_directories(dirs: &[PathBuf]) {
     let endpoint = VoterEndpoint { name: controller.name, host: controller.host, port: controller.port };
     let options = FormatOptions {
         cluster_id: CLUSTER_ID.to_owned(),
-        node_id: 1,
+        node_id: BrokerId(1),
         dirs: dirs.to_owned(),
         metadata_dir: dirs[0].clone(),
         is_controller: true,

@@ -68,7 +68,7 @@ fn after_a_stop_everything_is_as_it_was() {
     node.stop();
     node.start_again();
     let report = node.broker().report();
-    assert!(report.clean && report.found.recovered == 0 && report.found.bytes_cut == 0, "{report:?}");
+    assert!(report.clean && report.found.recovered == 0 && report.found.bytes_truncated == 0, "{report:?}");
     assert_eq!(report.found.partitions, 6);
     let files = std::fs::read_dir(node.data_dir().join("small-0")).unwrap();
     let segments = files.filter(|file| file.as_ref().unwrap().path().extension().is_some_and(|e| e == "log")).count();

@@ -12,6 +12,7 @@ use milena_protocol::messages::{
 use milena_protocol::{MetadataRecord, Uuid};
 use milena_quorum::{KRAFT_VERSIONS, MetadataLog, MetadataLogOptions, QuorumError, write_bootstrap_snapshot};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
+use milena_types::BrokerId;
 
 pub(crate) const NOW: i64 = 1_796_068_410_000;
 
@@ -29,7 +30,7 @@ pub(crate) fn endpoint() -> VoterEndpoint {
 
 /// Writes the bootstrap snapshot of node 1.
 pub(crate) fn format(disk: &Arc<dyn Disk>, dir: &Path, mode: QuorumMode, release: Option<MetadataVersion>) {
-    let key = ReplicaKey { id: 1, directory_id: uuid(9) };
+    let key = ReplicaKey { id: BrokerId(1), directory_id: uuid(9) };
     let voter = Voter { key, endpoints: vec![endpoint()], kraft_versions: KRAFT_VERSIONS };
     let (kraft_version, voters) = match mode {
         QuorumMode::StaticVoters => (0, None),
@@ -43,7 +44,7 @@ pub(crate) fn format(disk: &Arc<dyn Disk>, dir: &Path, mode: QuorumMode, release
 }
 
 pub(crate) fn log_options(dir: &Path) -> MetadataLogOptions {
-    MetadataLogOptions::new(dir.to_owned(), 1, uuid(9), MetadataLogOptions::static_voter_ids([1]))
+    MetadataLogOptions::new(dir.to_owned(), BrokerId(1), uuid(9), MetadataLogOptions::static_voter_ids([BrokerId(1)]))
 }
 
 pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Result<MetadataLog, QuorumError> {

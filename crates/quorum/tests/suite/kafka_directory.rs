@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_metadata::{ConfigResource, Image, ImageBuilder, LeaderRecoveryState, Provenance};
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
 use crate::common::{DIR, open, topics};
 
@@ -39,8 +40,11 @@ fn the_image_holds_all_of_kafkas_records() {
     let expected = [("t-after", 1), ("t-conf", 2), ("t-multi", 3)].map(|(name, count)| (name.to_owned(), count));
     assert_eq!(topics(&log), expected);
     let partition = image.topics().get("t-multi").unwrap().partition(2).unwrap();
-    assert_eq!((partition.leader, partition.leader_epoch, partition.partition_epoch), (-1, 7, 9));
-    assert_eq!((&partition.isr[..], &partition.eligible_leader_replicas[..]), (&[][..], &[1][..]));
+    assert_eq!(
+        (partition.leader, partition.leader_epoch, partition.partition_epoch),
+        (None, LeaderEpoch(7), PartitionEpoch(9))
+    );
+    assert_eq!((&partition.isr[..], &partition.eligible_leader_replicas[..]), (&[][..], &[BrokerId(1)][..]));
     assert_eq!(partition.leader_recovery_state, LeaderRecoveryState::Recovering);
     let configs = image.configs();
     assert_eq!(configs.topic("t-conf").unwrap().get("retention.ms").map(String::as_str), Some("1000"));
@@ -52,8 +56,11 @@ fn the_image_holds_all_of_kafkas_records() {
     assert_eq!(image.acls().iter().map(|(_, acl)| &*acl.principal).collect::<Vec<_>>(), ["User:alice"]);
     let scram: Vec<_> = image.scram().iter().map(|(mechanism, user, _)| (mechanism, user)).collect();
     assert_eq!(scram, [(1, "alice"), (2, "carol")]);
-    let registered = image.cluster().broker(1).unwrap();
-    assert_eq!((registered.epoch, registered.fenced, registered.in_controlled_shutdown), (153, true, true));
+    let registered = image.cluster().broker(BrokerId(1)).unwrap();
+    assert_eq!(
+        (registered.epoch, registered.fenced, registered.in_controlled_shutdown),
+        (BrokerEpoch(153), true, true)
+    );
     assert_eq!(image.features().iter().count(), 6);
     // One more epoch, and its leader change.
     assert_eq!((log.epoch().0, log.end_offset().0), (5, 181));

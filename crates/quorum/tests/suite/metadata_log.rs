@@ -9,6 +9,7 @@ use milena_protocol::MetadataRecord;
 use milena_protocol::messages::BeginTransactionRecord;
 use milena_quorum::{MetadataLog, MetadataLogOptions, QuorumError};
 use milena_records::batches;
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::common::{
     DIR, NOW, QuorumMode, commit, endpoint, file, format, log_options, open, producer_ids, remove_topic, reopen, sim,
@@ -85,8 +86,8 @@ fn a_node_outside_the_voters_cannot_lead() {
     let mut options = log_options(Path::new(DIR));
     options.static_voters = Default::default();
     let error = MetadataLog::open(disk.clone(), options.clone(), NOW).unwrap_err();
-    assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: 1, .. }), "{error}");
-    options.static_voters = MetadataLogOptions::static_voter_ids([1, 2, 3]);
+    assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: BrokerId(1), .. }), "{error}");
+    options.static_voters = MetadataLogOptions::static_voter_ids([1, 2, 3].map(BrokerId));
     let error = MetadataLog::open(disk, options, NOW).unwrap_err();
     assert!(error.to_string().contains("(voters: [1, 2, 3])"), "{error}");
 }
@@ -165,7 +166,7 @@ fn a_snapshot_replaces_the_log_before_it() {
     let mut log = reopen(&disk);
     commit(&mut log, &topic("a", uuid(1), 3), NOW).unwrap();
     let id = log.snapshot(NOW).unwrap();
-    assert_eq!((id.end_offset, id.epoch), (17, 1));
+    assert_eq!((id.end_offset, id.epoch), (Offset(17), LeaderEpoch(1)));
     commit(&mut log, &topic("b", uuid(2), 1), NOW).unwrap();
     let image = log.image().clone();
     log.close().unwrap();
@@ -334,7 +335,7 @@ fn appended_records_are_published_only_after_the_commit() {
     log.append(&topic("a", uuid(1), 1)).unwrap();
     assert_eq!((log.end_offset().0, log.high_watermark().0), (13, 10));
     assert!(log.load_committed().unwrap().is_empty());
-    assert_eq!((topics(&log), log.snapshot(NOW).unwrap().end_offset), (vec![], 10));
+    assert_eq!((topics(&log), log.snapshot(NOW).unwrap().end_offset), (vec![], Offset(10)));
     log.flush(NOW).unwrap();
     assert_eq!((log.high_watermark().0, topics(&log)), (13, vec![]));
     assert_eq!(log.load_committed().unwrap().len(), 1);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_quorum::{MetadataLog, MetadataLogOptions, QuorumError};
 use milena_records::{BatchBuilder, batches};
+use milena_types::{BrokerId, Offset};
 
 use crate::common::{
     DIR, NOW, QuorumMode, commit, file, format, log_options, open, producer_ids, reopen, sim, topic, topics, uuid,
@@ -56,13 +57,13 @@ fn a_failed_start_changes_no_file() {
         let mut options = log_options(Path::new(DIR));
         match mode {
             QuorumMode::StaticVoters => {
-                options.static_voters = MetadataLogOptions::static_voter_ids([1, 2, 3]);
+                options.static_voters = MetadataLogOptions::static_voter_ids([1, 2, 3].map(BrokerId));
             }
             // A directory id other than the voter's.
             _ => options.directory_id = uuid(99),
         }
         let error = MetadataLog::open(disk.clone(), options, NOW).unwrap_err();
-        assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: 1, .. }), "{error}");
+        assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: BrokerId(1), .. }), "{error}");
         assert!(files(&disk, Path::new(DIR)) == before, "a file was changed");
         // The correct node starts, truncates the torn tail and removes the leftover files.
         assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 3)]);
@@ -126,7 +127,7 @@ fn a_flipped_bit_in_the_middle_stops_the_start_and_changes_nothing() {
         sim.flip_bit(&path, third + byte, 4);
         let corrupt = file(&disk, "00000000000000000000.log");
         match open(&disk, Path::new(DIR)).unwrap_err() {
-            QuorumError::Corrupt { position, offset, .. } => assert_eq!((position, offset), (third, 10)),
+            QuorumError::Corrupt { position, offset, .. } => assert_eq!((position, offset), (third, Offset(10))),
             error => panic!("{error}"),
         }
         assert_eq!(file(&disk, "00000000000000000000.log"), corrupt);

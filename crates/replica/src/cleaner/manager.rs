@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use milena_log::{Cleanable, CleaningLimits, Log, LogError};
 use milena_protocol::Uuid;
+use milena_types::Offset;
 use parking_lot::Mutex;
 
 use crate::partition::Partition;
@@ -91,12 +92,12 @@ fn due(partition: &Partition, now_ms: i64) -> Result<Option<Cleanable>, LogError
         now_ms,
     };
     let cleaned_to = partition.cleaned_to();
-    let cleanable = partition.look(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
+    let cleanable = partition.read_optimistically(Log::view_of_all, |view| view.cleanable(cleaned_to, &limits)).0?;
     if cleanable.reset {
         // No warning when retention has moved the log start offset past the checkpoint.
         if !settings.log.delete || cleaned_to > Some(cleanable.first_dirty) {
-            let checkpoint = cleaned_to.unwrap_or(-1);
-            tracing::warn!(%partition, checkpoint, log_start = cleanable.first_dirty, "the cleaner checkpoint is outside of the log; the whole log counts as dirty");
+            let checkpoint = Offset::to_wire(cleaned_to);
+            tracing::warn!(%partition, checkpoint, log_start = cleanable.first_dirty.0, "the cleaner checkpoint is outside of the log; the whole log counts as dirty");
         }
         partition.set_cleaned_to(Some(cleanable.first_dirty));
     }

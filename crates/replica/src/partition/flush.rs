@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 
 use milena_log::{Log, LogError};
+use milena_types::AtomicOffset;
 
 use super::Partition;
 
@@ -28,7 +29,7 @@ pub(super) struct Flushes {
     whole: AtomicBool,
     /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
     /// lock.
-    held_to: AtomicI64,
+    held_to: AtomicOffset,
     /// A flush has failed, so records that wait for one will never be committed.
     failed: AtomicBool,
     /// Whether the flusher watches the partition for `flush.ms`.
@@ -74,7 +75,7 @@ impl Partition {
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let mut held_to = self.flushes.held_to.load(Ordering::Relaxed);
-        let due = end.saturating_sub(flushed_to.max(held_to)) >= log.config().flush_messages;
+        let due = end.saturating_since(flushed_to.max(held_to)) >= log.config().flush_messages;
         if due {
             held_to = end;
             self.flushes.held_to.store(end, Ordering::Relaxed);
@@ -84,7 +85,7 @@ impl Partition {
             self.advance_high_watermark(log, end);
         }
         let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
-        AfterAppend { moved, flush: due, rolled: log.wants_flush(), watch }
+        AfterAppend { moved, flush: due, rolled: log.needs_flush(), watch }
     }
 
     /// Requests the flushes that an append has made due.

@@ -160,7 +160,7 @@ impl Partition {
             self.copy_slice(future, &slice, now_ms)?;
         }
         let mut copy = future.log();
-        copy.take_place_of(&mut log, suffix)?;
+        copy.replace_current(&mut log, suffix)?;
         std::mem::swap(&mut *log, &mut *copy);
         let left = self.directory.swap(Arc::clone(&future.directory));
         self.take_future();

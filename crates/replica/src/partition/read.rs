@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use milena_log::{AbortedTxn, Log, LogError, LogView, Slice};
+use milena_types::Offset;
 use parking_lot::MutexGuard;
 
 use super::Partition;
@@ -27,10 +28,10 @@ pub struct FetchedSlice {
 
 /// The parameters of a read.
 struct ReadParams {
-    offset: i64,
+    offset: Offset,
     max_bytes: usize,
     /// The exclusive upper bound on offsets.
-    end: i64,
+    end: Offset,
     at_least_one: bool,
     isolation: Isolation,
 }
@@ -40,8 +41,8 @@ impl ReadParams {
     fn find_in<L>(
         &self,
         log: &L,
-        read: impl FnOnce(&L, i64, usize, i64, bool) -> Result<Option<Slice>, LogError>,
-        aborted: impl FnOnce(&L, i64, &Slice, i64) -> Result<Vec<AbortedTxn>, LogError>,
+        read: impl FnOnce(&L, Offset, usize, Offset, bool) -> Result<Option<Slice>, LogError>,
+        aborted: impl FnOnce(&L, Offset, &Slice, Offset) -> Result<Vec<AbortedTxn>, LogError>,
     ) -> Result<Option<FetchedSlice>, LogError> {
         let Some(slice) = read(log, self.offset, self.max_bytes, self.end, self.at_least_one)? else { return Ok(None) };
         let aborted = match self.isolation {
@@ -60,7 +61,7 @@ impl Partition {
     /// [`LogError::OffsetOutOfRange`] outside of log start and high watermark.
     pub fn read(
         &self,
-        offset: i64,
+        offset: Offset,
         max_bytes: usize,
         at_least_one: bool,
         isolation: Isolation,
@@ -86,8 +87,8 @@ impl Partition {
                 Isolation::Uncommitted => log.view_from(params.offset),
                 Isolation::Committed => log.view_of_committed_from(params.offset),
             };
-            let (found, log) =
-                self.look(view, |view| params.find_in(view, LogView::read, LogView::aborted_transactions));
+            let (found, log) = self
+                .read_optimistically(view, |view| params.find_in(view, LogView::read, LogView::aborted_transactions));
             return match found? {
                 Some(found) => Ok(Some(found)),
                 None => params.find_in(&*log, Log::read, Log::aborted_transactions),
@@ -101,8 +102,9 @@ impl Partition {
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
-    pub fn read_written(&self, offset: i64, max_bytes: usize, end: i64) -> Result<Option<Slice>, LogError> {
-        let (found, log) = self.look(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
+    pub fn read_written(&self, offset: Offset, max_bytes: usize, end: Offset) -> Result<Option<Slice>, LogError> {
+        let (found, log) =
+            self.read_optimistically(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
         match found? {
             Some(slice) => Ok(Some(slice)),
             None => log.read(offset, max_bytes, end, true),
@@ -110,7 +112,7 @@ impl Partition {
     }
 
     /// Offset after the last record that a reader may see.
-    pub fn readable_to(&self, isolation: Isolation) -> i64 {
+    pub fn readable_to(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::Uncommitted => self.high_watermark(),
             Isolation::Committed => self.last_stable_offset(),
@@ -118,14 +120,14 @@ impl Partition {
     }
 
     /// Whether `offset` is between the log start offset and the log end offset, inclusive.
-    pub fn reaches(&self, offset: i64) -> bool {
+    pub fn reaches(&self, offset: Offset) -> bool {
         let (start, high_watermark) = (self.log_start_offset(), self.high_watermark());
         // Lock the log only for offsets above the high watermark.
         (start..=high_watermark).contains(&offset) || (offset > high_watermark && offset <= self.log().log_end_offset())
     }
 
     /// Whether a read from `offset` is served from memory alone.
-    pub fn is_recent(&self, offset: i64) -> bool {
+    pub fn is_recent(&self, offset: Offset) -> bool {
         let old = self.log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.high_watermark());
         !old.contains(&offset)
     }
@@ -137,8 +139,12 @@ impl Partition {
         self.recent_from.store(log.recent_from(), Ordering::Relaxed);
     }
 
-    /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::look`].
-    pub fn look<T>(&self, view: impl Fn(&Log) -> LogView, look: impl FnMut(&LogView) -> T) -> (T, MutexGuard<'_, Log>) {
-        milena_log::look(&self.log, view, look)
+    /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::read_optimistically`].
+    pub fn read_optimistically<T>(
+        &self,
+        view: impl Fn(&Log) -> LogView,
+        read: impl FnMut(&LogView) -> T,
+    ) -> (T, MutexGuard<'_, Log>) {
+        milena_log::read_optimistically(&self.log, view, read)
     }
 }

@@ -6,17 +6,13 @@ use std::sync::atomic::Ordering;
 use milena_log::LogError;
 use milena_protocol::ErrorCode;
 use milena_replication::{CommitTicket, Leadership, Transition};
-use milena_types::{BrokerId, LeaderEpoch, Offset};
+use milena_types::{BrokerId, LeaderEpoch};
 
 use super::Partition;
 
 /// The leader, leader epoch and ISR that the metadata gives a partition.
 pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
-    Leadership {
-        leader: BrokerId::from_wire(metadata.leader),
-        leader_epoch: LeaderEpoch(metadata.leader_epoch),
-        isr: metadata.isr.iter().copied().map(BrokerId).collect(),
-    }
+    Leadership { leader: metadata.leader, leader_epoch: metadata.leader_epoch, isr: metadata.isr.clone() }
 }
 
 impl Partition {
@@ -32,7 +28,7 @@ impl Partition {
             let transition = next.apply(leadership);
             if transition == Transition::Leader {
                 let end = log.log_end_offset();
-                log.assign_epoch(leadership.leader_epoch.0, end)?;
+                log.assign_epoch(leadership.leader_epoch, end)?;
             }
             *state = next;
             if transition != Transition::SameEpoch {
@@ -40,8 +36,8 @@ impl Partition {
                 self.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
                 self.is_leader.store(state.is_leader(), Ordering::Release);
             }
-            let limit = state.high_watermark_limit(Offset(self.high_watermark()));
-            self.high_watermark_limit.store(limit.0, Ordering::Relaxed);
+            let limit = state.high_watermark_limit(self.high_watermark());
+            self.high_watermark_limit.store(limit, Ordering::Relaxed);
             self.update_high_watermark(&mut log);
         }
         self.waiters.wake();
@@ -84,7 +80,7 @@ impl Partition {
     /// When they never will be: the leader epoch has ended, an fsync has failed or the partition was removed.
     #[inline]
     pub fn commit_status(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
-        match ticket.is_committed(Offset(self.high_watermark()), self.leader_epoch()) {
+        match ticket.is_committed(self.high_watermark(), self.leader_epoch()) {
             Some(true) => Some(Ok(())),
             _ if self.has_failed_flush() => Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
             _ if self.is_retired() => Some(Err(self.retired_error())),
@@ -96,6 +92,8 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use milena_types::Offset;
+
     use super::*;
     use crate::partition::AppendError;
     use crate::testing::partitions::{EPOCH, append, led_by, topic};
@@ -108,7 +106,11 @@ mod tests {
         let partition = topic.leader(0).unwrap();
         partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
         let ticket = append(partition, &[2]);
-        assert_eq!((partition.commit_status(ticket), partition.high_watermark()), (None, 1), "broker 2 lacks it");
+        assert_eq!(
+            (partition.commit_status(ticket), partition.high_watermark()),
+            (None, Offset(1)),
+            "broker 2 lacks it"
+        );
 
         partition.apply_leadership(&led_by(2, EPOCH + 1, &[2])).unwrap();
         assert_eq!(partition.commit_status(ticket), Some(Err(error)));
@@ -116,7 +118,7 @@ mod tests {
         assert!(matches!(partition.append_as_leader(&mut [], &[], 0), Err(AppendError::NotLeader)));
 
         partition.apply_leadership(&led_by(1, EPOCH + 2, &[1])).unwrap();
-        assert_eq!((partition.commit_status(ticket), partition.high_watermark()), (Some(Err(error)), 2));
+        assert_eq!((partition.commit_status(ticket), partition.high_watermark()), (Some(Err(error)), Offset(2)));
         assert_eq!(partition.commit_status(append(partition, &[3])), Some(Ok(())));
     }
 

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use milena_log::{Checkpoint, LogError, Offsets};
+use milena_log::{Checkpoint, CheckpointOffsets, LogError};
 use milena_protocol::Uuid;
+use milena_types::Offset;
 
 use super::open::Job;
 use super::{Directory, Storage};
@@ -24,8 +25,7 @@ struct TopicLines {
     has_offset: bool,
 }
 
-fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, offset: i64) {
-    let has_offset = offset > 0;
+fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, has_offset: bool) {
     match topics.get_mut(name) {
         Some(lines) => {
             lines.has_offset |= has_offset;
@@ -36,13 +36,13 @@ fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, off
 }
 
 /// A directory's checkpoints as read at startup, in the order of [`Checkpoint::ALL`]; `None` for an unreadable one.
-pub(super) struct Lines([Option<Offsets>; Checkpoint::ALL.len()]);
+pub(super) struct Lines([Option<CheckpointOffsets>; Checkpoint::ALL.len()]);
 
 impl Lines {
     /// Reads a directory's checkpoints. Those of an offline directory are empty.
     pub(super) fn read(directory: &Directory) -> Self {
         if directory.is_offline() {
-            return Self(Checkpoint::ALL.map(|_| Some(Offsets::default())));
+            return Self(Checkpoint::ALL.map(|_| Some(CheckpointOffsets::default())));
         }
         Self(Checkpoint::ALL.map(|which| {
             let read = directory.files.read_checkpoint(which);
@@ -54,7 +54,7 @@ impl Lines {
     }
 
     /// The offset of a partition.
-    pub(super) fn get(&self, which: Checkpoint, topic: &str, index: i32) -> Option<i64> {
+    pub(super) fn get(&self, which: Checkpoint, topic: &str, index: i32) -> Option<Offset> {
         let at = Checkpoint::ALL.iter().position(|&known| known == which)?;
         self.0[at].as_ref()?.get(topic, index)
     }
@@ -89,11 +89,16 @@ impl Storage {
         for (which, topics) in checkpointed.0.iter_mut().enumerate() {
             for (at, lines) in lines.iter().enumerate() {
                 let Some(lines) = &lines.0[which] else {
-                    note_line(topics, "", Uuid::ZERO, 0);
+                    note_line(topics, "", Uuid::ZERO, false);
                     continue;
                 };
                 for (topic, index, offset) in lines.iter() {
-                    note_line(topics, topic, here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO), offset);
+                    note_line(
+                        topics,
+                        topic,
+                        here.get(&(at, topic, index)).copied().unwrap_or(Uuid::ZERO),
+                        offset > Offset::ZERO,
+                    );
                 }
             }
         }
@@ -107,15 +112,16 @@ impl Storage {
         // Held throughout, so that a writer with older offsets can't overwrite newer ones.
         let mut checkpointed = self.checkpointed.lock();
         let mut topics = HashMap::new();
-        let mut offsets: Vec<Offsets> = self.directories.iter().map(|_| Offsets::default()).collect();
+        let mut offsets: Vec<CheckpointOffsets> =
+            self.directories.iter().map(|_| CheckpointOffsets::default()).collect();
         for partition in replicas.topics().partitions() {
             for (directory, offset) in partition.checkpointed(which).into_iter().flatten() {
                 offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
-                note_line(&mut topics, &partition.topic.name, partition.topic.id, offset);
+                note_line(&mut topics, &partition.topic.name, partition.topic.id, offset > Offset::ZERO);
             }
         }
         let online = self.directories.iter().zip(&offsets).filter(|(directory, _)| !directory.is_offline());
-        let write = |(directory, offsets): (&Arc<Directory>, &Offsets)| {
+        let write = |(directory, offsets): (&Arc<Directory>, &CheckpointOffsets)| {
             let written = directory.files.write_checkpoint(which, offsets);
             written.inspect_err(|error| directory.note_error(error))
         };
@@ -125,7 +131,7 @@ impl Storage {
             let old = std::mem::replace(&mut checkpointed.0[at], topics);
             // After a failure a file may have the old lines or the new ones.
             for (name, lines) in old.iter().filter(|_| result.is_err()) {
-                note_line(&mut checkpointed.0[at], name, lines.id, lines.has_offset.into());
+                note_line(&mut checkpointed.0[at], name, lines.id, lines.has_offset);
             }
         }
         result

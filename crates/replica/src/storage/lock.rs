@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 
+use milena_types::{BrokerEpoch, BrokerId};
+
 use super::*;
 
 /// The metadata log's own directory.
@@ -128,8 +130,8 @@ impl Storage {
 
     /// The broker epoch of the last clean shutdown; `None` if a directory has no marker or the markers disagree.
     pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
-        let mut epochs = self.directories.iter().map(|it| it.clean().map_or(-1, |marker| marker.broker_epoch));
-        let first = epochs.next().unwrap_or(-1);
-        BrokerEpoch::from_wire(first).filter(|_| epochs.all(|epoch| epoch == first))
+        let mut epochs = self.directories.iter().map(|it| it.clean().and_then(|marker| marker.broker_epoch));
+        let first = epochs.next()?;
+        first.filter(|_| epochs.all(|epoch| epoch == first))
     }
 }

@@ -10,6 +10,7 @@ use milena_io::Disk;
 use milena_log::{
     Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDirName, Recovery, read_topic_id, write_topic_id,
 };
+use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::checkpoints::Lines;
@@ -24,7 +25,7 @@ pub struct OpenReport {
     /// How many of them had batches checked because the last shutdown was unclean.
     pub recovered: usize,
     /// Bytes truncated after the last valid batch, over all partitions.
-    pub bytes_cut: u64,
+    pub bytes_truncated: u64,
 }
 
 /// A partition's directory, and how to open it.
@@ -32,8 +33,8 @@ pub(super) struct FoundLog {
     pub(super) directory: usize,
     pub(super) path: PathBuf,
     pub(super) params: OpenParams,
-    cleaned_to: Option<i64>,
-    high_watermark: i64,
+    cleaned_to: Option<Offset>,
+    high_watermark: Offset,
 }
 
 /// The directories of partitions, by topic and index.
@@ -89,7 +90,7 @@ impl Storage {
             }
             let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
             let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
-            if let Some(end) = is_gone.then(durable).flatten().filter(|end| *end > 0) {
+            if let Some(end) = is_gone.then(durable).flatten().filter(|end| *end > Offset::ZERO) {
                 tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
             }
             jobs.push(Job { replica, found_log, future });
@@ -164,12 +165,12 @@ impl Storage {
             let cleaned_to = checkpoints.get(Checkpoint::Cleaner, &topic, index);
             let params = OpenParams {
                 clean,
-                recovery_point: checkpoints.get(Checkpoint::RecoveryPoint, &topic, index).unwrap_or(0),
-                log_start_offset: checkpoints.get(Checkpoint::LogStart, &topic, index).unwrap_or(0),
-                cleaned_to: cleaned_to.unwrap_or(0),
+                recovery_point: checkpoints.get(Checkpoint::RecoveryPoint, &topic, index).unwrap_or(Offset::ZERO),
+                log_start_offset: checkpoints.get(Checkpoint::LogStart, &topic, index).unwrap_or(Offset::ZERO),
+                cleaned_to: cleaned_to.unwrap_or(Offset::ZERO),
                 now_ms: self.env.now_ms(),
             };
-            let high_watermark = checkpoints.get(Checkpoint::HighWatermark, &topic, index).unwrap_or(0);
+            let high_watermark = checkpoints.get(Checkpoint::HighWatermark, &topic, index).unwrap_or(Offset::ZERO);
             let found_log = FoundLog { directory: at, path: found.path, params, cleaned_to, high_watermark };
             match found.name.kind {
                 DirKind::Current => drop(logs.current.insert((topic, index), found_log)),
@@ -201,7 +202,7 @@ impl Storage {
                 {
                     let (segments, bytes) = (recovery.segments_scanned, recovery.bytes_scanned);
                     let end = partition.log().log_end_offset();
-                    tracing::info!(%partition, segments, bytes, end, "Recovered a log ({done}/{} completed)", jobs.len());
+                    tracing::info!(%partition, segments, bytes, end = end.0, "Recovered a log ({done}/{} completed)", jobs.len());
                 }
                 results.lock().push(opened);
             }
@@ -218,7 +219,7 @@ impl Storage {
                     all.partitions.push(partition);
                     all.found.partitions += 1;
                     all.found.recovered += usize::from(recovery.segments_scanned > 0);
-                    all.found.bytes_cut += recovery.bytes_cut;
+                    all.found.bytes_truncated += recovery.bytes_truncated;
                 }
                 OpenOutcome::Offline(topic, index) => all.offline.push((topic, index)),
             }
@@ -259,7 +260,7 @@ impl Storage {
         log_recovery(&found_log.path, &recovery);
         if log.log_end_offset() < found_log.params.recovery_point {
             tracing::error!(
-                log = %found_log.path.display(), from = log.log_end_offset(), to = found_log.params.recovery_point,
+                log = %found_log.path.display(), from = log.log_end_offset().0, to = found_log.params.recovery_point.0,
                 "records that were on disk are missing"
             );
         }
@@ -279,11 +280,11 @@ enum OpenOutcome {
 /// Logs the damage that recovery found and how it was handled.
 fn log_recovery(log: &Path, recovery: &Recovery) {
     let Some(reason) = &recovery.reason else { return };
-    let (file, position) = recovery.place.as_ref().map_or((log, 0), |(file, position)| (file.as_path(), *position));
-    match recovery.cut_at {
+    let (file, position) = recovery.location.as_ref().map_or((log, 0), |(file, position)| (file.as_path(), *position));
+    match recovery.truncated_at {
         Some(offset) => {
-            let bytes = recovery.bytes_cut;
-            tracing::warn!(file = %file.display(), position, offset, bytes, reason, "the log was truncated before the first bad batch");
+            let bytes = recovery.bytes_truncated;
+            tracing::warn!(file = %file.display(), position, offset = offset.0, bytes, reason, "the log was truncated before the first bad batch");
         }
         None => tracing::error!(file = %file.display(), position, reason, "a file is damaged"),
     }

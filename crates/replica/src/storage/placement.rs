@@ -1,5 +1,7 @@
 //! Chooses the directory for a new partition and tracks the assignments to report to the metadata.
 
+use milena_types::Offset;
+
 use super::*;
 
 /// Stands for all log directories in `cordoned.log.dirs`.
@@ -43,7 +45,7 @@ impl Storage {
         for directory in self.candidates(new.directory) {
             match self.create_in(directory, new) {
                 Ok(log) => {
-                    let partition = self.host(new, directory, (log, 0))?;
+                    let partition = self.host(new, directory, (log, Offset::ZERO))?;
                     self.assign_if_moved(new, directory, false);
                     return Ok(partition);
                 }
@@ -90,7 +92,7 @@ impl Storage {
             // Left by an older topic whose directory could not be renamed. Its records are not this topic's.
             self.mark_stray(&topic.name, index, &path)?;
         }
-        let log = self.create_log(topic, &path, settings, 0).inspect_err(|_| {
+        let log = self.create_log(topic, &path, settings, Offset::ZERO).inspect_err(|_| {
             // A dangling link stays: its target may come back with the records. Anything else is empty, and is set aside by the next
             // attempt if it can't be removed.
             if !self.disk.is_link(&path) {
@@ -107,10 +109,15 @@ impl Storage {
         topic: &TopicIdentity,
         path: &Path,
         settings: &PartitionSettings,
-        log_start_offset: i64,
+        log_start_offset: Offset,
     ) -> Result<Log, LogError> {
-        let params =
-            OpenParams { clean: true, recovery_point: 0, log_start_offset, cleaned_to: 0, now_ms: self.env.now_ms() };
+        let params = OpenParams {
+            clean: true,
+            recovery_point: Offset::ZERO,
+            log_start_offset,
+            cleaned_to: Offset::ZERO,
+            now_ms: self.env.now_ms(),
+        };
         let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), params)?;
         milena_log::write_topic_id_unsynced(&*self.disk, path, &topic.id.to_string())?;
         Ok(log)
@@ -136,7 +143,7 @@ impl Storage {
         &self,
         replica: &AssignedReplica,
         directory: &Arc<Directory>,
-        log: (Log, i64),
+        log: (Log, Offset),
     ) -> Result<Partition, LogError> {
         let (topic, settings) = (Arc::clone(&replica.topic), Arc::clone(&replica.settings));
         let partition =

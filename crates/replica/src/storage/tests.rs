@@ -10,6 +10,7 @@ use milena_metadata::directory_unassigned;
 use milena_protocol::ErrorCode;
 use milena_records::BatchBuilder;
 use milena_runtime::Fatal;
+use milena_types::{BrokerEpoch, Offset};
 
 use super::*;
 use crate::partition::{AppendError, Isolation, Partition, TopicIdentity};
@@ -51,7 +52,7 @@ fn open(storage: &Storage, partitions: &[(i32, Uuid)]) -> (Vec<(i32, usize, i64)
         AssignedReplica { topic, index, leadership: led_by(1, 0, &[1]), settings, directory }
     };
     let opened = storage.open_all(partitions.iter().map(requested).collect(), 2).unwrap();
-    let place = |it: &Arc<Partition>| (it.index, it.directory().index(), it.high_watermark());
+    let place = |it: &Arc<Partition>| (it.index, it.directory().index(), it.high_watermark().0);
     let mut open: Vec<_> = opened.partitions.iter().map(place).collect();
     open.sort_unstable();
     let mut offline: Vec<_> = opened.offline.iter().map(|(_, index)| *index).collect();
@@ -148,9 +149,9 @@ fn a_failed_read_takes_its_directory_offline() {
     // More batches than the log caches positions for.
     (0..100).for_each(|_| node.append(1).unwrap());
     node.fail(FaultKind::Io, StepKind::Read, "/b/");
-    assert!(partition.read(0, 1 << 20, true, Isolation::Uncommitted).is_err());
+    assert!(partition.read(Offset(0), 1 << 20, true, Isolation::Uncommitted).is_err());
     assert_eq!(node.offline(), [1]);
-    assert!(matches!(partition.read(1, 1 << 20, true, Isolation::Uncommitted), Err(LogError::Offline { .. })));
+    assert!(matches!(partition.read(Offset(1), 1 << 20, true, Isolation::Uncommitted), Err(LogError::Offline { .. })));
 }
 
 #[test]
@@ -189,7 +190,7 @@ fn a_full_disk_takes_nothing_offline_and_appends_succeed_when_there_is_space() {
     node.fail(FaultKind::NoSpace, StepKind::Write, "/b/");
     assert!(node.append(1).is_err());
     assert!(node.storage.checkpoint(&node.replicas, Checkpoint::HighWatermark).is_err());
-    assert!(node.partition(1).read(0, 1 << 20, true, Isolation::Uncommitted).unwrap().is_some());
+    assert!(node.partition(1).read(Offset(0), 1 << 20, true, Isolation::Uncommitted).unwrap().is_some());
     assert_eq!(node.offline(), [0; 0]);
     node.disk.clear_faults();
     assert!(node.append(1).is_ok());

@@ -8,7 +8,7 @@ use milena_io::SimDisk;
 use milena_log::{Log, LogDirectory, OpenParams};
 use milena_records::BatchBuilder;
 use milena_runtime::{Env, FatalErrors};
-use milena_types::{BrokerId, LeaderEpoch};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::image::{id, image, topic_config};
 use crate::directory::{Directory, DirectoryHealth};
@@ -57,12 +57,18 @@ pub fn settings(overrides: &[(&'static str, &'static str)]) -> Arc<PartitionSett
 
 fn partition(disk: &Arc<SimDisk>, identity: &Arc<TopicIdentity>, index: i32, batches: &[&[i64]]) -> Arc<Partition> {
     let settings = settings(&[]);
-    let params = OpenParams { clean: true, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+    let params = OpenParams {
+        clean: true,
+        recovery_point: Offset(0),
+        log_start_offset: Offset(0),
+        cleaned_to: Offset(0),
+        now_ms: 0,
+    };
     let directory = directory(disk);
     let (disk, dir) = (Arc::<SimDisk>::clone(disk), format!("/t-{index}"));
     let (log, _) = Log::open(disk, Path::new(&dir), Arc::clone(&settings.log), params).unwrap();
     let flusher = Arc::new(Flusher::new(&Env::real()));
-    let partition = Partition::new(Arc::clone(identity), index, directory, (log, 0), NODE, settings, &flusher);
+    let partition = Partition::new(Arc::clone(identity), index, directory, (log, Offset(0)), NODE, settings, &flusher);
     partition.apply_leadership(&led_by(1, EPOCH, &[1])).unwrap();
     let partition = Arc::new(partition);
     for timestamps in batches {

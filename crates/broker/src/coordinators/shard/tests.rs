@@ -18,6 +18,7 @@ use crate::coordinators::load::load;
 use crate::metadata_cache::MetadataCache;
 use milena_replica::testing::image::{id, image, topic};
 use milena_replica::testing::partitions::{EPOCH, led_by, settings, topic_on};
+use milena_types::Offset;
 
 /// An engine on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
 struct World<E: CoordinatorEngine> {
@@ -100,7 +101,7 @@ impl World<Groups> {
 
     fn fetch(&self) -> CoordinatorResponse<Reply> {
         let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
-        self.shard.request(Request::Fetch { group, require_stable: false, most_bytes: usize::MAX })
+        self.shard.request(Request::Fetch { group, require_stable: false, max_bytes: usize::MAX })
     }
 
     fn offset(&self) -> Result<Option<i64>, ErrorCode> {
@@ -159,7 +160,7 @@ fn a_topic_that_is_deleted_during_the_load_loses_its_offsets() {
     world.unload();
     world.shard.topics_deleted(&["t".to_owned()]);
     load(&world.shard);
-    assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), 2));
+    assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), Offset(2)));
 }
 
 #[test]
@@ -169,7 +170,7 @@ fn a_topic_recreated_before_the_load_has_no_offsets() {
     world.unload();
     world.shard.shared.metadata.publish(image(topic("t", 2, &[&[1]])), 0);
     load(&world.shard);
-    assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), 2));
+    assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), Offset(2)));
 }
 
 #[test]

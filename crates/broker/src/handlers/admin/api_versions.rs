@@ -17,6 +17,7 @@ use crate::metadata_cache::NodeIdentity;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, ApiSpec, Handler};
 use milena_api::{Call, RequestError};
+use milena_types::{BrokerId, Offset};
 
 /// Lists the supported API versions and features.
 pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
@@ -61,7 +62,7 @@ fn check(request: &ApiVersionsRequest<'_>, version: i16, node: &NodeIdentity) ->
     match (&request.cluster_id, request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
-        (Some(cluster), id) if *cluster == node.cluster_id && id == node.id => Ok(()),
+        (Some(cluster), id) if *cluster == node.cluster_id && BrokerId(id) == node.id => Ok(()),
         _ => Err(ErrorCode::REBOOTSTRAP_REQUIRED),
     }
 }
@@ -84,7 +85,7 @@ fn response<'r>(version: i16, image: &'r Image, kraft_version: i16, unstable: bo
     ApiVersionsResponse {
         api_keys: crate::handlers::apis().iter().map(|api| advertised(api, unstable)).collect(),
         supported_features: supported_features(version),
-        finalized_features_epoch: image.provenance().last_contained_offset,
+        finalized_features_epoch: Offset::to_wire(image.provenance().last_contained_offset),
         finalized_features: image.features().iter().chain(kraft).map(finalized).collect(),
         ..Default::default()
     }
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
 
     fn node() -> NodeIdentity {
-        NodeIdentity { id: 1, cluster_id: "c".into() }
+        NodeIdentity { id: BrokerId(1), cluster_id: "c".into() }
     }
 
     fn request(software: &'static str, cluster: Option<&'static str>, node_id: i32) -> ApiVersionsRequest<'static> {

@@ -16,6 +16,7 @@ use crate::metadata_cache::NodeIdentity;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
+use milena_types::BrokerId;
 
 /// Returns the cluster id, the controller id and the brokers.
 pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
@@ -47,10 +48,10 @@ fn response<'r>(
     let brokers = view.reachable().filter(|(broker, _)| !broker.fenced || request.include_fenced_brokers);
     DescribeClusterResponse {
         cluster_id: Cow::Borrowed(&node.cluster_id),
-        controller_id: view.controller_id(node.id),
+        controller_id: BrokerId::to_wire(view.controller_id(node.id)),
         brokers: brokers
             .map(|(broker, endpoint)| DescribeClusterBroker {
-                broker_id: broker.id,
+                broker_id: broker.id.0,
                 host: Cow::Borrowed(&endpoint.host),
                 port: i32::from(endpoint.port),
                 rack: broker.rack.as_deref().map(Cow::Borrowed),
@@ -78,7 +79,7 @@ mod tests {
 
     fn send(endpoint_type: i8, include_fenced_brokers: bool) -> (i16, i32, Vec<(i32, bool)>) {
         let image = image([broker(1, false), broker(2, true)]);
-        let node = NodeIdentity { id: 1, cluster_id: "c".into() };
+        let node = NodeIdentity { id: BrokerId(1), cluster_id: "c".into() };
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
         let response = response(&request, &image, &node, LISTENER);
         let brokers = response.brokers.iter().map(|broker| (broker.broker_id, broker.is_fenced)).collect();

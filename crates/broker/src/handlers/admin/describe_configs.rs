@@ -22,6 +22,7 @@ use crate::metadata_cache::MetadataCache;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler};
 use milena_api::{Call, OwnedRequest, RequestError, ResponseBudget};
+use milena_types::BrokerId;
 
 type State = (Arc<MetadataCache>, Readers);
 
@@ -95,7 +96,7 @@ struct Described<'i> {
     image: &'i Image,
     config: &'i BrokerConfig,
     /// This node's id.
-    node: i32,
+    node: BrokerId,
 }
 
 /// The resource's type, if that type has configs.
@@ -158,7 +159,7 @@ impl Described<'_> {
 
     /// Only this node's configs can be requested. `also` lists other accepted names for the error message.
     fn check_broker(&self, name: &str, also: &str) -> Result<(), ApiError> {
-        match name.parse::<i32>() {
+        match name.parse::<BrokerId>() {
             Ok(id) if id == self.node => Ok(()),
             Ok(id) => Err(invalid(format!("Unexpected broker id, expected {}{also} but received {id}", self.node))),
             Err(_) => Err(invalid(format!("Broker id must be an integer, but it is: {name}"))),

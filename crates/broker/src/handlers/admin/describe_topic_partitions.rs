@@ -24,6 +24,7 @@ use crate::metadata_cache::MetadataCache;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
+use milena_types::BrokerId;
 
 /// Describes topics and their partitions, one page at a time.
 pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
@@ -136,12 +137,12 @@ fn describe<'r>(
     DescribeTopicPartitionsResponsePartition {
         error_code: leader.err().map_or(0, |error| error.0),
         partition_index: index,
-        leader_id: leader.unwrap_or(-1),
-        leader_epoch: partition.leader_epoch,
-        replica_nodes: Cow::Borrowed(&partition.replicas),
-        isr_nodes: Cow::Borrowed(&partition.isr),
-        eligible_leader_replicas: Some(Cow::Borrowed(&partition.eligible_leader_replicas)),
-        last_known_elr: Some(Cow::Borrowed(&partition.last_known_elr)),
+        leader_id: BrokerId::to_wire(leader.ok()),
+        leader_epoch: partition.leader_epoch.0,
+        replica_nodes: Cow::Borrowed(BrokerId::list_to_wire(&partition.replicas)),
+        isr_nodes: Cow::Borrowed(BrokerId::list_to_wire(&partition.isr)),
+        eligible_leader_replicas: Some(Cow::Borrowed(BrokerId::list_to_wire(&partition.eligible_leader_replicas))),
+        last_known_elr: Some(Cow::Borrowed(BrokerId::list_to_wire(&partition.last_known_elr))),
         offline_replicas: Cow::Owned(view.offline_replicas(partition)),
     }
 }

@@ -27,6 +27,7 @@ use crate::metadata_cache::Published;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
+use milena_types::BrokerId;
 
 type State = (Arc<MetadataCache>, Arc<AutoTopics>);
 
@@ -175,7 +176,7 @@ fn response<'r>(
     Ok(MetadataResponse {
         brokers: brokers(view),
         cluster_id: Some(Cow::Borrowed(&node.cluster_id)),
-        controller_id: view.controller_id(node.id),
+        controller_id: BrokerId::to_wire(view.controller_id(node.id)),
         topics: unknown_ids.map(Ok).chain(known).chain(unknown_names.map(Ok)).collect::<Result<_, _>>()?,
         cluster_authorized_operations: authorized_operations::cluster(request.include_cluster_authorized_operations),
         ..Default::default()
@@ -190,7 +191,7 @@ pub(super) fn missing(name: &str) -> ErrorCode {
 fn brokers<'r>(view: &ClusterView<'r>) -> Vec<MetadataResponseBroker<'r>> {
     let broker =
         |(broker, endpoint): (&'r milena_metadata::Broker, &'r milena_metadata::Endpoint)| MetadataResponseBroker {
-            node_id: broker.id,
+            node_id: broker.id.0,
             host: Cow::Borrowed(&endpoint.host),
             port: i32::from(endpoint.port),
             rack: broker.rack.as_deref().map(Cow::Borrowed),
@@ -227,10 +228,10 @@ fn partition_of<'r>(
     let mut result = MetadataResponsePartition {
         error_code: leader.err().map_or(0, |error| error.0),
         partition_index: index,
-        leader_id: leader.unwrap_or(-1),
-        leader_epoch: partition.leader_epoch,
-        replica_nodes: Cow::Borrowed(&partition.replicas),
-        isr_nodes: Cow::Borrowed(&partition.isr),
+        leader_id: BrokerId::to_wire(leader.ok()),
+        leader_epoch: partition.leader_epoch.0,
+        replica_nodes: Cow::Borrowed(BrokerId::list_to_wire(&partition.replicas)),
+        isr_nodes: Cow::Borrowed(BrokerId::list_to_wire(&partition.isr)),
         offline_replicas: Cow::Owned(view.offline_replicas(partition)),
     };
     if version == 0 {
@@ -243,8 +244,8 @@ fn partition_of<'r>(
 /// REPLICA_NOT_AVAILABLE unless it already has an error.
 fn leave_out_unreachable(partition: &mut MetadataResponsePartition<'_>, view: &ClusterView<'_>) {
     for list in [&mut partition.replica_nodes, &mut partition.isr_nodes] {
-        if list.iter().any(|&id| !view.is_reachable(id)) {
-            list.to_mut().retain(|&id| view.is_reachable(id));
+        if list.iter().any(|&id| !view.is_reachable(BrokerId(id))) {
+            list.to_mut().retain(|&id| view.is_reachable(BrokerId(id)));
             if partition.error_code == ErrorCode::NONE.0 {
                 partition.error_code = ErrorCode::REPLICA_NOT_AVAILABLE.0;
             }

@@ -20,6 +20,7 @@ use milena_replica::maintenance::Maintenance;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
+use milena_types::Offset;
 
 type State = (Arc<Replicas>, Maintenance);
 
@@ -71,7 +72,9 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteR
         let result = |(partition_index, offset)| {
             let partition = hosted.and_then(|hosted| hosted.leader(partition_index));
             match delete_from(name, partition.map(|partition| &**partition), offset) {
-                Ok(low_watermark) => DeleteRecordsPartitionResult { partition_index, low_watermark, error_code: 0 },
+                Ok(low_watermark) => {
+                    DeleteRecordsPartitionResult { partition_index, low_watermark: low_watermark.0, error_code: 0 }
+                }
                 Err(error) => failed(partition_index, error),
             }
         };
@@ -81,7 +84,7 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteR
 }
 
 /// Validates in Kafka's order, then advances the log start offset. The low watermark is that of the only replica.
-fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i64) -> Result<i64, ErrorCode> {
+fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i64) -> Result<Offset, ErrorCode> {
     let partition = partition?;
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
@@ -94,8 +97,8 @@ fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i6
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let deleted = partition.change_log_start(|log| {
-        let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { offset };
-        if !(0..=partition.high_watermark()).contains(&offset) {
+        let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { Offset(offset) };
+        if !(Offset::ZERO..=partition.high_watermark()).contains(&offset) {
             let (start, end) = (log.log_start_offset(), log.log_end_offset());
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }
@@ -153,9 +156,12 @@ mod tests {
         assert_eq!((one(&replicas, 7), one(&replicas, -2)), (out_of_range, out_of_range));
         let topics = replicas.topics();
         let partition = topics.by_name("t").unwrap().partition(0).unwrap();
-        assert_eq!((partition.log_start_offset(), partition.log().leader_epochs()[0].start_offset), (4, 4));
+        assert_eq!(
+            (partition.log_start_offset(), partition.log().leader_epochs()[0].start_offset),
+            (Offset(4), Offset(4))
+        );
         assert_eq!(one(&replicas, -1), (6, 0));
-        assert_eq!(partition.log_start_offset(), 6);
+        assert_eq!(partition.log_start_offset(), Offset(6));
     }
 
     #[test]
@@ -193,6 +199,6 @@ mod tests {
         let partition = topics.by_name("t").unwrap().partition(0);
         let of = |name| delete_from(name, Ok(partition.unwrap()), 1);
         assert_eq!(of("__consumer_offsets"), Err(ErrorCode::INVALID_TOPIC_EXCEPTION));
-        assert_eq!(of("t"), Ok(1));
+        assert_eq!(of("t"), Ok(Offset(1)));
     }
 }

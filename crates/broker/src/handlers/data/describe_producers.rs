@@ -19,6 +19,7 @@ use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError, ResponseBudget};
 use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
+use milena_types::Offset;
 
 /// Lists the active producers of partitions.
 pub(in crate::handlers) const API: Api<Arc<Replicas>> =
@@ -73,13 +74,14 @@ fn producer(state: ProducerState) -> DescribedProducer {
         last_sequence: state.last_sequence,
         last_timestamp: state.timestamp,
         coordinator_epoch: state.coordinator_epoch,
-        current_txn_start_offset: state.current_txn_first_offset,
+        current_txn_start_offset: Offset::to_wire(state.current_txn_first_offset),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use milena_records::BatchBuilder;
+    use milena_types::LeaderEpoch;
 
     use super::*;
     use milena_replica::testing::partitions as test_partitions;
@@ -99,7 +101,7 @@ mod tests {
         };
         let guard = hosted.log().begin_verification(&start).unwrap();
         let mut bytes = batch.build().unwrap();
-        hosted.log().append(&mut [&mut bytes], &[guard], 0, 1000).unwrap();
+        hosted.log().append(&mut [&mut bytes], &[guard], LeaderEpoch(0), 1000).unwrap();
         let requested = TopicRequest { name: topic_name.into(), partition_indexes: vec![partition].into() };
         let mut response = topic(&requested, &topics, &mut ResponseBudget::default()).unwrap();
         let results = response.partitions.remove(0);

@@ -15,7 +15,7 @@ use milena_protocol::messages::list_offsets_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::Decompressor;
-use milena_types::LeaderEpoch;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::handlers::services::Readers;
 use milena_api::{Access, ListenerKind};
@@ -104,7 +104,7 @@ impl Bound {
         }
     }
 
-    fn offset(self, partition: &Partition) -> i64 {
+    fn offset(self, partition: &Partition) -> Offset {
         match self {
             Self::HighWatermark => partition.high_watermark(),
             Self::LastStableOffset => partition.last_stable_offset(),
@@ -179,8 +179,12 @@ impl Lookup {
             partition_index: requested.partition_index,
             error_code: ErrorCode::NONE.0,
             timestamp: found.timestamp,
-            offset: found.offset,
-            leader_epoch: if self.version < FIRST_LEADER_EPOCH_VERSION { -1 } else { found.leader_epoch },
+            offset: found.offset.0,
+            leader_epoch: if self.version < FIRST_LEADER_EPOCH_VERSION {
+                -1
+            } else {
+                LeaderEpoch::to_wire(found.leader_epoch)
+            },
         }
     }
 
@@ -199,13 +203,13 @@ impl Lookup {
         }
         match requested.timestamp {
             LATEST => {
-                let (offset, leader_epoch) = (self.bound.offset(partition), partition.leader_epoch().0);
+                let (offset, leader_epoch) = (self.bound.offset(partition), Some(partition.leader_epoch()));
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }
             EARLIEST | EARLIEST_LOCAL => {
                 let log = partition.log();
                 let offset = log.log_start_offset();
-                let leader_epoch = log.epoch_for_offset(offset).unwrap_or(-1);
+                let leader_epoch = log.epoch_for_offset(offset);
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
@@ -218,7 +222,7 @@ impl Lookup {
         let limit = self.bound.offset(partition);
         let expected = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
         let view = |log: &Log| log.view_since(expected);
-        let found = partition.look(view, |view| self.search(expected, view)).0;
+        let found = partition.read_optimistically(view, |view| self.search(expected, view)).0;
         Ok(found.map_err(|error| code_of(partition, &error))?.filter(|found| found.offset < limit))
     }
 

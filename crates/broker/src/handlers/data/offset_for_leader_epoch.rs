@@ -55,8 +55,8 @@ fn end_of_epoch(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic
     if requested.current_leader_epoch != NO_EPOCH {
         partition.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     }
-    let end = partition.end_offset_for_epoch(requested.leader_epoch);
-    Ok((end.epoch, end.end_offset))
+    let end = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    Ok(end.map_or((NO_EPOCH, -1), |end| (end.epoch.0, end.end_offset.0)))
 }
 
 #[cfg(test)]

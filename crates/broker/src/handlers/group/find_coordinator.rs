@@ -20,6 +20,7 @@ use crate::metadata_cache::MetadataCache;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
+use milena_types::BrokerId;
 
 type State = (Arc<MetadataCache>, Arc<AutoTopics>);
 
@@ -62,7 +63,7 @@ fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) 
 }
 
 /// A coordinator's broker id and endpoint.
-type CoordinatorEndpoint<'i> = (i32, &'i Endpoint);
+type CoordinatorEndpoint<'i> = (BrokerId, &'i Endpoint);
 
 struct Finder<'i> {
     image: &'i Image,
@@ -121,14 +122,14 @@ impl<'i> Finder<'i> {
         let topic = self.image.topics().get(topic)?;
         let partition = topic.partition(partition_for(key, i32::try_from(topic.partitions.len()).ok()?))?;
         let mut alive = self.view.alive();
-        alive.find(|(broker, _)| broker.id == partition.leader).map(|(broker, endpoint)| (broker.id, endpoint))
+        alive.find(|(broker, _)| Some(broker.id) == partition.leader).map(|(broker, endpoint)| (broker.id, endpoint))
     }
 }
 
 /// The error, node, host and port fields of a response.
 fn fields<'i>(found: Result<CoordinatorEndpoint<'i>, ErrorCode>) -> (ErrorCode, i32, Str<'i>, i32) {
     match found {
-        Ok((node, endpoint)) => (ErrorCode::NONE, node, endpoint.host.as_str().into(), i32::from(endpoint.port)),
+        Ok((node, endpoint)) => (ErrorCode::NONE, node.0, endpoint.host.as_str().into(), i32::from(endpoint.port)),
         Err(error) => (error, -1, "".into(), -1),
     }
 }

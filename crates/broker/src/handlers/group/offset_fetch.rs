@@ -79,7 +79,7 @@ async fn fetch<'r>(
     let unknown =
         if version >= FIRST_TOPIC_ID_VERSION { name_topics(&mut group, &metadata.image()) } else { Vec::new() };
     let requested = group.topics.clone();
-    let request = Request::Fetch { group, require_stable, most_bytes: budget.left() };
+    let request = Request::Fetch { group, require_stable, max_bytes: budget.left() };
     let result = coordinators.groups().request(&group_id, request).get().await;
     Ok(match result {
         Ok(GroupReply::Fetch(fetched)) if fetched.error == ErrorCode::NONE => {

@@ -55,7 +55,7 @@ async fn send(mut end: End<'_>, coordinators: &Arc<Coordinators>) -> Result<Prod
     loop {
         match coordinators.transactions().request(end.id, Request::End(end)).get().await? {
             TransactionReply::Producer(given) => return given,
-            TransactionReply::ProducerIdWanted if end.fresh_id.is_none() => {
+            TransactionReply::ProducerIdRequired if end.fresh_id.is_none() => {
                 end.fresh_id = Some(coordinators.next_producer_id().await?);
             }
             _ => return Err(ErrorCode::UNKNOWN_SERVER_ERROR),

@@ -53,7 +53,7 @@ async fn send(mut init: Init<'_>, coordinators: &Coordinators) -> Result<Produce
     loop {
         match coordinators.transactions().request(init.id, Request::Init(init)).get().await? {
             TransactionReply::Producer(given) => return given,
-            TransactionReply::ProducerIdWanted if init.fresh_id.is_none() => {
+            TransactionReply::ProducerIdRequired if init.fresh_id.is_none() => {
                 init.fresh_id = Some(coordinators.next_producer_id().await?);
             }
             _ => return Err(ErrorCode::UNKNOWN_SERVER_ERROR),

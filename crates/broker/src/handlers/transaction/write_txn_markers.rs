@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use milena_log::Marker;
+use milena_log::TxnMarker;
 use milena_protocol::messages::WriteTxnMarkersRequest;
 use milena_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use milena_protocol::messages::write_txn_markers_response::{
@@ -59,7 +59,7 @@ async fn write<'r>(
     (coordinators, replicas): &State,
     budget: &mut YieldBudget,
 ) -> WritableTxnMarkerResult<'r> {
-    let marker = Marker {
+    let marker = TxnMarker {
         producer_id: requested.producer_id,
         producer_epoch: requested.producer_epoch,
         end: EndTransaction { committed: requested.transaction_result, coordinator_epoch: requested.coordinator_epoch },

@@ -7,6 +7,7 @@ use milena_config::{Overrides, client_metrics, dynamic, effect, group, logger, t
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::ConfigRecord;
+use milena_types::BrokerId;
 
 use super::{Alteration, RawEdit};
 use crate::configs::records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_long};
@@ -82,7 +83,7 @@ fn alter_loggers(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Reco
 fn check_node(view: View<'_>, name: &str, expected: &str, received: &str) -> Result<(), ApiError> {
     let own = view.config.node_id();
     match name.parse::<i32>() {
-        Ok(id) if own == id => Ok(()),
+        Ok(id) if own == BrokerId(id) => Ok(()),
         Ok(id) => Err(invalid_request(format!("{expected} {own}, {received} {id}"))),
         Err(_) => Err(invalid_request(format!("Node id must be an integer, but it is: {name}"))),
     }

@@ -1,5 +1,7 @@
 //! Failed and cordoned log directories, and the assignment of replicas to directories.
 
+use milena_types::{BrokerId, LeaderEpoch};
+
 use assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 
 use super::*;
@@ -21,7 +23,7 @@ fn with_three_directories() -> Cluster {
 fn request(cluster: &Cluster, broker_id: i32, directory: u8) -> AssignReplicasToDirsRequest {
     let topic = TopicData { topic_id: cluster.topic_id(), partitions: vec![PartitionData { partition_index: 0 }] };
     let directories = vec![DirectoryData { id: uuid(directory), topics: vec![topic] }];
-    AssignReplicasToDirsRequest { broker_id, broker_epoch: cluster.broker(broker_id).epoch, directories }
+    AssignReplicasToDirsRequest { broker_id, broker_epoch: cluster.broker(broker_id).epoch.0, directories }
 }
 
 fn outcome(cluster: &mut Cluster, request: &AssignReplicasToDirsRequest) -> ErrorCode {
@@ -42,7 +44,7 @@ fn report_offline(cluster: &mut Cluster, directories: &[u8]) {
 fn a_replica_in_a_failed_directory_loses_its_leadership() {
     let mut cluster = with_three_directories();
     report_offline(&mut cluster, &[11]);
-    assert_eq!((cluster.partition().leader, cluster.partition().leader_epoch), (1, 0));
+    assert_eq!((cluster.partition().leader, cluster.partition().leader_epoch), (Some(BrokerId(1)), LeaderEpoch(0)));
     assign(&mut cluster, 10);
     report_offline(&mut cluster, &[10, 11]);
     report_offline(&mut cluster, &[10, 11]);
@@ -54,8 +56,11 @@ fn a_replica_in_a_failed_directory_loses_its_leadership() {
         ]
     );
     let lost = cluster.partition();
-    assert_eq!((lost.leader, &lost.isr[..], &lost.eligible_leader_replicas[..]), (-1, &[][..], &[1][..]));
-    assert_eq!((&lost.last_known_elr[..], &lost.directories[..]), (&[1][..], &[uuid(10)][..]));
+    assert_eq!((lost.leader, &lost.isr[..], &lost.eligible_leader_replicas[..]), (None, &[][..], &[BrokerId(1)][..]));
+    assert_eq!(
+        (&lost.last_known_elr[..], &lost.directories[..]),
+        (BrokerId::list_from_wire(&[1][..]), &[uuid(10)][..])
+    );
 }
 
 #[test]
@@ -63,7 +68,7 @@ fn a_heartbeat_that_unfences_and_reports_a_failed_directory_leaves_no_leader_in_
     let mut cluster = with_three_directories().restart();
     cluster.register(&registration(&cluster, &[10, 11])).unwrap();
     report_offline(&mut cluster, &[10]);
-    assert_eq!((cluster.broker(1).fenced, cluster.partition().leader), (false, -1));
+    assert_eq!((cluster.broker(1).fenced, cluster.partition().leader), (false, None));
 }
 
 #[test]
@@ -72,7 +77,7 @@ fn a_replica_assigned_to_an_offline_directory_loses_its_leadership() {
     report_offline(&mut cluster, &[11]);
     assert_eq!(assign(&mut cluster, 11), ErrorCode::NONE);
     let lost = cluster.partition();
-    assert_eq!((lost.leader, &lost.isr[..], &lost.directories[..]), (-1, &[][..], &[uuid(11)][..]));
+    assert_eq!((lost.leader, &lost.isr[..], &lost.directories[..]), (None, &[][..], &[uuid(11)][..]));
 }
 
 #[test]
@@ -83,19 +88,22 @@ fn a_replica_found_in_another_directory_before_unfencing_leads() {
     assign(&mut cluster, 11);
     assert_eq!(cluster.take_written(), [["PartitionChangeRecord v2"]]);
     cluster.heartbeat(1, |_| {});
-    assert_eq!((cluster.partition().leader, &cluster.partition().directories[..]), (1, &[uuid(11)][..]));
+    assert_eq!(
+        (cluster.partition().leader, &cluster.partition().directories[..]),
+        (Some(BrokerId(1)), &[uuid(11)][..])
+    );
 }
 
 #[test]
 fn a_replica_assigned_after_unfencing_leads_only_after_the_next_start() {
     let mut cluster = with_three_directories().restart();
     cluster.join(&registration(&cluster, &[11]));
-    assert_eq!(cluster.partition().leader, -1);
+    assert_eq!(cluster.partition().leader, None);
     assign(&mut cluster, 11);
-    assert_eq!((cluster.partition().leader, &cluster.partition().directories[..]), (-1, &[uuid(11)][..]));
+    assert_eq!((cluster.partition().leader, &cluster.partition().directories[..]), (None, &[uuid(11)][..]));
     let mut cluster = cluster.restart();
     cluster.join(&registration(&cluster, &[11]));
-    assert_eq!(cluster.partition().leader, 1);
+    assert_eq!(cluster.partition().leader, Some(BrokerId(1)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! AlterPartition, and the ELR.
 
+use milena_types::{BrokerId, LeaderEpoch, PartitionEpoch};
+
 use alter_partition_request::BrokerState;
 
 use super::*;
@@ -10,8 +12,8 @@ fn a_leader_shrinks_and_expands_its_isr_without_a_new_leader_epoch() {
     for (partition_epoch, isr) in [(1, &[1, 3][..]), (2, &[1, 3, 2]), (2, &[1, 3, 2])] {
         let (response, partition) = (cluster.alter_isr(isr), cluster.partition());
         assert_eq!((response.leader_id, &*response.isr, response.leader_epoch), (1, isr, 0));
-        assert_eq!((&partition.isr[..], partition.leader_epoch), (isr, 0));
-        assert_eq!([response.partition_epoch, partition.partition_epoch], [partition_epoch; 2]);
+        assert_eq!((&partition.isr[..], partition.leader_epoch), (BrokerId::list_from_wire(isr), LeaderEpoch(0)));
+        assert_eq!([response.partition_epoch, partition.partition_epoch.0], [partition_epoch; 2]);
     }
 }
 
@@ -20,7 +22,7 @@ fn an_old_metadata_version_bumps_the_leader_epoch_when_the_isr_shrinks() {
     let mut cluster = Cluster::of_release(Some("3.4"));
     [1, 2].into_iter().for_each(|id| cluster.join(&cluster.registration(id)));
     cluster.create_topic(&[1, 2]);
-    assert_eq!((cluster.alter_isr(&[1]).leader_epoch, cluster.partition().leader_epoch), (1, 1));
+    assert_eq!((cluster.alter_isr(&[1]).leader_epoch, cluster.partition().leader_epoch), (1, LeaderEpoch(1)));
 }
 
 #[test]
@@ -51,7 +53,7 @@ fn invalid_isr_changes_are_rejected_with_kafkas_error_codes() {
         edit(&mut request.topics[0].partitions[0]);
         assert_eq!(code(&request), expected, "case {index}");
     }
-    let from_follower = AlterPartitionRequest { broker_id: 2, broker_epoch: epoch_of_2, ..valid.clone() };
+    let from_follower = AlterPartitionRequest { broker_id: 2, broker_epoch: epoch_of_2.0, ..valid.clone() };
     assert_eq!(code(&from_follower), ErrorCode::INVALID_REQUEST);
     let mut unknown_topic = valid;
     unknown_topic.topics[0].topic_id = uuid(77);
@@ -66,14 +68,14 @@ fn a_partition_is_altered_at_most_once_per_request() {
     request.topics.push(request.topics[0].clone());
     let response: AlterPartitionResponse<'_> = cluster.call_at(&request, 2);
     assert_eq!([0, 1].map(|i| response.topics[i].partitions[0].error_code), [0, ErrorCode::INVALID_REQUEST.0]);
-    assert_eq!(cluster.partition().partition_epoch, 1);
+    assert_eq!(cluster.partition().partition_epoch, PartitionEpoch(1));
 }
 
 #[test]
 fn a_replica_with_a_stale_broker_epoch_cannot_join_the_isr() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.alter_isr(&[1]);
-    let epoch = cluster.broker(2).epoch;
+    let epoch = cluster.broker(2).epoch.0;
     for (broker_epoch, code) in [(epoch - 1, ErrorCode::INELIGIBLE_REPLICA), (epoch, ErrorCode::NONE)] {
         let mut request = cluster.isr_request(&[]);
         request.topics[0].partitions[0].new_isr_with_epochs =
@@ -81,7 +83,7 @@ fn a_replica_with_a_stale_broker_epoch_cannot_join_the_isr() {
         let response: AlterPartitionResponse<'_> = cluster.call_at(&request, 3);
         assert_eq!(response.topics[0].partitions[0].error_code, code.0);
     }
-    assert_eq!(cluster.partition().isr, [1, 2]);
+    assert_eq!(cluster.partition().isr, [1, 2].map(BrokerId));
 }
 
 #[test]
@@ -92,12 +94,12 @@ fn a_replica_that_leaves_an_isr_below_the_minimum_stays_eligible_to_lead() {
     cluster.alter_isr(&[1, 3]);
     assert!(cluster.partition().eligible_leader_replicas.is_empty());
     cluster.alter_isr(&[1]);
-    assert_eq!(cluster.partition().eligible_leader_replicas, [3]);
+    assert_eq!(cluster.partition().eligible_leader_replicas, [BrokerId(3)]);
     cluster.heartbeat(1, |request| request.want_fence = true);
     let partition = cluster.partition();
     assert_eq!(
         (partition.leader, &partition.isr[..], &partition.eligible_leader_replicas[..]),
-        (3, &[3][..], &[1][..])
+        (Some(BrokerId(3)), BrokerId::list_from_wire(&[3][..]), BrokerId::list_from_wire(&[1][..]))
     );
     assert_eq!(partition.leader_recovery_state, LeaderRecoveryState::Recovered);
     cluster.alter_isr(&[3, 2]);

@@ -1,9 +1,16 @@
 //! The start and stop of a single node, in the record sequences that Kafka's controller writes.
 
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch};
+
 use super::*;
 
 fn epochs(partition: &Partition) -> (i32, &[i32], i32, i32) {
-    (partition.leader, &partition.isr, partition.leader_epoch, partition.partition_epoch)
+    (
+        BrokerId::to_wire(partition.leader),
+        BrokerId::list_to_wire(&partition.isr),
+        partition.leader_epoch.0,
+        partition.partition_epoch.0,
+    )
 }
 
 #[test]
@@ -13,9 +20,9 @@ fn a_first_start_registers_and_unfences() {
     assert_eq!(cluster.call::<_, ControllerRegistrationResponse<'_>>(&request).error_code, 0);
     cluster.join(&cluster.registration(1));
     let registered = cluster.broker(1);
-    assert_eq!((registered.epoch, registered.fenced, registered.directories.len()), (11, false, 1));
+    assert_eq!((registered.epoch, registered.fenced, registered.directories.len()), (BrokerEpoch(11), false, 1));
     assert_eq!(registered.cordoned_directories, Some(Vec::new()));
-    assert!(cluster.committed.image.cluster().controller(1).is_some());
+    assert!(cluster.committed.image.cluster().controller(BrokerId(1)).is_some());
     cluster.heartbeat(1, |_| {});
     assert_eq!(
         cluster.take_written(),
@@ -47,11 +54,15 @@ fn a_clean_stop_takes_partitions_offline_and_a_restart_brings_them_back() {
     );
     let offline = cluster.partition();
     assert_eq!(epochs(offline), (-1, &[][..], 1, 1));
-    assert_eq!((&offline.eligible_leader_replicas[..], &offline.last_known_elr[..]), (&[1][..], &[1][..]));
+    assert_eq!(
+        (&offline.eligible_leader_replicas[..], &offline.last_known_elr[..]),
+        (BrokerId::list_from_wire(&[1][..]), BrokerId::list_from_wire(&[1][..]))
+    );
 
     let previous_broker_epoch = cluster.broker(1).epoch;
     let mut cluster = cluster.restart();
-    cluster.join(&BrokerRegistrationRequest { previous_broker_epoch, ..cluster.registration(1) });
+    cluster
+        .join(&BrokerRegistrationRequest { previous_broker_epoch: previous_broker_epoch.0, ..cluster.registration(1) });
     assert!(cluster.broker(1).epoch > previous_broker_epoch);
     let online = cluster.partition();
     assert_eq!(epochs(online), (1, &[1][..], 2, 2));
@@ -88,7 +99,10 @@ fn a_killed_broker_comes_back_with_new_leader_epochs_and_recovering() {
     }
     assert_eq!(cluster.take_written(), [["PartitionChangeRecord v2"]]);
     let recovered = cluster.partition();
-    assert_eq!((recovered.leader_recovery_state, recovered.leader_epoch), (LeaderRecoveryState::Recovered, 2));
+    assert_eq!(
+        (recovered.leader_recovery_state, recovered.leader_epoch),
+        (LeaderRecoveryState::Recovered, LeaderEpoch(2))
+    );
 }
 
 #[test]
@@ -117,6 +131,6 @@ fn the_same_incarnation_amends_its_registration_and_keeps_its_epoch_and_state() 
     let before = cluster.broker(1).clone();
     assert!(before.directories.is_empty());
     assert_eq!(cluster.call::<_, UpdateFeaturesResponse<'_>>(&upgrade("metadata.version", 21)).error_code, 0);
-    assert_eq!(cluster.register(&cluster.registration(1)), Ok(before.epoch));
+    assert_eq!(cluster.register(&cluster.registration(1)), Ok(before.epoch.0));
     assert_eq!(*cluster.broker(1), Broker { directories: vec![uuid(10)], ..before });
 }

@@ -1,5 +1,7 @@
 //! Registration errors, sessions and controlled shutdown with several brokers.
 
+use milena_types::BrokerId;
+
 use super::*;
 
 #[test]
@@ -60,7 +62,7 @@ fn a_silent_broker_is_fenced_when_its_session_expires_but_the_local_one_never() 
     assert!(cluster.written.is_empty());
     cluster.advance(Duration::from_millis(1));
     assert_eq!([1, 2, 3].map(|id| cluster.broker(id).fenced), [false, true, false]);
-    assert_eq!(cluster.partition().isr, [1, 3]);
+    assert_eq!(cluster.partition().isr, [1, 3].map(BrokerId));
     cluster.advance(Duration::from_secs(3600));
     assert_eq!([1, 2, 3].map(|id| cluster.broker(id).fenced), [false, true, true]);
     assert_eq!(cluster.engine.next_deadline(), None);
@@ -95,15 +97,18 @@ fn a_new_incarnation_waits_for_the_old_session_to_expire() {
     assert!(cluster.shut_down(2));
     assert_eq!(cluster.register(&restarted), Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION));
     cluster.advance(SESSION_TIMEOUT);
-    assert!(cluster.register(&restarted).unwrap() > old_epoch);
-    assert_eq!(cluster.heartbeat(2, |r| r.broker_epoch = old_epoch).error_code, ErrorCode::STALE_BROKER_EPOCH.0);
+    assert!(cluster.register(&restarted).unwrap() > old_epoch.0);
+    assert_eq!(cluster.heartbeat(2, |r| r.broker_epoch = old_epoch.0).error_code, ErrorCode::STALE_BROKER_EPOCH.0);
 }
 
 #[test]
 fn a_controlled_shutdown_ends_when_all_active_brokers_know_the_new_leaders() {
     let mut cluster = Cluster::with_brokers(3);
     assert!(!cluster.shut_down(1));
-    assert_eq!((cluster.partition().leader, &cluster.partition().isr[..]), (2, &[2, 3][..]));
+    assert_eq!(
+        (cluster.partition().leader, &cluster.partition().isr[..]),
+        (Some(BrokerId(2)), BrokerId::list_from_wire(&[2, 3][..]))
+    );
     cluster.heartbeat(2, |_| {});
     cluster.heartbeat(3, |r| r.current_metadata_offset -= 1);
     assert!(!cluster.shut_down(1) && !cluster.broker(1).fenced);

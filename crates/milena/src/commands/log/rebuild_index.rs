@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use milena_io::{Disk, RealDisk};
-use milena_log::{LogDirectory, PartitionDirName, RebuildReport, RebuiltIndex, Unreadable, counted};
+use milena_log::{LogDirectory, PartitionDirName, RebuildReport, RebuiltIndex, UnreadableSegment, counted};
 
 use super::bar;
 
@@ -98,7 +98,7 @@ impl RebuildReport for Reporter {
         }
     }
 
-    fn unreadable(&mut self, Unreadable { path, position, reason }: Unreadable) {
+    fn unreadable(&mut self, UnreadableSegment { path, position, reason }: UnreadableSegment) {
         self.unreadable += 1;
         self.line(format_args!("problem: {} at byte {position}: {reason}", path.display()));
     }

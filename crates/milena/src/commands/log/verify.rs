@@ -9,7 +9,8 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use indicatif::{HumanBytes, HumanDuration, ProgressBar};
 use milena_io::{Disk, RealDisk};
-use milena_log::{Condition, Finding, PartitionDirName, Report, Verified, counted};
+use milena_log::{BrokerCondition, Finding, PartitionDirName, Verified, VerifyReport, counted};
+use milena_types::Offset;
 use serde_json::{Value, json};
 
 use super::bar;
@@ -58,7 +59,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Reporter { format: arguments.output, bar: bar(total), problems: 0, notes: 0, findings: Vec::new() };
     let mut verified = Verified::default();
     for target in &targets {
-        if target.condition == Condition::Running && arguments.output == Format::Text {
+        if target.condition == BrokerCondition::Running && arguments.output == Format::Text {
             let dir = target.log_dir().display();
             reporter
                 .line(format_args!("a broker is running on {dir}: writes in progress are not reported as problems"));
@@ -74,7 +75,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 struct Target {
     path: PathBuf,
     kind: Kind,
-    condition: Condition,
+    condition: BrokerCondition,
 }
 
 enum Kind {
@@ -106,7 +107,7 @@ impl Target {
         } else {
             bail!("{}: not a log directory (no meta.properties) or a partition directory", path.display());
         };
-        let mut target = Target { path, kind, condition: Condition::Stopped };
+        let mut target = Target { path, kind, condition: BrokerCondition::Stopped };
         target.condition = condition(target.log_dir());
         Ok(target)
     }
@@ -139,11 +140,13 @@ impl Target {
         Ok(match self.kind {
             Kind::LogDirectory => milena_log::verify_directory(disk, &self.path, self.condition, reporter)?,
             Kind::Partition => milena_log::verify_partition(disk, &self.path, self.condition, None, reporter)?.0,
-            Kind::Segment(base) => milena_log::verify_partition(disk, dir, self.condition, Some(base), reporter)?.0,
+            Kind::Segment(base) => {
+                milena_log::verify_partition(disk, dir, self.condition, Some(Offset(base)), reporter)?.0
+            }
             Kind::Snapshot => {
                 if let Some((position, what)) = milena_log::verify_snapshot(disk, &self.path)? {
                     let position = Some(position);
-                    reporter.found(Finding { path: self.path.clone(), position, is_problem: true, what });
+                    reporter.found(Finding { path: self.path.clone(), position, is_problem: true, description: what });
                 }
                 Verified::default()
             }
@@ -152,13 +155,17 @@ impl Target {
 }
 
 /// Whether the broker of a log directory is running, crashed or shut down cleanly.
-fn condition(dir: &Path) -> Condition {
+fn condition(dir: &Path) -> BrokerCondition {
     if holder::holder(dir).is_some() {
-        return Condition::Running;
+        return BrokerCondition::Running;
     }
     // A partition copied out of its log directory counts as stopped.
     let is_log_dir = dir.join("meta.properties").exists();
-    if is_log_dir && !dir.join(".kafka_cleanshutdown").exists() { Condition::Crashed } else { Condition::Stopped }
+    if is_log_dir && !dir.join(".kafka_cleanshutdown").exists() {
+        BrokerCondition::Crashed
+    } else {
+        BrokerCondition::Stopped
+    }
 }
 
 /// Prints each finding immediately, or collects them for one JSON object at the end.
@@ -170,7 +177,7 @@ struct Reporter {
     findings: Vec<Value>,
 }
 
-impl Report for Reporter {
+impl VerifyReport for Reporter {
     fn found(&mut self, finding: Finding) {
         let kind = if finding.is_problem { "problem" } else { "note" };
         *(if finding.is_problem { &mut self.problems } else { &mut self.notes }) += 1;
@@ -178,10 +185,10 @@ impl Report for Reporter {
         match self.format {
             Format::Json => self
                 .findings
-                .push(json!({"kind": kind, "file": file, "position": finding.position, "what": finding.what})),
+                .push(json!({"kind": kind, "file": file, "position": finding.position, "what": finding.description})),
             Format::Text => {
                 let at = finding.position.map_or(String::new(), |position| format!(" at byte {position}"));
-                self.line(format_args!("{kind}: {file}{at}: {}", finding.what));
+                self.line(format_args!("{kind}: {file}{at}: {}", finding.description));
             }
         }
     }

@@ -74,7 +74,7 @@ fn unknown<'r>(request: &'r DescribeQuorumRequest<'_>) -> Vec<TopicData<'r>> {
 /// The state of the leader, which is always caught up.
 fn replica(voter: &Voter, log_end_offset: i64, now_ms: i64) -> ReplicaState {
     ReplicaState {
-        replica_id: voter.key.id,
+        replica_id: voter.key.id.0,
         replica_directory_id: voter.key.directory_id,
         log_end_offset,
         last_fetch_timestamp: now_ms,
@@ -88,5 +88,5 @@ fn address(voter: &Voter) -> NodeAddress<'_> {
         host: Cow::Borrowed(&endpoint.host),
         port: endpoint.port,
     });
-    NodeAddress { node_id: voter.key.id, listeners: listeners.collect() }
+    NodeAddress { node_id: voter.key.id.0, listeners: listeners.collect() }
 }

@@ -8,6 +8,7 @@ use milena_protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
 use milena_raft::ReplicaKey;
+use milena_types::BrokerId;
 
 use super::QuorumStatus;
 
@@ -24,7 +25,7 @@ pub(super) fn remove(request: &Request, quorum: &QuorumStatus<'_>) -> Result<Vec
 }
 
 fn add_error(request: &AddRaftVoterRequest<'_>, quorum: &QuorumStatus<'_>) -> ApiError {
-    let key = ReplicaKey { id: request.voter_id, directory_id: request.voter_directory_id };
+    let key = ReplicaKey { id: BrokerId(request.voter_id), directory_id: request.voter_directory_id };
     if let Err(error) = check(request.cluster_id.as_deref(), key, quorum, "adding") {
         return error;
     }
@@ -37,7 +38,7 @@ fn add_error(request: &AddRaftVoterRequest<'_>, quorum: &QuorumStatus<'_>) -> Ap
 }
 
 fn remove_error(request: &RemoveRaftVoterRequest<'_>, quorum: &QuorumStatus<'_>) -> ApiError {
-    let key = ReplicaKey { id: request.voter_id, directory_id: request.voter_directory_id };
+    let key = ReplicaKey { id: BrokerId(request.voter_id), directory_id: request.voter_directory_id };
     if let Err(error) = check(request.cluster_id.as_deref(), key, quorum, "removing") {
         return error;
     }
@@ -51,7 +52,7 @@ fn check(cluster_id: Option<&str>, key: ReplicaKey, quorum: &QuorumStatus<'_>, a
         let message = format!("The given id \"{given}\" doesn't match the cluster id \"{}\"", quorum.cluster_id);
         return Err(ApiError::new(ErrorCode::INCONSISTENT_CLUSTER_ID, message));
     }
-    if key.id < 0 || key.directory_id.is_zero() {
+    if key.id < BrokerId(0) || key.directory_id.is_zero() {
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Invalid voter"));
     }
     if quorum.kraft_version == 0 {
@@ -70,7 +71,7 @@ fn voter_list(quorum: &QuorumStatus<'_>) -> String {
 mod tests {
     use milena_protocol::Uuid;
     use milena_raft::{Voter, VoterSet};
-    use milena_types::{BrokerId, LeaderEpoch, Offset};
+    use milena_types::{LeaderEpoch, Offset};
 
     use super::*;
 
@@ -81,7 +82,7 @@ mod tests {
 
     #[test]
     fn no_voter_can_be_added() {
-        let key = ReplicaKey { id: 1, directory_id: Uuid::ONE };
+        let key = ReplicaKey { id: BrokerId(1), directory_id: Uuid::ONE };
         let voters = VoterSet::new([Voter { key, endpoints: vec![], kraft_versions: (0, 1) }]);
         let add = |kraft_version, voter_id, cluster_id: Option<&'static str>| {
             let cluster_id = cluster_id.map(Into::into);

@@ -14,8 +14,13 @@ use crate::partition::Flusher;
 use crate::partition::{CommitTicket, TopicIdentity};
 use crate::testing::partitions::{NODE, directory, led_by, settings};
 
-const PARAMS: OpenParams =
-    OpenParams { clean: false, recovery_point: 0, log_start_offset: 0, cleaned_to: 0, now_ms: 0 };
+const PARAMS: OpenParams = OpenParams {
+    clean: false,
+    recovery_point: Offset(0),
+    log_start_offset: Offset(0),
+    cleaned_to: Offset(0),
+    now_ms: 0,
+};
 
 /// Partitions of one topic on a disk of their own.
 struct World {
@@ -39,7 +44,7 @@ impl World {
         let directory = directory(&disk);
         let (log, _) = Log::open(disk, &dir(index), Arc::clone(&settings.log), PARAMS).unwrap();
         let topic = Arc::new(TopicIdentity { name: "t".into(), id: Uuid::ZERO });
-        let partition = Partition::new(topic, index, directory, (log, 0), NODE, settings, &self.flusher);
+        let partition = Partition::new(topic, index, directory, (log, Offset(0)), NODE, settings, &self.flusher);
         partition.apply_leadership(&led_by(1, 0, &[1])).unwrap();
         Arc::new(partition)
     }
@@ -69,7 +74,7 @@ fn batch(timestamp: i64, len: usize) -> Vec<u8> {
 
 /// Appends one record and returns the new log end offset.
 fn append(partition: &Arc<Partition>) -> i64 {
-    partition.append_as_leader(&mut [&mut batch(1, 10)], &[], 0).unwrap().0.last_offset + 1
+    (partition.append_as_leader(&mut [&mut batch(1, 10)], &[], 0).unwrap().0.last_offset + 1).0
 }
 
 fn ticket(end: i64) -> CommitTicket {
@@ -97,10 +102,10 @@ fn appends_during_an_fsync_share_one_more() {
     let ends: Vec<i64> = (0..15).map(|_| append(&partition)).collect();
     let last = ends[14];
     assert_eq!((partition.commit_status(ticket(first)), partition.commit_status(ticket(last))), (None, None));
-    assert_eq!(partition.high_watermark(), 0, "consumers wait too, as in Kafka");
+    assert_eq!(partition.high_watermark(), Offset(0), "consumers wait too, as in Kafka");
     world.disk.release(StepKind::Sync);
     assert_eq!(outcome(&partition, last), Ok(()));
-    assert_eq!((partition.high_watermark(), world.syncs(".log")), (16, 2));
+    assert_eq!((partition.high_watermark(), world.syncs(".log")), (Offset(16), 2));
 }
 
 #[test]
@@ -111,7 +116,7 @@ fn the_append_that_reaches_flush_messages_waits_and_those_before_it_do_not() {
     let ends: Vec<i64> = (0..2).map(|_| append(&partition)).collect();
     assert!(ends.iter().all(|&end| partition.commit_status(ticket(end)) == Some(Ok(()))));
     let third = append(&partition);
-    assert_eq!((partition.commit_status(ticket(third)), partition.high_watermark()), (None, 2));
+    assert_eq!((partition.commit_status(ticket(third)), partition.high_watermark()), (None, Offset(2)));
     let fourth = append(&partition);
     assert_eq!(partition.commit_status(ticket(fourth)), None, "it comes behind the third");
     world.disk.release(StepKind::Sync);
@@ -146,7 +151,7 @@ fn a_failed_fsync_acknowledges_nothing_and_ends_all_writes() {
     let lost = append(&partition);
     assert_eq!(outcome(&partition, lost), Err(ErrorCode::KAFKA_STORAGE_ERROR));
     assert!(partition.append_as_leader(&mut [&mut batch(1, 10)], &[], 0).is_err());
-    assert_eq!((partition.high_watermark(), partition.commit_status(ticket(acknowledged))), (1, Some(Ok(()))));
+    assert_eq!((partition.high_watermark(), partition.commit_status(ticket(acknowledged))), (Offset(1), Some(Ok(()))));
     assert_eq!(partition.commit_status(ticket(lost)), Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)), "it stays so");
 }
 
@@ -180,15 +185,15 @@ fn flush_ms_counts_from_the_last_flush_and_is_seen_by_the_timer_only() {
     world.clock.advance(Duration::from_millis(99));
     world.flusher.tick();
     world.clock.advance(Duration::from_millis(1));
-    assert_eq!(flushed(), [0, 0]);
+    assert_eq!(flushed(), [0, 0].map(Offset));
     world.flusher.tick();
     other.set_settings(settings(&[("flush.ms", "50")]));
-    while flushed() != [1, 0] {
+    while flushed() != [1, 0].map(Offset) {
         std::thread::yield_now();
     }
     world.flusher.tick();
     world.flusher.stop();
-    assert_eq!((flushed(), world.syncs(".log")), ([1, 1], 2));
+    assert_eq!((flushed(), world.syncs(".log")), ([1, 1].map(Offset), 2));
 }
 
 #[test]
@@ -212,13 +217,13 @@ fn a_roll_is_flushed_without_anyone_waiting() {
     for _ in 0..2 {
         let mut large = batch(1, 700_000);
         let end = partition.append_as_leader(&mut [&mut large], &[], 0).unwrap().0.last_offset + 1;
-        assert_eq!(partition.commit_status(ticket(end)), Some(Ok(())));
+        assert_eq!(partition.commit_status(ticket(end.0)), Some(Ok(())));
     }
     world.until_held(1);
-    assert_eq!(partition.log().recovery_point(), 0);
+    assert_eq!(partition.log().recovery_point(), Offset(0));
     world.disk.release(StepKind::Sync);
     world.flusher.stop();
-    assert_eq!(partition.log().recovery_point(), 1);
+    assert_eq!(partition.log().recovery_point(), Offset(1));
     assert_eq!([world.syncs("0.log"), world.syncs("1.log")], [1, 0], "the disk is not at work where appends go");
 }
 
@@ -234,12 +239,12 @@ fn rolls_are_flushed_one_by_one_and_do_not_delay_awaited_flushes() {
     }
     let end = append(&partitions[2]);
     world.until_held(2);
-    let begun = partitions.each_ref().map(|partition| !partition.log().wants_flush());
+    let begun = partitions.each_ref().map(|partition| !partition.log().needs_flush());
     world.disk.release(StepKind::Sync);
     assert_eq!(begun, [true, false, true]);
     assert_eq!(outcome(&partitions[2], end), Ok(()));
     world.flusher.stop();
-    assert_eq!(partitions.map(|partition| partition.log().flushed_to()), [1, 1, 3]);
+    assert_eq!(partitions.map(|partition| partition.log().flushed_to()), [1, 1, 3].map(Offset));
 }
 
 #[test]
@@ -293,13 +298,13 @@ fn lose_power(seed: u64) {
                     let at = (thread + number) % PARTITIONS;
                     let mut bytes = batch(number as i64, if number % 16 == 0 { 500_000 } else { 3000 });
                     let Ok((appended, _)) = partitions[at].append_as_leader(&mut [&mut bytes], &[], 0) else { return };
-                    if outcome(&partitions[at], appended.last_offset + 1).is_err() {
+                    if outcome(&partitions[at], (appended.last_offset + 1).0).is_err() {
                         return;
                     }
                     if every {
                         acknowledged.lock().push((at, bytes));
                     }
-                    points[at].fetch_max(partitions[at].log().recovery_point(), Ordering::Relaxed);
+                    points[at].fetch_max(partitions[at].log().recovery_point().0, Ordering::Relaxed);
                 }
             });
         }
@@ -308,13 +313,13 @@ fn lose_power(seed: u64) {
     world.disk.restart();
     let acknowledged = acknowledged.into_inner();
     for (at, point) in points.into_iter().enumerate() {
-        let params = OpenParams { recovery_point: point.into_inner(), ..PARAMS };
+        let params = OpenParams { recovery_point: Offset(point.into_inner()), ..PARAMS };
         let config = Arc::clone(&settings(&overrides).log);
         let (log, _) = Log::open(Arc::new(world.disk.clone()), &dir(at as i32), config, params).unwrap();
         assert!(log.log_end_offset() >= params.recovery_point, "seed {seed}: partition {at}");
         for (_, bytes) in acknowledged.iter().filter(|(partition, _)| *partition == at) {
             let offset = Batch::parse(bytes).unwrap().base_offset();
-            let slice = log.read(offset, 1, i64::MAX, true).ok().flatten();
+            let slice = log.read(Offset(offset), 1, Offset::MAX, true).ok().flatten();
             let slice = slice.unwrap_or_else(|| panic!("seed {seed}: offset {offset} of partition {at} is gone"));
             let mut found = vec![0; slice.len];
             slice.file.read_exact_at(&mut found, slice.position).unwrap();
@@ -378,7 +383,11 @@ fn a_flush_that_finds_no_descriptor_is_retried() {
         let tries =
             world.disk.trace().into_iter().filter(|step| step.contains(&format!("{on:?} ")) && step.contains(path));
         assert!(tries.count() > 3, "{on:?}");
-        assert_eq!((partition.commit_status(ticket(end)), partition.log().flushed_to()), (Some(Ok(())), end), "{on:?}");
+        assert_eq!(
+            (partition.commit_status(ticket(end)), partition.log().flushed_to()),
+            (Some(Ok(())), Offset(end)),
+            "{on:?}"
+        );
         assert_eq!(outcome(&partition, append(&partition)), Ok(()));
     }
 }

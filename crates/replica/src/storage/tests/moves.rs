@@ -1,6 +1,7 @@
 //! Moves between log directories: which are rejected, how they end, and that a crash at any step leaves one good copy.
 
 use milena_records::{Batch, Decompressor};
+use milena_types::Offset;
 
 use super::*;
 use crate::mover::ReplicaMove;
@@ -26,7 +27,7 @@ impl Node {
         let mut builder = BatchBuilder::new();
         builder.push(0, None, Some(partition.high_watermark().to_string().as_bytes()), &[]);
         let mut batch = builder.build().unwrap();
-        Ok(partition.append_as_leader(&mut [&mut batch], &[], 0)?.0.last_offset + 1)
+        Ok((partition.append_as_leader(&mut [&mut batch], &[], 0)?.0.last_offset + 1).0)
     }
 
     fn append_offsets(&self, count: usize) {
@@ -74,8 +75,8 @@ impl Node {
             for record in batch.records(&mut Decompressor::new(1 << 20)).unwrap() {
                 let record = record.unwrap();
                 let value = std::str::from_utf8(record.value.unwrap()).unwrap().to_owned();
-                assert_eq!(value, if offset == 0 { "value".to_owned() } else { offset.to_string() });
-                offset = record.offset(&batch) + 1;
+                assert_eq!(value, if offset == Offset(0) { "value".to_owned() } else { offset.to_string() });
+                offset = Offset(record.offset(&batch) + 1);
             }
         }
         assert_eq!(offset, partition.high_watermark());
@@ -101,7 +102,7 @@ fn a_move_ends_in_its_destination_with_all_records_and_leaves_nothing() {
     assert_eq!((node.partition(0).directory().index(), node.partition(0).is_moving()), (1, false));
     assert_eq!(node.positions(), ["/b/t-0"]);
     node.check_records();
-    assert_eq!(node.partition(0).high_watermark(), 4);
+    assert_eq!(node.partition(0).high_watermark(), Offset(4));
     let counts = node.storage.directories().iter().map(|directory| directory.partitions.load(Ordering::Relaxed));
     assert_eq!(counts.collect::<Vec<_>>(), [0, 2, 1]);
     let disk = node.stop();
@@ -153,9 +154,9 @@ fn a_copy_follows_where_old_records_are_deleted() {
     assert_eq!(node.alter("/b"), ErrorCode::NONE);
     node.copy();
     node.append_offsets(9);
-    node.partition(0).change_log_start(|log| log.set_log_start_offset(15)).unwrap();
+    node.partition(0).change_log_start(|log| log.set_log_start_offset(Offset(15))).unwrap();
     node.finish();
-    assert_eq!((node.partition(0).log_start_offset(), node.partition(0).high_watermark()), (15, 19));
+    assert_eq!((node.partition(0).log_start_offset(), node.partition(0).high_watermark()), (Offset(15), Offset(19)));
     node.check_records();
     assert_eq!((node.positions(), node.partition(0).log().leader_epochs().len()), (vec!["/b/t-0".to_owned()], 1));
 }
@@ -193,7 +194,7 @@ fn the_copy_of_a_failed_directorys_partition_is_closed_cleanly() {
     let node = Node::start(&disk, id(101));
     let future = node.partition(0).future().unwrap();
     let log = future.log();
-    assert_eq!((log.log_end_offset(), log.recovery_point()), (1, 1));
+    assert_eq!((log.log_end_offset(), log.recovery_point()), (Offset(1), Offset(1)));
 }
 
 #[test]
@@ -241,7 +242,7 @@ fn script(node: &Node, known: &mut Expected) -> Result<(), AppendError> {
     node.copy();
     append(known)?;
     node.storage.checkpoint(&node.replicas, Checkpoint::RecoveryPoint)?;
-    node.partition(0).change_log_start(|log| log.set_log_start_offset(2))?;
+    node.partition(0).change_log_start(|log| log.set_log_start_offset(Offset(2)))?;
     node.storage.checkpoint(&node.replicas, Checkpoint::LogStart)?;
     known.log_start = 2;
     if !node.storage.mover().has_caught_up() {
@@ -285,14 +286,14 @@ fn crash(at: Option<u64>, power_loss: bool) -> u64 {
     node.storage.mover().stop_threads();
     let least = if power_loss { known.durable } else { known.acknowledged };
     let partition = node.partition(0);
-    assert!(partition.high_watermark() >= least, "{} of {least}", partition.high_watermark());
-    assert!(partition.log_start_offset() >= known.log_start);
+    assert!(partition.high_watermark() >= Offset(least), "{} of {least}", partition.high_watermark());
+    assert!(partition.log_start_offset() >= Offset(known.log_start));
     node.check_records();
     let end = node.append_offset().unwrap();
     node.copy();
     node.finish();
     assert!(!partition.is_moving());
-    assert_eq!(partition.high_watermark(), end);
+    assert_eq!(partition.high_watermark(), Offset(end));
     node.append_offset().unwrap();
     node.check_records();
     node.storage.delete_due();
@@ -300,7 +301,7 @@ fn crash(at: Option<u64>, power_loss: bool) -> u64 {
     let at = node.partition(0).directory().id;
     let disk = node.stop();
     let node = Node::start(&disk, at);
-    assert_eq!((node.partition(0).high_watermark(), node.positions().len()), (end + 1, 1));
+    assert_eq!((node.partition(0).high_watermark(), node.positions().len()), (Offset(end + 1), 1));
     node.check_records();
     steps
 }

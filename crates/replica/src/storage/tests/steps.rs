@@ -1,6 +1,8 @@
 //! Injects a disk failure or a full disk at each step of the broker's runtime file operations. The affected directory
 //! goes offline or stays online, the others keep serving, and no acknowledged record is lost.
 
+use milena_types::Offset;
+
 use super::*;
 use crate::retention::delete_old_segments_or_log;
 
@@ -60,7 +62,7 @@ fn perform(operation: Operation, node: &Node) {
         Operation::Roll => drop(append(node, 100 * SEGMENT_MS)),
         Operation::Flush => partition.flush_now(),
         Operation::Retention => {
-            let _ = partition.change_log_start(|log| log.set_log_start_offset(3));
+            let _ = partition.change_log_start(|log| log.set_log_start_offset(Offset(3)));
             delete_old_segments_or_log(&partition, storage);
         }
         Operation::DelayedDeletion => storage.delete_due(),
@@ -68,7 +70,7 @@ fn perform(operation: Operation, node: &Node) {
             Checkpoint::ALL.into_iter().for_each(|which| drop(storage.checkpoint(&node.replicas, which)))
         }
         Operation::DeleteRecords => {
-            let _ = partition.change_log_start(|log| log.set_log_start_offset(2));
+            let _ = partition.change_log_start(|log| log.set_log_start_offset(Offset(2)));
             let _ = storage.checkpoint(&node.replicas, Checkpoint::LogStart);
         }
         Operation::Creation => {
@@ -120,7 +122,7 @@ fn fail(operation: Operation, at: u64, kind: FaultKind) -> bool {
     disk.kill_process();
     let storage = lock(&disk, &[]).unwrap();
     let (found, _) = open(&storage, &[(0, id(101)), (1, id(102)), (2, id(103))]);
-    assert_eq!(found[1], (1, 1, end), "{what}");
+    assert_eq!(found[1], (1, 1, end.0), "{what}");
     true
 }
 

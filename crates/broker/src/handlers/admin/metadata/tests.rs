@@ -1,5 +1,6 @@
 use super::*;
 use milena_replica::testing::image::{INSIDE, LISTENER, broker, id, image, topic, without_broker};
+use milena_types::BrokerId;
 
 fn cluster() -> Image {
     let topics = [topic("b", 2, &[&[1], &[1, 2]]), topic("a", 1, &[&[2]]), topic("__consumer_offsets", 3, &[&[1]])];
@@ -7,7 +8,7 @@ fn cluster() -> Image {
 }
 
 fn node() -> NodeIdentity {
-    NodeIdentity { id: 1, cluster_id: "c".into() }
+    NodeIdentity { id: BrokerId(1), cluster_id: "c".into() }
 }
 
 /// The full response, without pre-encoded partitions.
@@ -112,7 +113,10 @@ fn a_fenced_broker_is_not_listed_and_its_replicas_are_offline() {
     let view = ClusterView::new(image.cluster(), LISTENER);
     assert_eq!(brokers(&view).iter().map(|broker| broker.node_id).collect::<Vec<_>>(), [1]);
     assert_eq!(&*partitions(image.topics().get("t").unwrap(), &view, 12)[0].offline_replicas, [2]);
-    assert_eq!((view.controller_id(2), view.controller_id(1)), (1, 1));
+    assert_eq!(
+        (view.controller_id(BrokerId(2)), view.controller_id(BrokerId(1))),
+        (Some(BrokerId(1)), Some(BrokerId(1)))
+    );
 }
 
 #[test]

@@ -14,6 +14,7 @@ use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError};
 use milena_replica::partition::{Isolation, TopicIdentity};
 use milena_replica::replicas::{HostedTopic, Topics};
+use milena_types::Offset;
 
 /// First version with sessions.
 const FIRST_SESSION_VERSION: i16 = 7;
@@ -242,7 +243,7 @@ fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id
 }
 
 fn update(slot: &mut Slot, requested: &FetchPartition) {
-    slot.offset = requested.fetch_offset;
+    slot.offset = Offset(requested.fetch_offset);
     slot.max_bytes = requested.partition_max_bytes;
     slot.current_leader_epoch = requested.current_leader_epoch;
     slot.last_fetched_epoch = requested.last_fetched_epoch;

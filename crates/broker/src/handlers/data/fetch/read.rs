@@ -22,7 +22,7 @@ pub(super) struct PartitionRead {
     /// First offset of the log, or -1.
     pub log_start: i64,
     /// The epoch and end offset at which the client's log diverges from this one.
-    pub diverging: Option<(i32, i64)>,
+    pub diverging: Option<EpochEnd>,
     /// File range of the records.
     pub slice: Option<Slice>,
     /// The partition that the records belong to.
@@ -180,9 +180,9 @@ fn read_partition(
     let last_stable_offset = partition.last_stable_offset();
     let mut read = PartitionRead {
         error: ErrorCode::NONE,
-        high_watermark: partition.high_watermark(),
-        last_stable_offset,
-        log_start: partition.log_start_offset(),
+        high_watermark: partition.high_watermark().0,
+        last_stable_offset: last_stable_offset.0,
+        log_start: partition.log_start_offset().0,
         diverging: None,
         slice: None,
         partition: None,
@@ -216,12 +216,10 @@ fn read_partition(
 }
 
 /// The epoch and end offset at which the client's log diverges from this one, if it does.
-fn diverging(partition: &Partition, slot: &Slot) -> Result<Option<(i32, i64)>, ErrorCode> {
-    let EpochEnd { epoch, end_offset: end } = partition.end_offset_for_epoch(slot.last_fetched_epoch);
-    if epoch < 0 || end < 0 {
-        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
-    }
-    Ok((epoch < slot.last_fetched_epoch || end < slot.offset).then_some((epoch, end)))
+fn diverging(partition: &Partition, slot: &Slot) -> Result<Option<EpochEnd>, ErrorCode> {
+    let last_fetched = LeaderEpoch(slot.last_fetched_epoch);
+    let end = partition.end_offset_for_epoch(last_fetched).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    Ok((end.epoch < last_fetched || end.end_offset < slot.offset).then_some(end))
 }
 
 fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
@@ -237,11 +235,13 @@ fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
+    use milena_types::Offset;
+
     use std::sync::Arc;
     use std::time::Duration;
 
     use milena_io::{SimDisk, StepKind};
-    use milena_log::{Marker, VerificationStart};
+    use milena_log::{TxnMarker, VerificationStart};
     use milena_net::Outgoing;
     use milena_records::{BatchBuilder, EndTransaction};
     use parking_lot::Mutex;
@@ -268,7 +268,8 @@ mod tests {
         let slot = || Slot::new(Arc::clone(&partition.topic), 0, Ok(Arc::clone(partition)));
         let mut slots = partitions.topic(TopicKey::Name("t".into()));
         let slot = slots.entry(0, slot);
-        (slot.offset, slot.max_bytes, slot.current_leader_epoch, slot.last_fetched_epoch) = (offset, 1 << 20, -1, -1);
+        (slot.offset, slot.max_bytes, slot.current_leader_epoch, slot.last_fetched_epoch) =
+            (Offset(offset), 1 << 20, -1, -1);
         Fetch {
             version: 12,
             correlation_id: 1,
@@ -287,7 +288,7 @@ mod tests {
     fn only_recent_records_are_read_without_the_disk() {
         let partition = partition(&Arc::new(SimDisk::new(0)));
         assert_eq!(
-            [-1, 0, 2, 3, 4, 5].map(|offset| partition.is_recent(offset)),
+            [-1, 0, 2, 3, 4, 5].map(|offset| partition.is_recent(Offset(offset))),
             [true, false, false, true, true, true]
         );
         for (offset, is_far) in [(0, true), (2, true), (3, false)] {
@@ -328,7 +329,7 @@ mod tests {
             disk.release(StepKind::Read);
             reading.join().unwrap()
         });
-        assert_eq!((read.partitions[0].high_watermark, partition.high_watermark()), (4, 5));
+        assert_eq!((read.partitions[0].high_watermark, partition.high_watermark()), (4, Offset(5)));
         assert!(read.partitions[0].len() > 0);
     }
 
@@ -345,12 +346,12 @@ mod tests {
         }
         let partition = only(&topic_on(&disk, &[&[]]));
         let missing = || {
-            let found = partition.read(5, 1 << 20, true, Isolation::Uncommitted).unwrap().unwrap();
+            let found = partition.read(Offset(5), 1 << 20, true, Isolation::Uncommitted).unwrap().unwrap();
             found.slice.missing.map(|missing| (missing.from, missing.to))
         };
-        assert_eq!(missing(), Some((5, 10)));
-        for (cleaned_to, expected) in [(10, None), (6, None), (5, Some((5, 10)))] {
-            partition.set_cleaned_to(Some(cleaned_to));
+        assert_eq!(missing(), Some((Offset(5), Offset(10))));
+        for (cleaned_to, expected) in [(10, None), (6, None), (5, Some((Offset(5), Offset(10))))] {
+            partition.set_cleaned_to(Some(Offset(cleaned_to)));
             assert_eq!(missing(), expected, "{cleaned_to}");
         }
     }
@@ -365,7 +366,7 @@ mod tests {
             let mut builder = BatchBuilder::new().producer(7, 0, 0).transactional(true);
             builder.push(2, None, Some(b"value"), &[]);
             partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[guard], 0).unwrap();
-            let marker = Marker {
+            let marker = TxnMarker {
                 producer_id: 7,
                 producer_epoch: 0,
                 end: EndTransaction { committed: false, coordinator_epoch: 0 },
@@ -387,9 +388,9 @@ mod tests {
             disk.release(StepKind::Read);
             reading.join().unwrap()
         });
-        assert_eq!(partition.high_watermark(), 5);
+        assert_eq!(partition.high_watermark(), Offset(5));
         let aborted: Vec<_> = read.partitions[0].aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect();
-        assert_eq!(aborted, [(7, 1)]);
+        assert_eq!(aborted, [(7, Offset(1))]);
     }
 
     #[test]

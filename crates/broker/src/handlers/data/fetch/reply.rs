@@ -165,7 +165,7 @@ impl Copied {
         }
         self.budget.resize(self.budget.len().max(end), 0);
         if let Err(error) = slice.file.read_exact_at(&mut self.budget[start..end], slice.position) {
-            tracing::error!(segment = slice.segment, position = slice.position, %error, "records can't be read");
+            tracing::error!(segment = slice.segment.0, position = slice.position, %error, "records can't be read");
             if let Some(partition) = &read.partition {
                 partition.read_failed(slice.segment, error);
             }
@@ -231,7 +231,7 @@ fn partition<'r>(fetch: &Fetch, slot: &Slot, read: &PartitionRead, records: Reco
         log_start_offset: read.log_start,
         diverging_epoch: read
             .diverging
-            .map_or_else(Default::default, |(epoch, end_offset)| EpochEndOffset { epoch, end_offset }),
+            .map_or_else(Default::default, |end| EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }),
         current_leader: led.map_or_else(Default::default, leader),
         aborted_transactions: lists_aborted.then(|| read.aborted.iter().map(aborted).collect()),
         records: Some(records),
@@ -240,7 +240,7 @@ fn partition<'r>(fetch: &Fetch, slot: &Slot, read: &PartitionRead, records: Reco
 }
 
 fn aborted(found: &AbortedTxn) -> AbortedTransaction {
-    AbortedTransaction { producer_id: found.producer_id, first_offset: found.first_offset }
+    AbortedTransaction { producer_id: found.producer_id, first_offset: found.first_offset.0 }
 }
 
 /// Encodes the response and inserts file ranges into its gaps.

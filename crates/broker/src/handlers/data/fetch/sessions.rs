@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use milena_replica::partition::{Partition, TopicIdentity};
+use milena_types::Offset;
 
 /// Epoch of a request that begins a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
@@ -30,7 +31,7 @@ pub(crate) struct Slot {
     /// The hosted partition, or the error to return for it.
     pub partition: Result<Arc<Partition>, ErrorCode>,
     /// Next offset to fetch.
-    pub offset: i64,
+    pub offset: Offset,
     /// Limit on the bytes returned for this partition.
     pub max_bytes: i32,
     /// Leader epoch that the client knows, or negative.
@@ -51,7 +52,7 @@ impl Slot {
             topic,
             index,
             partition,
-            offset: 0,
+            offset: Offset::ZERO,
             max_bytes: 0,
             current_leader_epoch: -1,
             last_fetched_epoch: -1,

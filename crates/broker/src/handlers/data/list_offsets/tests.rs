@@ -3,6 +3,7 @@ use milena_protocol::messages::list_offsets_request::ListOffsetsTopic;
 
 use super::*;
 use milena_replica::testing::partitions::{EPOCH, append, topic, topic_on};
+use milena_types::{LeaderEpoch, Offset};
 
 fn requested(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
     ListOffsetsPartition { partition_index, timestamp, ..Default::default() }
@@ -129,6 +130,9 @@ fn a_search_that_waits_for_the_disk_holds_no_append_up() {
         disk.release(StepKind::Read);
         search.join().unwrap()
     });
-    assert_eq!(found, Ok(Some(TimestampOffset { timestamp: 4, offset: 1, leader_epoch: EPOCH })));
-    assert_eq!(partition.high_watermark(), 3);
+    assert_eq!(
+        found,
+        Ok(Some(TimestampOffset { timestamp: 4, offset: Offset(1), leader_epoch: Some(LeaderEpoch(EPOCH)) }))
+    );
+    assert_eq!(partition.high_watermark(), Offset(3));
 }

@@ -91,10 +91,10 @@ fn append_group(
             for ((at, accepted), &base_offset) in good.iter().zip(&*offsets) {
                 parts[*at].base_offset = base_offset;
                 parts[*at].append_time = accepted.append_time.unwrap_or(-1);
-                parts[*at].log_start_offset = partition.log_start_offset();
+                parts[*at].log_start_offset = partition.log_start_offset().0;
                 parts[*at].ticket = ticket;
             }
-            for (place, why) in appended.unwritten {
+            for (place, why) in appended.rejected {
                 record_unwritten(&mut parts[good[place].0], why);
             }
         }
@@ -108,7 +108,7 @@ fn append_group(
 /// original append.
 fn record_unwritten(part: &mut ProducePart, why: ProducerAppendError) {
     (part.base_offset, part.append_time) = match why {
-        ProducerAppendError::Duplicate { first_offset, timestamp } => (first_offset, timestamp),
+        ProducerAppendError::Duplicate { first_offset, timestamp } => (first_offset.0, timestamp),
         _ => (-1, -1),
     };
     match why {

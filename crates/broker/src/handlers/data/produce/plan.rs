@@ -225,6 +225,6 @@ impl ProducePart {
     /// Rejects the batch at the log level, so the response includes the log start offset.
     pub(super) fn fail_at_log(&mut self, error: ErrorCode) {
         self.fail(error, None);
-        self.log_start_offset = self.partition.as_ref().map_or(-1, |partition| partition.log_start_offset());
+        self.log_start_offset = self.partition.as_ref().map_or(-1, |partition| partition.log_start_offset().0);
     }
 }

@@ -8,6 +8,7 @@ use milena_records::Batch;
 use tracing::{Level, enabled, trace};
 
 use milena_replica::partition::Partition;
+use milena_types::Offset;
 
 const SEGMENT: &str = "milena_broker::write_path::segment";
 const LOG: &str = "milena_broker::write_path::log";
@@ -40,23 +41,23 @@ impl AppendTrace {
     pub(super) fn end(self, partition: &Partition, batches: &[&mut [u8]], appended: &Appended) {
         let (thread, time_ms) = (self.thread, self.started.elapsed().as_secs_f64() * 1e3);
         for (index, bytes) in batches.iter().enumerate() {
-            if let Some((_, reason)) = appended.unwritten.iter().find(|(unwritten, _)| *unwritten == index) {
+            if let Some((_, reason)) = appended.rejected.iter().find(|(rejected, _)| *rejected == index) {
                 trace!(target: LOG, %thread, %partition, ?reason, "batch not appended");
             } else if let Ok(batch) = Batch::parse(bytes) {
                 written(&thread, partition, &batch);
             }
         }
         let Appended { first_offset, last_offset, .. } = *appended;
-        trace!(target: LOG, %thread, %partition, offset = partition.high_watermark(), "high watermark after the append");
+        trace!(target: LOG, %thread, %partition, offset = partition.high_watermark().0, "high watermark after the append");
         let time_ms = format_args!("{time_ms:.3}");
-        trace!(%thread, %partition, first_offset, last_offset, time_ms, "appended to the local log");
+        trace!(%thread, %partition, first_offset = first_offset.0, last_offset = last_offset.0, time_ms, "appended to the local log");
     }
 }
 
 fn written(thread: &str, partition: &Partition, batch: &Batch<'_>) {
     let (first_offset, next_offset) = (batch.base_offset(), batch.next_offset());
     // Retention or a deletion may have removed the batch already.
-    let slice = partition.log().read(first_offset, 0, next_offset, true);
+    let slice = partition.log().read(Offset(first_offset), 0, Offset(next_offset), true);
     if let Ok(Some(slice)) = slice {
         let segment = format_args!("{:020}.log", slice.segment);
         trace!(target: SEGMENT, %thread, %partition, segment, position = slice.position, bytes = batch.size(), "batch written");
