@@ -48,12 +48,20 @@ impl Loader {
     ///
     /// # Errors
     /// [`ReplayError`]; the loader must not be used further.
+    ///
+    /// # Panics
+    /// If the image already contains the whole batch. Batches must be replayed in log order.
     pub fn load<'a, 'r: 'a>(
         &mut self,
         base_offset: Offset,
         records: impl IntoIterator<Item = &'a MetadataRecord<'r>>,
         provenance: Provenance,
     ) -> Result<Vec<Loaded>, ReplayError> {
+        let (last, next) = (provenance.last_contained_offset, self.image.provenance().end_offset());
+        assert!(
+            last >= Some(next),
+            "a batch that ends at offset {last:?} is replayed into an image that ends at {next}"
+        );
         let mut published = Vec::new();
         let mut open = self.transaction.is_some();
         let mut builder = self.transaction.take().unwrap_or_else(|| ImageBuilder::new(&self.image));

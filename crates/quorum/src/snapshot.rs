@@ -158,7 +158,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapsh
     let mut builder = ImageBuilder::new(&Image::default());
     let quorum = read_records(disk, dir, id, |record| builder.replay(record).map_err(|e| e.to_string()))?;
     let provenance = Provenance {
-        last_contained_offset: Some(id.end_offset - 1),
+        last_contained_offset: (id.end_offset > Offset::ZERO).then(|| id.end_offset - 1),
         last_contained_epoch: id.epoch,
         last_contained_timestamp: quorum.last_contained_log_timestamp,
     };

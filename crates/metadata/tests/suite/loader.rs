@@ -94,3 +94,13 @@ fn transactions_do_not_nest_and_end_once() {
     assert_eq!(error(&[end()]), "EndTransactionRecord at offset 0, but no transaction is open");
     assert_eq!(error(&[topic("a"), abort()]), "AbortTransactionRecord at offset 1, but no transaction is open");
 }
+
+#[test]
+#[should_panic(expected = "is replayed into an image that ends at 1")]
+fn replaying_a_batch_twice_is_a_bug() {
+    let mut loader = Loader::new(Image::default());
+    let provenance = Provenance { last_contained_offset: Some(Offset::ZERO), ..Provenance::default() };
+    for _ in 0..2 {
+        loader.load(Offset::ZERO, &[], provenance).unwrap();
+    }
+}
