@@ -21,6 +21,7 @@ use std::sync::{Arc, Weak};
 
 use milena_io::{Disk, Rng};
 use milena_log::{Checkpoint, DirKind, Log, LogDirectory, LogError, OpenParams, PartitionDirName};
+use milena_metadata::{Image, directory_lost};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
@@ -107,13 +108,23 @@ impl Storage {
 
     /// Takes the partitions of newly failed directories offline, and ends the moves from and to them. Only the thread
     /// that applies metadata calls this. Returns whether there was a new failure.
-    pub fn handle_failed_directories(&self, replicas: &Replicas) -> bool {
+    ///
+    /// The controller takes the leadership of the replicas that `image` has in a failed directory. Any other replica
+    /// that was in one is reported as lost.
+    pub fn handle_failed_directories(&self, replicas: &Replicas, image: &Image) -> bool {
         if !self.health.has_new_failure.swap(false, Ordering::AcqRel) {
             return false;
         }
         let offline = replicas.take_offline();
         tracing::warn!(partitions = offline.len(), "partitions are offline, their log directory has failed");
         self.end_failed_moves(replicas, &offline);
+        for partition in offline {
+            let (topic_id, index) = (partition.topic.id, partition.index);
+            let recorded = image.topics().get_by_id(topic_id).and_then(|topic| topic.partition(index));
+            if recorded.and_then(|recorded| recorded.directory_of(self.node_id)) != Some(partition.directory().id) {
+                self.assign(DirectoryAssignment { topic_id, index, directory: directory_lost(), found: false });
+            }
+        }
         true
     }
 

@@ -93,7 +93,7 @@ impl Publisher {
     }
 
     fn handle_failed_directories(&self) {
-        if self.storage.handle_failed_directories(&self.replicas) {
+        if self.storage.handle_failed_directories(&self.replicas, &self.metadata.image()) {
             self.coordinators.follow(&self.replicas.topics(), &self.metadata.image());
         }
     }

@@ -113,7 +113,12 @@ pub(crate) fn register_broker(
         rack: request.rack.as_deref().map(|rack| rack.to_owned().into()),
         fenced: amended.is_none_or(|broker| broker.fenced),
         in_controlled_shutdown: amended.is_some_and(|broker| broker.in_controlled_shutdown),
-        log_dirs: log_dirs.into(),
+        // Heartbeats maintain both lists. A directory that is dropped here would leave its partitions their leader.
+        log_dirs: amended
+            .filter(|broker| !broker.directories.is_empty())
+            .map_or(log_dirs, |broker| broker.directories.clone())
+            .into(),
+        cordoned_log_dirs: amended.and_then(|broker| broker.cordoned_directories.clone()).map(Into::into),
         ..RegisterBrokerRecord::default()
     };
     records.push(record.into());

@@ -206,28 +206,30 @@ impl Storage {
         for moved in caught_up.into_iter().filter(|moved| !moved.partition.is_retired()) {
             let ReplicaMove { partition, future } = &moved;
             if future.is_dropped() {
-                self.revert_assignment(partition);
+                self.assign_current_directory(partition);
                 continue;
             }
             match partition.promote(future, self.unique_suffix(), self.env.now_ms()) {
                 Ok(Some((left, path))) => {
                     tracing::info!(%partition, from = %left.path().display(), to = %future.directory.path().display(), "a partition has moved");
                     left.partitions.fetch_sub(1, Ordering::Relaxed);
+                    // The revert of a move that this one replaced may have reached the controller last.
+                    self.assign_current_directory(partition);
                     self.queue_deletions([Deleted::Directory(path)], partition.settings().file_delete_delay_ms);
                 }
                 Ok(None) => self.mover.queue(moved),
                 Err(error) => {
                     tracing::error!(%partition, %error, "a move can't be completed");
                     self.note_error(&error);
-                    self.revert_assignment(partition);
+                    self.assign_current_directory(partition);
                     self.mover.stall(vec![moved]);
                 }
             }
         }
     }
 
-    /// Reports that a partition is still in its old directory.
-    fn revert_assignment(&self, partition: &Partition) {
+    /// Reports the directory that a partition is in now.
+    fn assign_current_directory(&self, partition: &Partition) {
         let (topic_id, index, directory) = (partition.topic.id, partition.index, partition.directory());
         if !directory.is_offline() {
             self.assign(DirectoryAssignment { topic_id, index, directory: directory.id, found: false });

@@ -14,7 +14,7 @@ use milena_types::{BrokerEpoch, Offset};
 
 use super::*;
 use crate::partition::{AppendError, Isolation, Partition, TopicIdentity};
-use crate::testing::image::id;
+use crate::testing::image::{id, image, topic};
 use crate::testing::partitions::{NODE, led_by, settings};
 
 const DIRS: [&str; 3] = ["/a", "/b", "/c"];
@@ -203,8 +203,8 @@ fn partitions_of_a_failed_directory_return_a_storage_error() {
     node.fail(FaultKind::Io, StepKind::Write, "/b/");
     let _ = node.append(1);
     assert_eq!(node.storage.offline_ids(), [id(102)]);
-    assert!(node.storage.handle_failed_directories(&node.replicas));
-    assert!(!node.storage.handle_failed_directories(&node.replicas));
+    assert!(node.storage.handle_failed_directories(&node.replicas, &Image::default()));
+    assert!(!node.storage.handle_failed_directories(&node.replicas, &Image::default()));
     let topics = node.replicas.topics();
     let topic = topics.by_name("t").unwrap();
     let error = |index| topic.replica(index).err();
@@ -212,6 +212,20 @@ fn partitions_of_a_failed_directory_return_a_storage_error() {
     assert_eq!(error(3), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     assert!(partition.is_retired());
     assert_eq!(partition.retired_error(), ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
+#[test]
+fn a_replica_that_the_metadata_has_elsewhere_is_reported_lost_with_its_directory() {
+    // The metadata has every partition in `/a`.
+    let image = image(topic("t", 1, &[&[1], &[1], &[1]]));
+    let reported = |failed: usize| {
+        let node = Node::new();
+        node.storage.take_assignments();
+        node.storage.directories()[failed].fail(&"broken");
+        node.storage.handle_failed_directories(&node.replicas, &image);
+        node.storage.take_assignments().iter().map(|it| (it.index, it.directory)).collect::<Vec<_>>()
+    };
+    assert_eq!((reported(0), reported(1)), (vec![], vec![(1, directory_lost())]));
 }
 
 #[test]

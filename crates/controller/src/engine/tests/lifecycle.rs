@@ -133,4 +133,7 @@ fn the_same_incarnation_amends_its_registration_and_keeps_its_epoch_and_state() 
     assert_eq!(cluster.call::<_, UpdateFeaturesResponse<'_>>(&upgrade("metadata.version", 21)).error_code, 0);
     assert_eq!(cluster.register(&cluster.registration(1)), Ok(before.epoch.0));
     assert_eq!(*cluster.broker(1), Broker { directories: vec![uuid(10)], ..before });
+    let fewer = BrokerRegistrationRequest { log_dirs: vec![uuid(11)].into(), ..cluster.registration(1) };
+    assert!(cluster.register(&fewer).is_ok());
+    assert_eq!(cluster.broker(1).directories, [uuid(10)], "only a heartbeat removes a directory");
 }

@@ -113,6 +113,19 @@ fn a_move_ends_in_its_destination_with_all_records_and_leaves_nothing() {
 }
 
 #[test]
+fn the_last_directory_reported_after_a_replaced_move_is_the_real_one() {
+    let node = node(1);
+    let mut caught_up = Vec::new();
+    for directory in ["/b", "/c"] {
+        assert_eq!(node.alter(directory), ErrorCode::NONE);
+        node.copy();
+        caught_up.extend(node.storage.mover().take_caught_up());
+    }
+    node.storage.finish_moves(&node.replicas, caught_up);
+    assert_eq!(node.storage.take_assignments().last().map(|it| it.directory), Some(id(103)));
+}
+
+#[test]
 fn moving_back_ends_a_move_and_its_copy_is_deleted() {
     let node = node(2);
     assert_eq!(node.alter("/b"), ErrorCode::NONE);
