@@ -3,6 +3,8 @@
 
 mod requests;
 mod state;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +83,7 @@ pub(crate) struct LifecycleDriver {
 }
 
 impl LifecycleDriver {
-    /// Returns the handle, and the function that runs the lifecycle for ever.
+    /// Returns the handle, and the function that runs the lifecycle.
     pub(crate) fn prepare(self) -> (LifecycleHandle, impl AsyncFnOnce() + Send) {
         let (commands, queue) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let (publish, state) = watch::channel(Ok(BrokerState::Starting));
@@ -98,6 +100,10 @@ impl LifecycleDriver {
             if logs_recovered && !shutdown_requested && retry_at.is_none_or(|at| at <= env.monotonic()) {
                 let reported = self.report_replicas(&mut assignments, lifecycle.state() == BrokerState::Running).await;
                 retry_at = reported.is_err().then(|| env.monotonic() + RETRY_BACKOFF);
+                if let (Err(error), BrokerState::Recovery) = (reported, lifecycle.state()) {
+                    // Unfencing now would leave the unreported replicas without a leader.
+                    return _ = state.send_replace(Err(error));
+                }
             }
             let facts = self.facts(logs_recovered, shutdown_requested);
             match self.advance(&mut lifecycle, facts, &mut last_error).await {
