@@ -1,8 +1,8 @@
 //! The order in which a node's parts start and stop.
 //!
 //! Startup: bind the listeners (first, so that a port conflict changes nothing), check and lock the directories, open the
-//! metadata log, start the controller, start the broker. Shutdown runs in reverse order, and ends with the clean-shutdown
-//! markers.
+//! metadata log, start the controller, start the broker. Shutdown: stop the broker, stop the controller, close the
+//! logs and write the clean-shutdown markers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -112,11 +112,14 @@ impl Node {
     /// Stops serving, then leaves the directories as Kafka's clean shutdown does.
     ///
     /// # Errors
-    /// When a write fails. The next start then runs recovery.
+    /// When a write fails or an essential thread has panicked. The next start then runs recovery.
     pub async fn stop(self) -> Result<(), NodeError> {
         let (broker, controller) = (self.broker.stop().await, self.controller.stop().await);
         let broker = broker?;
         controller?;
+        if let Err(panic @ Fatal::Panic { .. }) = self.env.fatal().check() {
+            return Err(panic.into());
+        }
         Ok(broker.close()?)
     }
 

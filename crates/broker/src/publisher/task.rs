@@ -72,17 +72,22 @@ impl Publisher {
             self.retry_missing();
             tokio::select! {
                 biased;
-                () = shutdown.requested() => return,
+                // A deletion that is not applied would leave its partitions behind as strays.
+                () = shutdown.requested() => return self.apply_received(&mut updates),
                 Some(command) = queue.0.recv() => {
-                    for _ in 0..updates.len() {
-                        updates.try_recv().into_iter().for_each(|update| self.apply_next(update));
-                    }
+                    self.apply_received(&mut updates);
                     self.execute(command);
                 }
                 Some(update) = updates.recv() => self.apply_next(update),
                 () = self.storage.directory_failed() => {}
                 () = tokio::time::sleep(RETRY_BACKOFF), if self.storage.has_missing() => {}
             }
+        }
+    }
+
+    fn apply_received(&self, updates: &mut mpsc::Receiver<Update>) {
+        for _ in 0..updates.len() {
+            updates.try_recv().into_iter().for_each(|update| self.apply_next(update));
         }
     }
 

@@ -330,3 +330,19 @@ fn only_the_leader_serves_a_partition_and_others_point_away() {
     cluster.follow(&[elect(0, -1).into(), elect(1, 1).into()]);
     assert_eq!(errors(), [elsewhere, None, elsewhere, unknown]);
 }
+
+#[test]
+fn metadata_that_was_received_before_shutdown_is_applied() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[1]]);
+    let (image, delta) = cluster.publisher.metadata.image().apply(&[RemoveTopicRecord { topic_id: id(1) }.into()]).unwrap();
+    let (sender, updates) = tokio::sync::mpsc::channel(1);
+    assert!(sender.try_send(Update { loaded: Loaded { image, delta }, kraft_version: 0 }).is_ok());
+    let run = |shutdown: milena_runtime::Shutdown| async move {
+        shutdown.requested().await;
+        cluster.publisher.run(updates, PublisherHandle::new().1, shutdown).await;
+        cluster.disk
+    };
+    let disk = milena_runtime::block_on(|| Env::real().spawn("metadata", run).unwrap().stop()).unwrap();
+    assert_eq!(disk.metadata(&Path::new(DIR).join("t-0")).unwrap(), None);
+}
