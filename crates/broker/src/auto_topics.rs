@@ -24,7 +24,8 @@ const MAX_RECORDS: usize = 10_000;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Limit on remembered errors, because clients can name any number of topics.
 const MAX_LOGGED_ERRORS: usize = 100;
-const CREATE_TOPICS_VERSION: i16 = 7;
+/// The last version whose response does not list every topic's configs.
+const CREATE_TOPICS_VERSION: i16 = 4;
 const CREATE_TIMEOUT_MS: i32 = 30_000;
 
 /// The distinct topics that clients have asked for since the last CreateTopics request.

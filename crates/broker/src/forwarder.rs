@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use milena_api::Call;
-use milena_protocol::ErrorCode;
+use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::controller_channel::{ControllerChannel, Response};
 use crate::lifecycle::LifecycleHandle;
@@ -28,7 +28,9 @@ impl Forwarder {
             claim.add(call.body.len() as u64);
         }
         let response = self.channel.forward(call).await?;
-        self.settle().await;
+        if !matches!(call.header.key, ApiKey::DESCRIBE_QUORUM | ApiKey::LIST_PARTITION_REASSIGNMENTS) {
+            self.settle().await;
+        }
         Ok(response)
     }
 

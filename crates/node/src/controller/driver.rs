@@ -14,6 +14,9 @@ use tokio::sync::oneshot;
 use super::quorum_apis::{self, QuorumStatus};
 use super::registration::LocalController;
 
+/// Backoff after a snapshot has failed.
+const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(60);
+
 pub(super) type Response = Result<Vec<u8>, RequestError>;
 pub(super) type Responder = oneshot::Sender<Response>;
 
@@ -33,6 +36,7 @@ pub(super) struct Driver {
     next_request_id: u64,
     responders: BTreeMap<RequestId, Responder>,
     output: RoundOutput,
+    no_snapshot_before: Duration,
 }
 
 impl Driver {
@@ -47,7 +51,17 @@ impl Driver {
         let local = LocalController::new(&config, incarnation_id);
         let engine = Engine::new(config, cluster_id.clone(), incarnation_id, Box::new(env.rng()));
         let (responders, output) = (BTreeMap::new(), RoundOutput::default());
-        let mut driver = Self { env, log, engine, cluster_id, local, next_request_id: 0, responders, output };
+        let mut driver = Self {
+            env,
+            log,
+            engine,
+            cluster_id,
+            local,
+            next_request_id: 0,
+            responders,
+            output,
+            no_snapshot_before: Duration::ZERO,
+        };
         driver.commit()?;
         driver.step(Event::LeadershipGained)?;
         driver.register()?;
@@ -92,9 +106,16 @@ impl Driver {
         std::mem::take(&mut self.output)
     }
 
+    /// Writes a snapshot if one is due. Heartbeats lead here too, so a failure is followed by a backoff.
     pub(super) fn maybe_snapshot(&mut self) {
-        if let Err(error) = self.log.maybe_snapshot(self.env.now_ms()) {
+        // While this node's broker starts or stops, a snapshot would delay it.
+        let is_busy = self.image().cluster().broker(self.local.id).is_some_and(|broker| !broker.is_active());
+        if !is_busy
+            && self.env.monotonic() >= self.no_snapshot_before
+            && let Err(error) = self.log.maybe_snapshot(self.env.now_ms())
+        {
             tracing::error!(%error, "cannot write a metadata snapshot");
+            self.no_snapshot_before = self.env.monotonic() + SNAPSHOT_BACKOFF;
         }
     }
 

@@ -312,3 +312,22 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
         assert_eq!(send(&handle, create_request("a")).await, Err(ControllerError::Stopped));
     });
 }
+
+#[test]
+fn a_failed_snapshot_is_retried_after_a_backoff() {
+    let (disk, clock) = (formatted(1, None), Arc::new(SimClock::new(NOW)));
+    let mut driver = start(&Env::simulated(clock.clone(), Arc::new(disk.clone()), 1), 1).unwrap();
+    disk.fail(Fault {
+        kind: FaultKind::NoSpace,
+        on: StepKind::Create,
+        path_contains: ".checkpoint".into(),
+        times: u64::MAX,
+    });
+    let mut attempts_after = |seconds| {
+        let steps = disk.steps();
+        clock.advance(Duration::from_secs(seconds));
+        driver.maybe_snapshot();
+        disk.steps() > steps
+    };
+    assert_eq!([7200, 59, 1].map(&mut attempts_after), [true, false, true]);
+}
