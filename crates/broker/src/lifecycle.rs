@@ -102,7 +102,8 @@ impl LifecycleDriver {
                 retry_at = reported.is_err().then(|| env.monotonic() + RETRY_BACKOFF);
                 if let (Err(error), BrokerState::Recovery) = (reported, lifecycle.state()) {
                     // Unfencing now would leave the unreported replicas without a leader.
-                    return _ = state.send_replace(Err(error));
+                    _ = state.send_replace(Err(error));
+                    return;
                 }
             }
             let facts = self.facts(logs_recovered, shutdown_requested);

@@ -56,7 +56,7 @@ impl MetadataCache {
         let (before, after) = (self.image().provenance(), image.provenance());
         assert!(
             before.last_contained_offset <= after.last_contained_offset,
-            "metadata went back: {before:?}, {after:?}"
+            "the metadata offset decreased: {before:?}, {after:?}"
         );
         self.image.store(Arc::new(Published::new(image, kraft_version)));
         self.published.notify_one();

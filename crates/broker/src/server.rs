@@ -51,7 +51,7 @@ pub struct BrokerSetup {
     pub bound: BoundServer,
     /// The locked and scanned log directories.
     pub storage: Arc<Storage>,
-    /// The way to the controller.
+    /// The transport to the controller.
     pub transport: Arc<dyn ControllerTransport>,
     /// The committed metadata so far.
     pub image: Image,
@@ -80,7 +80,7 @@ pub enum BrokerError {
     #[error(transparent)]
     Fatal(#[from] Fatal),
     /// A thread can't be started.
-    #[error("no thread can be started: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[from] io::Error),
 }
 
@@ -91,7 +91,7 @@ pub struct Broker {
     opened: OpenReport,
 }
 
-/// A broker that serves no more, and whose logs are still open.
+/// A broker that has stopped serving, and whose logs are still open.
 pub struct StoppedBroker {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,

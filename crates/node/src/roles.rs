@@ -30,8 +30,8 @@ pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
     {
         return Err(NodeError::Protocol { listener: listener.name.clone() });
     }
-    let asked_for = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
-    match UNSUPPORTED_KEYS.into_iter().find(asked_for) {
+    let is_enabled = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
+    match UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
         Some(name) => Err(NodeError::Unsupported { name }),
         None => Ok(()),
     }

@@ -83,28 +83,28 @@ impl Mover {
     }
 
     /// Queues a copy.
-    pub(crate) fn queue(self: &Arc<Self>, moved: ReplicaMove) {
+    pub(crate) fn queue(self: &Arc<Self>, replica_move: ReplicaMove) {
         let mover = Arc::clone(self);
-        self.threads.run(move || mover.copy(moved));
+        self.threads.run(move || mover.copy(replica_move));
     }
 
     /// Requeues the stalled moves.
     pub(crate) fn retry_stalled(self: &Arc<Self>) {
         let stalled = std::mem::take(&mut self.state.lock().stalled);
-        stalled.into_iter().for_each(|moved| self.queue(moved));
+        stalled.into_iter().for_each(|replica_move| self.queue(replica_move));
     }
 
     /// Requeues the throttled moves if the rate limit allows it, or else returns the time until it does.
     pub(crate) fn resume_throttled(self: &Arc<Self>) -> Option<Duration> {
         let mut state = self.state.lock();
-        state.throttled.retain(|moved| !moved.is_cancelled());
+        state.throttled.retain(|replica_move| !replica_move.is_cancelled());
         let left = state.throttled_until.saturating_sub(self.env.monotonic());
         if !left.is_zero() {
             return (!state.throttled.is_empty()).then_some(left);
         }
         let throttled = std::mem::take(&mut state.throttled);
         drop(state);
-        throttled.into_iter().for_each(|moved| self.queue(moved));
+        throttled.into_iter().for_each(|replica_move| self.queue(replica_move));
         None
     }
 
@@ -117,7 +117,7 @@ impl Mover {
     /// Removes and returns the moves whose future replicas have caught up.
     pub fn take_caught_up(&self) -> Vec<ReplicaMove> {
         let mut caught_up = std::mem::take(&mut self.state.lock().caught_up);
-        caught_up.retain(|moved| !moved.is_cancelled());
+        caught_up.retain(|replica_move| !replica_move.is_cancelled());
         caught_up
     }
 
@@ -140,11 +140,11 @@ impl Mover {
     }
 
     /// Copies until the future replica has caught up or the rate limit is reached.
-    pub(crate) fn copy(&self, moved: ReplicaMove) {
-        let ReplicaMove { partition, future } = &moved;
-        while !self.stopping.load(Ordering::Acquire) && !moved.is_cancelled() {
+    pub(crate) fn copy(&self, replica_move: ReplicaMove) {
+        let ReplicaMove { partition, future } = &replica_move;
+        while !self.stopping.load(Ordering::Acquire) && !replica_move.is_cancelled() {
             if self.state.lock().throttled_until > self.env.monotonic() {
-                self.state.lock().throttled.push(moved);
+                self.state.lock().throttled.push(replica_move);
                 return self.throttle_changed.notify_one();
             }
             let copied = partition.copy_chunk(future, self.env.now_ms()).and_then(|copied| {
@@ -155,7 +155,7 @@ impl Mover {
             });
             match copied {
                 Ok(0) => {
-                    self.state.lock().caught_up.push(moved);
+                    self.state.lock().caught_up.push(replica_move);
                     return self.health.changed.notify_one();
                 }
                 Ok(copied) => {
@@ -166,7 +166,7 @@ impl Mover {
                     if future.set_failing(true) {
                         tracing::error!(%partition, to = %future.directory.path().display(), %error, "a move between log directories failed and will be retried");
                     }
-                    return self.stall(vec![moved]);
+                    return self.stall(vec![replica_move]);
                 }
             }
         }

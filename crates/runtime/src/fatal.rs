@@ -11,26 +11,26 @@ use tokio::sync::SetOnce;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// The directory with the metadata log has failed.
-    #[error("the metadata log's directory {} has failed, the broker can't go on", dir.display())]
+    #[error("the metadata log's directory {} has failed, the broker is stopping", dir.display())]
     Metadata {
         /// The directory's path.
         dir: PathBuf,
     },
     /// No log directory is left.
-    #[error("all log directories have failed, {} the last, the broker can't go on", last.display())]
+    #[error("all log directories have failed, {} the last, the broker is stopping", last.display())]
     All {
         /// The directory that failed last.
         last: PathBuf,
     },
     /// A directory failure could not be reported to the controller in time, so its partitions still appear to be served
     /// here.
-    #[error("a log directory failure was not reported to the controller within {} ms, the broker can't go on", timeout.as_millis())]
+    #[error("a log directory failure was not reported to the controller within {} ms, the broker is stopping", timeout.as_millis())]
     LogDirFailureTimeout {
         /// `log.dir.failure.timeout.ms`.
         timeout: Duration,
     },
     /// An essential thread has panicked.
-    #[error("the thread {thread} has panicked, the broker can't go on; the next start recovers")]
+    #[error("the thread {thread} has panicked, the broker is stopping; the next start recovers")]
     Panic {
         /// The thread's name.
         thread: Cow<'static, str>,

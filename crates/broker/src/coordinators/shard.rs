@@ -220,8 +220,8 @@ impl<E: CoordinatorEngine> Shard<E> {
             active,
             guard,
             |runtime, input| runtime.request(input, ticket, request),
-            |results, reply| {
-                if results == ticket {
+            |replied, reply| {
+                if replied == ticket {
                     own = Some(reply);
                     return None;
                 }

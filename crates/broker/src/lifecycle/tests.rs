@@ -1,7 +1,10 @@
 use std::path::Path;
 
 use milena_io::{SimClock, SimDisk};
-use milena_protocol::messages::{AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse, FeatureLevelRecord};
+use milena_protocol::messages::{
+    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse,
+    FeatureLevelRecord,
+};
 use milena_protocol::{ApiKey, Message, Writer, framing};
 use milena_replica::partition::TopicIdentity;
 use milena_replica::storage::AssignedReplica;
@@ -20,14 +23,17 @@ impl ControllerTransport for FullDisk {
         let ((header, mut body), mut out) = (framing::decode_request_header(&frame).unwrap(), Writer::new());
         let version = header.request_api_version;
         let encoded = match ApiKey(header.request_api_key) {
-            ApiKey::BROKER_REGISTRATION => framing::encode_response(&mut out, 0, version, &BrokerRegistrationResponse::default()),
+            ApiKey::BROKER_REGISTRATION => {
+                framing::encode_response(&mut out, 0, version, &BrokerRegistrationResponse::default())
+            }
             ApiKey::BROKER_HEARTBEAT => {
                 let is_fenced = BrokerHeartbeatRequest::decode(&mut body, version).unwrap().want_fence;
                 let response = BrokerHeartbeatResponse { is_caught_up: true, is_fenced, ..Default::default() };
                 framing::encode_response(&mut out, 0, version, &response)
             }
             _ => {
-                let response = AssignReplicasToDirsResponse { error_code: ErrorCode::KAFKA_STORAGE_ERROR.0, ..Default::default() };
+                let response =
+                    AssignReplicasToDirsResponse { error_code: ErrorCode::KAFKA_STORAGE_ERROR.0, ..Default::default() };
                 framing::encode_response(&mut out, 0, version, &response)
             }
         };
@@ -41,7 +47,8 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
     let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)));
     let storage = Storage::lock(&env, NODE, vec![("/data".into(), Ok(id(101)))], Path::new("/data")).unwrap();
     let topic = Arc::new(TopicIdentity { name: "t".into(), id: id(1) });
-    let replica = AssignedReplica { topic, index: 0, leadership: led_by(-1, 0, &[]), settings: settings(&[]), directory: id(9) };
+    let replica =
+        AssignedReplica { topic, index: 0, leadership: led_by(-1, 0, &[]), settings: settings(&[]), directory: id(9) };
     storage.create(&replica).unwrap();
     storage.scan_log_dirs().unwrap();
     storage.open_all(vec![replica], 1).unwrap();

@@ -335,7 +335,8 @@ fn only_the_leader_serves_a_partition_and_others_point_away() {
 fn metadata_that_was_received_before_shutdown_is_applied() {
     let cluster = Cluster::new();
     cluster.create(1, &[&[1]]);
-    let (image, delta) = cluster.publisher.metadata.image().apply(&[RemoveTopicRecord { topic_id: id(1) }.into()]).unwrap();
+    let (image, delta) =
+        cluster.publisher.metadata.image().apply(&[RemoveTopicRecord { topic_id: id(1) }.into()]).unwrap();
     let (sender, updates) = tokio::sync::mpsc::channel(1);
     assert!(sender.try_send(Update { loaded: Loaded { image, delta }, kraft_version: 0 }).is_ok());
     let run = |shutdown: milena_runtime::Shutdown| async move {

@@ -22,10 +22,10 @@ const CLASSIC: &str = "classic";
 
 impl Groups {
     pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut GroupCx<'_, '_>) {
-        let check_classic_join =
+        let matches_filter =
             |filter: &BTreeSet<String>, found: &str| filter.is_empty() || filter.contains(&found.to_ascii_lowercase());
         let groups = self.groups.iter().filter(|(_, group)| {
-            check_classic_join(filter.states, group.state().name()) && check_classic_join(filter.types, CLASSIC)
+            matches_filter(filter.states, group.state().name()) && matches_filter(filter.types, CLASSIC)
         });
         let listed = groups.map(|(id, group)| ListedGroup {
             group_id: id.to_string().into(),
@@ -34,10 +34,10 @@ impl Groups {
             group_type: CLASSIC.into(),
         });
         let consumers = self.consumers.iter().filter(|(_, group)| {
-            check_classic_join(filter.states, group.state()) && check_classic_join(filter.types, CONSUMER)
+            matches_filter(filter.states, group.state()) && matches_filter(filter.types, CONSUMER)
         });
         let others = self.others.iter().filter(|(_, group)| {
-            check_classic_join(filter.states, group.state()) && check_classic_join(filter.types, group.type_name())
+            matches_filter(filter.states, group.state()) && matches_filter(filter.types, group.type_name())
         });
         let listed = listed.chain(consumers.map(|(id, group)| group.listed(id)));
         let listed = listed.chain(others.map(|(id, group)| group.listed(id))).collect();

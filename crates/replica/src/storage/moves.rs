@@ -32,20 +32,20 @@ impl Storage {
     pub fn alter_directories(&self, replicas: &Replicas, moves: &[MoveRequest]) -> Vec<ErrorCode> {
         let mut prepared = false;
         let mut alter =
-            |replica| self.alter_directory(replicas, replica, &mut prepared).err().unwrap_or(ErrorCode::NONE);
+            |request| self.alter_directory(replicas, request, &mut prepared).err().unwrap_or(ErrorCode::NONE);
         moves.iter().map(&mut alter).collect()
     }
 
     fn alter_directory(
         &self,
         replicas: &Replicas,
-        replica: &MoveRequest,
+        request: &MoveRequest,
         prepared: &mut bool,
     ) -> Result<(), ErrorCode> {
-        if !PartitionDirName::fits(&replica.topic, replica.index, DirKind::Future) {
+        if !PartitionDirName::fits(&request.topic, request.index, DirKind::Future) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
-        let named = |directory: &&Arc<Directory>| directory.absolute_path().as_os_str() == &*replica.directory;
+        let named = |directory: &&Arc<Directory>| directory.absolute_path().as_os_str() == &*request.directory;
         let directory = self.directories.iter().find(named).ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
         if directory.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -54,8 +54,8 @@ impl Storage {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
         let topics = replicas.topics();
-        let topic = topics.by_name(&replica.topic).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
-        let partition = topic.replica(replica.index).map_err(|error| match error {
+        let topic = topics.by_name(&request.topic).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
+        let partition = topic.replica(request.index).map_err(|error| match error {
             ErrorCode::KAFKA_STORAGE_ERROR => error,
             _ => ErrorCode::REPLICA_NOT_AVAILABLE,
         })?;
@@ -78,7 +78,7 @@ impl Storage {
             *prepared = true;
         }
         self.create_future(partition, directory).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-        ReplicaMove::of(partition).into_iter().for_each(|moved| self.mover.queue(moved));
+        ReplicaMove::of(partition).into_iter().for_each(|replica_move| self.mover.queue(replica_move));
         Ok(())
     }
 
@@ -193,7 +193,11 @@ impl Storage {
 
     /// Queues the moves that were found at startup.
     pub fn resume_moves(&self, replicas: &Replicas) {
-        replicas.topics().partitions().filter_map(ReplicaMove::of).for_each(|moved| self.mover.queue(moved));
+        replicas
+            .topics()
+            .partitions()
+            .filter_map(ReplicaMove::of)
+            .for_each(|replica_move| self.mover.queue(replica_move));
     }
 
     /// Promotes caught-up future replicas. The controller has already recorded their directories.
@@ -203,8 +207,8 @@ impl Storage {
             self.mover.stall(caught_up);
             return;
         }
-        for moved in caught_up.into_iter().filter(|moved| !moved.partition.is_retired()) {
-            let ReplicaMove { partition, future } = &moved;
+        for replica_move in caught_up.into_iter().filter(|replica_move| !replica_move.partition.is_retired()) {
+            let ReplicaMove { partition, future } = &replica_move;
             if future.is_dropped() {
                 self.assign_current_directory(partition);
                 continue;
@@ -217,12 +221,12 @@ impl Storage {
                     self.assign_current_directory(partition);
                     self.queue_deletions([Deleted::Directory(path)], partition.settings().file_delete_delay_ms);
                 }
-                Ok(None) => self.mover.queue(moved),
+                Ok(None) => self.mover.queue(replica_move),
                 Err(error) => {
                     tracing::error!(%partition, %error, "a move can't be completed");
                     self.note_error(&error);
                     self.assign_current_directory(partition);
-                    self.mover.stall(vec![moved]);
+                    self.mover.stall(vec![replica_move]);
                 }
             }
         }

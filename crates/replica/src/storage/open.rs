@@ -70,7 +70,7 @@ impl Storage {
     ///
     /// # Errors
     /// The first partition that can't be opened for a reason other than a directory failure.
-    pub fn open_all(&self, replica: Vec<AssignedReplica>, threads: usize) -> Result<Opened, LogError> {
+    pub fn open_all(&self, assigned: Vec<AssignedReplica>, threads: usize) -> Result<Opened, LogError> {
         let mut logs = FoundLogs::default();
         let mut lines = Vec::with_capacity(self.directories.len());
         for (at, directory) in self.directories.iter().enumerate() {
@@ -78,8 +78,8 @@ impl Storage {
             self.find_logs(at, directory, &checkpoints, &mut logs);
             lines.push(checkpoints);
         }
-        let mut jobs = Vec::with_capacity(replica.len());
-        for replica in replica {
+        let mut jobs = Vec::with_capacity(assigned.len());
+        for replica in assigned {
             let name = (replica.topic.name.clone(), replica.index);
             let found_log = logs.current.remove(&name);
             let found_log = found_log.map(|found_log| self.own_log(&replica, found_log)).transpose()?.flatten();
@@ -296,10 +296,10 @@ fn log_recovery(log: &Path, recovery: &Recovery) {
 /// Whether a directory belongs to this topic rather than to an older one of the same name. A directory without a topic
 /// id, left by an old broker or a power loss, is adopted and given the id.
 fn belongs_to(disk: &dyn Disk, found_log: &FoundLog, topic: &TopicIdentity) -> Result<bool, LogError> {
-    let replica = topic.id.to_string();
+    let topic_id = topic.id.to_string();
     if let Some(id) = read_topic_id(disk, &found_log.path)? {
-        return Ok(id == replica);
+        return Ok(id == topic_id);
     }
-    write_topic_id(disk, &found_log.path, &replica)?;
+    write_topic_id(disk, &found_log.path, &topic_id)?;
     Ok(true)
 }

@@ -90,7 +90,7 @@ async fn serve<'r>(
     let unique: BTreeSet<(&'r str, i32)> = all.collect();
     let partitions: Vec<(Str<'r>, i32)> = unique.iter().map(|(topic, at)| ((*topic).into(), *at)).collect();
     let rejected = rejected(&partitions, version, &metadata.image());
-    let is_as_asked = rejected.is_none() && !requested.verify_only;
+    let is_in_request_order = rejected.is_none() && !requested.verify_only;
     let errors = match rejected {
         Some(errors) => errors,
         None if requested.id.is_empty() => vec![ErrorCode::INVALID_REQUEST; partitions.len()],
@@ -98,7 +98,7 @@ async fn serve<'r>(
     };
     let results: BTreeMap<(&'r str, i32), ErrorCode> =
         unique.into_iter().zip(errors.into_iter().map(|error| fenced(error, version, FIRST_FENCED_VERSION))).collect();
-    if is_as_asked { as_asked(requested, &results) } else { once_each(&results) }
+    if is_in_request_order { in_request_order(requested, &results) } else { once_each(&results) }
 }
 
 fn result(partition_index: i32, error: ErrorCode) -> AddPartitionsToTxnPartitionResult {
@@ -106,7 +106,7 @@ fn result(partition_index: i32, error: ErrorCode) -> AddPartitionsToTxnPartition
 }
 
 /// Results in request order, including duplicates and topics without partitions.
-fn as_asked<'r>(
+fn in_request_order<'r>(
     requested: &Requested<'r>,
     results: &BTreeMap<(&str, i32), ErrorCode>,
 ) -> Vec<AddPartitionsToTxnTopicResult<'r>> {

@@ -234,8 +234,8 @@ fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id
                 } else {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 };
-                let place = found.ok_or(unknown).and_then(|topic| topic.replica(index)).cloned();
-                Slot::new(Arc::clone(&identity), index, place)
+                let resolved = found.ok_or(unknown).and_then(|topic| topic.replica(index)).cloned();
+                Slot::new(Arc::clone(&identity), index, resolved)
             });
             update(slot, partition);
         }

@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_can_be_gone_on_with_while_its_records_are_read() {
+    fn a_session_can_be_resumed_while_its_records_are_read() {
         let disk = Arc::new(SimDisk::new(0));
         let partition = partition(&disk);
         let fetch = fetch(&partition, 0);

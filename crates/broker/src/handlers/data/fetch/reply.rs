@@ -116,7 +116,7 @@ fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
 /// unknown topic ids, then other unknown partitions.
 fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reused<usize> {
     let mut listed = reused!(usize);
-    let place = |read: &PartitionRead| match read.error {
+    let rank_of = |read: &PartitionRead| match read.error {
         ErrorCode::UNKNOWN_TOPIC_ID if read.unknown => 1,
         _ => 2 * u8::from(read.unknown),
     };
@@ -124,7 +124,7 @@ fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) 
         for (at, (slot, read)) in slots.iter_mut().zip(reads).enumerate() {
             let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
             let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.diverging.is_some();
-            if place(read) == rank && (changed || !incremental) {
+            if rank_of(read) == rank && (changed || !incremental) {
                 (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
                 listed.push(at);
             }
@@ -140,15 +140,15 @@ thread_local! {
 
 /// Small slices of records, copied from their files.
 struct Copied {
-    budget: Vec<u8>,
-    /// Bytes of `budget` in use.
+    buffer: Vec<u8>,
+    /// Bytes of `buffer` in use.
     len: usize,
     ranges: Reused<Option<Range<usize>>>,
 }
 
 impl Copied {
     fn small(reads: &mut [PartitionRead]) -> Self {
-        let mut copied = Self { budget: BUFFER.take(), len: 0, ranges: reused!(Option<Range<usize>>) };
+        let mut copied = Self { buffer: BUFFER.take(), len: 0, ranges: reused!(Option<Range<usize>>) };
         for read in reads {
             let range = copied.copy(read);
             copied.ranges.push(range);
@@ -163,8 +163,8 @@ impl Copied {
         if slice.len > COPY_UP_TO || end > MAX_COPIED {
             return None;
         }
-        self.budget.resize(self.budget.len().max(end), 0);
-        if let Err(error) = slice.file.read_exact_at(&mut self.budget[start..end], slice.position) {
+        self.buffer.resize(self.buffer.len().max(end), 0);
+        if let Err(error) = slice.file.read_exact_at(&mut self.buffer[start..end], slice.position) {
             tracing::error!(segment = slice.segment.0, position = slice.position, %error, "records can't be read");
             if let Some(partition) = &read.partition {
                 partition.read_failed(slice.segment, error);
@@ -179,7 +179,7 @@ impl Copied {
 
 impl Drop for Copied {
     fn drop(&mut self) {
-        BUFFER.set(std::mem::take(&mut self.budget));
+        BUFFER.set(std::mem::take(&mut self.buffer));
     }
 }
 
@@ -205,7 +205,7 @@ fn topics<'r>(
             });
         }
         let records = match &copied.ranges[at] {
-            Some(range) => Records::Bytes(&copied.budget[range.clone()]),
+            Some(range) => Records::Bytes(&copied.buffer[range.clone()]),
             None => Records::Gap(reads[at].len()),
         };
         let topic = topics.last_mut().expect("a topic was pushed for the first slot");

@@ -94,8 +94,8 @@ fn append_group(
                 parts[*at].log_start_offset = partition.log_start_offset().0;
                 parts[*at].ticket = ticket;
             }
-            for (place, why) in appended.rejected {
-                record_unwritten(&mut parts[good[place].0], why);
+            for (index, why) in appended.rejected {
+                record_unwritten(&mut parts[good[index].0], why);
             }
         }
         Err(error) => {

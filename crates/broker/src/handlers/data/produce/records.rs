@@ -85,10 +85,10 @@ impl Validator {
     /// Decompression limit for the next batch. On a worker, the first batch gets the topic's full limit. Other batches
     /// share the remaining budget.
     fn limit(&self, rules: &RecordRules) -> usize {
-        let most = rules.max_decompressed_bytes();
+        let limit_bytes = rules.max_decompressed_bytes();
         match self.produced() {
-            0 if self.effort == Effort::Long => most,
-            produced => most.min(usize::try_from(self.budget.saturating_sub(produced)).unwrap_or(most)),
+            0 if self.effort == Effort::Long => limit_bytes,
+            produced => limit_bytes.min(usize::try_from(self.budget.saturating_sub(produced)).unwrap_or(limit_bytes)),
         }
     }
 

@@ -143,7 +143,7 @@ fn a_payload_that_can_not_be_decompressed_is_rejected() {
 }
 
 #[test]
-fn unknown_codecs_are_refused() {
+fn unknown_codecs_are_rejected() {
     for codec in 5..8 {
         let bytes = with_attributes(good(Compression::None), codec);
         assert_eq!(rejection(bytes, &rules()), (ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, vec![]));
