@@ -111,6 +111,13 @@ fn check_offsets(batch: Header, base: Offset, min: Offset) -> std::result::Resul
     Ok(batch)
 }
 
+/// Whether the data of these segments begins with a valid batch. If not, recovery leaves them all empty.
+pub(crate) fn has_batches(segments: &[Segment], files: &PartitionFiles) -> Result<bool> {
+    let Some(segment) = segments.iter().find(|segment| segment.size > 0) else { return Ok(false) };
+    let mut window = Window::new(&**segment.file(files)?, segment.size);
+    Ok(check_batch(&mut window, 0, segment.size).context_at("reading", || segment.path(files))?.is_ok())
+}
+
 /// Whether one of these segments, and therefore every earlier one, was compacted: offsets are missing between or inside
 /// valid batches.
 pub(crate) fn has_gaps(segments: &[Segment], files: &PartitionFiles) -> Result<bool> {

@@ -19,7 +19,7 @@ use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
 use crate::names::{EPOCHS, PartitionFiles, TXN_INDEX};
 use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
-use crate::recover::{RecoveredSegment, has_gaps, rebuild};
+use crate::recover::{RecoveredSegment, has_batches, has_gaps, rebuild};
 use crate::segment::Segment;
 use crate::text::{read_text, replace_file};
 
@@ -301,7 +301,11 @@ impl Loader {
         if base < end {
             return Ok(Some(format!("the next segment begins at {base}, below {end}")));
         }
-        if base == end || compacted || base <= self.params.cleaned_to || has_gaps(later, &self.files)? {
+        if base == end || base <= self.params.cleaned_to {
+            return Ok(None);
+        }
+        // The cleaner keeps the log's last batch, so it leaves no gap at the log end. Readers could not get past one.
+        if (compacted && has_batches(later, &self.files)?) || has_gaps(later, &self.files)? {
             return Ok(None);
         }
         Ok(Some(format!("the next segment begins at {base}, {end} is missing")))

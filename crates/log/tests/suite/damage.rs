@@ -240,6 +240,18 @@ fn offsets_missing_between_segments_end_the_log_unless_compaction_made_them() {
 }
 
 #[test]
+fn a_compacted_log_that_lost_its_tail_during_a_roll_ends_after_its_last_batch() {
+    for torn_bytes in [0, 100] {
+        let disk = disk(1);
+        let bytes = closed(&disk);
+        write_file(&disk, "00000000000000000000.log", &bytes[..24 * 161]);
+        write_file(&disk, "00000000000000000050.log", &bytes[25 * 161..][..torn_bytes]);
+        let (log, recovery) = open(&disk, &LogConfig { compact: true, ..small() }, false, 0);
+        assert_eq!((log.log_end_offset(), recovery.truncated_at), (Offset(48), Some(Offset(48))));
+    }
+}
+
+#[test]
 fn compaction_gaps_in_later_segments_show_that_an_earlier_gap_is_no_loss() {
     let ends_with = |files: &[(&str, Vec<u8>)]| {
         let disk = disk(1);
