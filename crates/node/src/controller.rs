@@ -27,7 +27,7 @@ const MAX_QUEUED_UPDATES: usize = 64;
 
 /// Why a request gets no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ControllerError {
+pub(crate) enum ControllerError {
     /// The request is malformed, or the controller does not serve its API.
     #[error(transparent)]
     Decode(DecodeError),
@@ -54,7 +54,7 @@ pub enum ControllerTaskError {
 }
 
 /// The running controller.
-pub struct Controller {
+pub(crate) struct Controller {
     task: Task<Result<(), QuorumError>>,
     handle: ControllerHandle,
 }
@@ -68,7 +68,7 @@ impl Controller {
     ///
     /// # Errors
     /// When the metadata log cannot be written or the thread cannot be started.
-    pub fn start(
+    pub(crate) fn start(
         env: &Env,
         log: MetadataLog,
         config: BrokerConfig,
@@ -85,7 +85,7 @@ impl Controller {
     }
 
     /// A handle for sending requests.
-    pub fn handle(&self) -> ControllerHandle {
+    pub(crate) fn handle(&self) -> ControllerHandle {
         self.handle.clone()
     }
 
@@ -93,14 +93,14 @@ impl Controller {
     ///
     /// # Errors
     /// When the log cannot be closed or the task has panicked. The next start recovers.
-    pub async fn stop(self) -> Result<(), ControllerTaskError> {
+    pub(crate) async fn stop(self) -> Result<(), ControllerTaskError> {
         Ok(self.task.stop().await.ok_or(ControllerTaskError::Panicked)??)
     }
 }
 
 /// Sends requests to the controller in this process.
 #[derive(Clone)]
-pub struct ControllerHandle {
+pub(crate) struct ControllerHandle {
     requests: mpsc::Sender<(Request, Responder)>,
 }
 
@@ -109,7 +109,7 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// [`ControllerError`]. All other failures are error codes in the response.
-    pub async fn request(&self, key: ApiKey, version: i16, body: Box<[u8]>) -> Result<Vec<u8>, ControllerError> {
+    pub(crate) async fn request(&self, key: ApiKey, version: i16, body: Box<[u8]>) -> Result<Vec<u8>, ControllerError> {
         let (responder, response) = oneshot::channel();
         self.requests.send((Request { key, version, body }, responder)).await.map_err(|_| ControllerError::Stopped)?;
         response.await.map_err(|_| ControllerError::Stopped)?.map_err(|error| match error {

@@ -13,8 +13,8 @@ use milena_quorum::MetadataLogOptions;
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use milena_runtime::Env;
 
+use crate::endpoints;
 use crate::error::NodeError;
-use crate::roles;
 
 /// Loads the directories. With `may_format`, missing and empty ones are formatted first. Also returns the output of
 /// formatting.
@@ -57,7 +57,7 @@ fn is_empty(disk: &dyn Disk, dir: &Path) -> bool {
 
 /// The options for automatic formatting: a new cluster with a quorum of one.
 fn format_options(config: &BrokerConfig, env: &Env) -> FormatOptions {
-    let Endpoint { name, host, port, .. } = roles::controller_listener(config);
+    let Endpoint { name, host, port, .. } = endpoints::controller_listener(config);
     let mode = if config.quorum_voters().is_empty() {
         QuorumMode::Standalone { endpoint: VoterEndpoint { name, host, port } }
     } else {
@@ -95,7 +95,7 @@ pub(crate) fn metadata_options(config: &BrokerConfig, directories: &Directories)
 
 /// The voters of `controller.quorum.voters`. All endpoints use the name of this node's controller listener.
 fn static_voters(config: &BrokerConfig) -> VoterSet {
-    let name = roles::controller_listener(config).name;
+    let name = endpoints::controller_listener(config).name;
     let voters = config.quorum_voters().iter().map(|voter| Voter {
         key: ReplicaKey { id: voter.id, directory_id: Uuid::ZERO },
         endpoints: vec![VoterEndpoint { name: name.clone(), host: voter.host.clone(), port: voter.port }],

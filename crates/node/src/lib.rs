@@ -1,13 +1,16 @@
 //! A node: a controller and a broker in one process, with their startup and shutdown. This is the only crate that knows
 //! both sides.
 
-pub mod controller;
+mod controller;
 mod controller_apis;
 mod directories;
+mod endpoints;
 mod error;
 mod node;
-mod roles;
+mod supported;
 
+pub use controller::ControllerTaskError;
+pub use endpoints::controller_listener;
 pub use error::NodeError;
 pub use node::{Node, StartReport};
-pub use roles::{check_supported, controller_listener};
+pub use supported::check_supported;

@@ -20,7 +20,7 @@ use milena_types::BrokerId;
 use crate::controller::Controller;
 use crate::controller_apis::InProcess;
 use crate::error::NodeError;
-use crate::{directories, roles};
+use crate::{directories, endpoints, supported};
 
 /// A running node.
 pub struct Node {
@@ -48,7 +48,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`]. Nothing was changed when the configuration, a listener or the directories are at fault.
     pub async fn start(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
-        roles::check_supported(&config)?;
+        supported::check_supported(&config)?;
         let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
         let (mut directories, formatted) = directories::prepare(&env, &config, may_format)?;
@@ -65,7 +65,7 @@ impl Node {
         let (controller, image, updates) =
             Controller::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
         let transport = Arc::new(InProcess::new(controller.handle(), &env));
-        let listeners = roles::advertised_listeners(&config, &bound.local_addrs());
+        let listeners = endpoints::advertised_listeners(&config, &bound.local_addrs());
         let setup =
             BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, image, updates };
         match Broker::start(setup).await {

@@ -4,6 +4,8 @@
 mod driver;
 mod frames;
 mod handshake;
+/// Pending and received responses.
+pub(crate) mod response;
 #[cfg(test)]
 mod tests;
 
@@ -17,9 +19,9 @@ use milena_protocol::{Request, Writer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use self::response::{PendingFrame, PendingResponse};
 use crate::error::RpcError;
 use crate::metrics::ConnectionMetrics;
-use crate::response::{PendingFrame, PendingResponse};
 use crate::throttle::Throttle;
 use crate::transport::Connector;
 use crate::versions::NodeApiVersions;

@@ -14,8 +14,6 @@ mod error;
 mod metrics;
 /// Staggered attempts, of which the first success wins.
 mod race;
-/// Pending and received responses.
-mod response;
 /// Client-side throttling.
 mod throttle;
 /// The byte streams under connections.
@@ -23,11 +21,11 @@ mod transport;
 /// API version negotiation.
 mod versions;
 
+pub use connection::response::{PendingFrame, PendingResponse, Response, decode_response};
 pub use connection::{Connection, ConnectionConfig, RequestFrame};
 pub use error::RpcError;
 pub use metrics::ConnectionMetrics;
 pub use race::{CONNECT_DELAY, first_success};
-pub use response::{PendingFrame, PendingResponse, Response, decode_response};
 pub use throttle::Throttle;
 pub use transport::{Connecting, Connector, Resolving, TcpConnector, Transport, plain_transport};
 pub use versions::NodeApiVersions;

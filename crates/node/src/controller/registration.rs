@@ -8,7 +8,7 @@ use milena_protocol::{ApiKey, Message, Uuid, Writer};
 use milena_raft::VoterEndpoint;
 use milena_types::BrokerId;
 
-use crate::roles::{controller_listener, endpoint};
+use crate::endpoints::{controller_listener, endpoint};
 
 pub(super) struct LocalController {
     pub(super) id: BrokerId,

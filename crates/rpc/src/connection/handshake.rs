@@ -11,10 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::frames::FrameReader;
+use super::response::decode_response;
 use super::{ConnectionConfig, driver};
 use crate::error::RpcError;
 use crate::race::{CONNECT_DELAY, first_success};
-use crate::response::decode_response;
 use crate::transport::{Connector, Transport};
 use crate::versions::NodeApiVersions;
 

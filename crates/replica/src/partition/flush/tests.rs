@@ -374,9 +374,9 @@ fn a_flush_that_finds_no_descriptor_is_retried() {
         let partition = world.partition(0, &[("flush.messages", "1")]);
         world.disk.fail(Fault { kind: FaultKind::OutOfFiles, on, path_contains: path.into(), times: 3 });
         let end = append(&partition);
-        let deadline = std::time::Instant::now() + Duration::from_secs(60);
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         while partition.commit_status(ticket(end)).is_none() {
-            assert!(std::time::Instant::now() < deadline, "{on:?}: the flush is not retried");
+            assert!(tokio::time::Instant::now() < deadline, "{on:?}: the flush is not retried");
             world.flusher.retry();
             std::thread::yield_now();
         }

@@ -1,41 +1,15 @@
-//! A node's roles, and the addresses that it advertises for them.
+//! The addresses that a node advertises.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
-use milena_config::broker::{Listener, SecurityProtocol};
-use milena_config::effect::UNSUPPORTED_KEYS;
+use milena_config::broker::Listener;
 use milena_metadata::Endpoint;
 use milena_net::address::canonical_host_name;
 
-use crate::error::NodeError;
-
 /// The endpoint that a single voter without a controller listener advertises. Nothing connects to it.
 const CLOSED_CONTROLLER: (&str, &str, u16) = ("CONTROLLER", "localhost", 9093);
-
-/// Rejects a configuration that needs unsupported features. This is the first step of startup.
-///
-/// # Errors
-/// [`NodeError::Roles`], [`NodeError::Voters`], [`NodeError::Protocol`], [`NodeError::Unsupported`].
-pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
-    if !config.is_broker() || !config.is_controller() {
-        return Err(NodeError::Roles);
-    }
-    let voters = config.quorum_voters().iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>();
-    if voters.len() > 1 {
-        return Err(NodeError::Voters { voters: voters.join(", ") });
-    }
-    if let Some(listener) = config.broker_listeners().find(|listener| listener.protocol != SecurityProtocol::Plaintext)
-    {
-        return Err(NodeError::Protocol { listener: listener.name.clone() });
-    }
-    let is_enabled = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
-    match UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
-        Some(name) => Err(NodeError::Unsupported { name }),
-        None => Ok(()),
-    }
-}
 
 /// The broker's advertised listeners. One on a port that the system chose is advertised with the real one.
 pub(crate) fn advertised_listeners(config: &BrokerConfig, bound: &[(Arc<str>, SocketAddr)]) -> Vec<Endpoint> {

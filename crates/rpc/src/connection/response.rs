@@ -9,7 +9,7 @@ use milena_protocol::framing::decode_response_header;
 use milena_protocol::{Message, Request};
 use tokio::sync::oneshot;
 
-use crate::connection::Connection;
+use super::Connection;
 use crate::error::RpcError;
 use crate::throttle::Throttle;
 

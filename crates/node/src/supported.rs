@@ -1,0 +1,30 @@
+//! Which configurations a node can run with.
+
+use milena_config::BrokerConfig;
+use milena_config::broker::SecurityProtocol;
+use milena_config::effect::UNSUPPORTED_KEYS;
+
+use crate::error::NodeError;
+
+/// Rejects a configuration that needs unsupported features. This is the first step of startup.
+///
+/// # Errors
+/// [`NodeError::Roles`], [`NodeError::Voters`], [`NodeError::Protocol`], [`NodeError::Unsupported`].
+pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
+    if !config.is_broker() || !config.is_controller() {
+        return Err(NodeError::Roles);
+    }
+    let voters = config.quorum_voters().iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>();
+    if voters.len() > 1 {
+        return Err(NodeError::Voters { voters: voters.join(", ") });
+    }
+    if let Some(listener) = config.broker_listeners().find(|listener| listener.protocol != SecurityProtocol::Plaintext)
+    {
+        return Err(NodeError::Protocol { listener: listener.name.clone() });
+    }
+    let is_enabled = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
+    match UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
+        Some(name) => Err(NodeError::Unsupported { name }),
+        None => Ok(()),
+    }
+}
