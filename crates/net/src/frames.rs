@@ -70,12 +70,14 @@ impl<'a> Frames<'a> {
     }
 
     /// The next frame, left in place. It may be empty or otherwise too short for a request.
+    #[inline]
     pub fn peek(&self) -> Option<&[u8]> {
         let len = self.next_len()?;
         Some(&self.rest[PREFIX_BYTES..PREFIX_BYTES + len])
     }
 
     /// Takes the next frame. Several taken frames can be held at once.
+    #[inline]
     pub fn take(&mut self) -> Option<&'a mut [u8]> {
         let len = self.next_len()?;
         let (frame, rest) = std::mem::take(&mut self.rest).split_at_mut(PREFIX_BYTES + len);

@@ -142,6 +142,7 @@ impl Outgoing {
     }
 
     /// Begins a frame.
+    #[inline]
     pub(crate) fn begin(&mut self) -> Mark {
         let mark = Mark { bytes: self.bytes.len(), ranges: self.ranges.len(), file_bytes: self.file_bytes };
         self.bytes.extend_from_slice(&[0; PREFIX_BYTES]);
@@ -152,6 +153,7 @@ impl Outgoing {
     ///
     /// # Errors
     /// [`TooLong`].
+    #[inline]
     pub(crate) fn seal(&mut self, mark: Mark) -> Result<(), TooLong> {
         let body = self.bytes.len().checked_sub(mark.bytes + PREFIX_BYTES);
         let body = body.expect("a reply's writer only appends");
@@ -194,6 +196,7 @@ impl Outgoing {
     }
 
     /// The next piece to send.
+    #[inline]
     pub(crate) fn next(&self) -> Option<Piece<'_>> {
         let placed = self.ranges.get(self.ranges_sent);
         let end = placed.map_or(self.bytes.len(), |placed| placed.at);
@@ -235,6 +238,7 @@ impl Outgoing {
     }
 
     /// Clears the buffer after everything has been sent.
+    #[inline]
     pub(crate) fn reset(&mut self) {
         debug_assert!(self.next().is_none());
         (self.sent, self.ranges_sent) = (0, 0);

@@ -32,6 +32,7 @@ struct FreeList {
 }
 
 impl FreeList {
+    #[inline]
     fn take(&mut self, min_len: usize) -> Option<Vec<u8>> {
         let index = self.free.iter().rposition(|buffer| buffer.len() >= min_len)?;
         let buffer = self.free.remove(index);
@@ -39,6 +40,7 @@ impl FreeList {
         Some(buffer)
     }
 
+    #[inline]
     fn put(&mut self, buffer: Vec<u8>, max_kept: usize) {
         if self.free.len() < max_kept {
             self.free.push(buffer);
@@ -73,6 +75,7 @@ impl BufferPool {
     }
 
     /// An empty output buffer. Prefers a small one if the output is likely to be `brief`.
+    #[inline]
     pub(crate) fn take_output(&mut self, brief: bool) -> Vec<u8> {
         let (short, long) = (&mut self.brief_output, &mut self.output);
         let (first, second) = if brief { (short, long) } else { (long, short) };

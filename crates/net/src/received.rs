@@ -27,6 +27,7 @@ impl ReceiveBuffer {
     }
 
     /// The state of the first frame.
+    #[inline]
     pub(crate) fn head(&self, max_frame_bytes: usize) -> FrameState {
         FrameState::of(&self.buffer[self.start..self.end], max_frame_bytes)
     }
@@ -53,6 +54,7 @@ impl ReceiveBuffer {
     }
 
     /// Free space to read into, at least one byte.
+    #[inline]
     pub(crate) fn free_space(&mut self, pool: &mut BufferPool, max_frame_bytes: usize) -> &mut [u8] {
         let len = self.len();
         let need = match self.head(max_frame_bytes) {
@@ -81,6 +83,7 @@ impl ReceiveBuffer {
     }
 
     /// Ends the wake-up, and returns the buffer to the pool if little or nothing is left in it.
+    #[inline]
     pub(crate) fn release_buffers(&mut self, pool: &mut BufferPool) {
         if self.buffer.len() < READ_BUFFER_BYTES && self.len() > 0 {
             return;

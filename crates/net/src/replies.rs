@@ -46,6 +46,7 @@ impl<'a> Replies<'a> {
     }
 
     /// Completes an immediate reply. One that is too long closes the connection.
+    #[inline]
     fn sealed(&mut self, sealed: Result<(), TooLong>) {
         if sealed.is_err() {
             self.queue.close(Cow::Borrowed(TooLong::REASON));

@@ -87,6 +87,7 @@ impl Stream {
     }
 
     /// Sends bytes. With `more`, the kernel may wait for further bytes before it sends a packet.
+    #[inline]
     pub(crate) fn try_send(&mut self, bytes: &[u8], more: bool) -> io::Result<usize> {
         match self {
             Self::Tcp(socket) => socket.try_io(Interest::WRITABLE, || platform::send(socket.as_fd(), bytes, more)),

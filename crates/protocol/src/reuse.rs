@@ -66,9 +66,9 @@ pub struct Reused<T> {
 macro_rules! reused {
     ($item:ty) => {{
         thread_local!(static KEPT: std::cell::Cell<Vec<$item>> = const { std::cell::Cell::new(Vec::new()) });
-        $crate::reuse::Reused::new(KEPT.take(), |list| {
+        $crate::reuse::Reused::new(KEPT.with(std::cell::Cell::take), |list| {
             if let Some(list) = $crate::reuse::emptied(list, $crate::reuse::MOST_REUSED_BYTES) {
-                KEPT.set(list);
+                KEPT.with(|kept| kept.set(list));
             }
         })
     }};

@@ -21,7 +21,7 @@ impl<'a> AnyBatch<'a> {
     ///
     /// # Errors
     /// As the first item of [`batches`](crate::batches), but never [`BatchError::LegacyMagic`].
-    #[inline]
+    #[inline(always)]
     pub fn first(bytes: &'a [u8]) -> Result<AnyBatch<'a>, BatchError> {
         match split::first_batch(bytes) {
             Err(BatchError::LegacyMagic(_)) => LegacyMessage::first(bytes).map(AnyBatch::Legacy),

@@ -86,6 +86,7 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// The errors of [`batches`](crate::batches) for anything but a whole batch of magic 2, and
     /// [`BatchError::TrailingBytes`] when bytes follow the batch.
+    #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<Batch<'a>, BatchError> {
         let batch = split::first_batch(bytes)?;
         if batch.size() != bytes.len() {
@@ -95,6 +96,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Wraps `bytes` that already satisfy this type's invariants.
+    #[inline(always)]
     pub(crate) fn from_checked(bytes: &'a [u8]) -> Batch<'a> {
         assert!(bytes.len() >= BATCH_OVERHEAD, "a batch of {} bytes has no header", bytes.len());
         Batch(bytes)
@@ -236,6 +238,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Has a producer id.
+    #[inline]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id() > NO_PRODUCER_ID
     }
@@ -261,6 +264,7 @@ impl<'a> Batch<'a> {
     ///
     /// # Errors
     /// [`BatchError::Crc`] with both values.
+    #[inline]
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let (stored, computed) = (self.crc(), self.computed_crc());
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }

@@ -18,6 +18,7 @@ impl<'a> BatchMut<'a> {
     ///
     /// # Errors
     /// As [`Batch::parse`].
+    #[inline]
     pub fn parse(bytes: &'a mut [u8]) -> Result<BatchMut<'a>, BatchError> {
         Batch::parse(bytes)?;
         Ok(BatchMut(bytes))
@@ -39,16 +40,19 @@ impl<'a> BatchMut<'a> {
     }
 
     /// The read-only view.
+    #[inline]
     pub fn as_batch(&self) -> Batch<'_> {
         Batch::from_checked(self.0)
     }
 
     /// Offset of the record with offset delta 0. The checksum does not cover it.
+    #[inline]
     pub fn set_base_offset(&mut self, offset: i64) {
         self.put(0, offset.to_be_bytes());
     }
 
     /// Epoch of the leader that appends the batch. The checksum does not cover it.
+    #[inline]
     pub fn set_partition_leader_epoch(&mut self, epoch: i32) {
         self.put(LEADER_EPOCH_AT, epoch.to_be_bytes());
     }

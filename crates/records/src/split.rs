@@ -37,6 +37,7 @@ impl Batches<'_> {
 impl<'a> Iterator for Batches<'a> {
     type Item = Result<Batch<'a>, BatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let rest = &self.bytes[self.position..];
         if self.failed || rest.is_empty() {
@@ -60,6 +61,7 @@ impl std::iter::FusedIterator for Batches<'_> {}
 ///
 /// # Errors
 /// [`BatchError::Truncated`], [`BatchError::LengthTooSmall`], [`BatchError::UnknownMagic`].
+#[inline(always)]
 pub fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let Some(field) = bytes.get(LENGTH_AT..LOG_OVERHEAD) else {
         return Err(BatchError::Truncated { needed: LOG_OVERHEAD, available: bytes.len() });
@@ -79,6 +81,7 @@ pub fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
 }
 
 /// Parses the batch at the start of `bytes`.
+#[inline(always)]
 pub(crate) fn first_batch(bytes: &[u8]) -> Result<Batch<'_>, BatchError> {
     let size = batch_size(bytes)?;
     let Some(whole) = bytes.get(..size) else {

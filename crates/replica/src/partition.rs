@@ -366,6 +366,7 @@ impl Partition {
     }
 
     /// The current settings.
+    #[inline]
     pub fn settings(&self) -> Guard<Arc<PartitionSettings>> {
         self.settings.load()
     }
@@ -380,6 +381,7 @@ impl Partition {
     }
 
     /// Whether the partition has been removed.
+    #[inline]
     pub fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Acquire)
     }
@@ -406,12 +408,14 @@ impl Partition {
     }
 
     /// The high watermark: the offset after the last committed record, which is the last that consumers may see.
+    #[inline]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark.load(Ordering::Acquire)
     }
 
     /// Advances the high watermark towards `end`, as far as the ISR allows, and updates the last stable offset. The log
     /// must be locked.
+    #[inline]
     fn advance_high_watermark(&self, log: &mut Log, end: Offset) {
         let end = end.min(self.high_watermark_limit.load(Ordering::Relaxed));
         let (before, log_end) = (self.high_watermark(), log.log_end_offset());
@@ -421,11 +425,13 @@ impl Partition {
     }
 
     /// Offset of the first record that belongs to an open transaction, else the high watermark.
+    #[inline]
     pub fn last_stable_offset(&self) -> Offset {
         self.last_stable_offset.load(Ordering::Acquire)
     }
 
     /// First offset that can be read.
+    #[inline]
     pub fn log_start_offset(&self) -> Offset {
         self.log_start.load(Ordering::Acquire)
     }

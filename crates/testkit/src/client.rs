@@ -30,7 +30,7 @@ pub struct RawClient {
     stream: TcpStream,
     correlation: i32,
     /// The request timeout.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl RawClient {
@@ -41,7 +41,7 @@ impl RawClient {
     pub fn connect(addr: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&addr, Duration::from_secs(5)).with_context(|| format!("{addr}"))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, correlation: 0, patience: Duration::from_secs(20) })
+        Ok(Self { stream, correlation: 0, timeout: Duration::from_secs(20) })
     }
 
     /// Sends bytes as they are.
@@ -49,7 +49,7 @@ impl RawClient {
     /// # Errors
     /// When the connection is gone.
     pub fn send_bytes(&mut self, bytes: &[u8]) -> Result<()> {
-        self.stream.set_write_timeout(Some(self.patience))?;
+        self.stream.set_write_timeout(Some(self.timeout))?;
         self.stream.write_all(bytes)?;
         Ok(())
     }
@@ -91,10 +91,10 @@ impl RawClient {
     /// # Errors
     /// When the connection closes or the read times out.
     pub fn next_frame(&mut self) -> Result<Vec<u8>> {
-        match self.next_event(self.patience)? {
+        match self.next_event(self.timeout)? {
             Event::Frame(frame) => Ok(frame),
             Event::Closed => bail!("the server closed the connection"),
-            Event::Silent => bail!("no response within {:?}", self.patience),
+            Event::Silent => bail!("no response within {:?}", self.timeout),
         }
     }
 

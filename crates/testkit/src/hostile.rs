@@ -115,7 +115,7 @@ fn wait_for_leader(client: &mut RawClient, topic: &str, partition: i32) -> Resul
 /// Fetches many partitions whose limits add up to gigabytes. The response must respect the request's overall limit.
 fn wide_fetch(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    client.patience = Duration::from_secs(120);
+    client.timeout = Duration::from_secs(120);
     create(&mut client, "wide", 2000)?;
     wait_for_leader(&mut client, "wide", 1999)?;
     for partition in 0..20 {
@@ -148,7 +148,7 @@ fn wide_fetch(server: &Server) -> Result<()> {
 fn wide_metadata(server: &Server) -> Result<()> {
     let server = &Options::new(server.kind().clone()).set("num.network.threads", "1").start()?;
     let mut client = server.client()?;
-    client.patience = Duration::from_secs(120);
+    client.timeout = Duration::from_secs(120);
     for number in 0..4 {
         let name = format!("many-{number}");
         create(&mut client, &name, 1000)?;
@@ -156,7 +156,7 @@ fn wide_metadata(server: &Server) -> Result<()> {
     }
     let request = wire::framed(&wire::request("Metadata", 9, 1, None, &json!({"topics": null}))?);
     let mut flooder = server.client()?;
-    flooder.patience = client.patience;
+    flooder.timeout = client.timeout;
     within_bounds(server, || {
         flooder.send_bytes(&request.repeat(2000))?;
         for _ in 0..10 {

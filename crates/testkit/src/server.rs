@@ -148,7 +148,7 @@ pub struct Server {
 impl Server {
     /// A handle to an externally managed server. The caller starts and stops it and owns its directory.
     #[must_use]
-    pub fn of_another(addr: SocketAddr, dir: &Path) -> Self {
+    pub fn external(addr: SocketAddr, dir: &Path) -> Self {
         let options = Options::new(Kind::Milena(PathBuf::new()));
         Self { addr, dir: dir.to_owned(), temp: None, options, child: None }
     }
@@ -341,7 +341,7 @@ impl Server {
 
     fn is_ready(&self) -> bool {
         let Ok(mut client) = self.client() else { return false };
-        client.patience = Duration::from_secs(5);
+        client.timeout = Duration::from_secs(5);
         client.call("ApiVersions", 0, &json!({})).is_ok()
     }
 

@@ -13,10 +13,8 @@ use crate::{bench, tools};
 
 /// Number of measured turns.
 const TURNS: u64 = 200;
-/// How far the release build may exceed the limits. It has no LTO, so calls between crates are not inlined.
-const NO_LTO_ALLOWANCE_PERCENT: u64 = 10;
 
-/// The instruction limit per turn in the `dist` build. It is above the measured count, to allow for other compiler versions.
+/// The instruction limit per turn. It is above the measured count, to allow for other compiler versions.
 fn limit(turn: &str) -> u64 {
     match turn {
         "ApiVersions" => 4_500,
@@ -42,15 +40,15 @@ struct Counted {
 
 /// Counts the instructions of every turn in the release build.
 pub(super) fn release(_: &Settings) -> Result<Outcome> {
-    check("release", NO_LTO_ALLOWANCE_PERCENT)
+    check("release")
 }
 
 /// The same in the `dist` build, which the benchmarks measure.
 pub(super) fn dist(_: &Settings) -> Result<Outcome> {
-    check("dist", 0)
+    check("dist")
 }
 
-fn check(profile: &str, allowance_percent: u64) -> Result<Outcome> {
+fn check(profile: &str) -> Result<Outcome> {
     or_skip(tools::need("valgrind", "valgrind"))?;
     let options = Options::new(Kind::Milena(bench::build(profile, "milena")?));
     let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
@@ -59,7 +57,7 @@ fn check(profile: &str, allowance_percent: u64) -> Result<Outcome> {
     let mut outcome = Outcome::default();
     let mut dumps = (1..).map(|number| dir.path().join(format!("out.{number}")));
     for turn in turns::all()? {
-        let (name, limit) = (turn.name, limit(turn.name) * (100 + allowance_percent) / 100);
+        let (name, limit) = (turn.name, limit(turn.name));
         // Background threads can only add instructions, so the lower of two counts is the more exact one.
         let mut measure = || count(&server, &turn, &dumps.next().expect("the range is endless"));
         let Counted { instructions, stores } = measure()?.min(measure()?);

@@ -194,6 +194,7 @@ impl Log {
     }
 
     /// Validates a batch's size and that its offsets are not below `min`. Returns the next offset.
+    #[inline]
     pub(super) fn check_appendable(&self, batch: &AnyBatch<'_>, min: Offset) -> Result<Offset> {
         let (base_offset, last_offset) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
         if base_offset < min || last_offset < base_offset || last_offset == Offset::MAX {
@@ -430,6 +431,7 @@ fn written<'b>(batches: &'b [&mut [u8]], rejected: &[(usize, ProducerAppendError
 }
 
 /// Parses a batch that was already validated at the start of the append.
+#[inline(always)]
 fn checked<'a>(bytes: &'a [u8]) -> AnyBatch<'a> {
     AnyBatch::first(bytes).expect("the append began by parsing every batch")
 }

@@ -367,7 +367,7 @@ fn a_cleaning_aborted_at_any_moment_leaves_a_log_that_can_be_cleaned() {
             let fresh = crate::common::disk(seed);
             let other = Mutex::new(random_log(&fresh, &mut SimRng::new(seed)));
             clean(&fresh, &other, 0, 0).unwrap();
-            assert_eq!(seen(&log.lock()), seen(&other.lock()), "seed {seed}, patience {calls_left}");
+            assert_eq!(seen(&log.lock()), seen(&other.lock()), "seed {seed}, steps {calls_left}");
             if !cancelled {
                 break;
             }

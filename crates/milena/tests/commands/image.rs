@@ -335,7 +335,7 @@ fn bad_input_is_one_line_with_its_sender_and_the_reason() {
     let mut server = broker();
     let mut client = server.client().unwrap();
     client.send_bytes(&(-7_i32).to_be_bytes().repeat(100)).unwrap();
-    assert_eq!(client.next_event(client.patience).unwrap(), Event::Closed);
+    assert_eq!(client.next_event(client.timeout).unwrap(), Event::Closed);
     drop(client);
     server.stop().unwrap();
     assert_logged_once(&server, &["peer="]);

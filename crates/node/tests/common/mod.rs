@@ -119,7 +119,7 @@ impl Node {
 
     /// The node as a server for the recorded cases.
     pub fn server(&self) -> Server {
-        Server::of_another(self.address(), self.dir.path())
+        Server::external(self.address(), self.dir.path())
     }
 
     /// `log.dirs`.
@@ -131,7 +131,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(broker) = self.broker.take() {
-            let _ = broker.stop();
+            let _ = broker.stop_blocking();
         }
     }
 }

@@ -32,11 +32,11 @@ struct Row {
 fn send_request(node: &Node, row: &Row) {
     let Row { api, version, body } = row;
     let mut client = node.client();
-    client.patience = Duration::from_secs(120);
+    client.timeout = Duration::from_secs(120);
     forget_most_memory();
     let before = memory("VmRSS");
     client.send(api, *version, body).unwrap();
-    let event = client.next_event(client.patience).unwrap();
+    let event = client.next_event(client.timeout).unwrap();
     let limit = memory("VmHWM");
     assert!(limit < before + MAX_BYTES, "{api} v{version}: {before} bytes before, {limit} at the most");
     assert_ne!(event, Event::Silent, "{api} v{version}");
@@ -147,7 +147,7 @@ fn unknown_partitions_are_kept_neither_by_a_session_nor_by_a_waiting_fetch() {
     let _alone = alone();
     let node = Node::start();
     let mut client = node.client();
-    client.patience = Duration::from_secs(120);
+    client.timeout = Duration::from_secs(120);
     create_topic(&mut client, "t", 1, &[]);
     let mut fetch = |partitions: usize, id: &Value, epoch: i32, wait: i32| {
         let partitions: Value = (0..partitions).map(|partition| json!({"partition": partition})).collect();

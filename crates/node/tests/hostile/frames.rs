@@ -180,7 +180,7 @@ fn large_frames_take_no_memory_until_their_bytes_arrive() {
     for length in [104_857_601_i32, i32::MAX, -1, i32::MIN] {
         let mut rejected = node.client();
         rejected.send_bytes(&length.to_be_bytes()).unwrap();
-        assert_eq!(rejected.next_event(rejected.patience).unwrap(), Event::Closed, "{length}");
+        assert_eq!(rejected.next_event(rejected.timeout).unwrap(), Event::Closed, "{length}");
     }
     let after = memory("VmHWM");
     assert!(after < before + FLAT, "{before} bytes before, {after} after");

@@ -53,7 +53,7 @@ fn config(client: &mut RawClient, topic: &str, key: &str) -> (String, i64) {
 
 #[test]
 fn a_stop_after_a_panic_writes_no_clean_shutdown_marker() {
-    let dir = crate::common::TempDir::with_prefix("milena-panic-").unwrap();
+    let dir = TempDir::with_prefix("milena-panic-").unwrap();
     let (data, env) = (dir.path().join("data"), milena_runtime::Env::real());
     let config = crate::common::config(&data, "127.0.0.1:0", &[]);
     let node = milena_runtime::block_on(|| milena_node::Node::start(config, env.clone(), true)).unwrap();

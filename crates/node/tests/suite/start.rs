@@ -136,7 +136,7 @@ fn a_directory_that_another_process_serves_is_rejected_and_still_served() {
 }
 
 #[test]
-fn a_directory_of_another_node_is_rejected() {
+fn a_directory_external_node_is_rejected() {
     let (root, data) = used();
     let message = rejected(root.path(), &data, ANYWHERE, &["node.id=7"], true);
     assert!(message.contains('7') && message.contains(data.to_str().unwrap()), "{message}");

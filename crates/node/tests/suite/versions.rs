@@ -50,7 +50,7 @@ fn every_advertised_version_gets_a_response() {
                 let header = wire::header(&api, version.max(3), 1, Some("test")).unwrap();
                 let frame = [&key.to_be_bytes(), &version.to_be_bytes()[..], &header[4..]].concat();
                 rejected.send_frame(&frame).unwrap();
-                assert_eq!(rejected.next_event(rejected.patience).unwrap(), Event::Closed, "{api} v{version}");
+                assert_eq!(rejected.next_event(rejected.timeout).unwrap(), Event::Closed, "{api} v{version}");
             } else {
                 client.call(&api, version, &minimal(&api)).unwrap();
             }

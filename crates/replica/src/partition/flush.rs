@@ -72,6 +72,7 @@ pub(super) struct AfterAppend {
 
 impl Partition {
     /// Advances the high watermark after an append, unless a flush must come first. The log must be locked.
+    #[inline]
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let mut held_to = self.flushes.held_to.load(Ordering::Relaxed);
@@ -89,6 +90,7 @@ impl Partition {
     }
 
     /// Requests the flushes that an append has made due.
+    #[inline]
     pub(super) fn request_flushes(self: &Arc<Self>, after: &AfterAppend) {
         if after.flush {
             self.flush_soon();

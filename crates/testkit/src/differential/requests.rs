@@ -318,7 +318,7 @@ impl<'a> Side<'a> {
     fn after(&mut self, bytes: &[u8], may_be_silent: bool) -> Result<Value> {
         let mut client = self.server.client()?;
         client.send_bytes(bytes)?;
-        Ok(match client.next_event(if may_be_silent { SILENCE / 3 } else { client.patience })? {
+        Ok(match client.next_event(if may_be_silent { SILENCE / 3 } else { client.timeout })? {
             Event::Frame(_) => "reply",
             Event::Closed => "closed",
             Event::Silent => "silent",

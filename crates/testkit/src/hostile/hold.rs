@@ -28,13 +28,13 @@ pub(super) fn trickle(server: &Server) -> Result<()> {
     let started: Result<Vec<RawClient>> = (0..TRICKLING)
         .map(|_| {
             let mut client = server.client()?;
-            client.patience = TRICKLE;
+            client.timeout = TRICKLE;
             Ok(client)
         })
         .collect();
     let served = AtomicBool::new(false);
     let mut there = server.client()?;
-    there.patience = WAIT_TIMEOUT;
+    there.timeout = WAIT_TIMEOUT;
     within_bounds(server, || {
         std::thread::scope(|scope| {
             let tricklers: Vec<_> =
@@ -68,7 +68,7 @@ fn behave_normally(server: &Server, there: &mut RawClient) -> Result<()> {
     for number in 0..NORMAL_REQUESTS {
         there.call("Metadata", 1, &json!({"topics": []})).with_context(|| format!("request {number}"))?;
         let mut new = server.client()?;
-        new.patience = WAIT_TIMEOUT;
+        new.timeout = WAIT_TIMEOUT;
         new.call("ApiVersions", 3, &json!({})).with_context(|| format!("new connection {number}"))?;
     }
     Ok(())
@@ -78,7 +78,7 @@ fn behave_normally(server: &Server, there: &mut RawClient) -> Result<()> {
 /// work and remove the files of a deleted topic.
 pub(super) fn busy_maintenance(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    client.patience = WAIT_TIMEOUT;
+    client.timeout = WAIT_TIMEOUT;
     create(&mut client, "shrinking", 1)?;
     wait_for_leader(&mut client, "shrinking", 0)?;
     let records =

@@ -182,7 +182,7 @@ fn on_topic(cx: &mut Context<'_>, what: &str, topic: &str, producer: i64) -> Res
             let body = produce_body(topic, 0, 0, &batch(cx, producer, (0, 5, 1)).build());
             let mut client = cx.connect()?;
             client.send("Produce", 9, &body)?;
-            match client.next_event(client.patience)? {
+            match client.next_event(client.timeout)? {
                 Event::Closed => "closed".into(),
                 Event::Silent => "silent".into(),
                 Event::Frame(_) => "reply".into(),
