@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_net::{Frames, Outgoing, Peer, Replies, Service};
+use milena_net::{BoundServer, Frames, NetError, Outgoing, Peer, Replies, Server, Service};
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
 use milena_runtime::{Fatal, FatalErrors, ThreadPool};
@@ -64,6 +64,16 @@ impl Dispatch {
     #[must_use]
     pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { authorizer: Some(authorizer), ..self }
+    }
+
+    /// Starts serving the connections of `bound`.
+    ///
+    /// # Errors
+    /// When the reactors can't be started.
+    // Not inlined, so that the connection loop is compiled in this crate, which is optimized for speed.
+    #[inline(never)]
+    pub fn listen(self, bound: BoundServer) -> Result<Server, NetError> {
+        bound.start(Arc::new(self))
     }
 
     /// Serves a request that has no connection of its own: one from this process, or from an Envelope. Only

@@ -278,7 +278,7 @@ impl Components {
         let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
         let dispatch =
             Dispatch::new(ListenerKind::Broker, handlers::routes(), &services, unstable, self.workers.clone(), fatal);
-        Ok((bound.start(Arc::new(dispatch))?, opened))
+        Ok((dispatch.listen(bound)?, opened))
     }
 
     /// Stops everything that reads or writes logs. Queued fsyncs finish first.
