@@ -96,7 +96,7 @@ impl Storage {
     }
 
     /// Returns when there is something to report to the controller: a directory has failed or is cordoned, a replica is
-    /// assigned to a directory, or a move has caught up. For one caller.
+    /// lost, or a move has caught up or ended. For one caller.
     pub async fn changed(&self) {
         self.health.changed.notified().await;
     }

@@ -153,11 +153,13 @@ impl Storage {
         Ok(partition)
     }
 
-    /// Queues a replica's directory for the controller, unless the metadata has it already.
+    /// Queues a replica's directory for the controller, unless the metadata has it already. This does not signal
+    /// [`changed`](Self::changed). The report follows the next published image or heartbeat,
+    /// so that all partitions of a new topic share one request and one fsync.
     pub(super) fn assign_if_moved(&self, replica: &AssignedReplica, directory: &Directory, found: bool) {
         if directory.id != replica.directory {
             let (topic_id, index) = (replica.topic.id, replica.index);
-            self.assign(DirectoryAssignment { topic_id, index, directory: directory.id, found });
+            self.assignments.lock().push(DirectoryAssignment { topic_id, index, directory: directory.id, found });
         }
     }
 

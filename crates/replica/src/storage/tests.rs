@@ -4,6 +4,8 @@ mod moves;
 mod steps;
 
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::task::{Context, Waker};
 
 use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_metadata::directory_unassigned;
@@ -108,6 +110,10 @@ impl Node {
         self.disk.fail(Fault { kind, on, path_contains: path_contains.to_owned(), times: u64::MAX });
     }
 
+    fn has_changed(&self) -> bool {
+        pin!(self.storage.changed()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
     fn offline(&self) -> Vec<usize> {
         (0..3).filter(|&at| self.storage.directories()[at].is_offline()).collect()
     }
@@ -126,6 +132,13 @@ fn partitions_are_put_where_the_fewest_are_and_an_offline_directory_gets_none() 
     node.storage.directories()[0].partitions.store(9, Ordering::Relaxed);
     let created: Vec<usize> = (0..2).map(|index| node.create("u", index).unwrap().directory().index()).collect();
     assert_eq!((created, node.offline()), (vec![2, 2], vec![1]));
+}
+
+#[test]
+fn the_directories_of_new_partitions_are_collected_without_a_report_for_each() {
+    let node = Node::new();
+    assert!(!node.has_changed());
+    assert_eq!(node.storage.take_assignments().len(), 3);
 }
 
 #[test]
@@ -324,9 +337,8 @@ fn a_failed_scan_leaves_the_clean_markers() {
 #[test]
 fn a_cordoned_directory_gets_no_partitions_unless_all_are() {
     let node = Node::new();
-    milena_runtime::block_on(|| node.storage.changed());
     node.storage.cordon(&["/a".into(), "/b".into()]);
-    milena_runtime::block_on(|| node.storage.changed());
+    assert!(node.has_changed());
     assert_eq!(node.storage.cordoned_ids(), [id(101), id(102)]);
     let created = |index| node.create("u", index).unwrap().directory().index();
     assert_eq!([created(0), created(1)], [2, 2]);
