@@ -29,14 +29,14 @@ impl Forwarder {
         }
         let response = self.channel.forward(call).await?;
         if !matches!(call.header.key, ApiKey::DESCRIBE_QUORUM | ApiKey::LIST_PARTITION_REASSIGNMENTS) {
-            self.settle().await;
+            self.await_metadata().await;
         }
         Ok(response)
     }
 
     /// Waits until the received metadata is applied, its consequences are reported to the controller, and the metadata
     /// from those reports is applied too.
-    pub(crate) async fn settle(&self) {
+    pub(crate) async fn await_metadata(&self) {
         self.publisher.sync().await;
         self.lifecycle.sync().await;
         self.publisher.sync().await;

@@ -215,9 +215,9 @@ pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: Broker
     for error in errors {
         tracing::warn!(%error, "a dynamic setting has no effect");
     }
-    let idle = milena_config::effect::dynamic_without_effect(&config);
-    if !idle.is_empty() {
-        tracing::warn!(?idle, "dynamic settings without effect");
+    let keys = milena_config::effect::dynamic_without_effect(&config);
+    if !keys.is_empty() {
+        tracing::warn!(?keys, "dynamic settings without effect");
     }
     config
 }

@@ -251,7 +251,7 @@ impl Components {
         self.lifecycle.unfence().await.map_err(|error| BrokerError::Controller { step: "be unfenced", error })?;
         let (channel, lifecycle) = (Arc::clone(&self.channel), self.lifecycle.clone());
         let forwarder = Arc::new(Forwarder { channel, publisher: handle.clone(), lifecycle });
-        forwarder.settle().await;
+        forwarder.await_metadata().await;
         self.env.fatal().check()?;
 
         storage.resume_moves(replicas);

@@ -377,7 +377,7 @@ impl Partition {
         self.retired.store(true, Ordering::Release);
         drop(log);
         self.waiters.wake();
-        self.committed();
+        self.notify_commit_listeners();
     }
 
     /// Whether the partition has been removed.
@@ -442,7 +442,7 @@ impl Partition {
     }
 
     /// Notifies the listeners that the commit status may have changed outside of an append.
-    fn committed(&self) {
+    fn notify_commit_listeners(&self) {
         let listeners = self.listeners.lock().clone();
         for one in listeners.iter().filter(|one| !one.committed()) {
             self.listeners.lock().retain(|other| !Arc::ptr_eq(one, other));

@@ -63,7 +63,7 @@ struct Resource {
     /// Resource type.
     #[arg(value_enum, value_name = "TYPE")]
     kind: Kind,
-    /// Resource name: a topic, a broker id (`default` for all brokers), a group or a metrics subscription.
+    /// Resource name: a topic, a broker id (also for `logger`; `default` for all brokers), a group or a metrics subscription.
     #[arg(value_name = "RESOURCE")]
     name: String,
 }

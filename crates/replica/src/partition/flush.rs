@@ -26,10 +26,10 @@ pub(super) struct Flushes {
     /// Whether a flush after a segment roll is queued.
     roll_queued: AtomicBool,
     /// The next flush includes the active segment.
-    whole: AtomicBool,
+    with_active_segment: AtomicBool,
     /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
     /// lock.
-    held_to: AtomicOffset,
+    must_flush_to: AtomicOffset,
     /// A flush has failed, so records that wait for one will never be committed.
     failed: AtomicBool,
     /// Whether the flusher watches the partition for `flush.ms`.
@@ -75,13 +75,13 @@ impl Partition {
     #[inline]
     pub(super) fn after_append(&self, log: &mut Log) -> AfterAppend {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
-        let mut held_to = self.flushes.held_to.load(Ordering::Relaxed);
-        let due = end.saturating_since(flushed_to.max(held_to)) >= log.config().flush_messages;
+        let mut must_flush_to = self.flushes.must_flush_to.load(Ordering::Relaxed);
+        let due = end.saturating_since(flushed_to.max(must_flush_to)) >= log.config().flush_messages;
         if due {
-            held_to = end;
-            self.flushes.held_to.store(end, Ordering::Relaxed);
+            must_flush_to = end;
+            self.flushes.must_flush_to.store(end, Ordering::Relaxed);
         }
-        let moved = held_to <= flushed_to;
+        let moved = must_flush_to <= flushed_to;
         if moved {
             self.advance_high_watermark(log, end);
         }
@@ -104,7 +104,7 @@ impl Partition {
 
     /// Requests a flush of the whole log.
     fn flush_soon(self: &Arc<Self>) {
-        self.flushes.whole.store(true, Ordering::Release);
+        self.flushes.with_active_segment.store(true, Ordering::Release);
         self.queue_flush();
     }
 
@@ -153,10 +153,10 @@ impl Partition {
     /// Runs on a flusher thread and performs the flushes requested so far.
     pub(crate) fn flush_now(self: &Arc<Self>) {
         self.flushes.state.store(RUNNING, Ordering::Release);
-        let whole = self.flushes.whole.swap(false, Ordering::AcqRel);
-        let flushed = self.flush(whole);
-        if whole && !matches!(flushed, Ok(true)) {
-            self.flushes.whole.store(true, Ordering::Release);
+        let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel);
+        let flushed = self.flush(with_active_segment);
+        if with_active_segment && !matches!(flushed, Ok(true)) {
+            self.flushes.with_active_segment.store(true, Ordering::Release);
         }
         match flushed {
             Ok(true) => {}
@@ -169,7 +169,7 @@ impl Partition {
             Err(error) => self.flush_failed(&error),
         }
         self.waiters.wake();
-        self.committed();
+        self.notify_commit_listeners();
         if self.flushes.end() {
             self.flusher.queue(Arc::clone(self));
         }
@@ -179,8 +179,8 @@ impl Partition {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn flush(&self, whole: bool) -> Result<bool, LogError> {
-        let begin = if whole { Log::begin_flush } else { Log::begin_flush_of_finished };
+    pub fn flush(&self, with_active_segment: bool) -> Result<bool, LogError> {
+        let begin = if with_active_segment { Log::begin_flush } else { Log::begin_flush_of_finished };
         let begun = begin(&mut self.log.lock())?;
         if let Some(flush) = &begun {
             flush.sync()?;
@@ -190,7 +190,7 @@ impl Partition {
             return Ok(self.is_retired());
         }
         self.update_high_watermark(&mut log);
-        if whole {
+        if with_active_segment {
             self.flushes.last_ms.store(self.flusher.now_ms(), Ordering::Relaxed);
         }
         Ok(true)
@@ -199,9 +199,9 @@ impl Partition {
     /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
     fn flush_failed(&self, error: &LogError) {
         let log = self.log.lock();
-        let waited_for = self.flushes.held_to.load(Ordering::Relaxed) > log.flushed_to();
+        let waited_for = self.flushes.must_flush_to.load(Ordering::Relaxed) > log.flushed_to();
         if !waited_for && !log.is_poisoned() {
-            tracing::error!(partition = %self, %error, "a flush can't begin; the next append retries it");
+            tracing::error!(partition = %self, %error, "failed to start a flush; the next append retries it");
             return;
         }
         log.poison();
@@ -219,7 +219,7 @@ impl Partition {
     /// Advances the high watermark over the records that wait for no fsync. The log must be locked.
     pub(super) fn update_high_watermark(&self, log: &mut Log) {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
-        let held = self.flushes.held_to.load(Ordering::Relaxed) > flushed_to;
+        let held = self.flushes.must_flush_to.load(Ordering::Relaxed) > flushed_to;
         self.advance_high_watermark(log, if held { self.high_watermark().max(flushed_to) } else { end });
     }
 }

@@ -41,7 +41,7 @@ impl Partition {
             self.update_high_watermark(&mut log);
         }
         self.waiters.wake();
-        self.committed();
+        self.notify_commit_listeners();
         Ok(())
     }
 

@@ -92,7 +92,7 @@ impl Storage {
             directory.note_error(error);
             let _ = self.disk.remove_dir_all(&path);
         })?;
-        tracing::info!(%partition, from = %partition.directory().path().display(), to = %directory.path().display(), "a move between log directories begins");
+        tracing::info!(%partition, from = %partition.directory().path().display(), to = %directory.path().display(), "started moving a partition between log directories");
         directory.partitions.fetch_add(1, Ordering::Relaxed);
         partition.set_future(FutureReplica::new(Arc::clone(directory), log));
         Ok(())

@@ -239,7 +239,7 @@ impl Storage {
             }
             let partition = self.create(replica)?;
             if partition.directory().id != *directory && !directory.is_reserved() {
-                tracing::error!(%partition, %directory, "the log directory of a partition is not there, it begins empty in another");
+                tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another");
             }
             return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };

@@ -57,11 +57,13 @@ impl Plan {
     }
 
     /// Whether the request's response is ready.
-    pub(super) fn settle(&mut self, request: usize) -> bool {
+    pub(super) fn poll_complete(&mut self, request: usize) -> bool {
         let Self { requests, topics, parts } = self;
         let topics = &topics[requests[request].topics.clone()];
-        topics.iter().fold(true, |settled, topic| {
-            parts[topic.parts.clone()].iter_mut().fold(settled, |settled, part| part.settle() && settled)
+        topics.iter().fold(true, |is_complete, topic| {
+            parts[topic.parts.clone()]
+                .iter_mut()
+                .fold(is_complete, |is_complete, part| part.poll_complete() && is_complete)
         })
     }
 
@@ -173,7 +175,7 @@ impl ProducePart {
 
     /// Whether the outcome is final. The part fails if it can no longer be committed or the worker never
     /// processed it.
-    pub(super) fn settle(&mut self) -> bool {
+    pub(super) fn poll_complete(&mut self) -> bool {
         if self.is_pending() {
             self.fail(ErrorCode::REQUEST_TIMED_OUT, None);
         }

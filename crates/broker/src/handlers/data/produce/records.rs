@@ -17,7 +17,7 @@ const MAX_REJECTED_RECORDS: usize = 10_000;
 /// Maximum ratio of decompressed to received bytes.
 const MAX_RATIO: usize = 32;
 /// Maximum bytes that a reactor decompresses for requests processed together, while its other connections wait.
-const SHORT_WORK: u64 = 16 << 20;
+const MAX_INLINE_DECOMPRESSED_BYTES: u64 = 16 << 20;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
@@ -66,7 +66,7 @@ impl Validator {
     pub(super) fn begin(&mut self, effort: Effort, bytes: usize, listed: usize) {
         self.effort = effort;
         self.budget = match effort {
-            Effort::Short => SHORT_WORK,
+            Effort::Short => MAX_INLINE_DECOMPRESSED_BYTES,
             Effort::Long => MAX_DECOMPRESSED_BYTES.max(bytes.saturating_mul(MAX_RATIO)) as u64,
         };
         self.produced_before = self.decompressor.produced();

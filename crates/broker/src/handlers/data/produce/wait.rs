@@ -105,7 +105,7 @@ fn defer_each(plan: Plan, pipelining: Pipelining, replies: &mut Replies<'_>) -> 
 
 async fn response(plan: Arc<Mutex<Plan>>, request: usize, _claim: Rc<Claim>) -> Reply {
     let waiting = Waiting::join(plan.lock().await.awaited(request));
-    while !plan.lock().await.settle(request) {
+    while !plan.lock().await.poll_complete(request) {
         waiting.changed().await;
     }
     let mut plan = plan.lock().await;
