@@ -312,7 +312,7 @@ fn startup_after_a_kill_logs_recovery_and_truncation() {
     assert_logged_once(&server, &["Recovering 1 logs", "no clean shutdown file"]);
     assert_logged_once(&server, &["Recovered a log (1/1 completed)", "partition=t-0", "end=3"]);
     let location = format!("position={} offset=3 bytes=30", batch.len());
-    assert_logged_once(&server, &["the log was cut", file.to_str().unwrap(), &location]);
+    assert_logged_once(&server, &["the log was truncated", file.to_str().unwrap(), &location]);
     assert_logged_once(&server, &["not stopped in order last time; 1 checked, 30 bytes cut"]);
 }
 
