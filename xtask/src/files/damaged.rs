@@ -110,7 +110,8 @@ impl Base {
     fn fill(options: &Options, known: &[Known]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("milena-damaged-").tempdir()?;
         let options = options.clone().dir(dir.path()).set("transaction.state.log.num.partitions", "1");
-        let mut server = options.set("metadata.log.max.record.bytes.between.snapshots", "300").start()?;
+        // The newest snapshot must have every topic, because some rows destroy the metadata log.
+        let mut server = options.set("metadata.log.max.record.bytes.between.snapshots", "1").start()?;
         let mut client = server.client()?;
         let now = super::now()?;
         let mut topics = BTreeMap::new();
