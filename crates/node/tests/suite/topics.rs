@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
+use milena_testkit::wire;
 use serde_json::{Value, json};
 
 use crate::common::Node;
@@ -20,7 +21,7 @@ fn fetch_in_session(client: &mut RawClient, version: i16, session: i64, epoch: i
     let mut body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "topics": topics});
     body["sessionId"] = session.into();
     body["sessionEpoch"] = epoch.into();
-    let body = milena_testkit::wire::fit("FetchRequest", version, &body).unwrap();
+    let body = wire::fit("FetchRequest", version, &body).unwrap();
     client.call("Fetch", version, &body).unwrap()
 }
 
@@ -89,10 +90,13 @@ fn a_fetch_that_waits_ends_when_its_topic_is_deleted() {
     let mut body = fetch_request("t", &id, 0, 0);
     body["maxWaitMs"] = 600_000.into();
     body["minBytes"] = 1.into();
-    let body = milena_testkit::wire::fit("FetchRequest", 13, &body).unwrap();
-    let correlation = waiting.send("Fetch", 13, &body).unwrap();
+    let body = wire::fit("FetchRequest", 13, &body).unwrap();
+    // Frames of one write are served together, so the fetch waits by the time that the first response arrives.
+    let frames = [wire::request("ApiVersions", 0, 1, None, &json!({})), wire::request("Fetch", 13, 2, None, &body)];
+    waiting.send_bytes(&frames.map(|frame| wire::framed(&frame.unwrap())).concat()).unwrap();
+    waiting.receive("ApiVersions", 0, 1).unwrap();
     delete_topic(&mut other, "t");
-    let response = waiting.receive("Fetch", 13, correlation).unwrap();
+    let response = waiting.receive("Fetch", 13, 2).unwrap();
     assert_eq!(only_error(&response), Some(3));
 }
 
