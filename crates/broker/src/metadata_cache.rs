@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use milena_config::BrokerConfig;
-use milena_metadata::Image;
+use milena_metadata::{Endpoint, Image};
 use milena_replica::settings::LiveConfig;
 use milena_types::BrokerId;
 use tokio::sync::Notify;
@@ -49,6 +49,11 @@ impl MetadataCache {
     /// The cell that holds the settings.
     pub(crate) fn live_config(&self) -> &LiveConfig {
         &self.config
+    }
+
+    /// The address at which brokers reach the broker `id`; `None` if it is not registered with the inter-broker listener.
+    pub(crate) fn inter_broker_endpoint(&self, id: BrokerId) -> Option<Endpoint> {
+        self.image().cluster().broker(id)?.listener(self.config().inter_broker_listener_name()).cloned()
     }
 
     /// Makes a newer image visible.
