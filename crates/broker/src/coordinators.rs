@@ -145,6 +145,13 @@ impl Coordinators {
         self.all().into_iter().for_each(|coordinator| coordinator.topics_deleted(names));
     }
 
+    /// Call after each image has become visible, with the names of the topics that it deletes.
+    pub(crate) fn published(&self, deleted: &[String]) {
+        if !deleted.is_empty() {
+            self.topics_deleted(deleted);
+        }
+    }
+
     /// Starts the thread that fires timers.
     ///
     /// # Errors
