@@ -51,9 +51,7 @@ impl Publisher {
         self.metadata.publish(image, kraft_version);
         // The new image is visible, so no more offsets are committed for these topics.
         let deleted: Vec<_> = delta.topics.deleted.values().map(|topic| topic.name.to_string()).collect();
-        if !deleted.is_empty() {
-            self.coordinators.topics_deleted(&deleted);
-        }
+        self.coordinators.published(&deleted);
     }
 
     /// Applies the settings that other components keep a copy of.

@@ -4,6 +4,7 @@
 pub mod cleaner;
 pub mod directory;
 pub mod maintenance;
+mod millis;
 pub mod mover;
 pub mod partition;
 pub mod replicas;

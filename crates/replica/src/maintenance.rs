@@ -8,6 +8,7 @@ use milena_log::Checkpoint;
 use milena_runtime::{Shutdown, Task};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::millis::millis;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
@@ -183,11 +184,6 @@ impl Scheduler {
             .inspect_err(|error| tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written"))
             .is_ok()
     }
-}
-
-/// A duration from the configuration.
-fn millis(ms: i64) -> Duration {
-    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
 #[cfg(test)]

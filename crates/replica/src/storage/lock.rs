@@ -128,6 +128,19 @@ impl Storage {
         }
     }
 
+    /// Writes back the markers that [`take_clean_markers`](Self::take_clean_markers) removed, when startup ends before
+    /// any log was opened. `broker_epoch` is that of a registration made meanwhile.
+    pub fn restore_clean_markers(&self, broker_epoch: Option<BrokerEpoch>) {
+        for directory in self.online() {
+            let Some(marker) = directory.clean() else { continue };
+            // A new epoch would vouch for a shutdown that the controller was told is unclean.
+            let epoch = self.previous_broker_epoch().and(broker_epoch).or(marker.broker_epoch);
+            if let Err(error) = directory.files.write_clean_marker(epoch) {
+                tracing::warn!(path = %directory.path().display(), %error, "the clean-shutdown marker can't be restored");
+            }
+        }
+    }
+
     /// The broker epoch of the last clean shutdown; `None` if a directory has no marker or the markers disagree.
     pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
         let mut epochs = self.directories.iter().map(|it| it.clean().and_then(|marker| marker.broker_epoch));
