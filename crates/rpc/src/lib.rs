@@ -12,6 +12,8 @@ mod connection;
 mod error;
 /// The metric handles of a connection.
 mod metrics;
+/// A self-driven connection between nodes.
+mod peer;
 /// Staggered attempts, of which the first success wins.
 mod race;
 /// Client-side throttling.
@@ -25,6 +27,7 @@ pub use connection::response::{PendingFrame, PendingResponse, Response, decode_r
 pub use connection::{Connection, ConnectionConfig, RequestFrame};
 pub use error::RpcError;
 pub use metrics::ConnectionMetrics;
+pub use peer::Peer;
 pub use race::{CONNECT_DELAY, first_success};
 pub use throttle::Throttle;
 pub use transport::{Connecting, Connector, Resolving, TcpConnector, Transport, plain_transport};

@@ -26,6 +26,22 @@ pub struct ConnectionMetrics {
     pub throttle_time_ms: Histogram,
 }
 
+impl ConnectionMetrics {
+    /// Handles that record nothing.
+    pub fn noop() -> Self {
+        Self {
+            connection_creation_total: Counter::noop(),
+            connection_close_total: Counter::noop(),
+            request_total: Counter::noop(),
+            response_total: Counter::noop(),
+            outgoing_byte_total: Counter::noop(),
+            incoming_byte_total: Counter::noop(),
+            request_latency_ms: Histogram::noop(),
+            throttle_time_ms: Histogram::noop(),
+        }
+    }
+}
+
 /// Counts a connection's creation and, on drop, its close.
 #[derive(Debug)]
 pub(crate) struct MetricsGuard(ConnectionMetrics);

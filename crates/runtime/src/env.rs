@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
+use milena_rpc::{Connector, TcpConnector};
 use parking_lot::Mutex;
 
 use crate::fatal::FatalErrors;
@@ -16,6 +17,8 @@ use crate::thread_pool::ThreadPool;
 #[derive(Clone)]
 pub struct Env {
     clock: Arc<dyn Clock>,
+    /// `None` for TCP.
+    connector: Option<Arc<dyn Connector>>,
     disk: Arc<dyn Disk>,
     fatal: FatalErrors,
     network: Option<Arc<dyn Network>>,
@@ -32,7 +35,8 @@ impl Env {
 
     /// Real threads and random numbers, with the given clock and disk.
     pub fn threaded(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Self {
-        Self { clock, disk, fatal: FatalErrors::default(), network: None, rng: EnvRng(None), simulated: false }
+        let fatal = FatalErrors::default();
+        Self { clock, connector: None, disk, fatal, network: None, rng: EnvRng(None), simulated: false }
     }
 
     /// Runs every task and job as a local task of the calling thread's tokio runtime, with seeded random numbers.
@@ -50,6 +54,22 @@ impl Env {
     /// The simulated network, or `None` for the operating system's sockets.
     pub fn network(&self) -> Option<&dyn Network> {
         self.network.as_deref()
+    }
+
+    /// Replaces TCP for connections to other nodes.
+    #[must_use]
+    pub fn with_connector(self, connector: Arc<dyn Connector>) -> Self {
+        Self { connector: Some(connector), ..self }
+    }
+
+    /// Opens connections to other nodes. Use it on a reactor, or in a task of [`spawn_networked`](Self::spawn_networked).
+    pub fn connector(&self) -> Arc<dyn Connector> {
+        self.connector_with(TcpConnector::default())
+    }
+
+    /// Like [`connector`](Self::connector), with these socket options if the network is real.
+    pub fn connector_with(&self, tcp: TcpConnector) -> Arc<dyn Connector> {
+        self.connector.clone().unwrap_or_else(|| Arc::new(tcp))
     }
 
     /// The clock.
@@ -101,8 +121,35 @@ impl Env {
     where
         F: Future<Output: Send> + 'static,
     {
+        self.spawn_with(name, false, run)
+    }
+
+    /// Like [`spawn`](Self::spawn), for a loop that uses sockets. Its runtime takes a few file descriptors.
+    ///
+    /// # Errors
+    /// When no thread can be started, or no file descriptor is left.
+    pub fn spawn_networked<F>(
+        &self,
+        name: &str,
+        run: impl FnOnce(Shutdown) -> F + Send + 'static,
+    ) -> io::Result<Task<F::Output>>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        self.spawn_with(name, true, run)
+    }
+
+    fn spawn_with<F>(
+        &self,
+        name: &str,
+        networked: bool,
+        run: impl FnOnce(Shutdown) -> F + Send + 'static,
+    ) -> io::Result<Task<F::Output>>
+    where
+        F: Future<Output: Send> + 'static,
+    {
         let guard = self.fatal.guard(name.to_owned());
-        if self.simulated { Ok(Task::local(guard, run)) } else { Task::thread(name, guard, run) }
+        if self.simulated { Ok(Task::local(guard, run)) } else { Task::thread(name, networked, guard, run) }
     }
 
     /// A pool of up to `max_threads` threads with this name, for jobs that block.

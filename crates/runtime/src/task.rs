@@ -60,17 +60,30 @@ impl Shutdown {
 impl<T: Send + 'static> Task<T> {
     pub(crate) fn thread<F: Future<Output = T>>(
         name: &str,
+        networked: bool,
         guard: PanicGuard,
         run: impl FnOnce(Shutdown) -> F + Send + 'static,
     ) -> io::Result<Self> {
         let shutdown = ShutdownOnDrop::default();
         let signal = Arc::clone(&shutdown.0);
         let (done, output) = oneshot::channel();
+        let (started, start) = std::sync::mpsc::sync_channel(1);
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             // The guard is dropped first, so that a panic is reported before `stop` returns.
             let (done, _guard) = (done, guard);
-            let _ = done.send(runtime().block_on(async move { run(Shutdown(signal)).await }));
+            let runtime = match build_runtime(networked) {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(started.send(error)),
+            };
+            drop(started);
+            let output = runtime.block_on(async move { run(Shutdown(signal)).await });
+            // A name lookup can't be cancelled, and must not delay the shutdown.
+            runtime.shutdown_background();
+            let _ = done.send(output);
         })?;
+        if networked && let Ok(error) = start.recv() {
+            return Err(error);
+        }
         Ok(Self { shutdown, output, thread: Some(thread) })
     }
 
@@ -98,14 +111,18 @@ impl<T: Send + 'static> Task<T> {
     }
 }
 
-/// A runtime with timers only, which needs no file descriptor.
-fn runtime() -> LocalRuntime {
-    let built = Builder::new_current_thread().enable_time().build_local(LocalOptions::default());
-    built.expect("only the I/O driver can fail to start")
+/// A runtime with timers, and with sockets if `networked`. Only the latter needs file descriptors and can fail.
+fn build_runtime(networked: bool) -> io::Result<LocalRuntime> {
+    let mut builder = Builder::new_current_thread();
+    if networked {
+        builder.enable_io();
+    }
+    builder.enable_time().build_local(LocalOptions::default())
 }
 
 /// Runs a future to completion and blocks until then. It may be called from inside another tokio runtime.
 pub fn block_on<F: Future<Output: Send>>(start: impl FnOnce() -> F + Send) -> F::Output {
+    let runtime = || build_runtime(false).expect("only the I/O driver can fail to start");
     let run = || runtime().block_on(async { start().await });
     if tokio::runtime::Handle::try_current().is_err() {
         return run();

@@ -1,6 +1,5 @@
 //! The contract between a connection and the caller that spawns its driver. The client's tests cover the rest.
 
-use metrics::{Counter, Histogram};
 use milena_protocol::framing::{decode_request_header, encode_response};
 use milena_protocol::messages::api_versions_response::ApiVersion;
 use milena_protocol::messages::{ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
@@ -21,19 +20,6 @@ impl Connector for Pipe {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
         assert_eq!((host, port), ("node", 1));
         Box::pin(async { Ok(plain_transport(self.0.lock().take().expect("there is one attempt"))) })
-    }
-}
-
-fn no_metrics() -> ConnectionMetrics {
-    ConnectionMetrics {
-        connection_creation_total: Counter::noop(),
-        connection_close_total: Counter::noop(),
-        request_total: Counter::noop(),
-        response_total: Counter::noop(),
-        outgoing_byte_total: Counter::noop(),
-        incoming_byte_total: Counter::noop(),
-        request_latency_ms: Histogram::noop(),
-        throttle_time_ms: Histogram::noop(),
     }
 }
 
@@ -61,7 +47,11 @@ async fn open(code: ErrorCode) -> (Result<(Connection, impl Future<Output = RpcE
     };
     let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 0, max_version: 3 }];
     let versions = ApiVersionsResponse { error_code: code.0, api_keys, ..Default::default() };
-    let opened = tokio::join!(Connection::open(&pipe, "node", 1, config, &no_metrics), respond(&mut peer, &versions)).0;
+    let opened = tokio::join!(
+        Connection::open(&pipe, "node", 1, config, &ConnectionMetrics::noop),
+        respond(&mut peer, &versions)
+    )
+    .0;
     (opened, peer)
 }
 
@@ -95,4 +85,35 @@ async fn dropping_the_driver_closes_the_connection_and_fails_pending_requests() 
 async fn an_error_code_in_api_versions_fails_the_handshake() {
     let (opened, _peer) = open(ErrorCode::INVALID_REQUEST).await;
     assert!(matches!(opened, Err(RpcError::Code(ErrorCode::INVALID_REQUEST))));
+}
+
+/// Each connection gets one ListGroups response, with its number as the error code, and is then closed.
+#[derive(Debug, Default)]
+struct OneResponseEach(AtomicI32);
+
+impl Connector for OneResponseEach {
+    fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
+        let (ours, mut peer) = duplex(1 << 16);
+        let error_code = self.0.fetch_add(1, Ordering::Relaxed) as i16;
+        tokio::spawn(async move {
+            let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 0, max_version: 3 }];
+            respond(&mut peer, &ApiVersionsResponse { api_keys, ..Default::default() }).await;
+            respond(&mut peer, &ListGroupsResponse { error_code, ..Default::default() }).await;
+        });
+        Box::pin(async { Ok(plain_transport(ours)) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_negotiates_the_version_and_reconnects_after_the_node_closed_the_connection() {
+    let mut peer = crate::Peer::new(Arc::new(OneResponseEach::default()), "test".into(), TIMEOUT);
+    let request = ListGroupsRequest::default();
+    for (number, max_version, version) in [(0, 2, 2), (1, 5, 3)] {
+        let response = peer.call("node", 1, &request, max_version).await.unwrap();
+        assert_eq!((response.decode().unwrap().error_code, response.version()), (number, version));
+    }
+    let mut frame = Writer::new();
+    request.encode_request(&mut frame, 77, Some("test"), 0).unwrap();
+    let response = peer.call_frame("node", 1, frame.into_bytes()[4..].to_vec()).await.unwrap();
+    assert_eq!(response[..6], [0, 0, 0, 77, 0, 2]);
 }

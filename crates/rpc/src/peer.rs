@@ -1,0 +1,133 @@
+//! A connection to another node of the cluster, for a caller that sends one request at a time.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_protocol::Request;
+
+use crate::connection::response::Response;
+use crate::connection::{Connection, ConnectionConfig, RequestFrame};
+use crate::error::RpcError;
+use crate::metrics::ConnectionMetrics;
+use crate::transport::Connector;
+use crate::versions::NodeApiVersions;
+
+/// Kafka's default `socket.connection.setup.timeout.ms`.
+const MAX_SETUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Below the default `connections.max.idle.ms`, so that the other side does not close a connection as it is reused.
+const MAX_IDLE: Duration = Duration::from_secs(9 * 60);
+
+/// Connects on demand, and does its I/O while a call is awaited, so it needs no task. It does not retry. Cancelling a
+/// call closes the connection.
+pub struct Peer {
+    connector: Arc<dyn Connector>,
+    client_id: String,
+    request_timeout: Duration,
+    open: Option<OpenConnection>,
+}
+
+struct OpenConnection {
+    connection: Connection,
+    driver: Pin<Box<dyn Future<Output = RpcError> + Send>>,
+}
+
+impl Peer {
+    /// A peer that is not connected yet. A request that takes longer than `request_timeout` closes the connection.
+    pub fn new(connector: Arc<dyn Connector>, client_id: String, request_timeout: Duration) -> Self {
+        Self { connector, client_id, request_timeout, open: None }
+    }
+
+    /// Connects unless the connection to this address is open, and returns the node's API versions.
+    ///
+    /// # Errors
+    /// Those of [`Connection::open`].
+    pub async fn connect(&mut self, host: &str, port: u16) -> Result<Arc<NodeApiVersions>, RpcError> {
+        let open = self.take_or_open(host, port).await?;
+        Ok(Arc::clone(self.open.insert(open).connection.versions()))
+    }
+
+    /// Sends a request in the highest version up to `max_version` that the node supports.
+    ///
+    /// # Errors
+    /// When there is no such version, or no response.
+    pub async fn call<R: Request>(
+        &mut self,
+        host: &str,
+        port: u16,
+        request: &R,
+        max_version: i16,
+    ) -> Result<Response<R>, RpcError> {
+        let timeout = self.request_timeout;
+        self.exchange(host, port, async |connection| {
+            let version = connection.versions().highest(R::KEY, &(0..=max_version))?;
+            connection.send(request, version, timeout).await?.await
+        })
+        .await
+    }
+
+    /// Sends an encoded request with its header. Neither it nor the response has a size prefix.
+    ///
+    /// # Errors
+    /// When there is no response.
+    ///
+    /// # Panics
+    /// If the frame is shorter than a header, or longer than a size prefix allows.
+    pub async fn call_frame(&mut self, host: &str, port: u16, frame: Vec<u8>) -> Result<Bytes, RpcError> {
+        let correlation = i32::from_be_bytes(*frame[4..].first_chunk().expect("a request has a header"));
+        let size = i32::try_from(frame.len()).expect("a request is smaller than 2 GiB").to_be_bytes();
+        let frame = RequestFrame { bytes: size.to_vec(), gaps: vec![(size.len(), frame.into())] };
+        let timeout = self.request_timeout;
+        self.exchange(host, port, async |connection| {
+            connection.send_frame(frame, correlation, timeout, true).await?.await
+        })
+        .await
+    }
+
+    /// Closes the connection.
+    pub fn close(&mut self) {
+        self.open = None;
+    }
+
+    async fn exchange<T>(
+        &mut self,
+        host: &str,
+        port: u16,
+        exchange: impl AsyncFnOnce(&Connection) -> Result<T, RpcError>,
+    ) -> Result<T, RpcError> {
+        let mut open = self.take_or_open(host, port).await?;
+        let result = {
+            let mut response = std::pin::pin!(exchange(&open.connection));
+            tokio::select! {
+                biased;
+                result = &mut response => result,
+                // The response may have arrived just before the end of the stream.
+                error = &mut open.driver => return response.await.map_err(|_| error),
+            }
+        };
+        self.open = Some(open);
+        result
+    }
+
+    async fn take_or_open(&mut self, host: &str, port: u16) -> Result<OpenConnection, RpcError> {
+        if let Some(mut open) = self.open.take().filter(|open| open.connection.is_to(host, port)) {
+            // Nothing has polled the driver since the last call, and the node may have closed the connection.
+            if std::future::poll_fn(|cx| Poll::Ready(open.driver.as_mut().poll(cx))).await.is_pending() {
+                return Ok(open);
+            }
+        }
+        let config = ConnectionConfig {
+            client_id: &self.client_id,
+            setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
+            max_idle: MAX_IDLE,
+            // A Fetch response has at least one batch, whatever its size. Memory is allocated as the bytes arrive.
+            max_response: i32::MAX as usize,
+            max_throttle: Duration::ZERO,
+        };
+        let opening = Connection::open(&*self.connector, host, port, config, &ConnectionMetrics::noop);
+        let (connection, driver) = Box::pin(opening).await?;
+        Ok(OpenConnection { connection, driver: Box::pin(driver) })
+    }
+}
