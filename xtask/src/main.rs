@@ -2,6 +2,7 @@
 
 mod bench;
 mod cargo;
+mod cluster;
 mod compat;
 mod differential;
 mod dist;
@@ -32,6 +33,8 @@ struct Cli {
 enum Command {
     /// Compares CPU time, latency and memory of Milena, Apache Kafka and the baseline server (floor)
     Bench(bench::Args),
+    /// Runs a Kafka controller with Kafka and Milena brokers on loopback
+    Cluster(cluster::Args),
     /// Writes and reads with real clients: Java, Python, C, Go, JavaScript
     Compat(compat::Args),
     /// Runs the recorded cases against a server and compares its responses with Apache Kafka's
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     match Cli::parse().command {
         Command::Bench(args) => bench::run(&args),
+        Command::Cluster(args) => cluster::run(&args),
         Command::Compat(args) => compat::run(&args),
         Command::Differential(args) => differential::run(&args),
         Command::Dist => dist::run(),

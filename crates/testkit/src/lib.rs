@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod cache;
 pub mod client;
+pub mod cluster;
 pub mod differential;
 pub mod hostile;
 pub mod oracle;

@@ -11,6 +11,8 @@ use crate::server::{Kind, Options};
 
 /// The version that Milena is compared with.
 pub const VERSION: &str = "4.4.0";
+/// The oldest version whose cluster a Milena broker is tested in.
+pub const OLDEST_VERSION: &str = "3.9.1";
 
 /// The directory for the oracle's jars. It may not exist yet.
 #[must_use]
@@ -28,6 +30,15 @@ pub fn ensure_jars() -> Result<PathBuf> {
     // The class archive only speeds up JVM startup, so a failure is ignored.
     ARCHIVED.get_or_init(|| archive_classes(&libs).ok());
     Ok(libs)
+}
+
+/// Fetches the jars of [`OLDEST_VERSION`] and returns their directory.
+///
+/// # Errors
+/// As [`ensure_jars`].
+pub fn ensure_oldest_jars() -> Result<PathBuf> {
+    let libs = crate::cache::dir().join(format!("kafka-{OLDEST_VERSION}")).join("libs");
+    ensure(libs, "oracle-3.9", &format!("kafka_2.13-{OLDEST_VERSION}.jar"))
 }
 
 /// Fetches the Kafka Streams jars, which applications also need, and returns their directory.

@@ -1,20 +1,27 @@
 //! Runs Apache Kafka or Milena on free loopback ports in its own directory. The server can be stopped, killed and
 //! restarted on the same directory. Its output goes to a file that is kept when a test fails.
 
+mod options;
+mod process;
+
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::{client::RawClient, oracle, ports};
+pub use options::Options;
+use process::Process;
 
 /// The cluster id that every server under test is formatted with.
 pub const CLUSTER_ID: &str = "milenatestclusterAAAAg";
+/// The time that a server has to start or to exit. It is generous, because a cluster's nodes share a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Which server is under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,113 +43,15 @@ impl Kind {
     }
 }
 
-/// How a server is started.
-#[derive(Debug, Clone)]
-pub struct Options {
-    kind: Kind,
-    overrides: Vec<(String, String)>,
-    features: Vec<String>,
-    dir: Option<PathBuf>,
-    under: Vec<String>,
-    java_args: Vec<String>,
-    heap_mib: u32,
-    quick: bool,
-}
-
-impl Options {
-    /// A single node with the settings that tests share.
-    #[must_use]
-    pub fn new(kind: Kind) -> Self {
-        Self {
-            kind,
-            overrides: Vec::new(),
-            features: Vec::new(),
-            dir: None,
-            under: Vec::new(),
-            java_args: Vec::new(),
-            heap_mib: 512,
-            quick: true,
-        }
-    }
-
-    /// Which server is started.
-    #[must_use]
-    pub fn kind(&self) -> &Kind {
-        &self.kind
-    }
-
-    /// Adds a setting, or replaces one.
-    #[must_use]
-    pub fn set(mut self, key: &str, value: &str) -> Self {
-        self.overrides.push((key.to_owned(), value.to_owned()));
-        self
-    }
-
-    /// Formats the cluster with a non-default feature level, as in `transaction.version=1`.
-    #[must_use]
-    pub fn feature(mut self, level: &str) -> Self {
-        self.features.push(level.to_owned());
-        self
-    }
-
-    /// Uses this folder, which outlives the server, instead of a temporary one.
-    #[must_use]
-    pub fn dir(mut self, dir: &Path) -> Self {
-        self.dir = Some(dir.to_owned());
-        self
-    }
-
-    /// Pins the server to one CPU from its start.
-    #[must_use]
-    pub fn cpu(self, cpu: usize) -> Self {
-        self.under(&["taskset", "-c", &cpu.to_string()])
-    }
-
-    /// Runs the server under a wrapper program with these arguments.
-    #[must_use]
-    pub fn under(mut self, program: &[&str]) -> Self {
-        self.under = program.iter().map(|a| (*a).to_owned()).collect();
-        self
-    }
-
-    /// Runs the server as in production: default intervals, and for a JVM the full JIT compiler, this heap and these
-    /// flags.
-    #[must_use]
-    pub fn production(mut self, heap_mib: u32, args: &[&str]) -> Self {
-        self.quick = false;
-        self.heap_mib = heap_mib;
-        self.java_args = args.iter().map(|a| (*a).to_owned()).collect();
-        self
-    }
-
-    /// Starts the server and waits until it responds.
-    ///
-    /// # Errors
-    /// When it exits, or does not respond within a minute. The error includes the tail of its log.
-    pub fn start(self) -> Result<Server> {
-        let (dir, temp) = match &self.dir {
-            Some(dir) => (dir.clone(), None),
-            None => {
-                let temp = tempfile::Builder::new().prefix("milena-test-").tempdir()?;
-                (temp.path().to_owned(), Some(temp))
-            }
-        };
-        let mut server =
-            Server { addr: SocketAddr::from(([127, 0, 0, 1], ports::free())), dir, temp, options: self, child: None };
-        server.write_config()?;
-        server.start()?;
-        Ok(server)
-    }
-}
-
 /// A running or stopped server; dropping it kills the process.
 #[derive(Debug)]
 pub struct Server {
     addr: SocketAddr,
+    /// Declared before `temp`, so that the process ends before its directory is removed.
+    process: Option<Process>,
     dir: PathBuf,
     temp: Option<tempfile::TempDir>,
     options: Options,
-    child: Option<Child>,
 }
 
 impl Server {
@@ -150,7 +59,7 @@ impl Server {
     #[must_use]
     pub fn external(addr: SocketAddr, dir: &Path) -> Self {
         let options = Options::new(Kind::Milena(PathBuf::new()));
-        Self { addr, dir: dir.to_owned(), temp: None, options, child: None }
+        Self { addr, dir: dir.to_owned(), temp: None, options, process: None }
     }
 
     /// Where clients connect.
@@ -165,10 +74,23 @@ impl Server {
         &self.dir
     }
 
-    /// The log directory.
+    /// The first log directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
+    }
+
+    /// All log directories.
+    #[must_use]
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
+        let others = (2..=self.options.log_dirs).map(|number| self.dir.join(format!("data-{number}")));
+        std::iter::once(self.data_dir()).chain(others).collect()
+    }
+
+    /// Chooses the implementation for the next start. The directories and the configuration file stay the same.
+    pub fn set_kind(&mut self, kind: Kind) {
+        assert!(self.process.is_none(), "the server on {} is still running", self.addr);
+        self.options.kind = kind;
     }
 
     /// Which server this is.
@@ -180,7 +102,13 @@ impl Server {
     /// The process id while it runs.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        self.child.as_ref().map(Child::id)
+        self.process.as_ref().map(Process::id)
+    }
+
+    /// Whether the server was started and is not paused.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| !process.is_paused())
     }
 
     /// A new connection.
@@ -196,23 +124,94 @@ impl Server {
     /// # Errors
     /// As [`Options::start`].
     pub fn start(&mut self) -> Result<()> {
+        self.launch()?;
+        self.wait_until_ready()
+    }
+
+    /// Formats the directories if they are new, and starts the process without waiting for it.
+    ///
+    /// # Errors
+    /// When formatting fails or the program cannot be run.
+    pub fn launch(&mut self) -> Result<()> {
         if !self.data_dir().join("meta.properties").exists() {
+            let Options { cluster_id, features, .. } = &self.options;
             match &self.options.kind {
-                Kind::Kafka(libs) => oracle::format_storage(libs, &self.config(), CLUSTER_ID, &self.options.features)?,
-                Kind::Milena(binary) => format_storage(binary, &self.config(), &self.options.features)?,
+                Kind::Kafka(libs) => oracle::format_storage(libs, &self.config(), cluster_id, features)?,
+                Kind::Milena(binary) => format_storage(binary, &self.config(), cluster_id, features)?,
             }
         }
         let log = File::options().create(true).append(true).open(self.log_path())?;
         let mut command = self.command();
         command.current_dir(&self.dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        self.child = Some(command.spawn().with_context(|| format!("{command:?}"))?);
-        self.wait_until_ready(Duration::from_secs(60))
+        self.process = Some(Process::spawn(&mut command)?);
+        Ok(())
+    }
+
+    /// Waits until a launched server responds. A broker responds once the controller has unfenced it.
+    ///
+    /// # Errors
+    /// As [`Options::start`].
+    pub fn wait_until_ready(&mut self) -> Result<()> {
+        let until = Instant::now() + TIMEOUT;
+        while Instant::now() < until {
+            if let Some(status) = self.exit_status()? {
+                bail!("{} ended with {status}:\n{}", self.kind().name(), self.log_tail(30));
+            }
+            if self.is_ready() {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.process = None;
+        bail!("{} did not respond within {TIMEOUT:?}:\n{}", self.kind().name(), self.log_tail(30))
+    }
+
+    /// The exit status if the process has ended by itself. It is returned once, and the server then counts as stopped.
+    ///
+    /// # Errors
+    /// When the server was not started.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        let status = self.process.as_mut().context("the server is not running")?.try_wait()?;
+        self.process.take_if(|_| status.is_some());
+        Ok(status)
+    }
+
+    /// Waits for the process to exit.
+    ///
+    /// # Errors
+    /// When it is not running or does not exit within two minutes. It is killed then.
+    pub fn wait_for_exit(&mut self) -> Result<ExitStatus> {
+        let until = Instant::now() + TIMEOUT;
+        while Instant::now() < until {
+            if let Some(status) = self.exit_status()? {
+                return Ok(status);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        self.process = None;
+        bail!("{} did not end within {TIMEOUT:?}:\n{}", self.kind().name(), self.log_tail(20))
+    }
+
+    /// Sends SIGSTOP. The server's connections stay open and silent.
+    ///
+    /// # Errors
+    /// When it is not running.
+    pub fn pause(&mut self) -> Result<()> {
+        self.process.as_mut().context("the server is not running")?.pause()
+    }
+
+    /// Sends SIGCONT.
+    ///
+    /// # Errors
+    /// When it is not running.
+    pub fn resume(&mut self) -> Result<()> {
+        self.process.as_mut().context("the server is not running")?.resume()
     }
 
     /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it is not running or does not exit within 30 seconds.
+    /// When it is not running or does not exit within two minutes.
     pub fn stop(&mut self) -> Result<ExitStatus> {
         self.end(Signal::TERM)
     }
@@ -265,6 +264,7 @@ impl Server {
     fn write_config(&self) -> Result<()> {
         std::fs::create_dir_all(&self.dir)?;
         let (broker, controller) = (self.addr.port(), ports::free());
+        let log_dirs: Vec<_> = self.log_dirs().iter().map(|dir| dir.display().to_string()).collect();
         let mut settings = vec![
             ("num.partitions".to_owned(), "1".to_owned()),
             ("process.roles".to_owned(), "broker,controller".to_owned()),
@@ -273,7 +273,7 @@ impl Server {
             ("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}")),
             ("advertised.listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{broker}")),
             ("controller.listener.names".to_owned(), "CONTROLLER".to_owned()),
-            ("log.dirs".to_owned(), self.data_dir().display().to_string()),
+            ("log.dirs".to_owned(), log_dirs.join(",")),
             ("offsets.topic.replication.factor".to_owned(), "1".to_owned()),
             ("transaction.state.log.replication.factor".to_owned(), "1".to_owned()),
             ("transaction.state.log.min.isr".to_owned(), "1".to_owned()),
@@ -322,23 +322,6 @@ impl Server {
         command
     }
 
-    fn wait_until_ready(&mut self, limit: Duration) -> Result<()> {
-        let until = Instant::now() + limit;
-        while Instant::now() < until {
-            if let Some(status) = self.child.as_mut().and_then(|c| c.try_wait().transpose()).transpose()? {
-                self.child = None;
-                bail!("{} ended with {status}:\n{}", self.kind().name(), self.log_tail(30));
-            }
-            if self.is_ready() {
-                return Ok(());
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        let tail = self.log_tail(30);
-        let _ = self.kill();
-        bail!("{} did not respond within {limit:?}:\n{tail}", self.kind().name())
-    }
-
     fn is_ready(&self) -> bool {
         let Ok(mut client) = self.client() else { return false };
         client.timeout = Duration::from_secs(5);
@@ -346,35 +329,15 @@ impl Server {
     }
 
     fn end(&mut self, signal: Signal) -> Result<ExitStatus> {
-        let mut child = self.child.take().context("the server is not running")?;
-        let pid = Pid::from_child(&child);
-        kill_process(pid, signal)?;
-        let until = Instant::now() + Duration::from_secs(30);
-        while Instant::now() < until {
-            if let Some(status) = child.try_wait()? {
-                return Ok(status);
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        let _ = child.kill();
-        let _ = child.wait();
-        bail!("{} did not end within 30 s after {signal:?}:\n{}", self.kind().name(), self.log_tail(20))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.process.as_mut().context("the server is not running")?.signal(signal)?;
+        self.wait_for_exit().with_context(|| format!("after {signal:?}"))
     }
 }
 
 /// Formats the directories named in a `server.properties` file with Milena's own command.
-fn format_storage(binary: &Path, config: &Path, features: &[String]) -> Result<()> {
+fn format_storage(binary: &Path, config: &Path, cluster_id: &str, features: &[String]) -> Result<()> {
     let mut command = Command::new(binary);
-    command.args(["storage", "format", "-t", CLUSTER_ID, "-c"]).arg(config);
+    command.args(["storage", "format", "-t", cluster_id, "-c"]).arg(config);
     command.args(features.iter().flat_map(|level| ["--feature", level]));
     let output = command.output().with_context(|| format!("{command:?}"))?;
     if !output.status.success() {

@@ -1,0 +1,53 @@
+//! Operates a cluster by hand, with one command per line of standard input.
+
+use anyhow::{Result, bail};
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
+
+use super::Implementations;
+
+const USAGE: &str = "commands: stop ID, kill ID, pause ID, resume ID, start ID [kafka|milena]; end of input stops all";
+
+/// Runs commands until standard input ends.
+pub(super) fn run(cluster: &mut Cluster, kinds: &Implementations) -> Result<()> {
+    print_nodes(cluster);
+    println!("bootstrap.servers={}\n{USAGE}", cluster.bootstrap());
+    for line in std::io::stdin().lines() {
+        match execute(cluster, kinds, &line?) {
+            Ok(()) => print_nodes(cluster),
+            Err(error) => println!("error: {error:#}"),
+        }
+    }
+    Ok(())
+}
+
+fn execute(cluster: &mut Cluster, kinds: &Implementations, line: &str) -> Result<()> {
+    let words: Vec<_> = line.split_whitespace().collect();
+    let [command, id, rest @ ..] = &words[..] else { bail!(USAGE) };
+    let Some(id) = node_ids(cluster).find(|known| known.to_string() == *id) else { bail!("no node {id}") };
+    let node = cluster.node_mut(id);
+    match (*command, rest) {
+        ("stop", []) => node.stop().map(drop),
+        ("kill", []) => node.kill().map(drop),
+        ("pause", []) => node.pause(),
+        ("resume", []) => node.resume(),
+        ("start", _) if node.pid().is_some() => bail!("stop node {id} first"),
+        ("start", []) => node.start(),
+        ("start", [name]) => {
+            node.set_kind(kinds.named(name)?);
+            node.start()
+        }
+        _ => bail!(USAGE),
+    }
+}
+
+fn node_ids(cluster: &Cluster) -> impl Iterator<Item = i32> + use<> {
+    cluster.broker_ids().into_iter().chain([CONTROLLER_ID])
+}
+
+fn print_nodes(cluster: &Cluster) {
+    for id in node_ids(cluster) {
+        let node = cluster.node(id);
+        let state = node.pid().map_or("stopped".to_owned(), |pid| format!("pid {pid}"));
+        println!("{id:>3} {:<6} {} {} {state}", node.kind().name(), node.addr(), node.dir().display());
+    }
+}
