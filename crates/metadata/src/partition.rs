@@ -139,6 +139,9 @@ impl Partition {
         set(&mut self.last_known_elr, change.last_known_elr.as_deref());
         if let Some(directories) = change.directories.as_deref() {
             self.directories = or_migrating(directories, self.replicas.len());
+        } else {
+            // Before metadata version 3.7-IV2, a reassignment changes the replicas and has no directories.
+            self.directories.resize(self.replicas.len(), directory_migrating());
         }
         if change.leader != NO_LEADER_CHANGE {
             self.leader = BrokerId::from_wire(change.leader);

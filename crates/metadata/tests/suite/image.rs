@@ -419,6 +419,15 @@ fn records_that_contradict_the_image_are_rejected() {
 }
 
 #[test]
+fn a_reassignment_without_directories_leaves_one_for_each_replica() {
+    for replicas in [vec![1], vec![3, 1, 2]] {
+        let reassigned = PartitionChangeRecord { replicas: Some(replicas.clone().into()), ..change(1, 0) };
+        let (image, _) = apply(&full(), &[reassigned.into()]);
+        assert_eq!(image.topics().get("a").unwrap().partition(0).unwrap().directories.len(), replicas.len());
+    }
+}
+
+#[test]
 fn records_without_a_meaning_change_nothing() {
     let image = full();
     let (same, delta) = apply(&image, &[NoOpRecord {}.into(), ZkMigrationStateRecord { zk_migration_state: 2 }.into()]);
