@@ -32,8 +32,8 @@ pub(crate) struct Context<'a> {
 /// The records of a request, and the encoded response to send once they are committed.
 pub(crate) type Decision = (Records, Vec<u8>);
 
-/// Whether a request's records must be committed in one batch. A broker's request can change any number of partitions,
-/// and the broker repeats it if only a prefix of the records is committed.
+/// Whether a request's records must be committed in one batch. A request about a broker can change any number of
+/// partitions, and its sender repeats it if only a prefix of the records is committed.
 pub(crate) fn is_atomic(key: ApiKey) -> bool {
     !matches!(
         key,
@@ -41,6 +41,7 @@ pub(crate) fn is_atomic(key: ApiKey) -> bool {
             | ApiKey::BROKER_HEARTBEAT
             | ApiKey::ALTER_PARTITION
             | ApiKey::ASSIGN_REPLICAS_TO_DIRS
+            | ApiKey::UNREGISTER_BROKER
     )
 }
 

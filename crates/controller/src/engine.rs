@@ -19,6 +19,7 @@ use crate::apis::{self, Context};
 use crate::cluster::heartbeat;
 use crate::cluster::sessions::BrokerSessions;
 use crate::configs::with_overrides;
+use crate::partitions::periodic_elections::PeriodicElections;
 use crate::request::{Request, RequestError};
 use crate::view::{Records, View};
 
@@ -104,6 +105,7 @@ struct Pending {
     kraft_version: i16,
     config: BrokerConfig,
     end_offset: Offset,
+    elections: PeriodicElections,
 }
 
 struct DeferredResponse {
@@ -123,7 +125,8 @@ impl Engine {
 
     /// When to step with [`Event::Tick`], on the monotonic clock.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.active.as_ref()?.sessions.next_expiry()
+        let Active { pending, sessions, .. } = self.active.as_ref()?;
+        sessions.next_expiry().into_iter().chain(pending.elections.next_deadline()).min()
     }
 
     /// Handles an event at the monotonic time `now`.
@@ -139,7 +142,7 @@ impl Engine {
                 let local = (self.static_config.node_id(), self.incarnation_id);
                 let sessions =
                     BrokerSessions::new(local, Duration::from_millis(timeout_ms), &self.committed.image, now);
-                let pending = Pending::new(&self.committed, &self.static_config);
+                let pending = Pending::new(&self.committed, &self.static_config, now);
                 self.active = Some(Active { pending, sessions, deferred: VecDeque::new() });
             }
             Event::LeadershipLost => {
@@ -150,12 +153,12 @@ impl Engine {
             Event::WriteFailed => {
                 if let Some(active) = &mut self.active {
                     active.fail_deferred(ErrorCode::KAFKA_STORAGE_ERROR, effects);
-                    active.pending = Pending::new(&self.committed, &self.static_config);
+                    active.pending = Pending::new(&self.committed, &self.static_config, now);
                     active.sessions.restore(&self.committed.image, now);
                 }
             }
             Event::Request(id, request) => self.on_request(now, id, request, effects),
-            Event::Tick => self.fence_expired_broker(now, effects),
+            Event::Tick => self.on_tick(now, effects),
         }
     }
 
@@ -189,7 +192,7 @@ impl Engine {
             }
         };
         if !records.is_empty() {
-            match pending.append(records, apis::is_atomic(request.key), &self.static_config) {
+            match pending.append(records, apis::is_atomic(request.key), &self.static_config, now) {
                 Ok(append) => effects.push(Effect::Append(append)),
                 Err(error) => {
                     tracing::error!(api = request.key.name(), %error, "a request's records contradict the metadata");
@@ -204,17 +207,24 @@ impl Engine {
         }
     }
 
-    /// Fences one broker per step, so that each leader election sees the result of the previous one.
-    fn fence_expired_broker(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+    /// Makes one decision per step, so that each leader election sees the result of the previous one.
+    fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
-        while let Some(id) = sessions.take_expired(now) {
-            let Some(broker) = pending.image.cluster().broker(id).filter(|broker| !broker.fenced) else { continue };
-            if id != self.static_config.node_id() {
-                tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
+        let Pending { image, kraft_version, config, end_offset, elections } = pending;
+        let view = View { image, kraft_version: *kraft_version, config, next_offset: *end_offset };
+        let mut expired = std::iter::from_fn(|| sessions.take_expired(now));
+        let records = match expired.find_map(|id| image.cluster().broker(id).filter(|broker| !broker.fenced)) {
+            Some(broker) => {
+                if broker.id != self.static_config.node_id() {
+                    tracing::info!(broker = broker.id.0, "fencing a broker whose session has timed out");
+                }
+                heartbeat::fence(view, broker)
             }
-            let records = heartbeat::fence(pending.view(), broker);
-            let append = pending.append(records, false, &self.static_config);
-            return effects.push(Effect::Append(append.expect("the records were built from this image")));
+            None => elections.run_due(view, now),
+        };
+        if !records.is_empty() {
+            let append = pending.append(records, false, &self.static_config, now);
+            effects.push(Effect::Append(append.expect("the records were built from this image")));
         }
     }
 }
@@ -227,12 +237,13 @@ impl Active {
 }
 
 impl Pending {
-    fn new(committed: &Committed, static_config: &BrokerConfig) -> Self {
+    fn new(committed: &Committed, static_config: &BrokerConfig, now: Duration) -> Self {
         Self {
             image: committed.image.clone(),
             kraft_version: committed.kraft_version,
             config: with_overrides(static_config, &committed.image),
             end_offset: committed.high_watermark,
+            elections: PeriodicElections::new(static_config, &committed.image, now),
         }
     }
 
@@ -252,11 +263,13 @@ impl Pending {
         mut records: Records,
         atomic: bool,
         static_config: &BrokerConfig,
+        now: Duration,
     ) -> Result<Append, ReplayError> {
         let kraft_version = take_kraft_version(&mut records);
         let version = self.image.features().metadata_version();
         let (image, delta) = self.image.apply(&records)?;
         self.image = image;
+        self.elections.watch_changed(&self.image, &delta, now);
         if delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER) {
             self.config = with_overrides(static_config, &self.image);
         }

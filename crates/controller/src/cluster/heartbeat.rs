@@ -62,6 +62,10 @@ pub(crate) fn heartbeat(
         records.push(BrokerRegistrationChangeRecord { cordoned_log_dirs, ..change_of(broker) }.into());
     }
     let should_shut_down = next == BrokerState::ShutdownNow;
+    if should_shut_down {
+        // The broker is fenced for good, so its successor need not wait for the session to expire.
+        sessions.end(broker.id);
+    }
     Ok((records, BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() }))
 }
 

@@ -14,7 +14,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId};
 
 use super::sessions::BrokerSessions;
-use crate::partitions::change::{BrokerChange, elect_all};
+use crate::partitions::change::distrust_replicas;
 use crate::view::{Records, View};
 
 /// Copies the listeners of a request into the endpoint type of a record.
@@ -92,10 +92,8 @@ pub(crate) fn register_broker(
     let mut records = Records::new();
     if let Some(previous) = previous {
         assert!(previous.fenced, "broker {id} is unfenced but has no session");
-        if previous.epoch != BrokerEpoch(request.previous_broker_epoch) && view.image.features().elr_enabled() {
-            records = elect_all(view, BrokerChange::UncleanShutdown(id), |partition| {
-                partition.isr.contains(&id) || partition.eligible_leader_replicas.contains(&id)
-            });
+        if previous.epoch != BrokerEpoch(request.previous_broker_epoch) {
+            records = distrust_replicas(view, id);
         }
     }
     let amended = registered.filter(|_| previous.is_none());

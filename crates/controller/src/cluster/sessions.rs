@@ -91,6 +91,11 @@ impl BrokerSessions {
         session
     }
 
+    /// Ends the session of a fenced broker.
+    pub(crate) fn end(&mut self, id: BrokerId) {
+        self.sessions.remove(&id);
+    }
+
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
         self.sessions.values().filter_map(|session| session.expires_at).min()
     }

@@ -5,10 +5,10 @@ use milena_protocol::messages::{UnregisterBrokerRecord, UnregisterBrokerRequest,
 use milena_types::BrokerId;
 
 use crate::error::ApiError;
+use crate::partitions::change::distrust_replicas;
 use crate::view::{Records, View};
 
-/// Handles an UnregisterBroker request. A fenced broker never shares an ISR with another broker, so its partitions need
-/// no change.
+/// Handles an UnregisterBroker request. The broker leaves the ELR, because its id may return with an empty disk.
 pub(crate) fn unregister_broker(
     view: View<'_>,
     request: &UnregisterBrokerRequest,
@@ -30,7 +30,9 @@ fn unregister(view: View<'_>, broker_id: BrokerId) -> Result<Records, ApiError> 
         None => fail(ErrorCode::BROKER_ID_NOT_REGISTERED, "not currently registered"),
         Some(broker) if !broker.fenced => fail(ErrorCode::INVALID_REQUEST, "running"),
         Some(broker) => {
-            Ok(vec![UnregisterBrokerRecord { broker_id: broker_id.0, broker_epoch: broker.epoch.0 }.into()])
+            let mut records = distrust_replicas(view, broker_id);
+            records.push(UnregisterBrokerRecord { broker_id: broker_id.0, broker_epoch: broker.epoch.0 }.into());
+            Ok(records)
         }
     }
 }

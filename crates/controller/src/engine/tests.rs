@@ -3,9 +3,11 @@
 mod admin_apis;
 mod commits;
 mod directories;
+mod elections;
 mod isr;
 mod lifecycle;
 mod membership;
+mod reassignments;
 
 use std::collections::BTreeMap;
 
@@ -184,6 +186,12 @@ impl Cluster {
         request.topics[0] = CreatableTopic { assignments, ..request.topics[0].clone() };
         let response: CreateTopicsResponse<'_> = self.call(&request);
         assert_eq!(response.topics[0].error_code, 0);
+    }
+
+    fn set_topic_config(&mut self, key: &str, value: &str) {
+        let response: IncrementalAlterConfigsResponse<'_> =
+            self.call(&set_config(ConfigResourceType::TOPIC, "a", key, value));
+        assert_eq!(response.responses[0].error_code, 0);
     }
 
     /// The registration of a broker with the directory `uuid(10 * id)`. Broker 1 runs in the controller's process.

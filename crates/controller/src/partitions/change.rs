@@ -1,5 +1,5 @@
 //! The one builder of `PartitionChangeRecord`. It elects the leader and keeps the ISR, the eligible leader replicas
-//! (ELR, KIP-966) and the last known leader consistent.
+//! (ELR, KIP-966) and the last known leader consistent. Any change completes a reassignment that is ready.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,9 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::PartitionChangeRecord;
 use milena_types::BrokerId;
 
+use super::assignment::Assignment;
 use crate::configs::records::MIN_INSYNC_REPLICAS;
+use crate::topics::assignment::initial_directory;
 use crate::view::{Records, View};
 
 pub(crate) type PartitionChange = PartitionChangeRecord<'static>;
@@ -47,7 +49,18 @@ pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(
     records
 }
 
-/// Builds the change of one partition. The leader stays unless an election is requested.
+/// Removes a fenced broker that may have lost data from every ISR and ELR. Without ELR it is at most the last member of
+/// an ISR, and stays there.
+pub(crate) fn distrust_replicas(view: View<'_>, id: BrokerId) -> Records {
+    if !view.image.features().elr_enabled() {
+        return Records::new();
+    }
+    elect_all(view, BrokerChange::UncleanShutdown(id), |partition| {
+        partition.isr.contains(&id) || partition.eligible_leader_replicas.contains(&id)
+    })
+}
+
+/// Builds the change of one partition. The leader stays unless an election is requested or its replica is removed.
 pub(crate) struct PartitionChangeBuilder<'a> {
     view: View<'a>,
     topic: &'a Topic,
@@ -56,8 +69,7 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     election: Option<Election>,
     broker_change: Option<BrokerChange>,
     isr: Vec<BrokerId>,
-    /// The replicas that end a reassignment.
-    replicas: Option<Vec<BrokerId>>,
+    assignment: Assignment<'a>,
     directory: Option<(BrokerId, Uuid)>,
     recovery_state: LeaderRecoveryState,
 }
@@ -72,7 +84,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             election: None,
             broker_change: None,
             isr: partition.isr.clone(),
-            replicas: None,
+            assignment: Assignment::of(partition),
             directory: None,
             recovery_state: partition.leader_recovery_state,
         }
@@ -95,10 +107,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         Self { isr, recovery_state, ..self }
     }
 
-    /// Keeps only these replicas, in this order, and ends any ongoing reassignment.
-    pub(crate) fn replicas(mut self, replicas: Vec<BrokerId>) -> Self {
-        self.isr.retain(|id| replicas.contains(id));
-        Self { replicas: Some(replicas), ..self }
+    /// Starts, replaces or cancels a reassignment.
+    pub(crate) fn assignment(self, assignment: Assignment<'a>) -> Self {
+        Self { assignment, ..self }
     }
 
     /// Moves a broker's replica to a log directory.
@@ -111,6 +122,10 @@ impl<'a> PartitionChangeBuilder<'a> {
         let (partition, features) = (self.partition, self.view.image.features());
         let unchanged = PartitionChange { partition_id: self.index, topic_id: self.topic.id, ..Default::default() };
         let mut record = unchanged.clone();
+        self.assignment.complete_if_ready(&mut self.isr);
+        if partition.leader.is_some_and(|leader| !self.target_replicas().contains(&leader)) {
+            self.election = Some(self.election.filter(|kind| *kind == Election::Unclean).unwrap_or(Election::Online));
+        }
         let mut elr = self.target_elr();
         let leader = self.elect(&mut elr);
         // Without ELR, the last member of the ISR is never removed.
@@ -136,7 +151,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn target_replicas(&self) -> &[BrokerId] {
-        self.replicas.as_deref().unwrap_or(&self.partition.replicas)
+        &self.assignment.replicas
     }
 
     /// While the ISR is below `min.insync.replicas` the high watermark stands still, so the replicas that leave it keep
@@ -197,9 +212,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             return Some(last);
         }
         let leader = self.target_replicas().iter().copied().find(|id| self.may_lead(*id))?;
-        let enabled = self.topic_config("unclean.leader.election.enable");
-        let enabled = enabled.map_or(self.view.config.unclean_leader_election_enable(), |value| value == "true");
-        (enabled || self.election == Some(Election::Unclean)).then_some(leader)
+        (self.election == Some(Election::Unclean) || allows_unclean_election(self.view, self.topic)).then_some(leader)
     }
 
     fn may_lead(&self, id: BrokerId) -> bool {
@@ -226,34 +239,41 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn set_assignment(&self, record: &mut PartitionChange) {
-        let partition = self.partition;
-        let directory_of = |id: &BrokerId| match self.directory {
-            Some((broker, directory)) if broker == *id => Some(directory),
-            _ => partition.directory_of(*id),
-        };
-        let directories: Vec<Uuid> = self.target_replicas().iter().filter_map(directory_of).collect();
-        record.directories = (directories != partition.directories).then(|| directories.into());
-        if let Some(replicas) = &self.replicas {
-            let emptied = |list: &[BrokerId]| (!list.is_empty()).then(|| Vec::new().into());
-            record.replicas = (*replicas != partition.replicas).then(|| id_list(replicas));
-            record.removing_replicas = emptied(&partition.removing_replicas);
-            record.adding_replicas = emptied(&partition.adding_replicas);
+        let (partition, image) = (self.partition, self.view.image);
+        let changed = |new: &[BrokerId], old: &[BrokerId]| (new != old).then(|| id_list(new));
+        record.replicas = changed(&self.assignment.replicas, &partition.replicas);
+        record.adding_replicas = changed(&self.assignment.adding, &partition.adding_replicas);
+        record.removing_replicas = changed(&self.assignment.removing, &partition.removing_replicas);
+        if image.features().metadata_version().supports_directories() {
+            let directory_of = |id: &BrokerId| match self.directory {
+                Some((broker, directory)) if broker == *id => directory,
+                _ => partition.directory_of(*id).unwrap_or_else(|| initial_directory(image, *id)),
+            };
+            let directories: Vec<Uuid> = self.target_replicas().iter().map(directory_of).collect();
+            record.directories = (directories != partition.directories).then(|| directories.into());
         }
     }
 
     /// The topic's `min.insync.replicas`, at most its replication factor.
     fn min_isr(&self) -> usize {
-        let configured = self.topic_config(MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
+        let configured =
+            topic_config(self.view, self.topic, MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
         let configured = configured.unwrap_or(self.view.config.min_insync_replicas());
         usize::try_from(configured).unwrap_or(1).min(self.target_replicas().len())
     }
+}
 
-    /// The topic's dynamic config value, falling back to the cluster-wide default.
-    fn topic_config(&self, name: &str) -> Option<&str> {
-        let configs = self.view.image.configs();
-        let of_topic = configs.topic(&self.topic.name).and_then(|values| values.get(name)).map(String::as_str);
-        of_topic.or_else(|| configs.value(&ConfigResource::default_broker(), name))
-    }
+/// The topic's `unclean.leader.election.enable`.
+pub(crate) fn allows_unclean_election(view: View<'_>, topic: &Topic) -> bool {
+    let configured = topic_config(view, topic, "unclean.leader.election.enable");
+    configured.map_or(view.config.unclean_leader_election_enable(), |value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The topic's dynamic config value, falling back to the cluster-wide default.
+fn topic_config<'a>(view: View<'a>, topic: &Topic, name: &str) -> Option<&'a str> {
+    let configs = view.image.configs();
+    let of_topic = configs.topic(&topic.name).and_then(|values| values.get(name)).map(String::as_str);
+    of_topic.or_else(|| configs.value(&ConfigResource::default_broker(), name))
 }
 
 /// A list of brokers for a record or response.

@@ -1,7 +1,8 @@
-//! AlterPartitionReassignments and ListPartitionReassignments. No data is copied between brokers, so replicas can be
-//! reordered or removed, but not added.
+//! AlterPartitionReassignments and ListPartitionReassignments (KIP-455). AlterPartitionReassignments v1: a guard against
+//! changing the replication factor.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use milena_metadata::{Image, Partition, Topic};
 use milena_protocol::ErrorCode;
@@ -19,7 +20,8 @@ use milena_protocol::messages::{
 };
 use milena_types::BrokerId;
 
-use super::change::{PartitionChange, PartitionChangeBuilder};
+use super::assignment::{Assignment, without};
+use super::change::{Election, PartitionChange, PartitionChangeBuilder, allows_unclean_election};
 use crate::error::{ApiError, MessageBudget, truncated};
 use crate::limits::{MAX_RECORDS, check_records};
 use crate::topics::assignment::check_manual;
@@ -37,15 +39,17 @@ pub(crate) fn alter_partition_reassignments<'a>(
         return (Vec::new(), reject(request, &ApiError::code(ErrorCode::REQUEST_TIMED_OUT)));
     }
     let same_factor = !request.allow_replication_factor_change;
-    let mut records = Records::new();
+    // Every change is built from the same image, so only a partition's last one counts.
+    let mut changes = BTreeMap::new();
     let responses = respond(request, |topic, partition| {
         let change = alter(view, topic, partition, same_factor)?;
-        // Past the limit the whole request fails, so stop collecting. A partition may be listed many times.
-        if records.len() <= MAX_RECORDS {
-            records.extend(change.map(Into::into));
+        // Past the limit the whole request fails, so stop collecting.
+        if let Some(change) = change.filter(|_| changes.len() <= MAX_RECORDS) {
+            changes.insert((change.topic_id.kafka_order(), change.partition_id), change);
         }
         Ok(())
     });
+    let records: Records = changes.into_values().map(Into::into).collect();
     if let Err(error) = check_records(&records) {
         return (Vec::new(), reject(request, &error));
     }
@@ -108,41 +112,44 @@ fn alter(
     let index = requested.partition_index;
     let partition = topic.partition(index);
     let partition = partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-    let to = match requested.replicas.as_deref().map(BrokerId::list_from_wire) {
-        Some(target) => {
-            check_manual(image, target, None)?;
-            check_factor(partition, target, same_factor)?;
-            target.to_vec()
-        }
-        None => before(partition).ok_or(ApiError::code(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS))?,
+    let Some(target) = requested.replicas.as_deref().map(BrokerId::list_from_wire) else {
+        return cancel(view, topic, index, partition);
     };
-    let fail = |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
-    if let Some(new) = to.iter().find(|id| !partition.replicas.contains(id)) {
-        return fail(format!("Replication is not supported, and broker {new} has no replica of {name}-{index}."));
+    check_manual(image, target, None)?;
+    let current = Assignment::of(partition);
+    let factor = current.reverted().replicas.len();
+    if same_factor && factor != target.len() {
+        let message = format!("The replication factor is changed from {factor} to {}", target.len());
+        return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
-    if !partition.leader.is_some_and(|leader| to.contains(&leader)) {
-        return fail(format!("Replication is not supported, so the leader of {name}-{index} has to stay."));
-    }
-    Ok(PartitionChangeBuilder::new(view, topic, index, partition).replicas(to).build())
+    Ok(PartitionChangeBuilder::new(view, topic, index, partition).assignment(current.moving_to(target)).build())
 }
 
-fn check_factor(partition: &Partition, target: &[BrokerId], same_factor: bool) -> Result<(), ApiError> {
-    let current = before(partition).map_or(partition.replicas.len(), |before| before.len());
-    if !same_factor || current == target.len() {
-        return Ok(());
+/// Drops the added replicas. If they are all of the ISR, the first original replica takes their place, which is an
+/// unclean election.
+fn cancel(
+    view: View<'_>,
+    topic: &Topic,
+    index: i32,
+    partition: &Partition,
+) -> Result<Option<PartitionChange>, ApiError> {
+    let current = Assignment::of(partition);
+    if !current.is_reassigning() {
+        return Err(ApiError::code(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS));
     }
-    let message = format!("The replication factor is changed from {current} to {}", target.len());
-    Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message))
-}
-
-/// The replicas before the ongoing reassignment, or `None` if there is no reassignment.
-fn before(partition: &Partition) -> Option<Vec<BrokerId>> {
-    let before = partition.replicas.iter().copied().filter(|id| !partition.adding_replicas.contains(id));
-    is_reassigning(partition).then(|| before.collect())
-}
-
-fn is_reassigning(partition: &Partition) -> bool {
-    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
+    let (reverted, mut isr) = (current.reverted(), without(&partition.isr, &current.adding));
+    if isr.is_empty() {
+        let first = reverted.replicas.first().filter(|_| allows_unclean_election(view, topic)).ok_or_else(|| {
+            let message = format!(
+                "Unable to revert partition assignment for {}:{index} because it would require an unclean leader election.",
+                topic.name
+            );
+            ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
+        })?;
+        isr.push(*first);
+    }
+    let builder = PartitionChangeBuilder::new(view, topic, index, partition).election(Election::Online);
+    Ok(builder.isr(isr, partition.leader_recovery_state).assignment(reverted).build())
 }
 
 /// Handles a ListPartitionReassignments request. A null list means all topics.
@@ -165,7 +172,8 @@ pub(crate) fn list_partition_reassignments<'a>(
 /// The ongoing reassignments among these partitions of a topic, or `None` if there are none.
 fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> Option<OngoingTopicReassignment<'_>> {
     let one = |partition_index| {
-        let partition = topic.partition(partition_index).filter(|partition| is_reassigning(partition))?;
+        let partition =
+            topic.partition(partition_index).filter(|partition| Assignment::of(partition).is_reassigning())?;
         Some(OngoingPartitionReassignment {
             partition_index,
             replicas: Cow::Borrowed(BrokerId::list_to_wire(&partition.replicas)),
@@ -274,8 +282,13 @@ mod tests {
             ("t", 9, Some(&[1]), 3, "Unable to find partition t:9."),
             ("t", 0, None, 85, ""),
             ("t", 0, Some(&[]), INVALID, "The manual partition assignment includes an empty replica list."),
-            ("t", 0, Some(&[1, 3]), INVALID, "Replication is not supported, and broker 3 has no replica of t-0."),
-            ("t", 0, Some(&[2]), INVALID, "Replication is not supported, so the leader of t-0 has to stay."),
+            (
+                "t",
+                0,
+                Some(&[1, 4]),
+                INVALID,
+                "The manual partition assignment includes broker 4, but no such broker is registered.",
+            ),
         ] {
             assert_eq!(alter(&node, name, index, target, true), (vec![], code, message.to_owned()));
         }

@@ -89,7 +89,7 @@ pub(crate) fn partition_record(
 ) -> MetadataRecord<'static> {
     let supported = image.features().metadata_version().supports_directories();
     let directories: Vec<Uuid> =
-        replicas.assigned.iter().filter(|_| supported).map(|id| directory(image, *id)).collect();
+        replicas.assigned.iter().filter(|_| supported).map(|id| initial_directory(image, *id)).collect();
     let record = PartitionRecord {
         partition_id,
         topic_id,
@@ -105,7 +105,7 @@ pub(crate) fn partition_record(
 }
 
 /// The log directory of a new replica: the broker's only directory, or a placeholder that lets the broker choose.
-fn directory(image: &Image, broker: BrokerId) -> Uuid {
+pub(crate) fn initial_directory(image: &Image, broker: BrokerId) -> Uuid {
     match image.cluster().broker(broker).map(|b| &*b.directories) {
         Some([]) => directory_migrating(),
         Some([only]) => *only,

@@ -26,7 +26,7 @@ pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<R
         Resource::Broker => invalid_request(format!("Unknown operations type {operation}")),
         _ => ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR),
     });
-    if resource == Resource::Broker {
+    if resource == Resource::Broker && !is_checked_by_broker(view, &alteration.name) {
         // An empty name means the cluster-wide default.
         if !alteration.name.is_empty() {
             check_node(view, &alteration.name, "Unexpected broker id, expected", "but received")?;
@@ -77,6 +77,15 @@ fn alter_loggers(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Reco
     let edits = alteration.edits().map_err(|operation| invalid_request(format!("Unknown operation type: {operation}")));
     logger::validate(&edits?, logger::exists).map_err(config_error)?;
     Ok(Vec::new())
+}
+
+/// Whether a broker resource concerns a broker in another process. That broker has checked the change against its own
+/// config before forwarding it.
+fn is_checked_by_broker(view: View<'_>, name: &str) -> bool {
+    match name.parse().map(BrokerId) {
+        Ok(id) => id != view.config.node_id() && view.image.cluster().broker(id).is_some_and(|broker| !broker.fenced),
+        Err(_) => name.is_empty() && !view.config.is_broker(),
+    }
 }
 
 /// Checks that the resource name is this node's id.
@@ -153,6 +162,7 @@ fn check_outcome(
         Resource::Group if name.is_empty() => Err(invalid_request("Default group resources are not allowed.")),
         Resource::Group => group::validate(view.config, &new).map_err(config_error),
         Resource::ClientMetrics => client_metrics::validate(name, &new).map_err(config_error),
+        Resource::Broker if is_checked_by_broker(view, name) => Ok(()),
         // No existence check: only this node's id gets here, and this node is registered.
         Resource::Broker => effect::check_changes(view.config, existing, changes).map_err(config_error),
     }

@@ -85,9 +85,9 @@ fn a_panic_in_a_handler_fails_only_its_request() {
 #[test]
 fn a_record_that_contradicts_the_image_is_never_appended() {
     let cluster = Cluster::with_brokers(1);
-    let mut pending = Pending::new(&cluster.committed, &config(""));
+    let mut pending = Pending::new(&cluster.committed, &config(""), cluster.now);
     let records = [cluster.topic_id(), uuid(77)].map(|topic_id| RemoveTopicRecord { topic_id }.into());
-    assert!(pending.append(records.into(), true, &config("")).is_err());
+    assert!(pending.append(records.into(), true, &config(""), cluster.now).is_err());
     assert_eq!((&pending.image, pending.end_offset), (&cluster.committed.image, cluster.committed.high_watermark));
 }
 

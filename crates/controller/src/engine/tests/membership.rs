@@ -94,7 +94,7 @@ fn a_new_incarnation_waits_for_the_old_session_to_expire() {
     let mut cluster = Cluster::with_brokers(2);
     let old_epoch = cluster.broker(2).epoch;
     let restarted = BrokerRegistrationRequest { incarnation_id: uuid(101), ..cluster.registration(2) };
-    assert!(cluster.shut_down(2));
+    assert!(cluster.heartbeat(2, |r| r.want_fence = true).is_fenced);
     assert_eq!(cluster.register(&restarted), Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION));
     cluster.advance(SESSION_TIMEOUT);
     assert!(cluster.register(&restarted).unwrap() > old_epoch.0);
@@ -115,4 +115,21 @@ fn a_controlled_shutdown_ends_when_all_active_brokers_know_the_new_leaders() {
     cluster.heartbeat(3, |_| {});
     assert!(cluster.shut_down(1));
     assert!(cluster.heartbeat(1, |_| {}).is_fenced, "a late heartbeat does not unfence it");
+}
+
+#[test]
+fn a_new_incarnation_registers_at_once_after_a_controlled_shutdown() {
+    let mut cluster = Cluster::with_brokers(2);
+    assert!(cluster.shut_down(2));
+    cluster.join(&BrokerRegistrationRequest { incarnation_id: uuid(101), ..cluster.registration(2) });
+}
+
+#[test]
+fn the_config_of_another_running_broker_is_stored_without_the_local_brokers_checks() {
+    let mut cluster = Cluster::with_brokers(2);
+    let codes = ["1", "2", "3"].map(|name| {
+        let request = set_config(ConfigResourceType::BROKER, name, "background.threads", "9");
+        ErrorCode(cluster.call::<_, IncrementalAlterConfigsResponse<'_>>(&request).responses[0].error_code)
+    });
+    assert_eq!(codes, [ErrorCode::INVALID_REQUEST, ErrorCode::NONE, ErrorCode::INVALID_REQUEST]);
 }
