@@ -22,6 +22,6 @@ pub(crate) fn topic(requested: bool) -> i32 {
 }
 
 /// The authorized operations on the cluster, if the client requested them.
-pub(crate) fn cluster(requested: bool) -> i32 {
+pub fn cluster(requested: bool) -> i32 {
     if requested { CLUSTER } else { NOT_REQUESTED }
 }

@@ -79,10 +79,12 @@ fn requests<'n>(names: &'n BTreeSet<String>, config: &BrokerConfig) -> Vec<Vec<C
         names.iter().filter_map(|name| internal::topic(name, config)).map(|it| vec![it]).collect();
     let fitting = (MAX_RECORDS / (1 + usize::try_from(config.num_partitions()).unwrap_or(0))).max(1);
     let others = names.iter().filter(|name| !milena_metadata::is_internal(name)).take(fitting);
+    // The controller's defaults apply, unless this broker has its own.
+    let own = |key| config.integer(key).filter(|_| config.effective().contains_key(key)).unwrap_or(-1);
     let with_defaults = |name: &'n String| CreatableTopic {
         name: name.as_str().into(),
-        num_partitions: -1,
-        replication_factor: -1,
+        num_partitions: i32::try_from(own("num.partitions")).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(own("default.replication.factor")).unwrap_or(i16::MAX),
         ..Default::default()
     };
     requests.push(others.map(with_defaults).collect());
@@ -131,6 +133,17 @@ mod tests {
     #[test]
     fn a_request_has_no_more_topics_than_the_controller_accepts() {
         assert_eq!(batches(&["num.partitions=4000"], &["a", "b", "c"]), ["a b"]);
+    }
+
+    #[test]
+    fn only_the_brokers_own_defaults_replace_the_controllers() {
+        let sizes = |settings| {
+            let (config, names) = (MetadataCache::for_test(Default::default(), settings).config(), ["a".into()].into());
+            let topic = &requests(&names, &config)[0][0];
+            (topic.num_partitions, topic.replication_factor)
+        };
+        assert_eq!(sizes(&[]), (-1, -1));
+        assert_eq!(sizes(&["num.partitions=4", "default.replication.factor=3"]), (4, 3));
     }
 
     #[test]

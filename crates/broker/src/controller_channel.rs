@@ -1,15 +1,27 @@
 //! The broker's only way to the controller. It carries encoded Kafka requests, so a node that is also the controller runs
 //! the same code as one that is not.
 
+#[cfg(test)]
+pub(crate) mod testing;
+
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
+use std::time::Duration;
 
 use milena_api::{Call, Principal};
 use milena_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, RequestHeader};
-use milena_protocol::{ApiKey, EncodeError, ErrorCode, Message, Reader, Writer, framing, request_header_version};
+use milena_protocol::{
+    ApiKey, EncodeError, ErrorCode, Message, Reader, Request, Writer, framing, request_header_version,
+};
+use milena_rpc::NodeApiVersions;
 use milena_types::{BrokerEpoch, BrokerId};
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How long a request is retried while there is no active controller, as in Kafka.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The response frame to a request, or the reason why there is none.
 pub type TransportFuture<'t> = Pin<Box<dyn Future<Output = Result<Vec<u8>, ErrorCode>> + 't>>;
@@ -17,7 +29,16 @@ pub type TransportFuture<'t> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error
 /// Delivers requests to the active controller.
 pub trait ControllerTransport: Send + Sync {
     /// Sends a request frame. Neither it nor the response frame has a size prefix.
+    ///
+    /// NOT_CONTROLLER means that no active controller responded in time, and that a retry may reach one.
+    /// UNSUPPORTED_VERSION means that the request was not sent, because the controller lacks its version.
     fn send(&self, frame: Vec<u8>) -> TransportFuture<'_>;
+
+    /// The API versions of the controller that was last connected to. `None` before the first connection, and for the
+    /// controller in this process, which supports what its broker does.
+    fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
+        None
+    }
 }
 
 /// Sends this broker's requests to the controller.
@@ -71,45 +92,107 @@ impl ControllerChannel {
         self.broker_epoch.store(epoch.0, Ordering::Release);
     }
 
-    /// Sends a request of the broker's own.
+    /// See [`ControllerTransport::api_versions`].
+    pub(crate) fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
+        self.transport.api_versions()
+    }
+
+    /// Sends a request of the broker's own, in the highest version up to `max_version` that the controller supports.
+    ///
+    /// # Errors
+    /// REQUEST_TIMED_OUT if no active controller responds within [`RETRY_TIMEOUT`], and those of the transport.
+    pub(crate) async fn call<'r, M>(&self, max_version: i16, request: M) -> Result<Response, ErrorCode>
+    where
+        M: Message<'r> + Request,
+    {
+        retry(async || {
+            let response = self.exchange(M::KEY, max_version, |frame, version| request.encode(frame, version)).await?;
+            let mut is_inactive = false;
+            let body: M::Response<'_> = response.decode()?;
+            body.for_each_error_code(&mut |code| is_inactive |= code == ErrorCode::NOT_CONTROLLER.0);
+            drop(body);
+            if is_inactive { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(response) }
+        })
+        .await
+    }
+
+    /// Like [`call`](Self::call) without retries. `request` builds the request for the chosen version.
     ///
     /// # Errors
     /// Those of the transport.
-    pub(crate) async fn call<'r, M: Message<'r>>(&self, version: i16, request: M) -> Result<Response, ErrorCode> {
-        let key = ApiKey(M::API_KEY.expect("a request has an API key"));
-        let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
-        let mut frame = header(key, version, correlation_id, Some(&self.broker_id.to_string()))?;
-        request.encode(&mut frame, version).map_err(invalid)?;
-        drop(request);
-        let bytes = self.transport.send(frame.into_bytes()).await?;
-        Ok(Response { bytes, key, version })
+    pub(crate) async fn call_once<'r, M>(
+        &self,
+        max_version: i16,
+        request: impl Fn(i16) -> M,
+    ) -> Result<Response, ErrorCode>
+    where
+        M: Message<'r> + Request,
+    {
+        self.exchange(M::KEY, max_version, |frame, version| request(version).encode(frame, version)).await
     }
 
     /// Sends a client's request in an Envelope (KIP-590), with the client's principal and address.
     ///
     /// # Errors
-    /// Those of the transport, or the Envelope's error code.
+    /// Those of [`call`](Self::call), or the Envelope's error code.
     pub(crate) async fn forward(&self, call: &Call<'_>) -> Result<Response, ErrorCode> {
         let (key, version) = (call.header.key, call.header.version);
-        let mut frame =
-            header(key, version, call.header.correlation_id, call.header.client_id.as_deref())?.into_bytes();
-        frame.extend_from_slice(call.body);
+        let header = header(key, version, call.header.correlation_id, call.header.client_id.as_deref())?.into_bytes();
         let address = match call.session.peer.remote.ip() {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
         let principal = call.session.principal.as_ref().map(encode_principal).transpose()?;
-        let envelope = EnvelopeRequest {
-            request_data: frame.into(),
-            request_principal: principal.map(Into::into),
-            client_host_address: address.into(),
+        let envelope = |_| EnvelopeRequest {
+            request_data: [&header, call.body].concat().into(),
+            request_principal: principal.as_deref().map(Into::into),
+            client_host_address: address.as_slice().into(),
         };
-        let response = self.call(0, envelope).await?;
-        let envelope: EnvelopeResponse<'_> = response.decode()?;
-        check(envelope.error_code)?;
-        let inner = envelope.response_data.ok_or(ErrorCode::CORRUPT_MESSAGE)?;
-        Ok(Response { bytes: inner.into_owned(), key, version })
+        retry(async || {
+            let response = self.call_once(0, envelope).await?;
+            let envelope: EnvelopeResponse<'_> = response.decode()?;
+            check(envelope.error_code)?;
+            let inner = envelope.response_data.ok_or(ErrorCode::CORRUPT_MESSAGE)?;
+            Ok(Response { bytes: inner.into_owned(), key, version })
+        })
+        .await
     }
+
+    /// Sends one request. If a new connection shows that the controller has other versions, it is encoded again.
+    async fn exchange(
+        &self,
+        key: ApiKey,
+        max_version: i16,
+        encode: impl Fn(&mut Writer, i16) -> Result<(), EncodeError>,
+    ) -> Result<Response, ErrorCode> {
+        let choose_version = || {
+            let common = self.api_versions().and_then(|supported| supported.highest(key, &(0..=max_version)).ok());
+            common.unwrap_or(max_version)
+        };
+        loop {
+            let (version, correlation_id) = (choose_version(), self.correlation_id.fetch_add(1, Ordering::Relaxed));
+            let mut frame = header(key, version, correlation_id, Some(&self.broker_id.to_string()))?;
+            encode(&mut frame, version).map_err(invalid)?;
+            match self.transport.send(frame.into_bytes()).await {
+                Err(ErrorCode::UNSUPPORTED_VERSION) if choose_version() != version => {}
+                result => return result.map(|bytes| Response { bytes, key, version }),
+            }
+        }
+    }
+}
+
+/// Repeats `attempt` while it fails with NOT_CONTROLLER. The transport bounds the first attempt.
+async fn retry(attempt: impl AsyncFn() -> Result<Response, ErrorCode>) -> Result<Response, ErrorCode> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut result = attempt().await;
+    while matches!(result, Err(ErrorCode::NOT_CONTROLLER)) {
+        let again = async {
+            sleep(RETRY_BACKOFF).await;
+            attempt().await
+        };
+        result = timeout_at(deadline, again).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT));
+    }
+    result
 }
 
 fn header(key: ApiKey, version: i16, correlation_id: i32, client_id: Option<&str>) -> Result<Writer, ErrorCode> {
@@ -133,4 +216,35 @@ fn encode_principal(principal: &Principal) -> Result<Vec<u8>, ErrorCode> {
 
 fn invalid(_: EncodeError) -> ErrorCode {
     ErrorCode::INVALID_REQUEST
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
+
+    use super::testing::Scripted;
+    use super::*;
+
+    /// The outcome of a call, if the controller fails in these ways and then keeps to the last one.
+    async fn call(script: &'static [Result<ErrorCode, ErrorCode>]) -> (Result<i16, ErrorCode>, Duration) {
+        let (attempts, start) = (AtomicI32::new(0), Instant::now());
+        let controller = Scripted::new(move |_| {
+            let next = script[(attempts.fetch_add(1, Ordering::Relaxed) as usize).min(script.len() - 1)];
+            next.map(|error| AllocateProducerIdsResponse { error_code: error.0, ..Default::default() })
+        });
+        let response =
+            ControllerChannel::new(controller, BrokerId(1)).call(0, AllocateProducerIdsRequest::default()).await;
+        (response.map(|it| it.decode::<AllocateProducerIdsResponse>().unwrap().error_code), start.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_retried_until_an_active_controller_responds() {
+        use ErrorCode as E;
+        let fail_over = &[Err(E::NOT_CONTROLLER), Ok(E::NOT_CONTROLLER), Ok(E::STALE_BROKER_EPOCH)];
+        assert_eq!(call(fail_over).await, (Ok(E::STALE_BROKER_EPOCH.0), 2 * RETRY_BACKOFF));
+        assert_eq!(call(&[Ok(E::NOT_CONTROLLER)]).await, (Err(E::REQUEST_TIMED_OUT), RETRY_TIMEOUT));
+        for error in [&[Err(E::NETWORK_EXCEPTION)], &[Err(E::UNSUPPORTED_VERSION)]] {
+            assert_eq!(call(error).await, (error[0].map(|_| 0), Duration::ZERO));
+        }
+    }
 }

@@ -3,11 +3,18 @@
 use std::sync::Arc;
 
 use milena_api::Call;
-use milena_protocol::{ApiKey, ErrorCode};
+use milena_protocol::ErrorCode;
 
 use crate::controller_channel::{ControllerChannel, Response};
 use crate::lifecycle::LifecycleHandle;
 use crate::publisher::PublisherHandle;
+
+/// Whether a forwarded request may change the metadata.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    Read,
+    Write,
+}
 
 /// Forwards requests, and holds each response until this broker has applied the metadata that it has received.
 pub(crate) struct Forwarder {
@@ -22,13 +29,13 @@ impl Forwarder {
     ///
     /// # Errors
     /// When the controller did not handle the request.
-    pub(crate) async fn forward(&self, call: &Call<'_>) -> Result<Response, ErrorCode> {
+    pub(crate) async fn forward(&self, call: &Call<'_>, kind: RequestKind) -> Result<Response, ErrorCode> {
         if let Some(claim) = call.claim {
             // For the copy in the Envelope.
             claim.add(call.body.len() as u64);
         }
         let response = self.channel.forward(call).await?;
-        if !matches!(call.header.key, ApiKey::DESCRIBE_QUORUM | ApiKey::LIST_PARTITION_REASSIGNMENTS) {
+        if kind == RequestKind::Write {
             self.await_metadata().await;
         }
         Ok(response)

@@ -7,11 +7,35 @@ mod services;
 mod transaction;
 
 use milena_api::{ApiSpec, Route};
+use milena_rpc::NodeApiVersions;
 
+pub use admin::api_versions::{api_versions_response, check_api_versions};
 pub(crate) use services::{Readers, Services};
 
-/// The registry, in the order of the API keys.
-pub(crate) fn routes() -> Vec<Route<Services>> {
+/// The registry, in the order of the API keys. A remote `controller` also gets the requests for features that this
+/// process has no controller for, if it supports them.
+pub(crate) fn routes(controller: Option<&NodeApiVersions>) -> Vec<Route<Services>> {
+    let (mut routes, optional) = (
+        own_routes(),
+        [
+            admin::forwarded::CREATE_ACLS.route(),
+            admin::forwarded::DELETE_ACLS.route(),
+            admin::forwarded::ALTER_CLIENT_QUOTAS.route(),
+            admin::forwarded::ALTER_USER_SCRAM_CREDENTIALS.route(),
+        ],
+    );
+    for route in optional {
+        if controller.is_some_and(|controller| controller.highest(route.spec.key, &route.spec.versions).is_ok()) {
+            match routes.binary_search_by_key(&route.spec.key, |own| own.spec.key) {
+                Ok(at) => routes[at] = route,
+                Err(at) => routes.insert(at, route),
+            }
+        }
+    }
+    routes
+}
+
+fn own_routes() -> Vec<Route<Services>> {
     vec![
         data::produce::API.route(),
         data::fetch::API.route(),
@@ -42,7 +66,7 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         admin::security::CREATE_ACLS.route(),
         admin::security::DELETE_ACLS.route(),
         admin::describe_configs::API.route(),
-        admin::forwarded::ALTER_CONFIGS.route(),
+        admin::alter_configs::API.route(),
         admin::alter_replica_log_dirs::API.route(),
         admin::describe_log_dirs::API.route(),
         admin::security::SASL_AUTHENTICATE.route(),
@@ -53,7 +77,7 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         admin::security::DESCRIBE_DELEGATION_TOKEN.route(),
         group::delete_groups::API.route(),
         admin::forwarded::ELECT_LEADERS.route(),
-        admin::forwarded::INCREMENTAL_ALTER_CONFIGS.route(),
+        admin::alter_configs::INCREMENTAL_API.route(),
         admin::forwarded::ALTER_PARTITION_REASSIGNMENTS.route(),
         admin::forwarded::LIST_PARTITION_REASSIGNMENTS.route(),
         group::offset_delete::API.route(),
@@ -76,7 +100,7 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
 
 /// The APIs that a broker serves, in the order of their keys.
 pub fn apis() -> Vec<ApiSpec> {
-    routes().into_iter().map(|route| route.spec).collect()
+    own_routes().into_iter().map(|route| route.spec).collect()
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ mod purgatory;
 mod server;
 mod settings;
 
+pub use authorized_operations::cluster as cluster_authorized_operations;
 pub use controller_channel::{ControllerTransport, TransportFuture};
-pub use handlers::apis;
+pub use handlers::{api_versions_response, apis, check_api_versions};
 pub use server::{Broker, BrokerError, BrokerSetup, StoppedBroker};
 pub use settings::net_config;

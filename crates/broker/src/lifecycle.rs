@@ -1,32 +1,33 @@
 //! Drives the broker's lifecycle: sends the state machine's registrations and heartbeats, and reports replicas'
 //! directories. It runs beside the `metadata` thread, so that creating many partitions delays no heartbeat.
 
+mod reports;
 mod requests;
 mod state;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::future::pending;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_protocol::{ErrorCode, Uuid};
-use milena_replica::storage::{DirectoryAssignment, Storage};
+use milena_protocol::ErrorCode;
+use milena_replica::storage::Storage;
 use milena_runtime::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::controller_channel::ControllerChannel;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::{PublisherHandle, RecoveredLeaders};
-use requests::MAX_PARTITIONS;
+use reports::PendingAssignments;
 pub(crate) use requests::Registration;
 pub(crate) use state::BrokerState;
-use state::{BrokerFacts, Effect, Event, Lifecycle, Timeouts};
+use state::{BrokerFacts, Effect, Event, Lifecycle, Timeouts, is_unanswered};
 
 /// Limit on queued commands. Further senders wait.
 const MAX_QUEUED_COMMANDS: usize = 1024;
-/// Backoff after a failed report on replicas.
-const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 enum Command {
     LogsRecovered,
@@ -91,37 +92,45 @@ impl LifecycleDriver {
     }
 
     async fn run(self, mut queue: mpsc::Receiver<Command>, state: watch::Sender<Result<BrokerState, ErrorCode>>) {
-        let env = self.storage.env();
+        let (env, assignments) = (self.storage.env(), Cell::default());
         let (mut logs_recovered, mut shutdown_requested) = (false, false);
         let mut lifecycle = Lifecycle::new(self.timeouts(), self.facts(false, false), env.monotonic());
-        let (mut assignments, mut retry_at, mut commands) = (BTreeMap::new(), None, Vec::new());
-        let (mut syncs, mut last_error) = (Vec::new(), None);
+        let (mut heartbeat, mut report) = (InFlight::default(), InFlight::default());
+        let (mut response, mut effects, mut commands, mut syncs) = (None, Vec::new(), Vec::new(), Vec::new());
         loop {
-            if logs_recovered && !shutdown_requested && retry_at.is_none_or(|at| at <= env.monotonic()) {
-                let reported = self.report_replicas(&mut assignments, lifecycle.state() == BrokerState::Running).await;
-                retry_at = reported.is_err().then(|| env.monotonic() + RETRY_BACKOFF);
-                if let (Err(error), BrokerState::Recovery) = (reported, lifecycle.state()) {
-                    // Unfencing now would leave the unreported replicas without a leader.
-                    _ = state.send_replace(Err(error));
-                    return;
+            let event = response.unwrap_or_else(|| Event::Facts(self.facts(logs_recovered, shutdown_requested)));
+            lifecycle.step(env.monotonic(), event, &mut effects);
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::Register => heartbeat.start(self.register()),
+                    Effect::Heartbeat(request) => {
+                        heartbeat.start(async { Event::Heartbeat(self.channel.heartbeat(request).await) });
+                    }
+                    Effect::Report => report.start(self.report(&assignments, lifecycle.state())),
+                    Effect::HandoverAbandoned => {
+                        tracing::warn!("the controller has not moved this broker's leaderships; shutting down anyway");
+                    }
+                    Effect::Failed(error) => return state.send_modify(|state| *state = Err(error)),
+                    Effect::LogDirFailureTimeout(timeout) => {
+                        env.fatal().report(Fatal::LogDirFailureTimeout { timeout })
+                    }
                 }
             }
-            let facts = self.facts(logs_recovered, shutdown_requested);
-            match self.advance(&mut lifecycle, facts, &mut last_error).await {
-                Ok(()) if state.borrow().is_ok() => _ = state.send_replace(Ok(lifecycle.state())),
-                Ok(()) => {}
-                Err(error) => _ = state.send_replace(Err(error)),
+            _ = state.send_replace(Ok(lifecycle.state()));
+            if heartbeat.request.is_none() && report.request.is_none() {
+                syncs.drain(..).for_each(|done: oneshot::Sender<()>| _ = done.send(()));
             }
-            syncs.drain(..).for_each(|done: oneshot::Sender<()>| _ = done.send(()));
-            let deadline = lifecycle.next_deadline().into_iter().chain(retry_at.filter(|_| !shutdown_requested)).min();
-            let pause = deadline.map(|deadline| deadline.saturating_sub(env.monotonic()));
-            tokio::select! {
+            let pause = lifecycle.next_deadline().map(|deadline| deadline.saturating_sub(env.monotonic()));
+            response = tokio::select! {
                 biased;
-                1.. = queue.recv_many(&mut commands, MAX_QUEUED_COMMANDS) => {}
-                () = self.metadata.published() => {}
-                () = self.storage.changed() => {}
-                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
-            }
+                event = heartbeat.response("this broker's registration or heartbeat") => Some(event),
+                event = report.response("a report on this broker's replicas") => Some(event),
+                // Later syncs would cause further reports, and keep the earlier ones waiting.
+                1.. = queue.recv_many(&mut commands, MAX_QUEUED_COMMANDS), if syncs.is_empty() => None,
+                () = self.metadata.published() => None,
+                () = self.storage.changed() => None,
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => None,
+            };
             for command in commands.drain(..) {
                 match command {
                     Command::LogsRecovered => logs_recovered = true,
@@ -136,16 +145,22 @@ impl LifecycleDriver {
         let (config, ms) = (self.metadata.config(), |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
         Timeouts {
             heartbeat_interval: ms(config.broker_heartbeat_interval_ms().max(1).into()),
+            session: ms(config.integer("broker.session.timeout.ms").unwrap_or(0)),
             registration: ms(config.initial_broker_registration_timeout_ms().into()),
             log_dir_failure: ms(config.log_dir_failure_timeout_ms()),
         }
     }
 
     fn facts(&self, logs_recovered: bool, shutdown_requested: bool) -> BrokerFacts {
-        let image = self.metadata.image();
+        let (image, id) = (self.metadata.image(), self.metadata.node.id);
         BrokerFacts {
             metadata_offset: image.provenance().last_contained_offset,
             metadata_version: image.features().metadata_version(),
+            is_unfenced: image.cluster().broker(id).is_some_and(|own| !own.fenced),
+            peer_is_stopping: image
+                .cluster()
+                .brokers()
+                .any(|it| it.id != id && it.in_controlled_shutdown && !it.fenced),
             offline_dirs: self.storage.offline_ids(),
             cordoned_dirs: self.storage.cordoned_ids(),
             logs_recovered,
@@ -153,90 +168,66 @@ impl LifecycleDriver {
         }
     }
 
-    /// Sends the requests that are due. Only the first of consecutive equal errors is logged.
-    async fn advance(
-        &self,
-        lifecycle: &mut Lifecycle,
-        facts: BrokerFacts,
-        last_error: &mut Option<ErrorCode>,
-    ) -> Result<(), ErrorCode> {
-        let (env, mut effects) = (self.storage.env(), Vec::new());
-        lifecycle.step(env.monotonic(), Event::Facts(facts), &mut effects);
-        while let Some(effect) = effects.pop() {
-            let (error, event) = match effect {
-                Effect::Register => {
-                    let log_dirs = self.storage.online().map(|directory| directory.id).collect();
-                    let result = self.channel.register(&self.registration, log_dirs).await;
-                    (result.err(), Event::Registered(result))
-                }
-                Effect::Heartbeat(heartbeat) => {
-                    let result = self.channel.heartbeat(heartbeat).await;
-                    (result.err(), Event::Heartbeat(result))
-                }
-                Effect::Failed(error) => return Err(error),
-                Effect::LogDirFailureTimeout(timeout) => {
-                    env.fatal().report(Fatal::LogDirFailureTimeout { timeout });
-                    continue;
-                }
-            };
-            if let Some(error) = error.filter(|_| error != *last_error) {
-                tracing::warn!(%error, "the controller did not accept this broker's registration or heartbeat");
-            }
-            *last_error = error;
-            lifecycle.step(env.monotonic(), event, &mut effects);
-        }
-        Ok(())
+    async fn register(&self) -> Event {
+        let log_dirs = self.storage.online().map(|directory| directory.id).collect();
+        Event::Registered(self.channel.register(&self.registration, log_dirs).await)
     }
 
-    /// Reports replicas' directories, completed moves and recovered leaders. While the broker is fenced, only the replicas
-    /// that it found on disk are reported: unfencing elects those, and must not elect one that was just created empty.
-    async fn report_replicas(
-        &self,
-        pending: &mut BTreeMap<(Uuid, i32), DirectoryAssignment>,
-        is_unfenced: bool,
-    ) -> Result<(), ErrorCode> {
-        pending.extend(self.storage.take_assignments().into_iter().map(|it| ((it.topic_id, it.index), it)));
-        let due = pending.values().filter(|assignment| is_unfenced || assignment.found);
-        let due: Vec<_> = due.map(|it| (it.directory, it.topic_id, it.index)).collect();
-        for replicas in due.chunks(MAX_PARTITIONS) {
-            self.assign_directories(replicas).await?;
-            replicas.iter().for_each(|&(_, topic, index)| _ = pending.remove(&(topic, index)));
-        }
-        self.finish_moves().await;
-        let leaders: Vec<_> = std::mem::take(&mut *self.recovered.lock()).into_iter().collect();
-        for (number, chunk) in leaders.chunks(MAX_PARTITIONS).enumerate() {
-            if let Err(error) = self.channel.report_recovered(chunk).await.inspect_err(log_failed_report) {
-                let mut queued = self.recovered.lock();
-                for (key, partition) in leaders.into_iter().skip(number * MAX_PARTITIONS) {
-                    queued.entry(key).or_insert(partition);
-                }
-                return Err(error);
-            }
-        }
-        Ok(())
-    }
-
-    /// Does nothing under a metadata version that stores no directories.
-    async fn assign_directories(&self, replicas: &[(Uuid, Uuid, i32)]) -> Result<(), ErrorCode> {
-        if !self.metadata.image().features().metadata_version().supports_directories() {
-            return Ok(());
-        }
-        self.channel.assign_directories(replicas).await.inspect_err(log_failed_report)
-    }
-
-    /// Has the controller record the directories of caught-up future replicas, and then has them promoted. The mover
-    /// retries the others.
-    async fn finish_moves(&self) {
-        for moves in self.storage.mover().take_caught_up().chunks(MAX_PARTITIONS) {
-            let replicas = moves.iter().map(|it| (it.future.directory.id, it.partition.topic.id, it.partition.index));
-            let assigned = self.assign_directories(&replicas.collect::<Vec<_>>()).await;
-            if assigned.is_err() || !self.publisher.finish_moves(moves.to_vec()) {
-                self.storage.mover().stall(moves.to_vec());
-            }
-        }
+    async fn report(&self, assignments: &Cell<PendingAssignments>, state: BrokerState) -> Event {
+        let mut pending = assignments.take();
+        let result = self.report_replicas(&mut pending, state == BrokerState::Running).await;
+        assignments.set(pending);
+        Event::Reported(result)
     }
 }
 
-fn log_failed_report(error: &ErrorCode) {
-    tracing::error!(%error, "the controller did not accept a report on this broker's replicas; it will be retried");
+/// The request that is in flight, of a kind that is sent one at a time.
+#[derive(Default)]
+struct InFlight<'d> {
+    request: Option<Pin<Box<dyn Future<Output = Event> + 'd>>>,
+    last_error: Option<ErrorCode>,
+}
+
+impl<'d> InFlight<'d> {
+    fn start(&mut self, request: impl Future<Output = Event> + 'd) {
+        let earlier = self.request.replace(Box::pin(request));
+        assert!(earlier.is_none(), "two requests of one kind are in flight");
+    }
+
+    /// Waits for the response. Only the first of consecutive equal errors is logged.
+    async fn response(&mut self, what: &str) -> Event {
+        let Some(request) = &mut self.request else { return pending().await };
+        let event = request.await;
+        let error = match event {
+            Event::Registered(Err(error)) | Event::Heartbeat(Err(error)) | Event::Reported(Err(error)) => Some(error),
+            _ => None,
+        };
+        if let Some(error) = error.filter(|_| error != self.last_error) {
+            tracing::warn!("{what} was not accepted: {}", explain(error));
+        }
+        (self.request, self.last_error) = (None, error);
+        event
+    }
+}
+
+/// The meaning of an error of the lifecycle's requests, for an operator.
+pub(crate) fn explain(error: ErrorCode) -> String {
+    if is_unanswered(error) {
+        return "no active controller responds; check controller.quorum.bootstrap.servers or controller.quorum.voters, \
+                the cluster id, and that a majority of the controllers is running"
+            .to_owned();
+    }
+    let meaning = match error {
+        ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
+            "; another broker has this node.id, or the session of this one's last run has not expired yet"
+        }
+        ErrorCode::INCONSISTENT_CLUSTER_ID => "; the log directories were formatted with another cluster's id",
+        ErrorCode::UNSUPPORTED_VERSION => "; this version of Milena does not support the cluster's feature levels",
+        ErrorCode::INVALID_REGISTRATION => "; a log directory may be a copy of another broker's",
+        ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED => {
+            "; this broker was unregistered, or another one has taken its node.id"
+        }
+        _ => "",
+    };
+    format!("the controller returned {error}{meaning}")
 }

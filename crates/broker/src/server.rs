@@ -1,7 +1,8 @@
 //! Starts and stops a broker.
 //!
-//! Startup: register, catch up with the metadata, open the logs, get unfenced, serve. Shutdown: stop serving, stop the
-//! background work, hand over the leaderships, close the logs.
+//! Startup: register, catch up with the metadata, open the logs, get unfenced, serve. Shutdown: hand over the leaderships,
+//! stop serving, stop the background work, close the logs. The only active broker of a cluster has no successor, and
+//! gives up its leaderships after it has stopped serving.
 
 mod recovery;
 
@@ -29,7 +30,7 @@ use crate::controller_channel::{ControllerChannel, ControllerTransport};
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::handlers::{self, Readers, Services};
-use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration};
+use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
@@ -55,6 +56,8 @@ pub struct BrokerSetup {
     pub transport: Arc<dyn ControllerTransport>,
     /// The committed metadata so far.
     pub image: Image,
+    /// The level of `kraft.version` that goes with `image`.
+    pub kraft_version: i16,
     /// The committed changes from there on.
     pub updates: mpsc::Receiver<Update>,
 }
@@ -63,13 +66,16 @@ pub struct BrokerSetup {
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
     /// The controller rejected the broker's registration or heartbeat.
-    #[error("the broker can't {step}: the controller returned {error}")]
+    #[error("the broker can't {step}: {}", explain(*error))]
     Controller {
         /// What the broker was trying to do.
         step: &'static str,
         /// The controller's error code.
         error: ErrorCode,
     },
+    /// The caller ended the start.
+    #[error("the start was interrupted")]
+    Interrupted,
     /// The reactors can't be started.
     #[error(transparent)]
     Net(#[from] NetError),
@@ -110,6 +116,8 @@ struct Components {
     readers: ThreadPool,
     workers: ThreadPool,
     cleaner: Option<LogCleaner>,
+    /// Whether the logs may have been opened.
+    has_logs: bool,
     /// The tasks that write to logs.
     log_tasks: Vec<Task>,
     /// The `lifecycle` and `metadata` threads, which the controlled shutdown needs.
@@ -125,12 +133,12 @@ struct Pending {
 }
 
 impl Broker {
-    /// Starts a broker, and returns when it serves.
+    /// Starts a broker, and returns when it serves. `interrupt` ends a start that waits for the controller.
     ///
     /// # Errors
     /// [`BrokerError`]. Nothing is left running then.
-    pub async fn start(setup: BrokerSetup) -> Result<Self, BrokerError> {
-        let BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, image, updates } =
+    pub async fn start(setup: BrokerSetup, interrupt: impl Future<Output = ()>) -> Result<Self, BrokerError> {
+        let BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, updates, .. } =
             setup;
         let (env, rack) = (storage.env().clone(), config.str("broker.rack").map(str::to_owned));
         let previous_epoch = storage.previous_broker_epoch();
@@ -138,7 +146,7 @@ impl Broker {
             Registration { cluster_id: cluster_id.clone(), incarnation_id, listeners, rack, previous_epoch };
         let channel = ControllerChannel::new(transport, config.node_id());
         let node = NodeIdentity { id: config.node_id(), cluster_id };
-        let metadata = MetadataCache::new(node, Published::new(image, 0), config);
+        let metadata = MetadataCache::new(node, Published::new(setup.image, setup.kraft_version), config);
         let (replicas, auto_topics) = (Arc::<Replicas>::default(), Arc::<AutoTopics>::default());
         let ((handle, queue), recovered) = (PublisherHandle::new(), RecoveredLeaders::default());
         let driver = LifecycleDriver {
@@ -150,18 +158,21 @@ impl Broker {
             recovered: Arc::clone(&recovered),
         };
         let (lifecycle, run_lifecycle) = driver.prepare();
+        let producer_ids = ProducerIds::new(Arc::clone(&channel));
+        let prefetcher = producer_ids.clone();
         let creator = (Arc::clone(&auto_topics), Arc::clone(&channel), Arc::clone(&metadata), handle.clone());
         let task = env.spawn("lifecycle", |shutdown| async move {
             let (auto_topics, channel, metadata, publisher) = &creator;
-            let both = async { tokio::join!(biased; run_lifecycle(), auto_topics.run(channel, metadata, publisher)) };
-            shutdown.unless_requested(both).await;
+            let create_topics = auto_topics.run(channel, metadata, publisher);
+            let all = async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch()) };
+            shutdown.unless_requested(all).await;
         })?;
-        let producer_ids = ProducerIds::new(Arc::clone(&channel));
         let mut components = Components {
             coordinators: Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
             cleaner: None,
+            has_logs: false,
             log_tasks: Vec::new(),
             cluster_tasks: vec![task],
             env,
@@ -176,14 +187,11 @@ impl Broker {
             biased;
             fatal = failed => Err(fatal.into()),
             started = components.serve(bound, Pending { updates, handle, queue, recovered }, auto_topics) => started,
+            () = interrupt => Err(BrokerError::Interrupted),
         };
         match started {
             Ok((server, opened)) => Ok(Self { server, components, opened }),
-            Err(error) => {
-                components.stop_log_work().await;
-                components.stop_cluster_tasks().await;
-                Err(error)
-            }
+            Err(error) => Err(components.abort_start(error).await),
         }
     }
 
@@ -197,15 +205,19 @@ impl Broker {
         self.opened
     }
 
-    /// Stops serving and performs a controlled shutdown.
+    /// Performs a controlled shutdown, if `controlled.shutdown.enable` is set, and stops serving.
     ///
     /// # Errors
     /// When the controller can't record the shutdown. The next start then runs recovery.
     pub async fn stop(self) -> Result<StoppedBroker, BrokerError> {
         let Self { server, mut components, .. } = self;
+        if components.has_active_peer() {
+            // The outcome stays, and is checked below.
+            _ = components.hand_over().await;
+        }
         server.shutdown(STOP_TIMEOUT).await;
         components.stop_log_work().await;
-        let shut_down = components.lifecycle.shut_down().await;
+        let shut_down = components.hand_over().await;
         components.stop_cluster_tasks().await;
         shut_down.map_err(|error| BrokerError::Controller { step: "shut down", error })?;
         let epoch = components.channel.broker_epoch().expect("a running broker is registered");
@@ -233,6 +245,7 @@ impl Components {
     ) -> Result<(Server, OpenReport), BrokerError> {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
+        self.has_logs = true;
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
         self.env.fatal().check()?;
         let (config, storage, replicas) = (Arc::clone(&self.metadata.config()), &self.storage, &self.replicas);
@@ -262,7 +275,9 @@ impl Components {
         let (maintenance, task) = Maintenance::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?;
         self.log_tasks.push(task);
         self.cleaner = Some(LogCleaner::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?);
+        let routes = handlers::routes(self.channel.api_versions().as_deref());
         let services = Services {
+            apis: routes.iter().map(|route| route.spec.clone()).collect(),
             replicas: Arc::clone(replicas),
             storage: Arc::clone(storage),
             metadata: Arc::clone(&self.metadata),
@@ -276,9 +291,33 @@ impl Components {
             env: self.env.clone(),
         };
         let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
-        let dispatch =
-            Dispatch::new(ListenerKind::Broker, handlers::routes(), &services, unstable, self.workers.clone(), fatal);
+        let dispatch = Dispatch::new(ListenerKind::Broker, routes, &services, unstable, self.workers.clone(), fatal);
         Ok((dispatch.listen(bound)?, opened))
+    }
+
+    /// Stops what a failed start has started. A clean shutdown stays one if no log was opened or the start was interrupted.
+    async fn abort_start(mut self, error: BrokerError) -> BrokerError {
+        self.stop_log_work().await;
+        self.stop_cluster_tasks().await;
+        match (&error, self.channel.broker_epoch()) {
+            _ if self.env.fatal().check().is_err() => {}
+            (_, epoch) if !self.has_logs => self.storage.restore_clean_markers(epoch),
+            (BrokerError::Interrupted, Some(epoch)) => {
+                return self.storage.close(&self.replicas, epoch).map_or_else(Into::into, |()| error);
+            }
+            _ => {}
+        }
+        error
+    }
+
+    fn has_active_peer(&self) -> bool {
+        self.metadata.image().cluster().brokers().any(|broker| broker.id != self.metadata.node.id && broker.is_active())
+    }
+
+    /// Has the controller move the leaderships away. Returns at once if that is disabled or has happened.
+    async fn hand_over(&self) -> Result<(), ErrorCode> {
+        let is_enabled = self.metadata.config().text("controlled.shutdown.enable").as_deref() != Some("false");
+        if is_enabled { self.lifecycle.shut_down().await } else { Ok(()) }
     }
 
     /// Stops everything that reads or writes logs. Queued fsyncs finish first.

@@ -66,9 +66,19 @@ impl Node {
             Controller::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
         let transport = Arc::new(InProcess::new(controller.handle(), &env));
         let listeners = endpoints::advertised_listeners(&config, &bound.local_addrs());
-        let setup =
-            BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, image, updates };
-        match Broker::start(setup).await {
+        let setup = BrokerSetup {
+            config,
+            cluster_id,
+            incarnation_id,
+            listeners,
+            bound,
+            storage,
+            transport,
+            image,
+            kraft_version: 0,
+            updates,
+        };
+        match Broker::start(setup, std::future::pending()).await {
             Ok(broker) => {
                 let report = StartReport { formatted, found: broker.opened(), clean };
                 Ok(Self { broker, controller, env, node_id, report })

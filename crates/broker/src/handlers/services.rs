@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_api::FromServices;
+use milena_api::{ApiSpec, FromServices};
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
@@ -45,4 +45,5 @@ services! {
     publisher: PublisherHandle,
     maintenance: Maintenance,
     readers: Readers,
+    apis: Arc<[ApiSpec]>,
 }

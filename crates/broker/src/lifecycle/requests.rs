@@ -17,6 +17,12 @@ use crate::controller_channel::{ControllerChannel, check};
 
 /// Limit on the partitions in one request, each of which may take a metadata record.
 pub(super) const MAX_PARTITIONS: usize = 5_000;
+/// First version of BrokerRegistration whose controllers accept a feature with minimum level 0.
+const FIRST_LEVEL_0_VERSION: i16 = 4;
+/// First version of BrokerHeartbeat with offline directories.
+const FIRST_OFFLINE_VERSION: i16 = 1;
+/// First version of BrokerHeartbeat with cordoned directories.
+const FIRST_CORDONED_VERSION: i16 = 2;
 
 /// The data of a broker's registration.
 pub(crate) struct Registration {
@@ -45,18 +51,21 @@ impl ControllerChannel {
             min_supported_version: feature.min,
             max_supported_version: feature.max,
         });
-        let request = BrokerRegistrationRequest {
+        let request = |version| BrokerRegistrationRequest {
             broker_id: self.broker_id.0,
             cluster_id: registration.cluster_id.as_str().into(),
             incarnation_id: registration.incarnation_id,
-            listeners: listeners.collect(),
-            features: features.collect(),
+            listeners: listeners.clone().collect(),
+            features: features
+                .clone()
+                .filter(|it| it.min_supported_version > 0 || version >= FIRST_LEVEL_0_VERSION)
+                .collect(),
             rack: registration.rack.as_deref().map(Into::into),
             is_migrating_zk_broker: false,
-            log_dirs: log_dirs.into(),
+            log_dirs: log_dirs.as_slice().into(),
             previous_broker_epoch: BrokerEpoch::to_wire(registration.previous_epoch),
         };
-        let response: BrokerRegistrationResponse = self.call(4, request).await?.decode()?;
+        let response: BrokerRegistrationResponse = self.call_once(4, request).await?.decode()?;
         check(response.error_code)?;
         self.set_broker_epoch(BrokerEpoch(response.broker_epoch));
         Ok(())
@@ -64,17 +73,21 @@ impl ControllerChannel {
 
     /// BrokerHeartbeat.
     pub(super) async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply, ErrorCode> {
-        let request = BrokerHeartbeatRequest {
+        let request = |version| BrokerHeartbeatRequest {
             broker_id: self.broker_id.0,
             broker_epoch: BrokerEpoch::to_wire(self.broker_epoch()),
             current_metadata_offset: Offset::to_wire(heartbeat.metadata_offset),
             want_fence: heartbeat.want_fence,
             want_shut_down: heartbeat.want_shut_down,
-            offline_log_dirs: heartbeat.offline_dirs.into(),
-            cordoned_log_dirs: heartbeat.cordoned_dirs.map(Into::into),
+            offline_log_dirs: if version >= FIRST_OFFLINE_VERSION { &heartbeat.offline_dirs[..] } else { &[] }.into(),
+            cordoned_log_dirs: heartbeat
+                .cordoned_dirs
+                .as_deref()
+                .filter(|_| version >= FIRST_CORDONED_VERSION)
+                .map(Into::into),
         };
         let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, .. } =
-            self.call(2, request).await?.decode()?;
+            self.call_once(2, request).await?.decode()?;
         check(error_code).map(|()| HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
     }
 
@@ -99,7 +112,7 @@ impl ControllerChannel {
         });
         let (broker_id, broker_epoch) = (self.broker_id.0, BrokerEpoch::to_wire(self.broker_epoch()));
         let request = AssignReplicasToDirsRequest { broker_id, broker_epoch, directories: directories.collect() };
-        let response: AssignReplicasToDirsResponse = self.call(0, request).await?.decode()?;
+        let response: AssignReplicasToDirsResponse = self.call_once(0, |_| request.clone()).await?.decode()?;
         check(response.error_code)
     }
 

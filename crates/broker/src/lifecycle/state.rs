@@ -1,5 +1,5 @@
-//! The broker's lifecycle as a state machine (KIP-631): registration, heartbeats and controlled shutdown. It does no I/O,
-//! and has one request in flight at a time.
+//! The broker's lifecycle as a state machine (KIP-631): registration, heartbeats, reports on replicas and controlled
+//! shutdown. It does no I/O. One registration or heartbeat is in flight at a time, and beside it one report.
 
 use std::time::Duration;
 
@@ -7,8 +7,11 @@ use milena_metadata::MetadataVersion;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::Offset;
 
-/// Backoff after a failed request.
-const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// Backoff after a failed request. It doubles with each further failure, up to the maximum.
+const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// Limit on a controlled shutdown that the controller does not grant, as in Kafka.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The heartbeat interval while the broker waits for the controller to let it proceed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -32,6 +35,8 @@ pub(crate) enum BrokerState {
 pub(super) struct Timeouts {
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval: Duration,
+    /// `broker.session.timeout.ms`.
+    pub session: Duration,
     /// `initial.broker.registration.timeout.ms`.
     pub registration: Duration,
     /// `log.dir.failure.timeout.ms`.
@@ -44,6 +49,10 @@ pub(super) struct BrokerFacts {
     /// The last offset in the broker's metadata image.
     pub metadata_offset: Option<Offset>,
     pub metadata_version: MetadataVersion,
+    /// Whether the image has this broker unfenced.
+    pub is_unfenced: bool,
+    /// Whether another broker is in controlled shutdown, which ends only when this one has reported a new enough offset.
+    pub peer_is_stopping: bool,
     pub offline_dirs: Vec<Uuid>,
     pub cordoned_dirs: Vec<Uuid>,
     pub logs_recovered: bool,
@@ -74,34 +83,69 @@ pub(super) enum Event {
     Facts(BrokerFacts),
     Registered(Result<(), ErrorCode>),
     Heartbeat(Result<HeartbeatReply, ErrorCode>),
+    Reported(Result<(), ErrorCode>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     Register,
     Heartbeat(Heartbeat),
+    /// Send the reports on replicas, if there are any.
+    Report,
+    /// The broker shuts down without the controller's consent.
+    HandoverAbandoned,
     /// Startup or controlled shutdown has failed. No request follows.
     Failed(ErrorCode),
     /// The controller has not learned of a failed log directory within `log.dir.failure.timeout.ms`.
     LogDirFailureTimeout(Duration),
 }
 
+/// The timing of requests of which one is in flight at a time.
+#[derive(Default)]
+struct Schedule {
+    in_flight: bool,
+    due: Duration,
+    /// Set if the last request failed. A change then does not advance the next one.
+    backoff: Option<Duration>,
+}
+
+impl Schedule {
+    fn succeeded(&mut self, due: Duration) {
+        *self = Self { in_flight: false, due, backoff: None };
+    }
+
+    fn failed(&mut self, now: Duration) {
+        let backoff = self.backoff.map_or(MIN_RETRY_BACKOFF, |last| MAX_RETRY_BACKOFF.min(last * 2));
+        *self = Self { in_flight: false, due: now + backoff, backoff: Some(backoff) };
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        (!self.in_flight).then_some(self.due)
+    }
+}
+
 pub(super) struct Lifecycle {
     timeouts: Timeouts,
     state: BrokerState,
     facts: BrokerFacts,
-    started: Duration,
+    /// When startup began, and later the controlled shutdown.
+    began: Duration,
     /// The metadata version under which the broker last registered. A newer one may store more of the registration.
     registered_in: Option<MetadataVersion>,
     /// The last heartbeat sent, and the last one that the controller accepted.
     sent: Option<Heartbeat>,
     accepted: Option<Heartbeat>,
-    in_flight: bool,
+    accepted_at: Duration,
+    heartbeats: Schedule,
+    reports: Schedule,
+    /// Whether there may be something to report.
+    wants_report: bool,
+    /// Whether the logs are recovered and their directories reported. Unfencing any earlier would leave the unreported
+    /// replicas without a leader.
+    is_ready: bool,
+    /// Whether the controller has unfenced the broker.
+    was_unfenced: bool,
     has_failed: bool,
-    /// When the next request is due, even if nothing changes.
-    due: Duration,
-    /// The last request failed, so a change does not advance the next one.
-    backing_off: bool,
     /// Since when the controller lacks a failed directory.
     unreported_since: Option<Duration>,
 }
@@ -112,14 +156,17 @@ impl Lifecycle {
             timeouts,
             state: BrokerState::Starting,
             facts,
-            started: now,
+            began: now,
             registered_in: None,
             sent: None,
             accepted: None,
-            in_flight: false,
+            accepted_at: now,
+            heartbeats: Schedule::default(),
+            reports: Schedule::default(),
+            wants_report: false,
+            is_ready: false,
+            was_unfenced: false,
             has_failed: false,
-            due: now,
-            backing_off: false,
             unreported_since: None,
         }
     }
@@ -130,108 +177,164 @@ impl Lifecycle {
 
     /// When to send [`Event::Facts`] at the latest.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
-        (!self.in_flight && !self.has_failed && self.state != BrokerState::ShuttingDown).then_some(self.due)
+        self.heartbeat_deadline().into_iter().chain(self.report_deadline()).min()
     }
 
     pub(super) fn step(&mut self, now: Duration, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Facts(facts) => self.observe(now, facts),
             Event::Registered(Ok(())) => {
-                (self.registered_in, self.in_flight) = (Some(self.facts.metadata_version), false);
-                (self.due, self.backing_off) = (now, false);
+                self.registered_in = Some(self.facts.metadata_version);
+                self.heartbeats.succeeded(now);
             }
             Event::Heartbeat(Ok(reply)) => self.heartbeat_accepted(now, reply),
             Event::Registered(Err(error)) | Event::Heartbeat(Err(error)) => self.request_failed(now, error, effects),
+            Event::Reported(result) => self.reported(now, result, effects),
         }
-        let reported = self.accepted.as_ref().map_or(&[][..], |accepted| &accepted.offline_dirs);
-        if self.facts.offline_dirs == reported {
-            self.unreported_since = None;
-        } else if now - *self.unreported_since.get_or_insert(now) >= self.timeouts.log_dir_failure && self.backing_off {
-            effects.push(Effect::LogDirFailureTimeout(self.timeouts.log_dir_failure));
+        // A broker that serves is in its own Metadata responses.
+        if self.state == BrokerState::Recovery && self.was_unfenced && self.facts.is_unfenced {
+            (self.state, self.wants_report) = (BrokerState::Running, true);
+        }
+        self.check_timeouts(now, effects);
+        if self.report_deadline().is_some_and(|due| due <= now) {
+            (self.reports.in_flight, self.wants_report) = (true, false);
+            effects.push(Effect::Report);
         }
         effects.extend(self.next_request(now));
+    }
+
+    fn heartbeat_deadline(&self) -> Option<Duration> {
+        self.heartbeats.deadline().filter(|_| !self.has_failed && self.state != BrokerState::ShuttingDown)
+    }
+
+    fn report_deadline(&self) -> Option<Duration> {
+        let may_report = self.facts.logs_recovered && !self.facts.shutdown_requested && !self.has_failed;
+        self.reports.deadline().filter(|_| self.wants_report && may_report)
     }
 
     fn observe(&mut self, now: Duration, facts: BrokerFacts) {
         if facts.shutdown_requested && self.state < BrokerState::PendingControlledShutdown {
             let is_unfenced = self.state == BrokerState::Running;
             self.state = if is_unfenced { BrokerState::PendingControlledShutdown } else { BrokerState::ShuttingDown };
-            (self.due, self.backing_off) = (now, false);
+            (self.began, self.heartbeats.due, self.heartbeats.backoff) = (now, now, None);
         }
-        self.facts = facts;
+        (self.facts, self.wants_report) = (facts, true);
     }
 
     fn heartbeat_accepted(&mut self, now: Duration, reply: HeartbeatReply) {
         let sent = self.sent.as_ref().expect("a response follows a request");
+        self.was_unfenced |= !reply.is_fenced && !sent.want_fence;
         self.state = match self.state {
             BrokerState::Starting if reply.is_caught_up => BrokerState::Recovery,
-            BrokerState::Recovery if !reply.is_fenced && !sent.want_fence => BrokerState::Running,
             BrokerState::PendingControlledShutdown if reply.should_shut_down => BrokerState::ShuttingDown,
             state => state,
         };
         let interval = self.timeouts.heartbeat_interval;
-        self.due = now + if self.is_waiting() { POLL_INTERVAL.min(interval) } else { interval };
-        (self.accepted, self.in_flight, self.backing_off) = (self.sent.clone(), false, false);
+        self.heartbeats.succeeded(now + if self.is_waiting() { POLL_INTERVAL.min(interval) } else { interval });
+        (self.accepted, self.accepted_at) = (self.sent.clone(), now);
     }
 
     fn request_failed(&mut self, now: Duration, error: ErrorCode, effects: &mut Vec<Effect>) {
         use ErrorCode as E;
         let is_unregistered = matches!(error, E::STALE_BROKER_EPOCH | E::BROKER_ID_NOT_REGISTERED);
-        let is_transient = matches!(
-            error,
-            E::NOT_CONTROLLER | E::REQUEST_TIMED_OUT | E::NETWORK_EXCEPTION | E::DUPLICATE_BROKER_REGISTRATION
-        );
-        let is_late = self.registered_in.is_none() && now - self.started >= self.timeouts.registration;
+        let is_transient =
+            is_unanswered(error) || matches!(error, E::NETWORK_EXCEPTION | E::DUPLICATE_BROKER_REGISTRATION);
+        let is_late = self.registered_in.is_none() && now - self.began >= self.timeouts.registration;
         match self.state {
             // An unregistered broker has no leadership to hand over.
             BrokerState::PendingControlledShutdown if is_unregistered => self.state = BrokerState::ShuttingDown,
+            BrokerState::PendingControlledShutdown if is_unanswered(error) => {
+                // A controller that runs has fenced the broker by now.
+                if now - self.accepted_at >= self.timeouts.session {
+                    self.abandon_handover(effects);
+                }
+            }
             BrokerState::Running | BrokerState::ShuttingDown => {}
             BrokerState::Starting | BrokerState::Recovery if is_transient && !is_late => {}
-            _ => {
-                self.has_failed = true;
-                effects.push(Effect::Failed(error));
-            }
+            _ => self.fail(error, effects),
         }
-        (self.due, self.in_flight, self.backing_off) = (now + RETRY_BACKOFF, false, true);
+        self.heartbeats.failed(now);
+    }
+
+    fn reported(&mut self, now: Duration, result: Result<(), ErrorCode>, effects: &mut Vec<Effect>) {
+        let Err(error) = result else {
+            self.is_ready = true;
+            return self.reports.succeeded(now);
+        };
+        self.reports.failed(now);
+        self.wants_report = true;
+        if !self.is_ready && !is_unanswered(error) {
+            self.fail(error, effects);
+        }
+    }
+
+    fn fail(&mut self, error: ErrorCode, effects: &mut Vec<Effect>) {
+        self.has_failed = true;
+        effects.push(Effect::Failed(error));
+    }
+
+    fn abandon_handover(&mut self, effects: &mut Vec<Effect>) {
+        self.state = BrokerState::ShuttingDown;
+        effects.push(Effect::HandoverAbandoned);
+    }
+
+    fn check_timeouts(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        if self.state == BrokerState::PendingControlledShutdown && now - self.began >= CONTROLLED_SHUTDOWN_TIMEOUT {
+            self.abandon_handover(effects);
+        }
+        let reported = self.accepted.as_ref().map_or(&[][..], |accepted| &accepted.offline_dirs);
+        let timeout = self.timeouts.log_dir_failure;
+        if self.facts.offline_dirs == reported {
+            self.unreported_since = None;
+        } else if now - *self.unreported_since.get_or_insert(now) >= timeout && self.heartbeats.backoff.is_some() {
+            effects.push(Effect::LogDirFailureTimeout(timeout));
+        }
     }
 
     /// Whether the next stage depends only on the controller's consent, which comes as the metadata advances.
     fn is_waiting(&self) -> bool {
         match self.state {
             BrokerState::Starting | BrokerState::PendingControlledShutdown => true,
-            BrokerState::Recovery => self.facts.logs_recovered,
+            BrokerState::Recovery => self.is_ready && !self.was_unfenced,
             BrokerState::Running | BrokerState::ShuttingDown => false,
         }
     }
 
     fn next_request(&mut self, now: Duration) -> Option<Effect> {
-        if self.next_deadline()? > now && self.backing_off {
+        let is_due = self.heartbeat_deadline()? <= now;
+        if !is_due && self.heartbeats.backoff.is_some() {
             return None;
         }
         let is_stopping = self.state == BrokerState::PendingControlledShutdown;
         if self.registered_in != Some(self.facts.metadata_version) && !is_stopping {
-            self.in_flight = true;
+            self.heartbeats.in_flight = true;
             return Some(Effect::Register);
         }
         let facts = &self.facts;
         let heartbeat = Heartbeat {
             metadata_offset: facts.metadata_offset,
-            want_fence: !facts.logs_recovered,
+            want_fence: !self.is_ready,
             want_shut_down: is_stopping,
             offline_dirs: facts.offline_dirs.clone(),
-            cordoned_dirs: facts.logs_recovered.then(|| facts.cordoned_dirs.clone()),
+            cordoned_dirs: self.is_ready.then(|| facts.cordoned_dirs.clone()),
         };
-        // A running broker's metadata offset can wait for the next regular heartbeat.
+        // Unless a broker waits for it, the metadata offset can wait for the next regular heartbeat.
+        let is_awaited = self.is_waiting() || facts.peer_is_stopping;
         let is_same = |accepted: &Heartbeat| {
-            let metadata_offset = if self.is_waiting() { heartbeat.metadata_offset } else { accepted.metadata_offset };
+            let metadata_offset = if is_awaited { heartbeat.metadata_offset } else { accepted.metadata_offset };
             *accepted == Heartbeat { metadata_offset, ..heartbeat.clone() }
         };
-        if self.due > now && self.accepted.as_ref().is_some_and(is_same) {
+        if !is_due && self.accepted.as_ref().is_some_and(is_same) {
             return None;
         }
-        (self.sent, self.in_flight) = (Some(heartbeat.clone()), true);
+        (self.sent, self.heartbeats.in_flight) = (Some(heartbeat.clone()), true);
         Some(Effect::Heartbeat(heartbeat))
     }
+}
+
+/// Whether the error means that no active controller has handled the request.
+pub(super) fn is_unanswered(error: ErrorCode) -> bool {
+    matches!(error, ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT)
 }
 
 #[cfg(test)]

@@ -12,15 +12,18 @@ use milena_protocol::messages::api_versions_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 
+use crate::forwarder::Forwarder;
 use crate::metadata_cache::MetadataCache;
-use crate::metadata_cache::NodeIdentity;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, ApiSpec, Handler};
 use milena_api::{Call, RequestError};
+use milena_rpc::NodeApiVersions;
 use milena_types::{BrokerId, Offset};
 
+type State = (Arc<MetadataCache>, Arc<Forwarder>, Arc<[ApiSpec]>);
+
 /// Lists the supported API versions and features.
-pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
+pub(in crate::handlers) const API: Api<State> =
     Api::new(ApiKey::API_VERSIONS, 0..=5, ListenerKind::Broker, Access::PreAuth, Handler::Now(handle));
 
 /// First version with the client's software name and version.
@@ -28,17 +31,18 @@ const FIRST_SOFTWARE_VERSION: i16 = 3;
 /// First version whose clients accept a feature with minimum level 0.
 const FIRST_LEVEL_0_VERSION: i16 = 4;
 
-fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(call: &Call<'_>, (metadata, forwarder, apis): &State, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: ApiVersionsRequest<'_> = call.request()?;
     let version = call.header.version;
-    if let Err(error) = check(&request, version, &metadata.node) {
+    if let Err(error) = check_api_versions(&request, version, &metadata.node.cluster_id, metadata.node.id) {
         return call.respond(out, &ApiVersionsResponse { error_code: error.0, ..Default::default() });
     }
     let image = metadata.image();
     let body = image.encoded_api_versions(version, || {
         let unstable = metadata.config().unstable_api_versions_enable();
+        let api_keys = advertised(apis, unstable, forwarder.channel.api_versions().as_deref());
         let mut writer = Writer::new();
-        response(version, &image, image.kraft_version, unstable).encode(&mut writer, version)?;
+        api_versions_response(version, &image, image.kraft_version, api_keys).encode(&mut writer, version)?;
         Ok(writer.into_bytes().into())
     })?;
     // The response header is just the correlation id, in every version.
@@ -52,7 +56,15 @@ fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) ->
 
 /// Validates the client's software name and version, and the cluster and node it expects. The cluster id and node id
 /// must be both set or both unset.
-fn check(request: &ApiVersionsRequest<'_>, version: i16, node: &NodeIdentity) -> Result<(), ErrorCode> {
+///
+/// # Errors
+/// The response's error code.
+pub fn check_api_versions(
+    request: &ApiVersionsRequest<'_>,
+    version: i16,
+    cluster_id: &str,
+    node_id: BrokerId,
+) -> Result<(), ErrorCode> {
     if version < FIRST_SOFTWARE_VERSION {
         return Ok(());
     }
@@ -62,7 +74,7 @@ fn check(request: &ApiVersionsRequest<'_>, version: i16, node: &NodeIdentity) ->
     match (&request.cluster_id, request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
-        (Some(cluster), id) if *cluster == node.cluster_id && BrokerId(id) == node.id => Ok(()),
+        (Some(cluster), id) if cluster == cluster_id && BrokerId(id) == node_id => Ok(()),
         _ => Err(ErrorCode::REBOOTSTRAP_REQUIRED),
     }
 }
@@ -75,7 +87,13 @@ fn is_software_word(word: &str) -> bool {
     is_edge(word.first()) && is_edge(word.last()) && word.iter().all(is_inner)
 }
 
-fn response<'r>(version: i16, image: &'r Image, kraft_version: i16, unstable: bool) -> ApiVersionsResponse<'r> {
+/// The response of a listener that serves `api_keys`.
+pub fn api_versions_response<'r>(
+    version: i16,
+    image: &'r Image,
+    kraft_version: i16,
+    api_keys: Vec<ApiVersion>,
+) -> ApiVersionsResponse<'r> {
     let finalized = |(name, level): (&'r str, i16)| FinalizedFeatureKey {
         name: Cow::Borrowed(name),
         max_version_level: level,
@@ -83,7 +101,7 @@ fn response<'r>(version: i16, image: &'r Image, kraft_version: i16, unstable: bo
     };
     let kraft = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
     ApiVersionsResponse {
-        api_keys: crate::handlers::apis().iter().map(|api| advertised(api, unstable)).collect(),
+        api_keys,
         supported_features: supported_features(version),
         finalized_features_epoch: Offset::to_wire(image.provenance().last_contained_offset),
         finalized_features: image.features().iter().chain(kraft).map(finalized).collect(),
@@ -91,8 +109,17 @@ fn response<'r>(version: i16, image: &'r Image, kraft_version: i16, unstable: bo
     }
 }
 
-fn advertised(api: &ApiSpec, unstable: bool) -> ApiVersion {
-    ApiVersion { api_key: api.key.0, min_version: api.advertised_min, max_version: api.newest(unstable) }
+/// The versions of `apis`. Of a forwarded API, only the versions that a remote `controller` supports too.
+fn advertised(apis: &[ApiSpec], unstable: bool, controller: Option<&NodeApiVersions>) -> Vec<ApiVersion> {
+    let listed = |api: &ApiSpec| {
+        let (mut min_version, mut max_version) = (api.advertised_min, api.newest(unstable));
+        if let Some(controller) = controller.filter(|_| api.access == Access::Forwarded) {
+            let (_, supported) = controller.iter().find(|(key, _)| *key == api.key)?;
+            (min_version, max_version) = (min_version.max(*supported.start()), max_version.min(*supported.end()));
+        }
+        (min_version <= max_version).then_some(ApiVersion { api_key: api.key.0, min_version, max_version })
+    };
+    apis.iter().filter_map(listed).collect()
 }
 
 /// Supported features. Older clients mistake a minimum level of 0 for a missing one and fail, so such features are
@@ -113,8 +140,8 @@ fn supported_features(version: i16) -> Vec<SupportedFeatureKey<'static>> {
 mod tests {
     use super::*;
 
-    fn node() -> NodeIdentity {
-        NodeIdentity { id: BrokerId(1), cluster_id: "c".into() }
+    fn check(request: &ApiVersionsRequest<'_>, version: i16) -> Result<(), ErrorCode> {
+        check_api_versions(request, version, "c", BrokerId(1))
     }
 
     fn request(software: &'static str, cluster: Option<&'static str>, node_id: i32) -> ApiVersionsRequest<'static> {
@@ -129,17 +156,17 @@ mod tests {
     #[test]
     fn software_is_named_by_letters_digits_and_inner_dots_and_dashes() {
         for good in ["a", "apache-kafka-java", "x.y", "9"] {
-            assert_eq!(check(&request(good, None, -1), 3, &node()), Ok(()), "{good}");
+            assert_eq!(check(&request(good, None, -1), 3), Ok(()), "{good}");
         }
         for bad in ["", "-a", "a.", "a b", "\u{e9}"] {
-            assert_eq!(check(&request(bad, None, -1), 3, &node()), Err(ErrorCode::INVALID_REQUEST), "{bad}");
+            assert_eq!(check(&request(bad, None, -1), 3), Err(ErrorCode::INVALID_REQUEST), "{bad}");
         }
-        assert_eq!(check(&request("", None, -1), 2, &node()), Ok(()));
+        assert_eq!(check(&request("", None, -1), 2), Ok(()));
     }
 
     #[test]
     fn cluster_and_node_come_together_and_must_be_this_one() {
-        let check = |cluster, id| check(&request("a", cluster, id), 5, &node());
+        let check = |cluster, id| check(&request("a", cluster, id), 5);
         assert_eq!(check(Some("c"), 1), Ok(()));
         assert_eq!(check(Some("c"), 2), Err(ErrorCode::REBOOTSTRAP_REQUIRED));
         assert_eq!(check(Some("d"), 1), Err(ErrorCode::REBOOTSTRAP_REQUIRED));
@@ -157,7 +184,7 @@ mod tests {
     #[test]
     fn every_api_is_listed_with_its_versions() {
         let image = Image::default();
-        let response = response(4, &image, 1, false);
+        let response = api_versions_response(4, &image, 1, advertised(&crate::handlers::apis(), false, None));
         let listed = |key: ApiKey| {
             response.api_keys.iter().find(|api| api.api_key == key.0).map(|a| (a.min_version, a.max_version))
         };

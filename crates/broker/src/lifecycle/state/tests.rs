@@ -9,21 +9,34 @@ struct Broker {
     lifecycle: Lifecycle,
     facts: BrokerFacts,
     now: Duration,
+    /// Whether reports succeed at once, and are left out of the effects.
+    skips_reports: bool,
 }
 
 impl Broker {
     fn new() -> Self {
-        let timeouts =
-            Timeouts { heartbeat_interval: 2 * SECOND, registration: 60 * SECOND, log_dir_failure: 30 * SECOND };
+        let timeouts = Timeouts {
+            heartbeat_interval: 2 * SECOND,
+            session: 9 * SECOND,
+            registration: 60 * SECOND,
+            log_dir_failure: 30 * SECOND,
+        };
         let facts = BrokerFacts {
             metadata_offset: None,
             metadata_version: MetadataVersion::MINIMUM,
+            is_unfenced: true,
+            peer_is_stopping: false,
             offline_dirs: Vec::new(),
             cordoned_dirs: Vec::new(),
             logs_recovered: false,
             shutdown_requested: false,
         };
-        Self { lifecycle: Lifecycle::new(timeouts, facts.clone(), Duration::ZERO), facts, now: Duration::ZERO }
+        Self {
+            lifecycle: Lifecycle::new(timeouts, facts.clone(), Duration::ZERO),
+            facts,
+            now: Duration::ZERO,
+            skips_reports: true,
+        }
     }
 
     fn running() -> Self {
@@ -40,6 +53,10 @@ impl Broker {
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.lifecycle.step(self.now, event, &mut effects);
+        if let Some(at) = effects.iter().position(|effect| self.skips_reports && *effect == Effect::Report) {
+            effects.remove(at);
+            effects.extend(self.step(Event::Reported(Ok(()))));
+        }
         effects
     }
 
@@ -145,5 +162,60 @@ fn an_unregistered_broker_shuts_down_at_once() {
     let mut broker = Broker::running();
     broker.change(|facts| facts.shutdown_requested = true);
     assert_eq!(broker.step(Event::Heartbeat(Err(ErrorCode::STALE_BROKER_EPOCH))), []);
+    assert_eq!(broker.lifecycle.state(), ShuttingDown);
+}
+
+#[test]
+fn a_broker_runs_once_its_own_metadata_shows_it_unfenced() {
+    let mut broker = Broker::new();
+    broker.change(|facts| facts.is_unfenced = false);
+    broker.step(Event::Registered(Ok(())));
+    broker.reply(true, true, false);
+    broker.change(|facts| facts.logs_recovered = true);
+    assert_eq!((broker.reply(true, false, false), broker.lifecycle.state()), (vec![], Recovery));
+    assert_eq!((broker.change(|facts| facts.is_unfenced = true), broker.lifecycle.state()), (vec![], Running));
+}
+
+#[test]
+fn an_unanswered_report_is_retried_and_delays_unfencing_but_no_heartbeat() {
+    let mut broker = Broker { skips_reports: false, ..Broker::new() };
+    broker.change(|_| {});
+    broker.step(Event::Registered(Ok(())));
+    broker.reply(true, true, false);
+    assert_eq!(broker.change(|facts| facts.logs_recovered = true), [Effect::Report]);
+    assert!(heartbeat(broker.wait(2 * SECOND)).want_fence);
+    broker.reply(true, true, false);
+    assert_eq!(broker.step(Event::Reported(Err(ErrorCode::NOT_CONTROLLER))), []);
+    assert_eq!(broker.lifecycle.next_deadline(), Some(broker.now + MIN_RETRY_BACKOFF));
+    assert_eq!(broker.wait(MIN_RETRY_BACKOFF), [Effect::Report]);
+    assert!(!heartbeat(broker.step(Event::Reported(Ok(())))).want_fence);
+}
+
+#[test]
+fn a_new_offset_is_reported_at_once_while_another_broker_shuts_down() {
+    let mut broker = Broker::running();
+    let effects = broker.change(|facts| (facts.metadata_offset, facts.peer_is_stopping) = (Some(Offset(9)), true));
+    assert_eq!(heartbeat(effects).metadata_offset, Some(Offset(9)));
+    assert_eq!((broker.reply(true, false, false), broker.wait(SECOND)), (vec![], vec![]));
+}
+
+#[test]
+fn a_controlled_shutdown_without_a_controller_ends_with_the_session() {
+    let mut broker = Broker::running();
+    let fail = |broker: &mut Broker| broker.step(Event::Heartbeat(Err(ErrorCode::NOT_CONTROLLER)));
+    broker.change(|facts| facts.shutdown_requested = true);
+    for _ in 0..9 {
+        assert_eq!(fail(&mut broker), []);
+        assert!(heartbeat(broker.wait(SECOND)).want_shut_down);
+    }
+    assert_eq!((fail(&mut broker), broker.lifecycle.state()), (vec![Effect::HandoverAbandoned], ShuttingDown));
+}
+
+#[test]
+fn a_controlled_shutdown_that_is_never_granted_ends_too() {
+    let mut broker = Broker::running();
+    broker.change(|facts| facts.shutdown_requested = true);
+    broker.reply(true, false, false);
+    assert_eq!(broker.wait(CONTROLLED_SHUTDOWN_TIMEOUT), [Effect::HandoverAbandoned]);
     assert_eq!(broker.lifecycle.state(), ShuttingDown);
 }

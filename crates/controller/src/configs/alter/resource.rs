@@ -1,9 +1,10 @@
-//! Alters one resource: runs the receiving broker's checks, then the controller's, then builds the records.
+//! Alters one resource: runs the controller's checks, then builds the records. The broker that forwards a change of a
+//! broker's config has checked its values.
 
 use std::borrow::Cow;
 
 use milena_config::alter::{self, Change, Edit, Operation, Resource};
-use milena_config::{Overrides, client_metrics, dynamic, effect, group, logger, topic};
+use milena_config::{Overrides, client_metrics, group, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::ConfigRecord;
@@ -17,28 +18,15 @@ use crate::view::{Records, View};
 /// Validates an alteration and returns its records.
 pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Records, ApiError> {
     check_shape(alteration)?;
-    if alteration.kind == ConfigResourceType::BROKER_LOGGER.0 && !alteration.replaces {
-        return alter_loggers(view, alteration);
-    }
     let resource = Resource::from_code(alteration.kind)
         .ok_or_else(|| invalid_request(format!("Unknown resource type {}", alteration.kind)))?;
-    let edits = alteration.edits().map_err(|operation| match resource {
-        Resource::Broker => invalid_request(format!("Unknown operations type {operation}")),
-        _ => ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR),
-    });
-    if resource == Resource::Broker && !is_checked_by_broker(view, &alteration.name) {
-        // An empty name means the cluster-wide default.
-        if !alteration.name.is_empty() {
-            check_node(view, &alteration.name, "Unexpected broker id, expected", "but received")?;
-        }
-        check_dynamic(view, alteration, edits.as_deref().map_err(ApiError::clone)?)?;
-    }
+    let edits = alteration.edits().map_err(|_| ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR))?;
     let changed = ConfigResource { kind: ConfigResourceType(alteration.kind), name: alteration.name.to_string() };
     let existing = view.image.configs().get(&changed).map(|stored| resource.supported(stored)).unwrap_or_default();
     let changes = if alteration.replaces {
-        alter::replace(resource, &existing, &replacement(&edits?))
+        alter::replace(resource, &existing, &replacement(&edits))
     } else {
-        alter::incremental(resource, &existing, &edits?).map_err(config_error)?
+        alter::incremental(resource, &existing, &edits).map_err(config_error)?
     };
     for change in &changes {
         check_change(view, &changed, change)?;
@@ -71,45 +59,20 @@ fn check_shape<'r>(alteration: &Alteration<'_, 'r>) -> Result<(), ApiError> {
     alter::check_shape(&edits).map_err(config_error)
 }
 
-/// Log levels are not metadata: nothing is recorded, and the broker's handler applies an accepted change.
-fn alter_loggers(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Records, ApiError> {
-    check_node(view, &alteration.name, "Unexpected node id. Expected", "but received")?;
-    let edits = alteration.edits().map_err(|operation| invalid_request(format!("Unknown operation type: {operation}")));
-    logger::validate(&edits?, logger::exists).map_err(config_error)?;
-    Ok(Vec::new())
-}
-
-/// Whether a broker resource concerns a broker in another process. That broker has checked the change against its own
-/// config before forwarding it.
-fn is_checked_by_broker(view: View<'_>, name: &str) -> bool {
-    match name.parse().map(BrokerId) {
-        Ok(id) => id != view.config.node_id() && view.image.cluster().broker(id).is_some_and(|broker| !broker.fenced),
-        Err(_) => name.is_empty() && !view.config.is_broker(),
+/// Checks that the resource is the cluster-wide default, or a registered node.
+fn check_node(view: View<'_>, name: &str) -> Result<(), ApiError> {
+    if name.is_empty() {
+        return Ok(());
     }
-}
-
-/// Checks that the resource name is this node's id.
-fn check_node(view: View<'_>, name: &str, expected: &str, received: &str) -> Result<(), ApiError> {
-    let own = view.config.node_id();
-    match name.parse::<i32>() {
-        Ok(id) if own == BrokerId(id) => Ok(()),
-        Ok(id) => Err(invalid_request(format!("{expected} {own}, {received} {id}"))),
-        Err(_) => Err(invalid_request(format!("Node id must be an integer, but it is: {name}"))),
+    let id = name.parse().map_err(|_| invalid_request("Unable to parse broker name as a base 10 number."))?;
+    let cluster = view.image.cluster();
+    match BrokerId::from_wire(id) {
+        None => Err(invalid_request("Invalid negative broker ID.")),
+        Some(id) if id == view.config.node_id() || cluster.broker(id).is_some() || cluster.controller(id).is_some() => {
+            Ok(())
+        }
+        Some(id) => Err(ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, format!("No node with id {id} found."))),
     }
-}
-
-/// Checks that the running broker would accept its new config.
-fn check_dynamic(view: View<'_>, alteration: &Alteration<'_, '_>, edits: &[Edit<'_>]) -> Result<(), ApiError> {
-    let per_broker = !alteration.name.is_empty();
-    // Reject an oversized value before its config provider references are resolved.
-    let added = edits.iter().filter(|edit| matches!(edit.operation, Operation::Set | Operation::Append));
-    if added.filter_map(|edit| edit.value).any(|value| value.len() > MAX_VALUE_LENGTH && value.contains("${")) {
-        return Err(value_too_long());
-    }
-    if alteration.replaces {
-        return dynamic::check_replacement(view.config, per_broker, &replacement(edits)).map_err(config_error);
-    }
-    dynamic::check_alter(view.config, per_broker, edits).map_err(config_error)
 }
 
 fn replacement(edits: &[Edit<'_>]) -> Overrides {
@@ -162,8 +125,6 @@ fn check_outcome(
         Resource::Group if name.is_empty() => Err(invalid_request("Default group resources are not allowed.")),
         Resource::Group => group::validate(view.config, &new).map_err(config_error),
         Resource::ClientMetrics => client_metrics::validate(name, &new).map_err(config_error),
-        Resource::Broker if is_checked_by_broker(view, name) => Ok(()),
-        // No existence check: only this node's id gets here, and this node is registered.
-        Resource::Broker => effect::check_changes(view.config, existing, changes).map_err(config_error),
+        Resource::Broker => check_node(view, name),
     }
 }

@@ -93,19 +93,11 @@ const SET_CASES: &[(i8, &str, Edits, i16, &str)] = &[
         40,
         "Invalid value abc for configuration retention.ms: Not a number of type LONG",
     ),
-    (4, "abc", &[], 42, "Node id must be an integer, but it is: abc"),
-    (4, "77", &[], 42, "Unexpected broker id, expected 1, but received 77"),
-    (4, "-1", &[], 42, "Unexpected broker id, expected 1, but received -1"),
-    (4, "1", &[("num.partitions", 0, Some("2"))], 42, "Cannot update these configs dynamically: [num.partitions]"),
+    (4, "abc", &[], 42, "Unable to parse broker name as a base 10 number."),
+    (4, "77", &[], 102, "No node with id 77 found."),
+    (4, "-1", &[], 42, "Invalid negative broker ID."),
     (4, "1", &[("no.such", 0, Some("2"))], 0, ""),
     (4, "1", &[("log.cleaner.threads", 0, Some("2"))], 0, ""),
-    (
-        4,
-        "1",
-        &[("log.cleaner.threads", 0, Some("x"))],
-        42,
-        "Invalid value x for configuration log.cleaner.threads: Not a number of type INT",
-    ),
     (
         4,
         "1",
@@ -114,13 +106,6 @@ const SET_CASES: &[(i8, &str, Edits, i16, &str)] = &[
         "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
     ),
     (4, "", &[("min.insync.replicas", 0, Some("2"))], 0, ""),
-    (
-        4,
-        "",
-        &[("listeners", 0, Some("PLAINTEXT://:1"))],
-        42,
-        "Cannot update these configs at default cluster level, broker id must be specified: [listeners]",
-    ),
     (32, "", &[("consumer.session.timeout.ms", 0, Some("45000"))], 42, "Default group resources are not allowed."),
     (32, "g", &[("consumer.session.timeout.ms", 0, Some("45000"))], 0, ""),
     (
@@ -168,8 +153,6 @@ fn operations_are_checked_with_kafkas_messages() {
         (2, "t", &[("nosuch", 1, None)], 0, ""),
         (2, "t", &[("retention.ms", 4, Some("1"))], -1, ""),
         (2, "t", &[("retention.ms", -1, Some("1"))], -1, ""),
-        (4, "1", &[("log.cleaner.threads", 4, Some("1"))], 42, "Unknown operations type 4"),
-        (4, "1", &[("no.such", 2, Some("1"))], 40, "Unknown config name: no.such"),
         (
             4,
             "",
@@ -177,9 +160,7 @@ fn operations_are_checked_with_kafkas_messages() {
             40,
             "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.",
         ),
-        (8, "2", &[("root", 0, Some("INFO"))], 42, "Unexpected node id. Expected 1, but received 2"),
-        (8, "1", &[("nolog", 0, Some("INFO"))], 40, "Logger nolog does not exist!"),
-    ] as [(i8, &'static str, Edits, i16, &str); 11]
+    ] as [(i8, &'static str, Edits, i16, &str); 7]
     {
         let response = incremental(&mut node(), &[(kind, name, edits)]);
         assert_eq!(response, [(code, message.to_owned())], "{kind} {name} {edits:?}");
@@ -259,20 +240,6 @@ fn a_value_may_have_32767_bytes() {
 }
 
 #[test]
-fn the_length_of_a_value_is_checked_before_its_references_are_resolved() {
-    let long: &'static str = "${f:/no/such/file:key}".repeat(2_000).leak();
-    let set: Edits = Box::leak(Box::new([
-        ("config.providers", 0, Some("f")),
-        ("config.providers.f.class", 0, Some("org.apache.kafka.common.config.provider.FileConfigProvider")),
-        ("log.retention.ms", 0, Some(long)),
-    ]));
-    for alter in [incremental, legacy] {
-        let (code, message) = alter(&mut node(), &[(4, "", set)]).remove(0);
-        assert!(code == 40 && message.contains("exceeds the maximum value size"), "{code}: {message}");
-    }
-}
-
-#[test]
 fn changing_min_isr_clears_the_elr() {
     let request = incremental_of(&[
         (2, "t", &[("min.insync.replicas", 0, Some("2"))]),
@@ -338,27 +305,4 @@ fn a_stored_key_that_kafka_removed_blocks_no_change_and_cannot_be_set() {
     assert_eq!(incremental(&mut node, &changes), vec![(0, String::new()); 3]);
     let set_again = incremental(&mut node, &[(2, "t", &[("message.format.version", 0, Some("2.8-IV1"))])]);
     assert_eq!(set_again, [(40, "Unknown topic config name: message.format.version".to_owned())]);
-}
-
-#[test]
-fn a_broker_change_that_only_kafka_would_act_on_is_rejected() {
-    let mut node = node();
-    store(&mut node, 4, "1", "background.threads", "12");
-    let ignored: Edits = &[
-        ("listeners", 0, Some("PLAINTEXT://:9094,CONTROLLER://:9093")),
-        ("num.network.threads", 0, Some("4")),
-        ("listener.name.plaintext.num.network.threads", 0, Some("4")),
-        ("metric.reporters", 0, Some("com.example.Reporter")),
-    ];
-    let message = "Cannot update these configs dynamically, because the change would have no effect: \
-                   [listener.name.plaintext.num.network.threads, listeners, metric.reporters, num.network.threads]";
-    assert_eq!(incremental(&mut node, &[(4, "1", ignored)]), [(42, message.to_owned())]);
-    let harmless: Edits = &[
-        ("background.threads", 0, Some("12")),
-        ("num.network.threads", 0, Some("3")),
-        ("leader.replication.throttled.rate", 0, Some("1000")),
-        ("listener.name.plaintext.max.connections", 0, Some("5")),
-    ];
-    assert_eq!(legacy(&mut node, &[(4, "1", harmless)])[0].0, 0);
-    assert_eq!(incremental(&mut node, &[(4, "1", &[("background.threads", 1, None)])])[0].0, 0);
 }

@@ -125,11 +125,11 @@ fn a_new_incarnation_registers_at_once_after_a_controlled_shutdown() {
 }
 
 #[test]
-fn the_config_of_another_running_broker_is_stored_without_the_local_brokers_checks() {
+fn the_config_of_a_registered_broker_is_stored_without_the_brokers_checks() {
     let mut cluster = Cluster::with_brokers(2);
     let codes = ["1", "2", "3"].map(|name| {
         let request = set_config(ConfigResourceType::BROKER, name, "background.threads", "9");
         ErrorCode(cluster.call::<_, IncrementalAlterConfigsResponse<'_>>(&request).responses[0].error_code)
     });
-    assert_eq!(codes, [ErrorCode::INVALID_REQUEST, ErrorCode::NONE, ErrorCode::INVALID_REQUEST]);
+    assert_eq!(codes, [ErrorCode::NONE, ErrorCode::NONE, ErrorCode::BROKER_ID_NOT_REGISTERED]);
 }

@@ -1,0 +1,131 @@
+//! AlterConfigs. v1: throttling. v2: flexible. IncrementalAlterConfigs. v1: flexible.
+//!
+//! The broker checks each resource, changes its own log levels, and forwards the remaining resources to the controller.
+
+mod check;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, frame};
+use milena_config::alter::Operation;
+use milena_metadata::ApiError;
+use milena_net::Outgoing;
+use milena_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    alter_configs_response, incremental_alter_configs_response,
+};
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
+
+use crate::controller_channel::Response;
+use crate::forwarder::{Forwarder, RequestKind};
+use crate::handlers::services::Readers;
+use crate::metadata_cache::MetadataCache;
+use check::{Alteration, Outcomes, RawEdit};
+
+type State = (Arc<MetadataCache>, Arc<Forwarder>, Readers);
+
+/// Replaces the configs of resources.
+pub(in crate::handlers) const API: Api<State> = Api::new(
+    ApiKey::ALTER_CONFIGS,
+    0..=2,
+    ListenerKind::Broker,
+    Access::Forwarded,
+    Handler::Later(|request, state| serve(request, state, legacy::check, legacy::respond)),
+);
+
+/// Edits the configs of resources key by key, and this broker's log levels.
+pub(in crate::handlers) const INCREMENTAL_API: Api<State> = Api::new(
+    ApiKey::INCREMENTAL_ALTER_CONFIGS,
+    0..=1,
+    ListenerKind::Broker,
+    Access::Forwarded,
+    Handler::Later(|request, state| serve(request, state, incremental::check, incremental::respond)),
+);
+
+/// Returns the broker's outcomes, and the body of the request for the controller if any resource is left.
+type Check = fn(&Call<'_>, &MetadataCache) -> Result<(Outcomes, Option<Vec<u8>>), RequestError>;
+/// Writes the broker's outcomes and the controller's, in the order of the request.
+type Respond = fn(&Call<'_>, Outcomes, Option<&Response>, &mut Outgoing) -> Result<(), RequestError>;
+
+/// The checks run on a reader thread, because a value may refer to a file.
+fn serve(request: OwnedRequest, state: State, check: Check, respond: Respond) -> HandlerFuture {
+    let (metadata, forwarder, Readers(readers)) = state;
+    Box::pin(async move {
+        let checked = readers.call(move || (check(&request.call(), &metadata), request));
+        let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
+        let (outcomes, remaining) = checked?;
+        let response = match remaining {
+            Some(body) => {
+                let call = Call { body: &body, ..request.call() };
+                Some(forwarder.forward(&call, RequestKind::Write).await.map_err(RequestError::Forwarding)?)
+            }
+            None => None,
+        };
+        let merged = readers.call(move || frame(|out| respond(&request.call(), outcomes, response.as_ref(), out)));
+        merged.await.ok_or(RequestError::Abandoned)?
+    })
+}
+
+/// Defines a [`Check`] and a [`Respond`] for one API. The messages of the two differ only in the operation of an edit.
+macro_rules! steps {
+    ($api:ident: $request:ident, $response:ident, $results:ident, $replaces:literal, |$config:ident| $operation:expr) => {
+        mod $api {
+            use super::*;
+
+            pub(super) fn check(
+                call: &Call<'_>,
+                metadata: &MetadataCache,
+            ) -> Result<(Outcomes, Option<Vec<u8>>), RequestError> {
+                let mut request: $request<'_> = call.request()?;
+                let alterations = request.resources.iter().map(|resource| {
+                    let edits = resource.configs.iter().map(|$config| RawEdit {
+                        name: &$config.name,
+                        operation: $operation,
+                        value: $config.value.as_deref(),
+                    });
+                    let (kind, name) = (resource.resource_type, &resource.resource_name);
+                    Alteration { kind, name, replaces: $replaces, edits: edits.collect() }
+                });
+                let outcomes = check::check_all(&alterations.collect::<Vec<_>>(), metadata, request.validate_only);
+                let mut decided = outcomes.iter();
+                request.resources.retain(|_| decided.next().is_some_and(Option::is_none));
+                let mut body = Writer::new();
+                request.encode(&mut body, call.header.version)?;
+                Ok((outcomes, (!request.resources.is_empty()).then(|| body.into_bytes())))
+            }
+
+            pub(super) fn respond(
+                call: &Call<'_>,
+                outcomes: Outcomes,
+                forwarded: Option<&Response>,
+                out: &mut Outgoing,
+            ) -> Result<(), RequestError> {
+                let request: $request<'_> = call.request()?;
+                let forwarded = forwarded.map(Response::decode).transpose().map_err(RequestError::Forwarding)?;
+                let $response { throttle_time_ms, responses } = forwarded.unwrap_or_default();
+                let results: HashMap<_, _> =
+                    responses.iter().map(|it| ((it.resource_type, &*it.resource_name), it)).collect();
+                let merged = request.resources.into_iter().zip(outcomes).map(|(resource, outcome)| {
+                    let (resource_type, resource_name) = (resource.resource_type, resource.resource_name);
+                    if let (None, Some(&result)) = (&outcome, results.get(&(resource_type, &*resource_name))) {
+                        return result.clone();
+                    }
+                    let ApiError { code, message } = outcome.unwrap_or(ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR));
+                    let (error_code, error_message) = (code.0, message);
+                    $results::AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+                });
+                call.respond(out, &$response { throttle_time_ms, responses: merged.collect() })
+            }
+        }
+    };
+}
+
+steps!(legacy: AlterConfigsRequest, AlterConfigsResponse, alter_configs_response, true, |config| Ok(Operation::Set));
+steps!(
+    incremental: IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+    incremental_alter_configs_response,
+    false,
+    |config| Operation::from_code(config.config_operation).ok_or(config.config_operation)
+);

@@ -1,0 +1,142 @@
+//! The checks of config changes that Kafka's broker makes before it forwards them, with its error messages. Only the
+//! broker knows whether it can run with a new config.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use milena_config::alter::{self, Edit, Operation, Resource};
+use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
+use milena_metadata::{ApiError, ConfigResource, ConfigResourceType};
+use milena_protocol::ErrorCode;
+use milena_types::BrokerId;
+
+use crate::log_levels;
+use crate::metadata_cache::MetadataCache;
+
+/// The controller's limit on a value, in bytes.
+const MAX_VALUE_BYTES: usize = 32_767;
+
+/// For each resource the broker's result, or `None` if the controller decides.
+pub(super) type Outcomes = Vec<Option<ApiError>>;
+
+/// The requested changes to one resource.
+pub(super) struct Alteration<'r> {
+    /// The resource type's code.
+    pub kind: i8,
+    pub name: &'r str,
+    /// Whether keys that are not listed revert to their defaults.
+    pub replaces: bool,
+    pub edits: Vec<RawEdit<'r>>,
+}
+
+/// One edit of a request.
+pub(super) struct RawEdit<'r> {
+    pub name: &'r str,
+    /// The operation, or its code if that is unknown.
+    pub operation: Result<Operation, i8>,
+    pub value: Option<&'r str>,
+}
+
+/// Checks the resources of a request, and applies the accepted log levels.
+pub(super) fn check_all(alterations: &[Alteration<'_>], metadata: &MetadataCache, validate_only: bool) -> Outcomes {
+    let mut counts: HashMap<_, usize> = HashMap::new();
+    alterations.iter().for_each(|it| *counts.entry((it.kind, it.name)).or_default() += 1);
+    let outcome = |alteration: &Alteration<'_>| match counts[&(alteration.kind, alteration.name)] {
+        1 => check(alteration, metadata, validate_only).unwrap_or_else(Some),
+        _ => Some(invalid_request("Each resource must appear at most once.")),
+    };
+    alterations.iter().map(outcome).collect()
+}
+
+fn check(
+    alteration: &Alteration<'_>,
+    metadata: &MetadataCache,
+    validate_only: bool,
+) -> Result<Option<ApiError>, ApiError> {
+    // An unknown operation requires a value, like SET.
+    let edit = |raw: &RawEdit<'_>| raw.operation.unwrap_or(Operation::Set);
+    let edits = alteration.edits.iter().map(|raw| Edit { name: raw.name, operation: edit(raw), value: raw.value });
+    let edits: Vec<_> = edits.collect();
+    alter::check_shape(&edits).map_err(rejected)?;
+    let check_operations = |message: &str| match alteration.edits.iter().find_map(|raw| raw.operation.err()) {
+        Some(code) => Err(invalid_request(format!("{message} {code}"))),
+        None => Ok(()),
+    };
+    match Resource::from_code(alteration.kind) {
+        Some(Resource::Broker) => {
+            // An empty name means the cluster-wide default.
+            if !alteration.name.is_empty() {
+                check_node(alteration.name, metadata.node.id, "Unexpected broker id, expected")?;
+            }
+            check_operations("Unknown operations type")?;
+            check_dynamic(alteration, &edits, metadata)?;
+            Ok(None)
+        }
+        Some(_) => Ok(None),
+        None if alteration.kind == ConfigResourceType::BROKER_LOGGER.0 && !alteration.replaces => {
+            check_node(alteration.name, metadata.node.id, "Unexpected node id. Expected")?;
+            check_operations("Unknown operation type:")?;
+            logger::validate(&edits, logger::exists).map_err(rejected)?;
+            if !validate_only {
+                log_levels::alter(
+                    edits.iter().map(|it| (it.name, it.value.filter(|_| it.operation == Operation::Set))),
+                );
+            }
+            Ok(Some(ApiError::code(ErrorCode::NONE)))
+        }
+        None => Err(invalid_request(format!("Unknown resource type {}", alteration.kind))),
+    }
+}
+
+/// Checks that the resource name is this node's id.
+fn check_node(name: &str, own: BrokerId, expected: &str) -> Result<(), ApiError> {
+    match name.parse::<i32>() {
+        Ok(id) if own == BrokerId(id) => Ok(()),
+        Ok(id) => Err(invalid_request(format!("{expected} {own}, but received {id}"))),
+        Err(_) => Err(invalid_request(format!("Node id must be an integer, but it is: {name}"))),
+    }
+}
+
+/// Checks that the running broker would accept its new config, and act on it.
+fn check_dynamic(alteration: &Alteration<'_>, edits: &[Edit<'_>], metadata: &MetadataCache) -> Result<(), ApiError> {
+    // Reject an oversized value before its config provider references are resolved.
+    let added = edits.iter().filter(|edit| matches!(edit.operation, Operation::Set | Operation::Append));
+    if added.filter_map(|edit| edit.value).any(|value| value.len() > MAX_VALUE_BYTES && value.contains("${")) {
+        let message = format!(
+            "The configuration value cannot be added because it exceeds the maximum value size of {MAX_VALUE_BYTES} bytes."
+        );
+        return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+    }
+    let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
+    let existing = metadata.image().configs().get(&resource).map_or_else(Overrides::new, |it| Overrides::clone(it));
+    check_changes(alteration, edits, &metadata.config(), &existing).map_err(rejected)
+}
+
+fn check_changes(
+    alteration: &Alteration<'_>,
+    edits: &[Edit<'_>],
+    config: &BrokerConfig,
+    existing: &Overrides,
+) -> Result<(), AlterError> {
+    let per_broker = !alteration.name.is_empty();
+    let changes = if alteration.replaces {
+        let new = edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect();
+        dynamic::check_replacement(config, per_broker, &new)?;
+        alter::replace(Resource::Broker, existing, &new)
+    } else {
+        dynamic::check_alter(config, per_broker, edits)?;
+        alter::incremental(Resource::Broker, existing, edits)?
+    };
+    effect::check_changes(config, existing, &changes)
+}
+
+fn invalid_request(message: impl Into<Cow<'static, str>>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, message)
+}
+
+fn rejected(error: AlterError) -> ApiError {
+    ApiError::new(ErrorCode(error.code()), error.to_string())
+}
+
+#[cfg(test)]
+mod tests;
