@@ -1,5 +1,6 @@
 //! This broker's coordinators: one engine for each partition of an internal topic that it leads. A request runs on the reactor
-//! that received it, under the engine's lock. The `coordinator` thread fires timers.
+//! that received it, under the engine's lock. The `coordinator` thread fires timers, and the `txn-sender` thread
+//! sends requests to other brokers.
 //!
 //! | module | contents |
 //! |---|---|
@@ -9,19 +10,24 @@
 //! | `load` | replaying a partition into an engine |
 //! | `alarm` | waking the timer thread |
 //! | `groups` | the group coordinator's settings and metadata |
-//! | `transactions` | the transaction coordinator's settings and marker writes |
+//! | `transactions` | the transaction coordinator's settings and effects |
+//! | `markers` | writing transaction markers, here and on other brokers |
 //! | `verify` | whether a transaction may write to partitions |
+//! | `sender` | a queue and a connection for each other broker |
 
 mod alarm;
 mod coordinator;
 mod groups;
 mod load;
+mod markers;
 mod response;
+mod sender;
 mod shard;
 mod transactions;
 mod verify;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_coordinator::group::Groups;
 use milena_coordinator::transaction::{Request, Transactions};
@@ -29,28 +35,34 @@ use milena_log::ProducerAppendError;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_replica::replicas::{Replicas, Topics};
-use milena_runtime::{Env, Task};
+use milena_runtime::{Env, Shutdown, Task};
 
 pub(crate) use coordinator::Coordinator;
+pub(crate) use markers::MarkerWriter;
 pub(crate) use response::CoordinatorResponse;
-pub(crate) use transactions::MarkerWriter;
-pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification};
+pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification, partition_errors};
 
 use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
 use coordinator::CoordinatorEngine;
+use sender::BrokerQueues;
+use transactions::PendingAborts;
+use verify::RemoteVerification;
 
 /// The topic of the group coordinator.
 pub(crate) const GROUPS_TOPIC: &str = Groups::TOPIC;
+
+/// Backoff after the `txn-sender` thread has failed to start.
+const SPAWN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A coordinator's duties other than handling requests.
 trait HostedCoordinator: Send + Sync {
     /// Loads and unloads engines to match the hosted partitions.
     fn follow(&self, topics: &Topics, image: &Image);
 
-    /// Notifies the engines of deleted topics.
-    fn topics_deleted(&self, names: &[String]);
+    /// Notifies the engines of the topics that the newly visible image deletes, and starts the loads that waited for it.
+    fn published(&self, deleted: &[String]);
 
     /// Fires the timers that are due and returns the next deadline, in ticks.
     fn fire(&self) -> Option<i64>;
@@ -71,6 +83,11 @@ impl Shared {
     fn ticks_ms(&self) -> i64 {
         i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
     }
+
+    /// `request.timeout.ms`.
+    fn request_timeout(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.metadata.config().request_timeout_ms()).unwrap_or(0))
+    }
 }
 
 /// All coordinators.
@@ -79,6 +96,8 @@ pub(crate) struct Coordinators {
     groups: Arc<Coordinator<Groups>>,
     markers: Arc<MarkerWriter>,
     transactions: Coordinator<Transactions>,
+    verifications: BrokerQueues<RemoteVerification>,
+    aborts: Arc<PendingAborts>,
     producer_ids: ProducerIds,
 }
 
@@ -93,13 +112,20 @@ impl Coordinators {
         let shared = Arc::new(Shared { metadata, env: env.clone(), alarm: Alarm::default() });
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
-        let transactions = Coordinator::new(Arc::clone(&shared), markers.perform());
-        Arc::new(Self { shared, groups, markers, transactions, producer_ids })
+        let (aborts, verifications) = (Arc::<PendingAborts>::default(), BrokerQueues::new());
+        let perform = transactions::perform(Arc::clone(&markers), Arc::clone(&aborts));
+        let transactions = Coordinator::new(Arc::clone(&shared), perform);
+        Arc::new(Self { shared, groups, markers, transactions, verifications, aborts, producer_ids })
     }
 
     /// The wall clock, in ms since 1970.
     pub(crate) fn now_ms(&self) -> i64 {
         self.shared.env.now_ms()
+    }
+
+    /// How long WriteTxnMarkers waits for a commit: `request.timeout.ms`.
+    pub(crate) fn marker_timeout(&self) -> Duration {
+        self.shared.request_timeout()
     }
 
     /// Returns an unused producer id.
@@ -140,16 +166,9 @@ impl Coordinators {
         self.all().into_iter().for_each(|coordinator| coordinator.follow(topics, image));
     }
 
-    /// Notifies the engines of deleted topics.
-    pub(crate) fn topics_deleted(&self, names: &[String]) {
-        self.all().into_iter().for_each(|coordinator| coordinator.topics_deleted(names));
-    }
-
     /// Call after each image has become visible, with the names of the topics that it deletes.
     pub(crate) fn published(&self, deleted: &[String]) {
-        if !deleted.is_empty() {
-            self.topics_deleted(deleted);
-        }
+        self.all().into_iter().for_each(|coordinator| coordinator.published(deleted));
     }
 
     /// Starts the thread that fires timers.
@@ -160,13 +179,47 @@ impl Coordinators {
         let coordinators = Arc::clone(self);
         self.shared.env.spawn("coordinator", |shutdown| async move {
             let both = async { tokio::join!(biased; coordinators.fire_timers(), coordinators.abort_with_new_ids()) };
-            shutdown.unless_requested(both).await;
+            tokio::join!(biased; shutdown.unless_requested(both), coordinators.host_sender(&shutdown));
         })
+    }
+
+    /// Runs the `txn-sender` thread from the first request for another broker until the shutdown.
+    async fn host_sender(self: &Arc<Self>, shutdown: &Shutdown) {
+        if let Some(sender) = shutdown.unless_requested(self.start_sender()).await {
+            shutdown.requested().await;
+            sender.stop().await;
+        }
+    }
+
+    async fn start_sender(self: &Arc<Self>) -> Task {
+        tokio::select! {
+            biased;
+            () = self.markers.queues.used() => {}
+            () = self.verifications.used() => {}
+        }
+        let mut has_failed = false;
+        loop {
+            let coordinators = Arc::clone(self);
+            let started = self.shared.env.spawn_networked("txn-sender", |shutdown| async move {
+                let Self { shared, markers, verifications, .. } = &*coordinators;
+                let both = async { tokio::join!(biased; markers.queues.serve(shared), verifications.serve(shared)) };
+                shutdown.unless_requested(both).await;
+            });
+            match started {
+                Ok(sender) => return sender,
+                Err(error) if !has_failed => {
+                    tracing::error!(%error, "the txn-sender thread can't start; it will be retried")
+                }
+                Err(_) => {}
+            }
+            has_failed = true;
+            tokio::time::sleep(SPAWN_BACKOFF).await;
+        }
     }
 
     async fn fire_timers(&self) {
         loop {
-            self.shared.alarm.begin();
+            self.shared.alarm.begin(self.shared.ticks_ms());
             let next = self.all().into_iter().filter_map(HostedCoordinator::fire).min();
             self.shared.alarm.sleep(next, self.shared.ticks_ms()).await;
         }
@@ -176,7 +229,7 @@ impl Coordinators {
     /// the transaction stays open until the next check for timeouts.
     async fn abort_with_new_ids(&self) {
         loop {
-            for id in self.markers.next_aborts().await {
+            for id in self.aborts.next().await {
                 if let Ok(fresh_id) = self.producer_ids.next().await {
                     self.transactions.request(&id, Request::Abort { id: &id, fresh_id });
                 }

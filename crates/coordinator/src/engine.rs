@@ -117,7 +117,8 @@ impl<E: Engine> Cx<'_, '_, E> {
         Records::new(self.input.now.wall_ms, self.input.max_batch_bytes).compression(codec, codec.default_level())
     }
 
-    /// Appends and replays records. `after` is passed back to the engine when they commit or the write fails.
+    /// Appends and replays records. `after` is passed back to the engine when they commit or the write fails. A failed
+    /// write changes no state, so the timers that its event has cancelled are restored, and one that fired is repeated.
     pub fn write(&mut self, records: Records, after: E::After) {
         self.outbox.write(records, true, Then::Settle(after));
     }
@@ -162,7 +163,7 @@ impl<E: Engine> Cx<'_, '_, E> {
 
     /// Cancels a timer.
     pub fn cancel_timer(&mut self, timer: &E::Timer) {
-        self.timers.cancel(timer);
+        self.outbox.ended_timers.extend(self.timers.cancel(timer).map(|at| (timer.clone(), at)));
     }
 
     /// Generates a random id.

@@ -132,8 +132,8 @@ pub enum After {
     Joined(consumer::Joined),
     /// A consumer group was downgraded to a classic group. The boxed continuation runs afterwards.
     Downgraded(consumer::Downgraded, Box<After>),
-    /// A classic group was created, possibly in place of a Streams group.
-    Created(Arc<str>, Option<OtherGroup>),
+    /// A classic group was created.
+    Created(Box<join::Created>),
     /// The leader's assignment was stored.
     Assigned(sync::Assigned),
     /// A static member replaced its previous incarnation.
@@ -301,7 +301,7 @@ impl Engine for Groups {
                 }
                 self.settle(*after, outcome, cx);
             }
-            (After::Created(group, replaced), Err(error)) => self.not_created(&group, replaced, error, cx),
+            (After::Created(created), Err(error)) => self.not_created(*created, error, cx),
             (After::Assigned(assigned), outcome) => self.assigned(assigned, outcome, cx),
             (After::Replaced(replaced), outcome) => self.replaced(replaced, outcome, cx),
             (After::Left(ticket, response), outcome) => cx.reply(ticket, Reply::Leave(response.or_failed(outcome))),

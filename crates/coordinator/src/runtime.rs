@@ -13,6 +13,9 @@ use crate::engine::{Cx, Engine, Input, Outbox, Then, Ticket, Write};
 use crate::replay::replay_batch;
 use crate::timers::Timers;
 
+/// Backoff before a timer whose write has failed fires again, ms.
+const TIMER_RETRY_MS: i64 = 5_000;
+
 /// A running engine.
 pub struct Runtime<E: Engine> {
     engine: E,
@@ -42,6 +45,7 @@ impl<E: Engine> Runtime<E> {
                 awaiting: Vec::new(),
                 writes: VecDeque::new(),
                 failed: Vec::new(),
+                ended_timers: Vec::new(),
             },
             uncommitted: VecDeque::new(),
             end_offset,
@@ -70,6 +74,7 @@ impl<E: Engine> Runtime<E> {
     /// Fires the first expired timer. Returns false if there is none.
     pub fn fire(&mut self, input: &mut Input<'_, E::Settings>) -> bool {
         let Some(timer) = self.timers.pop(input.now.ticks_ms) else { return false };
+        self.outbox.ended_timers.push((timer.clone(), input.now.ticks_ms.saturating_add(TIMER_RETRY_MS)));
         self.event(input, |engine, cx| engine.fire(timer, cx));
         true
     }
@@ -93,13 +98,24 @@ impl<E: Engine> Runtime<E> {
                 self.apply(&write);
                 self.uncommitted.push_back((self.end_offset, write.then));
             }
-            Err(error) => {
-                if let Then::Settle(after) = write.then {
-                    self.event(input, |engine, cx| engine.settle(after, Err(coordinator_error(error)), cx));
-                }
-            }
+            Err(error) => self.fail(input, write, error),
         }
         self.settle(input);
+    }
+
+    /// Fails a write. Its remaining batches are dropped, because they may depend on the rejected one.
+    fn fail(&mut self, input: &mut Input<'_, E::Settings>, mut write: Write<E>, error: ErrorCode) {
+        while matches!(write.then, Then::Nothing) {
+            write = self.outbox.writes.pop_front().expect("the last batch of a write has its continuation");
+        }
+        for (timer, at) in write.ended_timers {
+            if !self.timers.contains(&timer) {
+                self.timers.set(timer, at);
+            }
+        }
+        if let Then::Settle(after) = write.then {
+            self.event(input, |engine, cx| engine.settle(after, Err(coordinator_error(error)), cx));
+        }
     }
 
     fn apply(&mut self, write: &Write<E>) {
@@ -111,6 +127,11 @@ impl<E: Engine> Runtime<E> {
             let replayed = replay_batch(&mut self.engine, &batch, &mut self.decompressor);
             assert!(replayed.is_ok(), "an engine can't replay what it wrote: {:?}", replayed.err());
         }
+    }
+
+    /// The high watermark that completes the next write or reply.
+    pub fn next_commit(&self) -> Option<Offset> {
+        self.uncommitted.front().map(|(offset, _)| *offset)
     }
 
     /// Advances the high watermark and completes the writes below it.
@@ -147,8 +168,17 @@ impl<E: Engine> Runtime<E> {
     }
 
     fn event(&mut self, input: &mut Input<'_, E::Settings>, event: impl FnOnce(&mut E, &mut Cx<'_, '_, E>)) {
-        event(&mut self.engine, &mut Cx { input, timers: &mut self.timers, outbox: &mut self.outbox });
+        self.run(input, event);
         self.settle(input);
+    }
+
+    fn run(&mut self, input: &mut Input<'_, E::Settings>, event: impl FnOnce(&mut E, &mut Cx<'_, '_, E>)) {
+        let earlier = self.outbox.writes.len();
+        event(&mut self.engine, &mut Cx { input, timers: &mut self.timers, outbox: &mut self.outbox });
+        match self.outbox.writes.range_mut(earlier..).rfind(|write| write.replay) {
+            Some(write) => write.ended_timers = std::mem::take(&mut self.outbox.ended_timers),
+            None => self.outbox.ended_timers.clear(),
+        }
     }
 
     /// Runs the continuations of committed or failed writes, including those of any writes they cause.
@@ -176,8 +206,7 @@ impl<E: Engine> Runtime<E> {
             } else {
                 return;
             };
-            let mut cx = Cx { input: &mut *input, timers: &mut self.timers, outbox: &mut self.outbox };
-            self.engine.settle(after, outcome, &mut cx);
+            self.run(input, |engine, cx| engine.settle(after, outcome, cx));
         }
     }
 }

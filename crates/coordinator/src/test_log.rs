@@ -16,6 +16,8 @@ pub(crate) struct TestLog {
     pub(crate) now: Now,
     /// If set, every append fails with this error.
     pub(crate) failure: Option<ErrorCode>,
+    /// How many of the next appends fail with NOT_ENOUGH_REPLICAS.
+    pub(crate) rejections: u32,
     /// Whether appends are committed immediately.
     pub(crate) commits: bool,
     pub(crate) rng: fastrand::Rng,
@@ -27,6 +29,7 @@ impl TestLog {
             batches: Vec::new(),
             now: Now { wall_ms: 1_000_000, ticks_ms: 0 },
             failure: None,
+            rejections: 0,
             commits: true,
             rng: fastrand::Rng::with_seed(1),
         }
@@ -39,6 +42,10 @@ impl TestLog {
     fn append(&mut self, batch: &mut [u8]) -> Result<(), ErrorCode> {
         if let Some(error) = self.failure {
             return Err(error);
+        }
+        if self.rejections > 0 {
+            self.rejections -= 1;
+            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
         }
         BatchMut::parse(batch).unwrap().set_base_offset(self.end_offset().0);
         self.batches.push(batch.to_vec());

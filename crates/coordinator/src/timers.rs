@@ -42,11 +42,11 @@ impl<K: Ord + Clone> Timers<K> {
         self.deadlines.contains_key(key)
     }
 
-    /// Cancels the deadline of `key`.
-    pub fn cancel(&mut self, key: &K) {
-        if let Some((key, deadline)) = self.deadlines.remove_entry(key) {
-            self.queue.remove(&(deadline.queued, key));
-        }
+    /// Cancels the deadline of `key` and returns it.
+    pub fn cancel(&mut self, key: &K) -> Option<i64> {
+        let (key, deadline) = self.deadlines.remove_entry(key)?;
+        self.queue.remove(&(deadline.queued, key));
+        Some(deadline.at)
     }
 
     /// The next time to poll. No deadline is earlier.

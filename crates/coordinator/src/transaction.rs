@@ -43,6 +43,10 @@ const TRANSACTION: i16 = 0;
 #[derive(Debug, Default)]
 pub struct Transactions {
     all: BTreeMap<Arc<str>, Transaction>,
+    /// The adds that wait for a busy transactional id.
+    deferred: BTreeMap<Arc<str>, Vec<add::DeferredAdd>>,
+    /// The decided transactions of which a marker has failed.
+    retries: BTreeMap<Arc<str>, markers::MarkerRetries>,
     replayed: u64,
 }
 
@@ -55,6 +59,8 @@ pub enum Timer {
     Expiry,
     /// Retry of markers that could not be written.
     Markers(Arc<str>),
+    /// Deadline of the adds that wait for a busy transactional id.
+    Deferred(Arc<str>),
 }
 
 /// The continuation of a write of transaction state.
@@ -63,11 +69,11 @@ pub enum After {
     /// A producer was given its id and epoch.
     Initialized(Ticket, Arc<str>),
     /// Partitions were added to the transaction.
-    Added(Ticket, Arc<str>),
+    Added(Vec<Ticket>, Arc<str>),
     /// The commit or abort is decided, so markers may be written. Holds the request to reply to, if any.
     Decided(Option<end::Requester>, Arc<str>),
-    /// All markers are written.
-    Completed(Arc<str>),
+    /// All markers are written. Holds the adds that open the next transaction in the same batch.
+    Completed(Vec<Ticket>, Arc<str>),
     /// Expired transactional ids were removed.
     Expired,
 }
@@ -106,13 +112,14 @@ impl Transactions {
         }
     }
 
-    /// Writes the next state of a transactional id. The id accepts no other change until the write commits.
-    fn write(&mut self, id: &Arc<str>, next: Transaction, after: After, cx: &mut TransactionCx<'_, '_>) {
-        let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::placeholder(next.producer.id));
-        known.pending = Some(next.last_epoch);
+    /// Writes the next states of a transactional id in one batch. The id accepts no other change until that commits.
+    fn write(&mut self, id: &Arc<str>, states: &[Transaction], after: After, cx: &mut TransactionCx<'_, '_>) {
+        let last = states.last().expect("a write has a state");
+        let known = self.all.entry(Arc::clone(id)).or_insert_with(|| Transaction::placeholder(last.producer.id));
+        known.pending = Some(last.last_epoch);
         let version = if cx.settings().version > 0 { FIRST_FLEXIBLE_VERSION } else { 0 };
         let mut records = cx.records().without_sequences();
-        records.put(&key(id), &next.value(version), version);
+        states.iter().for_each(|next| records.put(&key(id), &next.value(version), version));
         cx.write(records, after);
     }
 
@@ -177,7 +184,14 @@ impl Engine for Transactions {
             Request::Verify { id, producer, partitions } => self.verify(ticket, id, producer, partitions, cx),
             Request::End(end) => self.end(ticket, &end, cx),
             Request::Abort { id, fresh_id } => self.abort_overdue(ticket, id, fresh_id, cx),
-            Request::Marked { id, producer, partitions } => self.marked(ticket, id, producer, partitions, cx),
+            Request::Marked { id, producer, partitions } => {
+                cx.reply(ticket, Reply::Done(Ok(())));
+                self.marked(id, producer, partitions, cx);
+            }
+            Request::MarkersFailed { id, producer, partitions, error } => {
+                cx.reply(ticket, Reply::Done(Ok(())));
+                self.markers_failed(id, producer, partitions, error, cx);
+            }
             Request::List(filter) => self.list(ticket, &filter, cx),
             Request::Describe(id) => self.describe(ticket, id, cx),
         }
@@ -188,6 +202,7 @@ impl Engine for Transactions {
             Timer::Timeouts => self.abort_all_overdue(cx),
             Timer::Expiry => self.expire(cx),
             Timer::Markers(id) => self.write_markers(&id, cx),
+            Timer::Deferred(id) => self.reject_deferred(&id, cx),
         }
     }
 
@@ -199,12 +214,9 @@ impl Engine for Transactions {
                 let producer = outcome.and(producer.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR));
                 cx.reply(ticket, Reply::Producer(producer));
             }
-            After::Added(ticket, id) => {
-                self.written(&id);
-                cx.reply(ticket, Reply::Done(outcome));
-            }
+            After::Added(tickets, id) => self.added(&tickets, &id, outcome, cx),
             After::Decided(requester, id) => self.decided(requester, &id, outcome, cx),
-            After::Completed(id) => self.completed(&id, outcome, cx),
+            After::Completed(tickets, id) => self.completed(&tickets, &id, outcome, cx),
             After::Expired => {}
         }
     }

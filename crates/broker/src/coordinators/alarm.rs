@@ -1,11 +1,12 @@
-//! Wakes the coordinators' timer task. Setting a deadline no earlier than its wake-up time costs one atomic load.
+//! Wakes the coordinators' timer task. Setting a deadline no earlier than its wake-up time costs one atomic load. The
+//! task keeps a wake-up time even if that timer is cancelled, so the commit deadlines of later requests do not wake it.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// The task is scanning the timers or has no deadline, so it must be notified of every new one.
+/// The task has no wake-up time, so it must be notified of every new deadline.
 const ANY: i64 = i64::MAX;
 
 /// Wakes one task.
@@ -24,19 +25,22 @@ impl Default for Alarm {
 impl Alarm {
     /// Registers a deadline at `at` ticks.
     pub(super) fn ring(&self, at: i64) {
-        if at < self.until.load(Ordering::Acquire) {
+        if at < self.until.load(Ordering::Acquire) && at < self.until.fetch_min(at, Ordering::AcqRel) {
             self.earlier.notify_one();
         }
     }
 
-    /// Called before the task scans the timers.
-    pub(super) fn begin(&self) {
-        self.until.store(ANY, Ordering::Release);
+    /// Called before the task scans the timers, at `now` ticks.
+    pub(super) fn begin(&self, now: i64) {
+        if self.until.load(Ordering::Acquire) <= now {
+            self.until.store(ANY, Ordering::Release);
+        }
     }
 
-    /// Sleeps until `until`, or until an earlier deadline is set. All times are in ticks.
-    pub(super) async fn sleep(&self, until: Option<i64>, now: i64) {
-        self.until.store(until.unwrap_or(ANY), Ordering::Release);
+    /// Sleeps until `next` or the wake-up time, or until an earlier deadline is set. All times are in ticks.
+    pub(super) async fn sleep(&self, next: Option<i64>, now: i64) {
+        let next = next.unwrap_or(ANY);
+        let until = Some(self.until.fetch_min(next, Ordering::AcqRel).min(next)).filter(|until| *until != ANY);
         let delay = until.map(|until| Duration::from_millis(u64::try_from(until.saturating_sub(now)).unwrap_or(0)));
         _ = tokio::time::timeout(delay.unwrap_or(Duration::MAX), self.earlier.notified()).await;
     }
@@ -52,7 +56,7 @@ mod tests {
     #[tokio::test]
     async fn a_deadline_set_during_the_scan_prevents_the_sleep() {
         let alarm = Alarm::default();
-        alarm.begin();
+        alarm.begin(0);
         alarm.ring(5);
         alarm.sleep(None, 0).await;
     }
@@ -67,5 +71,17 @@ mod tests {
         assert!(!has_woken());
         alarm.ring(hour - 1);
         assert!(has_woken());
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_deadline_keeps_later_ones_from_waking() {
+        let (alarm, hour) = (Alarm::default(), 3_600_000);
+        alarm.ring(hour);
+        alarm.sleep(None, 0).await;
+        alarm.begin(1);
+        let mut sleep = pin!(alarm.sleep(None, 1));
+        assert!(sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        alarm.ring(hour + 1);
+        assert!(sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
 }

@@ -10,6 +10,7 @@ use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
 use milena_runtime::ThreadPool;
+use milena_types::BrokerId;
 use parking_lot::Mutex;
 
 use super::shard::Shard;
@@ -65,6 +66,9 @@ pub(crate) struct Coordinator<E: CoordinatorEngine> {
     perform: Perform<E>,
     shards: ArcSwap<Shards<E>>,
     loaders: ThreadPool,
+    /// The engines whose load waits for their image to be visible. With an older one, they would take the partitions of
+    /// a new topic for deleted ones.
+    unloaded: Mutex<Vec<Arc<Shard<E>>>>,
     /// Locked while the engines are replaced.
     stopped: Mutex<bool>,
 }
@@ -79,13 +83,21 @@ struct Shards<E: CoordinatorEngine> {
 impl<E: CoordinatorEngine> Coordinator<E> {
     pub(super) fn new(shared: Arc<Shared>, perform: Perform<E>) -> Self {
         let shards = ArcSwap::from_pointee(Shards { partitions: 0, by_partition: Vec::new() });
-        Self { loaders: shared.env.pool("load", 1), shared, perform, shards, stopped: Mutex::new(false) }
+        let loaders = shared.env.pool("load", 1);
+        Self { shared, perform, shards, loaders, unloaded: Mutex::default(), stopped: Mutex::new(false) }
     }
 
     /// The partition that a key belongs to; `None` while the topic does not exist.
     pub(crate) fn partition_of(&self, key: &str) -> Option<i32> {
         let partitions = self.shards.load().partitions;
         (partitions > 0).then(|| partition_for(key, partitions))
+    }
+
+    /// The broker that coordinates a key, if it is another one.
+    pub(super) fn remote_broker(&self, key: &str) -> Option<BrokerId> {
+        let image = self.shared.metadata.image();
+        let leader = image.topics().get(E::TOPIC)?.partition(self.partition_of(key)?)?.leader;
+        leader.filter(|leader| *leader != self.shared.metadata.node.id)
     }
 
     /// The engines' settings, from the current broker configuration and metadata.
@@ -176,11 +188,22 @@ impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
         let (shards, new) = self.shards_of(topics, i32::try_from(partitions).unwrap_or(0));
         let before = self.shards.swap(Arc::new(shards));
         before.by_partition.iter().flatten().filter(|shard| !shard.is_current()).for_each(|shard| shard.end());
-        new.into_iter().for_each(|shard| self.load(shard));
+        let is_visible = image.provenance() == self.shared.metadata.image().provenance();
+        for shard in new {
+            if is_visible || !load::has_records(&shard.partition) {
+                self.load(shard);
+            } else {
+                self.unloaded.lock().push(shard);
+            }
+        }
     }
 
-    fn topics_deleted(&self, names: &[String]) {
-        self.shards.load().by_partition.iter().flatten().for_each(|shard| shard.topics_deleted(names));
+    fn published(&self, deleted: &[String]) {
+        if !deleted.is_empty() {
+            self.shards.load().by_partition.iter().flatten().for_each(|shard| shard.topics_deleted(deleted));
+        }
+        let unloaded = std::mem::take(&mut *self.unloaded.lock());
+        unloaded.into_iter().filter(|shard| !shard.has_ended()).for_each(|shard| self.load(shard));
     }
 
     fn fire(&self) -> Option<i64> {

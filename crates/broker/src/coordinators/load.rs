@@ -65,6 +65,8 @@ pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
             shard.replayed(loader, end);
         }
         Err(error) if error.is_out_of_files() => shard.retry_load(RETRY_BACKOFF_MS),
+        // A follower may truncate the log under the load.
+        Err(_) if !shard.is_current() => shard.end(),
         Err(Failure::Ended) => {}
         Err(error) => {
             tracing::error!(%partition, %error, "a coordinator can't be loaded; its groups or transactions are not served");

@@ -97,7 +97,7 @@ impl<E: CoordinatorEngine> Shard<E> {
 
     /// Whether the leadership that this shard belongs to still lasts.
     pub(super) fn is_current(&self) -> bool {
-        !self.partition.is_retired() && self.partition.leader_epoch() == self.leader_epoch
+        !self.partition.is_retired() && self.partition.is_leader() && self.partition.leader_epoch() == self.leader_epoch
     }
 
     /// Whether the records below `end_offset` are committed; see [`Partition::commit_status`].
@@ -138,7 +138,7 @@ impl<E: CoordinatorEngine> Shard<E> {
         loading.retry_at.take_if(|at| *at <= self.shared.ticks_ms()).is_some()
     }
 
-    /// Advances the engine after the partition's commit status has changed.
+    /// Advances the engine after the partition's commit status has changed. A follower's fetch calls this on a reactor.
     fn committed(&self) {
         let mut state = self.state.lock();
         let end = match &*state {
@@ -148,6 +148,9 @@ impl<E: CoordinatorEngine> Shard<E> {
         };
         let effects = match (self.commit_status(end), &mut *state) {
             (Some(Err(_)), _) => return *state = State::Ended,
+            (_, State::Active(active)) if active.runtime.next_commit().is_none_or(|at| at > self.high_watermark()) => {
+                return;
+            }
             (_, State::Active(active)) => self.step(active, None, |_, _| {}, |_, reply| Some(reply)),
             (Some(Ok(())), State::Loading(loading)) => {
                 let (active, effects) = self.activate(loading);
@@ -252,7 +255,9 @@ impl<E: CoordinatorEngine> Shard<E> {
             && let Some(waiter) = active.waiting.get_mut(&ticket)
         {
             let ticks_ms = self.shared.ticks_ms().saturating_add(waiter.timeout.ms.into());
-            waiter.deadline = Some(ticks_ms);
+            if let Some(earlier) = waiter.deadline.replace(ticks_ms) {
+                active.deadlines.remove(&(earlier, ticket));
+            }
             active.deadlines.insert((ticks_ms, ticket), end_offset);
             self.shared.alarm.ring(ticks_ms);
         }
@@ -261,11 +266,12 @@ impl<E: CoordinatorEngine> Shard<E> {
     /// Appends a transaction marker to the partition and notifies the engine.
     ///
     /// # Errors
-    /// The error code for the WriteTxnMarkers response.
+    /// The error code for the WriteTxnMarkers response. During the load it is NOT_LEADER_OR_FOLLOWER, which Kafka's
+    /// coordinators retry.
     pub(super) fn append_marker(&self, marker: &TxnMarker, now_ms: i64) -> Result<CommitTicket, ErrorCode> {
         let mut state = self.state.lock();
         if matches!(*state, State::Loading(_)) {
-            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let appended = self.partition.append_marker(marker, Some(self.leader_epoch), now_ms);
         let ticket = appended.map_err(|error| self.partition.append_error(&error))?.map_err(marker_error)?;
@@ -359,7 +365,7 @@ impl<E: CoordinatorEngine> Shard<E> {
             Ok((appended, _)) => appended.rejected.first().map_or(Ok(()), |(_, why)| Err(marker_error(*why))),
             Err(_) if !self.is_current() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(AppendError::Log(LogError::BatchTooLarge { .. })) => Err(ErrorCode::RECORD_LIST_TOO_LARGE),
-            Err(_) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            Err(error) => Err(self.partition.append_error(&error)),
         }
     }
 

@@ -1,10 +1,20 @@
-//! Verifies that a transaction may write to partitions (KIP-890): its coordinator must already have them in the
-//! transaction, or adds them now. Errors are mapped to codes that the client's version supports.
+//! Verifies that a transaction may write to partitions (KIP-890): its coordinator, on this or another broker, must
+//! already have them in the transaction, or adds them now.
+
+mod remote;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use milena_coordinator::transaction::{Producer, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use super::transactions::busy_wait_ms;
 use super::{CoordinatorResponse, Coordinators};
+pub(super) use remote::RemoteVerification;
 
 /// The transaction features that a client's version supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,78 +41,131 @@ pub(crate) struct Begin<'r> {
 /// The transaction version in which the broker adds partitions.
 const IMPLICIT_VERSION: i16 = 2;
 
-/// The coordinator's decision on a transaction's partitions. It comes later if it has to be committed first.
-pub(crate) struct Verification {
-    response: CoordinatorResponse<Reply>,
-    partitions: usize,
-    support: TransactionSupportedOperation,
-}
-
-impl Coordinators {
-    /// Verifies that a transaction may write to `partitions`.
-    pub(crate) fn verify(&self, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> Verification {
-        let Begin { id, producer, support } = *begin;
-        let request = match support {
-            TransactionSupportedOperation::Implicit => {
-                Request::Add { id, producer, partitions, client_version: IMPLICIT_VERSION }
-            }
-            TransactionSupportedOperation::Plain | TransactionSupportedOperation::Abortable => {
-                Request::Verify { id, producer, partitions }
-            }
-        };
-        let response = if id.is_empty() {
-            CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST))
-        } else {
-            self.transactions().request(id, request)
-        };
-        Verification { response, partitions: partitions.len(), support }
-    }
+/// The coordinator's decision on a transaction's partitions: an error code for each, in their order.
+pub(crate) enum Verification {
+    /// Available immediately.
+    Now(Vec<ErrorCode>),
+    /// It waits for a commit or for another broker.
+    Later(Pin<Box<dyn Future<Output = Vec<ErrorCode>> + Send>>),
 }
 
 impl Verification {
-    /// An error code for each partition, in their order.
-    ///
-    /// # Errors
-    /// The verification itself, while it waits.
-    pub(crate) fn now(self) -> Result<Vec<ErrorCode>, Self> {
-        match self.response {
-            CoordinatorResponse::Now(reply) => Ok(errors(reply, self.partitions, self.support)),
-            CoordinatorResponse::Later(_) => Err(self),
-        }
-    }
-
-    /// Waits for an error code for each partition, in their order.
+    /// Waits for the decision.
     pub(crate) async fn get(self) -> Vec<ErrorCode> {
-        errors(self.response.get().await, self.partitions, self.support)
+        match self {
+            Self::Now(errors) => errors,
+            Self::Later(errors) => errors.await,
+        }
     }
 }
 
-fn errors(
-    reply: Result<Reply, ErrorCode>,
-    partitions: usize,
-    support: TransactionSupportedOperation,
-) -> Vec<ErrorCode> {
-    let errors = match reply {
+impl Coordinators {
+    /// Verifies that a transaction may write to `partitions`. The caller maps the errors for its client; see
+    /// [`TransactionSupportedOperation`].
+    pub(crate) fn verify(self: &Arc<Self>, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> Verification {
+        let Begin { producer, support, .. } = *begin;
+        let mut response = self.request_verification(begin, partitions);
+        if let CoordinatorResponse::Now(reply) = response {
+            let errors = partition_errors(reply, partitions.len());
+            if !support.retries(&errors) {
+                return Verification::Now(errors);
+            }
+            response = CoordinatorResponse::Now(Ok(Reply::Verified(errors)));
+        }
+        let (coordinators, id, started) = (Arc::clone(self), begin.id.to_owned(), Instant::now());
+        let partitions: Vec<_> = partitions.iter().map(|(topic, index)| (topic.to_string().into(), *index)).collect();
+        Verification::Later(Box::pin(async move {
+            loop {
+                let errors = partition_errors(response.get().await, partitions.len());
+                let backoff = support.retries(&errors).then(|| coordinators.retry_backoff(started.elapsed()));
+                let Some(backoff) = backoff.flatten() else { return errors };
+                tokio::time::sleep(backoff).await;
+                response = coordinators.request_verification(&Begin { id: &id, producer, support }, &partitions);
+            }
+        }))
+    }
+
+    /// The backoff after CONCURRENT_TRANSACTIONS; `None` when the producer has waited long enough. Milena's
+    /// coordinators wait for the previous transaction themselves, but Kafka's fail at once.
+    fn retry_backoff(&self, waited: Duration) -> Option<Duration> {
+        let config = self.shared.metadata.config();
+        let backoff_ms = config.integer("add.partitions.to.txn.retry.backoff.ms")?;
+        let duration = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+        (waited < duration(busy_wait_ms(&config))).then(|| duration(backoff_ms))
+    }
+
+    fn request_verification(&self, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> CoordinatorResponse<Reply> {
+        let Begin { id, producer, support } = *begin;
+        let verify_only = support != TransactionSupportedOperation::Implicit;
+        if id.is_empty() {
+            return CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST));
+        }
+        let request = match verify_only {
+            true => Request::Verify { id, producer, partitions },
+            false => Request::Add { id, producer, partitions, client_version: IMPLICIT_VERSION },
+        };
+        let local = self.transactions.request(id, request);
+        if !matches!(local, CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR))) {
+            return local;
+        }
+        let Some(coordinator) = self.transactions.remote_broker(id) else {
+            return CoordinatorResponse::Now(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        };
+        let (response, receive) = oneshot::channel();
+        let partitions = partitions.iter().map(|(topic, index)| (topic.to_string(), *index)).collect();
+        let entry = RemoteVerification { id: id.to_owned(), producer, verify_only, partitions, response };
+        self.verifications.push(coordinator, entry);
+        CoordinatorResponse::Later(receive)
+    }
+}
+
+/// An error code for each partition of an add or a verification.
+pub(crate) fn partition_errors(reply: Result<Reply, ErrorCode>, partitions: usize) -> Vec<ErrorCode> {
+    match reply {
         Ok(Reply::Verified(errors)) => errors,
         Ok(Reply::Done(outcome)) => vec![outcome.err().unwrap_or(ErrorCode::NONE); partitions],
         Ok(_) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; partitions],
         Err(error) => vec![error; partitions],
-    };
-    errors.into_iter().map(|error| support.error(error)).collect()
+    }
 }
 
 impl TransactionSupportedOperation {
-    /// Maps an error to a code that the client's version supports.
-    fn error(self, error: ErrorCode) -> ErrorCode {
+    /// Whether the broker asks the coordinator again, which costs less than the client's retry.
+    fn retries(self, errors: &[ErrorCode]) -> bool {
+        self == Self::Implicit && errors.contains(&ErrorCode::CONCURRENT_TRANSACTIONS)
+    }
+
+    /// Maps the error of a verification to a code that the client supports in a Produce response.
+    pub(crate) fn produce_error(self, error: ErrorCode) -> ErrorCode {
         match error {
-            ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
-            ErrorCode::TRANSACTION_ABORTABLE if self == Self::Plain => ErrorCode::INVALID_TXN_STATE,
             ErrorCode::CONCURRENT_TRANSACTIONS if self == Self::Implicit => error,
-            // Every client retries this error without refreshing its metadata.
+            // Every client retries NOT_ENOUGH_REPLICAS without refreshing its metadata.
             ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::NOT_COORDINATOR => ErrorCode::NOT_ENOUGH_REPLICAS,
+            | ErrorCode::NOT_COORDINATOR
+            | ErrorCode::NETWORK_EXCEPTION
+            // The coordinator's broker does not know another partition of the request yet.
+            | ErrorCode::OPERATION_NOT_ATTEMPTED => ErrorCode::NOT_ENOUGH_REPLICAS,
+            error => self.client_error(error),
+        }
+    }
+
+    /// Maps the error of a verification to a code that the client supports in a TxnOffsetCommit response.
+    pub(crate) fn offset_commit_error(self, error: ErrorCode) -> ErrorCode {
+        match error {
+            // Every client retries this error without looking for the group's coordinator.
+            ErrorCode::NETWORK_EXCEPTION => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            // Older clients do not retry it here.
+            ErrorCode::CONCURRENT_TRANSACTIONS if self != Self::Implicit => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            error => self.client_error(error),
+        }
+    }
+
+    fn client_error(self, error: ErrorCode) -> ErrorCode {
+        match error {
+            ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
+            ErrorCode::TRANSACTION_ABORTABLE if self == Self::Plain => ErrorCode::INVALID_TXN_STATE,
             error => error,
         }
     }
@@ -120,14 +183,25 @@ mod tests {
                 TransactionSupportedOperation::Abortable,
                 TransactionSupportedOperation::Implicit,
             ]
-            .map(|support| support.error(error))
+            .map(|support| support.produce_error(error))
         };
         let (abortable, concurrent) = (ErrorCode::TRANSACTION_ABORTABLE, ErrorCode::CONCURRENT_TRANSACTIONS);
         let retry = ErrorCode::NOT_ENOUGH_REPLICAS;
         assert_eq!(listed(abortable), [ErrorCode::INVALID_TXN_STATE, abortable, abortable]);
         assert_eq!(listed(concurrent), [retry, retry, concurrent]);
         assert_eq!(listed(ErrorCode::NOT_COORDINATOR), [retry; 3]);
+        assert_eq!(listed(ErrorCode::NETWORK_EXCEPTION), [retry; 3]);
         assert_eq!(listed(ErrorCode::PRODUCER_FENCED), [ErrorCode::INVALID_PRODUCER_EPOCH; 3]);
         assert_eq!(listed(ErrorCode::INVALID_PRODUCER_ID_MAPPING), [ErrorCode::INVALID_PRODUCER_ID_MAPPING; 3]);
+    }
+
+    #[test]
+    fn an_offset_commit_gets_errors_that_its_client_retries() {
+        let (plain, implicit) = (TransactionSupportedOperation::Plain, TransactionSupportedOperation::Implicit);
+        let listed = |error| [plain, implicit].map(|support| support.offset_commit_error(error));
+        let concurrent = ErrorCode::CONCURRENT_TRANSACTIONS;
+        assert_eq!(listed(concurrent), [ErrorCode::COORDINATOR_NOT_AVAILABLE, concurrent]);
+        assert_eq!(listed(ErrorCode::NETWORK_EXCEPTION), [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS; 2]);
+        assert_eq!(listed(ErrorCode::PRODUCER_FENCED), [ErrorCode::INVALID_PRODUCER_EPOCH; 2]);
     }
 }

@@ -7,6 +7,7 @@ use crate::records::Records;
 
 /// The action to take after a write.
 pub(crate) enum Then<E: Engine> {
+    /// The write continues in the next batch.
     Nothing,
     Settle(E::After),
     Reply(Ticket, E::Reply),
@@ -17,6 +18,14 @@ pub(crate) struct Write<E: Engine> {
     pub(crate) batch: Vec<u8>,
     pub(crate) replay: bool,
     pub(crate) then: Then<E>,
+    /// The timers to set if the write fails, with their deadlines.
+    pub(crate) ended_timers: Vec<(E::Timer, i64)>,
+}
+
+impl<E: Engine> Write<E> {
+    fn new(batch: Vec<u8>, replay: bool, then: Then<E>) -> Self {
+        Self { batch, replay, then, ended_timers: Vec::new() }
+    }
 }
 
 /// The engine's pending outputs.
@@ -27,6 +36,8 @@ pub(crate) struct Outbox<E: Engine> {
     pub(crate) writes: VecDeque<Write<E>>,
     /// Continuations of writes that could not be encoded into batches.
     pub(crate) failed: Vec<E::After>,
+    /// The timers that the current event has ended, with their deadlines.
+    pub(crate) ended_timers: Vec<(E::Timer, i64)>,
 }
 
 impl<E: Engine> Outbox<E> {
@@ -34,10 +45,10 @@ impl<E: Engine> Outbox<E> {
         match records.finish() {
             Ok(batches) => {
                 let mut writes: Vec<_> =
-                    batches.into_iter().map(|batch| Write { batch, replay, then: Then::Nothing }).collect();
+                    batches.into_iter().map(|batch| Write::new(batch, replay, Then::Nothing)).collect();
                 match writes.last_mut() {
                     Some(last) => last.then = then,
-                    None => writes.push(Write { batch: Vec::new(), replay, then }),
+                    None => writes.push(Write::new(Vec::new(), replay, then)),
                 }
                 self.writes.extend(writes);
             }
@@ -49,6 +60,6 @@ impl<E: Engine> Outbox<E> {
     }
 
     pub(crate) fn wait(&mut self, then: Then<E>) {
-        self.writes.push_back(Write { batch: Vec::new(), replay: false, then });
+        self.writes.push_back(Write::new(Vec::new(), false, then));
     }
 }

@@ -72,6 +72,8 @@ pub(super) struct ClassicGroup {
     protocol_type: Option<String>,
     protocol_name: Option<String>,
     generation: i32,
+    /// The last generation whose leader has submitted an assignment.
+    assigned_generation: Option<i32>,
     leader: Option<Arc<str>>,
     members: BTreeMap<Arc<str>, Member>,
     /// Member ids of static members, by instance id.
@@ -108,6 +110,7 @@ impl ClassicGroup {
             protocol_type: None,
             protocol_name: None,
             generation: 0,
+            assigned_generation: None,
             leader: None,
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
@@ -127,6 +130,11 @@ impl ClassicGroup {
     /// Whether the group has a record in the log. A simple group has none.
     pub(super) fn is_recorded(&self) -> bool {
         self.protocol_type.is_some() || self.state_since.is_some()
+    }
+
+    /// Notes that the leader has submitted this generation's assignment. Returns false if it has done so before.
+    pub(super) fn begin_assignment(&mut self) -> bool {
+        self.assigned_generation.replace(self.generation) != Some(self.generation)
     }
 
     pub(super) fn id(&self) -> &Arc<str> {

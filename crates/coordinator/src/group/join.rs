@@ -8,6 +8,7 @@ use milena_protocol::messages::JoinGroupRequest;
 
 use super::api::{GroupSettings, Join, Reply};
 use super::classic::{ClassicGroup, Member, Protocols, State, join_error, sync_error};
+use super::consumer::ConsumerGroup;
 use super::events::ClientReason;
 use super::other::OtherGroup;
 use super::{After, GroupCx, Groups, Timer, identity, stamp};
@@ -18,6 +19,14 @@ const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
 /// Maximum length of a member id's prefix, bytes. With the UUID appended, the id must still fit a protocol string.
 const MAX_NAME_BYTES: usize = i16::MAX as usize - "-00000000-0000-0000-0000-000000000000".len();
+
+/// A new classic group, and the empty group of another type that it replaces, kept for a rollback if the write fails.
+#[derive(Debug)]
+pub struct Created {
+    id: Arc<str>,
+    consumer: Option<ConsumerGroup>,
+    other: Option<OtherGroup>,
+}
 
 /// A static member's previous state, kept to roll back the replacement if the write fails.
 #[derive(Debug)]
@@ -68,26 +77,21 @@ impl Groups {
         let mut records = cx.records();
         if self.is_group_empty(&id) == Some(true) {
             self.remove_group(&id, &mut records);
-            self.consumers.remove(&id);
         }
-        let replaced = self.others.remove(&id);
+        let (consumer, other) = (self.consumers.remove(&id), self.others.remove(&id));
         // The record describes the new, empty group, before any member has joined.
         group.put(|_| &[], &mut records);
         group.handle_join(ticket, join, cx);
         self.groups.insert(Arc::clone(&id), group);
-        cx.write_state(records, After::Created(id, replaced));
+        cx.write_state(records, After::Created(Box::new(Created { id, consumer, other })));
     }
 
     /// Rolls back the creation of a group whose record could not be written.
-    pub(super) fn not_created(
-        &mut self,
-        id: &Arc<str>,
-        replaced: Option<OtherGroup>,
-        error: ErrorCode,
-        cx: &mut GroupCx<'_, '_>,
-    ) {
-        self.others.extend(replaced.map(|group| (Arc::clone(id), group)));
-        let Some(mut group) = self.groups.remove(id) else { return };
+    pub(super) fn not_created(&mut self, created: Created, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
+        let Created { id, consumer, other } = created;
+        self.consumers.extend(consumer.map(|group| (Arc::clone(&id), group)));
+        self.others.extend(other.map(|group| (Arc::clone(&id), group)));
+        let Some(mut group) = self.groups.remove(&id) else { return };
         for member in group.member_ids() {
             group.respond_to_join(&member, join_error("", error), cx);
             group.end_session(&member, cx);

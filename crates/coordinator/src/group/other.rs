@@ -32,7 +32,7 @@ enum Tombstone {
 
 /// A share group or a Streams group.
 #[derive(Debug)]
-pub struct OtherGroup {
+pub(super) struct OtherGroup {
     group_type: GroupType,
     /// The members that have records.
     members: BTreeSet<String>,

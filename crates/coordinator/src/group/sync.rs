@@ -40,7 +40,8 @@ impl Groups {
             State::CompletingRebalance => {
                 group.await_sync(member, ticket, cx);
                 group.has_synced(member, cx);
-                if group.is_leader(member) {
+                // The members get the first assignment once it is committed, so the log must not end with another.
+                if group.is_leader(member) && group.begin_assignment() {
                     group.store_assignment(request, cx);
                 }
             }

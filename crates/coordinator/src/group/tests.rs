@@ -7,6 +7,7 @@ mod migration;
 mod offsets;
 mod others;
 mod rebalances;
+mod rejected;
 mod simulation;
 
 use std::collections::BTreeMap;

@@ -16,6 +16,8 @@ struct Counter {
 enum Request {
     /// Writes this many records of 100 bytes each.
     Write(usize),
+    /// As `Write`, in as many batches as necessary.
+    WriteSplit(usize),
     Read,
     Remind,
 }
@@ -41,8 +43,11 @@ impl Engine for Counter {
 
     fn handle(&mut self, ticket: Ticket, request: Request, cx: &mut Cx<'_, '_, Self>) {
         match request {
-            Request::Write(count) => {
+            Request::Write(count) | Request::WriteSplit(count) => {
                 let mut records = cx.records();
+                if matches!(request, Request::WriteSplit(_)) {
+                    records = records.splittable();
+                }
                 let key = OffsetCommitKey { group: "g".repeat(100).into(), topic: "t".into(), partition: 0 };
                 (0..count).for_each(|_| records.put(&key, &OffsetCommitValue::default(), 4));
                 cx.write(records, ticket);
@@ -109,6 +114,16 @@ fn a_failed_write_changes_nothing_and_returns_a_coordinator_error() {
     harness.log.failure = None;
     assert_eq!(harness.call(Request::Write(20_000)), Err(ErrorCode::UNKNOWN_SERVER_ERROR));
     assert_eq!(harness.call(Request::Write(1)), Ok(1));
+}
+
+#[test]
+fn a_split_write_ends_with_its_first_rejected_batch() {
+    let mut harness = harness();
+    harness.log.rejections = 1;
+    assert_eq!(harness.call(Request::WriteSplit(20_000)), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    assert_eq!(harness.log.batches.len(), 0);
+    assert_eq!(harness.call(Request::WriteSplit(20_000)), Ok(20_000));
+    assert!(harness.log.batches.len() > 1);
 }
 
 #[test]

@@ -19,6 +19,9 @@ pub struct TransactionSettings {
     pub id_expiration_ms: i32,
     /// Interval between scans for expired ids, ms (`transaction.remove.expired.transaction.cleanup.interval.ms`).
     pub expiry_interval_ms: i32,
+    /// For how long after a change [`Request::Add`] waits for a busy transactional id, instead of failing with
+    /// CONCURRENT_TRANSACTIONS, ms (`add.partitions.to.txn.retry.backoff.max.ms`).
+    pub busy_wait_ms: i64,
 }
 
 /// A producer id and epoch.
@@ -106,14 +109,25 @@ pub enum Request<'r> {
         /// An unused producer id.
         fresh_id: i64,
     },
-    /// The result of [`Effect::WriteMarkers`].
+    /// Markers of [`Effect::WriteMarkers`] are committed.
     Marked {
         /// The transactional id.
         id: &'r str,
         /// The producer id and epoch of the markers.
         producer: Producer,
-        /// The partitions that no longer need a marker. The others are retried.
+        /// The partitions that no longer need a marker.
         partitions: TopicPartitions<'r>,
+    },
+    /// Markers of [`Effect::WriteMarkers`] have failed. They are retried, except after TRANSACTION_COORDINATOR_FENCED.
+    MarkersFailed {
+        /// The transactional id.
+        id: &'r str,
+        /// The producer id and epoch of the markers.
+        producer: Producer,
+        /// The partitions.
+        partitions: TopicPartitions<'r>,
+        /// The cause.
+        error: ErrorCode,
     },
     /// ListTransactions.
     List(ListFilter<'r>),
@@ -128,7 +142,7 @@ pub enum Reply {
     Producer(Result<Producer, ErrorCode>),
     /// To [`Request::Init`] and [`Request::End`]: retry with an unused producer id.
     ProducerIdRequired,
-    /// To [`Request::Add`], [`Request::Abort`] and [`Request::Marked`].
+    /// To [`Request::Add`], [`Request::Abort`], [`Request::Marked`] and [`Request::MarkersFailed`].
     Done(Result<(), ErrorCode>),
     /// To [`Request::Verify`]: one error code per partition, in request order.
     Verified(Vec<ErrorCode>),
@@ -141,7 +155,8 @@ pub enum Reply {
 /// Side effects that the transaction state machine requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Write the transaction's marker to its partitions, and report the result with [`Request::Marked`].
+    /// Write the transaction's marker to its partitions, and report each partition once, with [`Request::Marked`] or
+    /// [`Request::MarkersFailed`].
     WriteMarkers(Ended),
     /// Aborting a timed-out transaction needs a new producer id. Supply it with [`Request::Abort`].
     ProducerIdRequired(Arc<str>),
@@ -158,6 +173,6 @@ pub struct Ended {
     pub committed: bool,
     /// The transaction version.
     pub version: i16,
-    /// The partitions that still need a marker.
+    /// The partitions to write to. None has an earlier attempt in flight.
     pub partitions: Vec<(String, i32)>,
 }

@@ -53,7 +53,7 @@ impl Transactions {
             next.started_ms = next.updated_ms;
         }
         let id = Arc::clone(id);
-        self.write(&id, next, After::Decided(Some(Requester::Producer(ticket)), Arc::clone(&id)), cx);
+        self.write(&id, &[next], After::Decided(Some(Requester::Producer(ticket)), Arc::clone(&id)), cx);
     }
 
     /// Aborts an open transaction and fences its producer. The abort uses the cluster's transaction version, regardless
@@ -84,7 +84,7 @@ impl Transactions {
             next.producer.epoch += 1;
             next.last_epoch = NO_EPOCH;
         }
-        self.write(id, next, After::Decided(requester, Arc::clone(id)), cx);
+        self.write(id, &[next], After::Decided(requester, Arc::clone(id)), cx);
     }
 
     pub(super) fn schedule_timeouts(cx: &mut TransactionCx<'_, '_>) {

@@ -18,7 +18,7 @@ impl Transactions {
             let producer = Producer { id: fresh_id, epoch: 0 };
             let next = empty(&placeholder, producer, NO_EPOCH, request, cx);
             let id: Arc<str> = request.id.into();
-            return self.write(&id, next, After::Initialized(ticket, Arc::clone(&id)), cx);
+            return self.write(&id, &[next], After::Initialized(ticket, Arc::clone(&id)), cx);
         };
         let id = Arc::clone(id);
         if known.is_busy() {
@@ -42,7 +42,7 @@ impl Transactions {
             }
         };
         let next = empty(known, producer, last_epoch, request, cx);
-        self.write(&id, next, After::Initialized(ticket, Arc::clone(&id)), cx);
+        self.write(&id, &[next], After::Initialized(ticket, Arc::clone(&id)), cx);
     }
 }
 

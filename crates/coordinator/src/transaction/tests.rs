@@ -2,6 +2,7 @@
 
 mod ends;
 mod producers;
+mod replicated;
 mod simulation;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ fn settings(version: i16) -> TransactionSettings {
         timeouts_interval_ms: 10_000,
         id_expiration_ms: 1_000_000,
         expiry_interval_ms: 100_000,
+        busy_wait_ms: 0,
     }
 }
 
@@ -90,6 +92,11 @@ fn markers(harness: &mut Partition) -> Ended {
 fn write(harness: &mut Partition, ended: &Ended) {
     let partitions: Vec<_> = ended.partitions.iter().map(|(topic, at)| (topic.as_str().into(), *at)).collect();
     harness.call(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &partitions });
+}
+
+/// Reports a marker of the transactional id `x` as failed.
+fn fail(harness: &mut Partition, producer: Producer, partition: i32, error: ErrorCode) {
+    harness.call(Request::MarkersFailed { id: "x", producer, partitions: &[("t".into(), partition)], error });
 }
 
 /// State, epoch and partitions from DescribeTransactions.

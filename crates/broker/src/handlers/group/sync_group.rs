@@ -38,6 +38,10 @@ fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replie
 fn write(header: &Header<'_>, reply: Result<Reply, ErrorCode>, out: &mut Outgoing) -> Result<(), RequestError> {
     let response = match reply {
         Ok(Reply::Sync(response)) => response,
+        // The rebalance was lost with the previous coordinator, and clients do not expect that error here.
+        Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => {
+            SyncGroupResponse { error_code: ErrorCode::REBALANCE_IN_PROGRESS.0, ..Default::default() }
+        }
         other => {
             let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
             SyncGroupResponse { error_code: error.0, ..Default::default() }

@@ -105,7 +105,7 @@ async fn begin(
     let begin = Begin { id: &requested.transactional_id, producer, support };
     let verified = coordinators.verify(&begin, &[(GROUPS_TOPIC.into(), partition.index)]).get().await;
     match verified.into_iter().find(|error| *error != ErrorCode::NONE) {
-        Some(error) => Err(error),
+        Some(error) => Err(support.offset_commit_error(error)),
         None => Ok(Some(guard)),
     }
 }

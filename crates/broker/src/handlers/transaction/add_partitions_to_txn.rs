@@ -15,7 +15,7 @@ use milena_protocol::messages::add_partitions_to_txn_response::{
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use super::end_txn::{FIRST_FENCED_VERSION, fenced};
-use crate::coordinators::Coordinators;
+use crate::coordinators::{CoordinatorResponse, Coordinators, partition_errors};
 use crate::metadata_cache::MetadataCache;
 use milena_api::frame;
 use milena_api::{Access, ListenerKind};
@@ -42,6 +42,16 @@ struct Requested<'r> {
     topics: &'r [AddPartitionsToTxnTopic<'r>],
 }
 
+/// A transaction that was passed to its coordinator, or rejected before.
+struct Submitted<'r> {
+    requested: Requested<'r>,
+    /// The partitions, sorted and without duplicates.
+    partitions: BTreeSet<(&'r str, i32)>,
+    is_in_request_order: bool,
+    response: CoordinatorResponse<TransactionReply>,
+}
+
+/// All transactions are submitted before the first wait, so that their records are replicated together.
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
@@ -58,9 +68,9 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
                 verify_only: false,
                 topics: &requested.v3_and_below_topics,
             };
-            response.results_by_topic_v3_and_below = serve(&one, version, &state).await;
+            response.results_by_topic_v3_and_below = submit(one, version, &state).results(version).await;
         }
-        let mut budget = YieldBudget::default();
+        let (mut budget, mut submitted) = (YieldBudget::default(), Vec::with_capacity(requested.transactions.len()));
         for transaction in &requested.transactions {
             budget.tick().await;
             let one = Requested {
@@ -69,36 +79,44 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
                 verify_only: transaction.verify_only,
                 topics: &transaction.topics,
             };
+            submitted.push(submit(one, version, &state));
+        }
+        for one in submitted {
+            budget.tick().await;
             response.results_by_transaction.push(AddPartitionsToTxnResult {
-                transactional_id: transaction.transactional_id.as_ref().into(),
-                topic_results: serve(&one, version, &state).await,
+                transactional_id: one.requested.id.into(),
+                topic_results: one.results(version).await,
             });
         }
         frame(|out| call.respond(out, &response))
     })
 }
 
-/// If one partition can't be added, none is. The result of an add mirrors the request's layout. Verifications and
-/// rejected partitions are listed once per partition.
-async fn serve<'r>(
-    requested: &Requested<'r>,
-    version: i16,
-    (coordinators, metadata): &State,
-) -> Vec<AddPartitionsToTxnTopicResult<'r>> {
+/// If one partition can't be added, none is.
+fn submit<'r>(requested: Requested<'r>, version: i16, (coordinators, metadata): &State) -> Submitted<'r> {
     let all =
         requested.topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, *partition)));
     let unique: BTreeSet<(&'r str, i32)> = all.collect();
     let partitions: Vec<(Str<'r>, i32)> = unique.iter().map(|(topic, at)| ((*topic).into(), *at)).collect();
     let rejected = rejected(&partitions, version, &metadata.image());
     let is_in_request_order = rejected.is_none() && !requested.verify_only;
-    let errors = match rejected {
-        Some(errors) => errors,
-        None if requested.id.is_empty() => vec![ErrorCode::INVALID_REQUEST; partitions.len()],
-        None => send(requested, &partitions, version, coordinators).await,
+    let response = match rejected {
+        Some(errors) => CoordinatorResponse::Now(Ok(TransactionReply::Verified(errors))),
+        None if requested.id.is_empty() => CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST)),
+        None => send(&requested, &partitions, version, coordinators),
     };
-    let results: BTreeMap<(&'r str, i32), ErrorCode> =
-        unique.into_iter().zip(errors.into_iter().map(|error| fenced(error, version, FIRST_FENCED_VERSION))).collect();
-    if is_in_request_order { in_request_order(requested, &results) } else { once_each(&results) }
+    Submitted { requested, partitions: unique, is_in_request_order, response }
+}
+
+impl<'r> Submitted<'r> {
+    /// The result of an add mirrors the request's layout. Verifications and rejected partitions are listed once per
+    /// partition.
+    async fn results(self, version: i16) -> Vec<AddPartitionsToTxnTopicResult<'r>> {
+        let errors = partition_errors(self.response.get().await, self.partitions.len());
+        let errors = errors.into_iter().map(|error| fenced(error, version, FIRST_FENCED_VERSION));
+        let results: BTreeMap<(&'r str, i32), ErrorCode> = self.partitions.into_iter().zip(errors).collect();
+        if self.is_in_request_order { in_request_order(&self.requested, &results) } else { once_each(&results) }
+    }
 }
 
 fn result(partition_index: i32, error: ErrorCode) -> AddPartitionsToTxnPartitionResult {
@@ -148,12 +166,12 @@ fn rejected(partitions: &[(Str<'_>, i32)], version: i16, image: &Image) -> Optio
     any.then(|| errors.into_iter().map(|error| error.unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)).collect())
 }
 
-async fn send(
+fn send(
     requested: &Requested<'_>,
     partitions: &[(Str<'_>, i32)],
     version: i16,
     coordinators: &Coordinators,
-) -> Vec<ErrorCode> {
+) -> CoordinatorResponse<TransactionReply> {
     let (id, producer) = (requested.id, requested.producer);
     let request = if requested.verify_only {
         Request::Verify { id, producer, partitions }
@@ -161,10 +179,5 @@ async fn send(
         let client_version = if version >= FIRST_BROKER_VERSION { BROKERS_ADD } else { 0 };
         Request::Add { id, producer, partitions, client_version }
     };
-    let error = match coordinators.transactions().request(id, request).get().await {
-        Ok(TransactionReply::Verified(errors)) => return errors,
-        Ok(TransactionReply::Done(outcome)) => outcome.err().unwrap_or(ErrorCode::NONE),
-        other => other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-    };
-    vec![error; partitions.len()]
+    coordinators.transactions().request(id, request)
 }

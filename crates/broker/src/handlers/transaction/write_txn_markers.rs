@@ -11,6 +11,7 @@ use milena_protocol::messages::write_txn_markers_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::EndTransaction;
+use tokio::time::{Instant, timeout_at};
 
 use crate::coordinators::Coordinators;
 use crate::purgatory::await_commit;
@@ -18,6 +19,7 @@ use milena_api::frame;
 use milena_api::{Access, ListenerKind, Operation};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, YieldBudget};
+use milena_replica::partition::{CommitTicket, Partition};
 use milena_replica::replicas::Replicas;
 
 /// The producer id or epoch that means "no producer".
@@ -37,28 +39,41 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
     Handler::Later(handle),
 );
 
+/// A topic's partitions, each with its appended marker or its error.
+type AppendedTopic<'r> = (&'r str, Vec<(i32, Result<(Arc<Partition>, CommitTicket), ErrorCode>)>);
+
+/// All markers are appended before the first wait, so that they are replicated together.
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: WriteTxnMarkersRequest<'_> = call.request()?;
-        let mut markers = Vec::with_capacity(requested.markers.len());
+        let deadline = Instant::now() + state.0.marker_timeout();
+        let mut appended = Vec::with_capacity(requested.markers.len());
         let mut budget = YieldBudget::default();
         // A marker without partitions is omitted from the response.
         let has_partitions =
             |marker: &&WritableTxnMarker<'_>| marker.topics.iter().any(|topic| !topic.partition_indexes.is_empty());
         for marker in requested.markers.iter().filter(has_partitions) {
-            markers.push(write(marker, &state, &mut budget).await);
+            appended.push((marker.producer_id, append(marker, &state, &mut budget).await));
+        }
+        let mut markers = Vec::with_capacity(appended.len());
+        for (producer_id, appended) in appended {
+            let mut topics = Vec::with_capacity(appended.len());
+            for topic in appended {
+                topics.push(await_commits(topic, deadline).await);
+            }
+            markers.push(WritableTxnMarkerResult { producer_id, topics });
         }
         frame(|out| call.respond(out, &WriteTxnMarkersResponse { markers }))
     })
 }
 
-/// Writes one marker to each of its partitions once, and returns when all writes are committed.
-async fn write<'r>(
+/// Appends one marker to each of its partitions once.
+async fn append<'r>(
     requested: &'r WritableTxnMarker<'r>,
     (coordinators, replicas): &State,
     budget: &mut YieldBudget,
-) -> WritableTxnMarkerResult<'r> {
+) -> Vec<AppendedTopic<'r>> {
     let marker = TxnMarker {
         producer_id: requested.producer_id,
         producer_epoch: requested.producer_epoch,
@@ -87,19 +102,24 @@ async fn write<'r>(
             budget.tick().await;
             appended.push((index, append(&topic.name, index)));
         }
-        let mut partitions = Vec::with_capacity(appended.len());
-        for (partition_index, appended) in appended {
-            let outcome = match appended {
-                Ok((partition, ticket)) => await_commit(&partition, ticket).await,
-                Err(error) => Err(error),
-            };
-            let error_code = outcome.err().unwrap_or(ErrorCode::NONE).0;
-            partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
+        if !appended.is_empty() {
+            topics.push((&*topic.name, appended));
         }
-        if partitions.is_empty() {
-            continue;
-        }
-        topics.push(WritableTxnMarkerTopicResult { name: topic.name.as_ref().into(), partitions });
     }
-    WritableTxnMarkerResult { producer_id: requested.producer_id, topics }
+    topics
+}
+
+async fn await_commits((name, appended): AppendedTopic<'_>, deadline: Instant) -> WritableTxnMarkerTopicResult<'_> {
+    let mut partitions = Vec::with_capacity(appended.len());
+    for (partition_index, appended) in appended {
+        let outcome = match appended {
+            Ok((partition, ticket)) => timeout_at(deadline, await_commit(&partition, ticket))
+                .await
+                .unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT)),
+            Err(error) => Err(error),
+        };
+        let error_code = outcome.err().unwrap_or(ErrorCode::NONE).0;
+        partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
+    }
+    WritableTxnMarkerTopicResult { name: name.into(), partitions }
 }

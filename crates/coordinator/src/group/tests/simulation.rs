@@ -1,7 +1,7 @@
 //! Random simulation of groups. Members of both protocols join, leave, crash and switch protocol. Requests and
-//! responses are lost or delayed, the coordinator crashes and loses uncommitted writes, and the wall clock jumps. No
-//! partition may have two owners, and no commit may be lost or reappear. After the faults end, every member must have
-//! its share.
+//! responses are lost or delayed, appends are rejected, the coordinator crashes and loses uncommitted writes, and the wall
+//! clock jumps. No partition may have two owners, and no commit may be lost or reappear. After the faults end, every
+//! member must have its share.
 
 mod client;
 
@@ -94,6 +94,7 @@ impl World {
                 self.harness.log.commits = false;
             }
             9..30 => self.commit_all(),
+            30..33 => self.harness.log.failure = Some(ErrorCode::NOT_ENOUGH_REPLICAS),
             _ => {}
         }
         let at = self.rng.usize(..MEMBERS);
@@ -116,7 +117,7 @@ impl World {
 
     fn commit_all(&mut self) {
         self.committed = None;
-        self.harness.log.commits = true;
+        (self.harness.log.commits, self.harness.log.failure) = (true, None);
         self.harness.drive();
     }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A transaction over the partitions 0 and 1.
-fn open(version: i16) -> (Partition, Producer) {
+pub(super) fn open(version: i16) -> (Partition, Producer) {
     let mut harness = harness(version);
     let producer = new_producer(&mut harness);
     for partition in [0, 1] {
@@ -32,6 +32,7 @@ fn a_transaction_is_complete_when_all_its_partitions_have_markers() {
     harness.call(Request::Marked { id: "x", producer: response.producer, partitions: &[("t".into(), 1)] });
     assert_eq!(describe(&mut harness), ("PrepareCommit".into(), 1, vec![0]));
     assert_eq!(add(&mut harness, at(7, 1), 0), Err(ErrorCode::CONCURRENT_TRANSACTIONS));
+    fail(&mut harness, response.producer, 0, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     harness.advance(RETRY_MS);
     let again = markers(&mut harness);
     assert_eq!(again.partitions, [("t".to_owned(), 0)]);

@@ -25,13 +25,14 @@ pub(super) struct PendingVerification {
     request: usize,
     /// The parts that open a transaction in their partition.
     opening: Vec<usize>,
+    support: TransactionSupportedOperation,
     verification: Verification,
 }
 
 impl PendingVerification {
     /// Waits for the result and applies it. Returns the index of the next request to verify.
     pub(super) async fn complete(self, plan: &mut Plan) -> usize {
-        apply(&self.opening, self.verification.get().await, &mut plan.parts);
+        apply(&self.opening, self.verification.get().await, self.support, &mut plan.parts);
         self.request + 1
     }
 }
@@ -65,9 +66,9 @@ pub(super) fn verify(
             }
         }
         let Some(producer) = producer else { continue };
-        match state.coordinators.verify(&Begin { id, producer, support }, &partitions).now() {
-            Ok(errors) => apply(&opening, errors, parts),
-            Err(verification) => return Some(PendingVerification { request: index, opening, verification }),
+        match state.coordinators.verify(&Begin { id, producer, support }, &partitions) {
+            Verification::Now(errors) => apply(&opening, errors, support, parts),
+            verification => return Some(PendingVerification { request: index, opening, support, verification }),
         }
     }
     None
@@ -112,8 +113,9 @@ fn begin(
 }
 
 /// Rejects the parts that failed verification.
-fn apply(opening: &[usize], errors: Vec<ErrorCode>, parts: &mut [ProducePart]) {
+fn apply(opening: &[usize], errors: Vec<ErrorCode>, support: TransactionSupportedOperation, parts: &mut [ProducePart]) {
     for (at, error) in opening.iter().zip(errors) {
+        let error = support.produce_error(error);
         let message = match error {
             ErrorCode::NONE => continue,
             ErrorCode::INVALID_TXN_STATE => Some(NOT_ADDED),

@@ -36,6 +36,8 @@ pub(super) struct Partition {
     known: BTreeMap<i64, Known>,
     /// Verification guards that allow a transaction to begin, by producer id. They are lost on restart.
     guards: BTreeMap<i64, u64>,
+    /// The highest epoch that each producer has begun a verification in.
+    verified_epochs: BTreeMap<i64, i16>,
     next_guard: u64,
     /// Transaction outcomes in this partition, by transaction number.
     pub(super) ends: BTreeMap<u64, bool>,
@@ -49,6 +51,8 @@ impl Partition {
         if is_open {
             return None;
         }
+        let epoch = self.verified_epochs.entry(producer.id).or_default();
+        *epoch = producer.epoch.max(*epoch);
         self.next_guard += 1;
         let next = self.next_guard;
         Some(*self.guards.entry(producer.id).or_insert(next))
@@ -95,7 +99,10 @@ impl Partition {
         if known.epoch != epoch {
             (known.epoch, known.count) = (epoch, 0);
         }
-        self.guards.remove(&id);
+        // The next transaction's first batch may have overtaken the marker.
+        if ended.version < 2 || self.verified_epochs.get(&id) != Some(&epoch) {
+            self.guards.remove(&id);
+        }
         true
     }
 

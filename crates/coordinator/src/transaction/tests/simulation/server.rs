@@ -20,6 +20,8 @@ use crate::transaction::state::{LAST_EPOCH, State, Transaction};
 enum Pending {
     /// Waiting for the coordinator's reply.
     Coordinator(Ticket),
+    /// Waiting for the coordinator to verify or add the partition, with the verification guard.
+    Verification(Ticket, u64),
     /// The coordinator has confirmed that the partition belongs to the transaction. The append is next.
     Append(Option<u64>),
 }
@@ -51,6 +53,7 @@ impl Server {
         if rng.u32(..3) == 0 {
             harness = exhausted(harness, LAST_EPOCH - rng.i16(0..6));
         }
+        harness.settings.busy_wait_ms = [0, 100, 100][rng.usize(..3)];
         Self {
             version,
             committed: harness.log.batches.len(),
@@ -98,32 +101,23 @@ impl Server {
                 let Some(guard) = self.partitions[partition].begin(producer) else {
                     return self.pending.push((requested, Pending::Append(None)));
                 };
-                let allowed = self.verify(&requested, producer, partition);
-                return match allowed {
-                    Ok(()) => self.pending.push((requested, Pending::Append(Some(guard)))),
-                    Err(error) => self.response(&requested, Err(error)),
-                };
+                let ticket = self.verify(&requested, producer, partition);
+                self.pending.push((requested, Pending::Verification(ticket, guard)));
+                return self.settle();
             }
         };
         self.pending.push((requested, Pending::Coordinator(ticket)));
         self.settle();
     }
 
-    /// Whether a transaction may begin in a partition.
-    fn verify(&mut self, requested: &ClientRequest, producer: Producer, partition: usize) -> Result<(), ErrorCode> {
+    /// Asks whether a transaction may begin in a partition.
+    fn verify(&mut self, requested: &ClientRequest, producer: Producer, partition: usize) -> Ticket {
         let (id, partitions) = (requested.id, [name(partition)]);
         let request = match requested.version {
             2 => Request::Add { id, producer, partitions: &partitions, client_version: 2 },
             _ => Request::Verify { id, producer, partitions: &partitions },
         };
-        let ticket = self.harness().send(request);
-        match self.harness().reply(ticket) {
-            Some(Reply::Done(outcome)) => outcome,
-            Some(Reply::Verified(verified)) if verified[0] == ErrorCode::NONE => Ok(()),
-            Some(Reply::Verified(verified)) => Err(verified[0]),
-            Some(other) => panic!("{other:?}"),
-            None => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
-        }
+        self.harness().send(request)
     }
 
     fn response(&mut self, requested: &ClientRequest, outcome: Result<Producer, ErrorCode>) {
@@ -139,15 +133,26 @@ impl Server {
         }
         let pending = std::mem::take(&mut self.pending);
         for (requested, reason) in pending {
-            let Pending::Coordinator(ticket) = reason else {
-                self.pending.push((requested, reason));
-                continue;
+            let reply = match reason {
+                Pending::Coordinator(ticket) | Pending::Verification(ticket, _) => self.harness().reply(ticket),
+                Pending::Append(_) => None,
             };
-            match self.harness().reply(ticket) {
-                Some(Reply::Producer(outcome)) => self.response(&requested, outcome),
-                Some(Reply::Done(outcome)) => self.response(&requested, outcome.map(|()| at(-1, -1))),
+            let outcome = match reply {
+                Some(Reply::Producer(outcome)) => outcome,
+                Some(Reply::Done(outcome)) => outcome.map(|()| at(-1, -1)),
+                Some(Reply::Verified(verified)) if verified[0] == ErrorCode::NONE => Ok(at(-1, -1)),
+                Some(Reply::Verified(verified)) => Err(verified[0]),
                 Some(other) => panic!("{other:?}"),
-                None => self.pending.push((requested, Pending::Coordinator(ticket))),
+                None => {
+                    self.pending.push((requested, reason));
+                    continue;
+                }
+            };
+            match (reason, outcome) {
+                (Pending::Verification(_, guard), Ok(_)) => {
+                    self.pending.push((requested, Pending::Append(Some(guard))))
+                }
+                _ => self.response(&requested, outcome),
             }
         }
     }
@@ -214,19 +219,28 @@ impl Server {
             }
             None => return,
         };
-        let mut done = Vec::new();
+        let (mut done, mut failed, mut delayed) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, partition) in &ended.partitions {
-            if may_fail && rng.u32(..4) == 0 {
-                continue;
+            let named = (topic.as_str().into(), *partition);
+            match if may_fail { rng.u32(..8) } else { u32::MAX } {
+                0..2 => failed.push(named),
+                2 => delayed.push((topic.clone(), *partition)),
+                _ => {
+                    self.mark(*partition as usize, &ended);
+                    done.push(named);
+                }
             }
-            self.mark(*partition as usize, &ended);
-            done.push((topic.as_str().into(), *partition));
         }
         if may_fail && rng.u32(..6) == 0 {
             // Crash before the coordinator learns the result.
             return self.restart(rng);
         }
-        self.harness().send(Request::Marked { id: &ended.id, producer: ended.producer, partitions: &done });
+        let (id, producer, error) = (&*ended.id, ended.producer, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.harness().send(Request::MarkersFailed { id, producer, partitions: &failed, error });
+        self.harness().send(Request::Marked { id, producer, partitions: &done });
+        if !delayed.is_empty() {
+            self.effects.push_back(Effect::WriteMarkers(Ended { partitions: delayed, ..ended.clone() }));
+        }
     }
 
     /// Writes a marker. A rejected marker is not needed, because the transaction has already ended in that partition.

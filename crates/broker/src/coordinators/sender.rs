@@ -1,0 +1,172 @@
+//! Requests to other brokers. Each broker has its own queue, task and connection, so a slow one delays no other. One
+//! request is in flight at a time, and the next one takes everything that was queued meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_metadata::Endpoint;
+use milena_protocol::{ErrorCode, Request};
+use milena_rpc::{Peer, Response, RpcError};
+use milena_types::BrokerId;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, SetOnce, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Interval, MissedTickBehavior};
+
+use super::Shared;
+
+/// Limit on the entries queued for one broker. Further ones fail with a retriable error.
+pub(super) const MAX_QUEUED: usize = 10_000;
+/// Limit on the entries of one request.
+const MAX_BATCH: usize = 500;
+/// Backoff after a failed request: Kafka's default `reconnect.backoff.ms`.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
+/// Interval between checks that the broker of an unanswered request has not been fenced.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// One transaction's part of a request.
+pub(super) trait RequestEntry: Send + Sized + 'static {
+    /// The purpose of the requests, for the client id and the log.
+    const PURPOSE: &'static str;
+
+    /// Sends one request, and completes and removes at least one entry.
+    ///
+    /// # Errors
+    /// When there is no valid response. The entries that are left then fail.
+    async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError>;
+
+    /// Completes the entry with NETWORK_EXCEPTION.
+    fn fail(self);
+}
+
+/// The queues of one kind of request.
+pub(super) struct BrokerQueues<T> {
+    queues: Mutex<Queues<T>>,
+    queue_added: Notify,
+    used: SetOnce<()>,
+}
+
+struct Queues<T> {
+    by_broker: BTreeMap<BrokerId, mpsc::Sender<T>>,
+    /// The queues that have no task yet.
+    unserved: Vec<(BrokerId, mpsc::Receiver<T>)>,
+}
+
+impl<T: RequestEntry> BrokerQueues<T> {
+    pub(super) fn new() -> Self {
+        let queues = Mutex::new(Queues { by_broker: BTreeMap::new(), unserved: Vec::new() });
+        Self { queues, queue_added: Notify::new(), used: SetOnce::new() }
+    }
+
+    /// Queues an entry for a broker, or fails it if the queue is full.
+    pub(super) fn push(&self, broker: BrokerId, entry: T) {
+        let mut queues = self.queues.lock();
+        let Queues { by_broker, unserved } = &mut *queues;
+        let queue = by_broker.entry(broker).or_insert_with(|| {
+            let (queue, receiver) = mpsc::channel(MAX_QUEUED);
+            unserved.push((broker, receiver));
+            self.queue_added.notify_one();
+            // Only the first queue sets it.
+            let _ = self.used.set(());
+            queue
+        });
+        let sent = queue.try_send(entry);
+        drop(queues);
+        if let Err(rejected) = sent {
+            rejected.into_inner().fail();
+        }
+    }
+
+    /// Returns once there has been an entry.
+    pub(super) async fn used(&self) {
+        self.used.wait().await;
+    }
+
+    /// Sends the entries of all queues. Needs a runtime with sockets.
+    pub(super) async fn serve(&self, shared: &Arc<Shared>) {
+        let mut tasks = JoinSet::new();
+        loop {
+            let unserved = std::mem::take(&mut self.queues.lock().unserved);
+            for (broker, queue) in unserved {
+                tasks.spawn_local(send_all(queue, BrokerLink::new(Arc::clone(shared), broker, T::PURPOSE)));
+            }
+            tokio::select! {
+                biased;
+                Some(Err(error)) = tasks.join_next() => std::panic::resume_unwind(error.into_panic()),
+                () = self.queue_added.notified() => {}
+            }
+        }
+    }
+}
+
+async fn send_all<T: RequestEntry>(mut queue: mpsc::Receiver<T>, mut link: BrokerLink) {
+    let (mut batch, mut is_failing) = (Vec::new(), false);
+    let (broker, purpose) = (link.broker.0, T::PURPOSE);
+    while !batch.is_empty() || queue.recv_many(&mut batch, MAX_BATCH).await > 0 {
+        let result = T::send(&mut batch, &mut link).await;
+        match (&result, std::mem::replace(&mut is_failing, result.is_err())) {
+            (Ok(()), true) => tracing::info!(broker, "{purpose} requests to a broker succeed again"),
+            (Err(error), false) => {
+                tracing::warn!(broker, %error, "{purpose} requests to a broker fail; they will be retried")
+            }
+            _ => {}
+        }
+        if is_failing {
+            // The queued entries have waited too, and their partitions may have a new leader.
+            batch.extend((0..queue.len()).map_while(|_| queue.try_recv().ok()));
+            batch.drain(..).for_each(T::fail);
+            tokio::time::sleep(RECONNECT_BACKOFF).await;
+        }
+    }
+}
+
+/// The connection to one broker.
+pub(super) struct BrokerLink {
+    shared: Arc<Shared>,
+    broker: BrokerId,
+    peer: Peer,
+    liveness: Interval,
+}
+
+impl BrokerLink {
+    fn new(shared: Arc<Shared>, broker: BrokerId, purpose: &str) -> Self {
+        let client_id = format!("broker-{}-{purpose}", shared.metadata.node.id);
+        let peer = Peer::new(shared.env.connector(), client_id, shared.request_timeout());
+        let mut liveness = tokio::time::interval(LIVENESS_INTERVAL);
+        liveness.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { shared, broker, peer, liveness }
+    }
+
+    /// Sends a request in the highest common version up to `max_version`.
+    ///
+    /// # Errors
+    /// When there is no response. The call ends early if the broker is fenced, because its partitions have new leaders.
+    pub(super) async fn call<R: Request>(&mut self, request: &R, max_version: i16) -> Result<Response<R>, RpcError> {
+        let Self { shared, broker, peer, liveness } = self;
+        let endpoint = live_endpoint(shared, *broker).ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
+        let gone = async {
+            liveness.tick().await;
+            while live_endpoint(shared, *broker).as_ref() == Some(&endpoint) {
+                liveness.tick().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            response = peer.call(&endpoint.host, endpoint.port, request, max_version) => response,
+            () = gone => Err(ErrorCode::BROKER_NOT_AVAILABLE.into()),
+        }
+    }
+}
+
+fn live_endpoint(shared: &Shared, id: BrokerId) -> Option<Endpoint> {
+    let is_alive = shared.metadata.image().cluster().broker(id).is_some_and(|broker| !broker.fenced);
+    shared.metadata.inter_broker_endpoint(id).filter(|_| is_alive)
+}
+
+/// Groups partitions by topic. A request has each topic once per transaction.
+pub(super) fn by_topic(partitions: &[(String, i32)]) -> BTreeMap<&str, Vec<i32>> {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    partitions.iter().for_each(|(topic, index)| topics.entry(topic.as_str()).or_default().push(*index));
+    topics
+}
