@@ -63,9 +63,9 @@ impl<'i> ClusterView<'i> {
         replicas.filter(|&(&id, &directory)| !self.holds(id, directory)).map(|(id, _)| id.0).collect()
     }
 
-    /// Whether a broker has the listener.
-    pub(crate) fn is_reachable(&self, id: BrokerId) -> bool {
-        self.node(id).is_some_and(|node| node.endpoint.is_some())
+    /// Whether a broker has the listener and is not fenced.
+    pub(crate) fn is_alive(&self, id: BrokerId) -> bool {
+        self.node(id).is_some_and(|node| node.endpoint.is_some() && !node.broker.fenced)
     }
 
     fn holds(&self, id: BrokerId, directory: Uuid) -> bool {

@@ -244,8 +244,8 @@ fn partition_of<'r>(
 /// REPLICA_NOT_AVAILABLE unless it already has an error.
 fn leave_out_unreachable(partition: &mut MetadataResponsePartition<'_>, view: &ClusterView<'_>) {
     for list in [&mut partition.replica_nodes, &mut partition.isr_nodes] {
-        if list.iter().any(|&id| !view.is_reachable(BrokerId(id))) {
-            list.to_mut().retain(|&id| view.is_reachable(BrokerId(id)));
+        if list.iter().any(|&id| !view.is_alive(BrokerId(id))) {
+            list.to_mut().retain(|&id| view.is_alive(BrokerId(id)));
             if partition.error_code == ErrorCode::NONE.0 {
                 partition.error_code = ErrorCode::REPLICA_NOT_AVAILABLE.0;
             }

@@ -113,6 +113,7 @@ fn a_fenced_broker_is_not_listed_and_its_replicas_are_offline() {
     let view = ClusterView::new(image.cluster(), LISTENER);
     assert_eq!(brokers(&view).iter().map(|broker| broker.node_id).collect::<Vec<_>>(), [1]);
     assert_eq!(&*partitions(image.topics().get("t").unwrap(), &view, 12)[0].offline_replicas, [2]);
+    assert_eq!(&*partitions(image.topics().get("t").unwrap(), &view, 0)[0].replica_nodes, [1]);
     assert_eq!(
         (view.controller_id(BrokerId(2)), view.controller_id(BrokerId(1))),
         (Some(BrokerId(1)), Some(BrokerId(1)))
