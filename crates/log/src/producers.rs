@@ -236,7 +236,8 @@ impl Producers {
         producer.apply(batch);
         let after = producer.open_transaction();
         if batch.content != Content::Plain {
-            self.verifications.end(batch.producer_id);
+            let marker_epoch = matches!(batch.content, Content::End(_)).then_some(batch.epoch);
+            self.verifications.end(batch.producer_id, marker_epoch);
         }
         match (before, after, batch.content) {
             (None, Some(first_offset), _) => self.transactions.begin(first_offset),

@@ -67,9 +67,12 @@ impl Verifications {
         verification.guard
     }
 
-    /// A batch of the transaction, or its marker, has been written.
-    pub(super) fn end(&mut self, producer_id: i64) {
-        self.0.remove(&producer_id);
+    /// A batch of the transaction, or a marker in `marker_epoch`, has been written. With transaction version 2, the
+    /// next transaction has the marker's epoch and may be waiting for it, so that verification goes on.
+    pub(super) fn end(&mut self, producer_id: i64, marker_epoch: Option<i16>) {
+        if !self.get(producer_id).is_some_and(|next| next.epoch_bumps && marker_epoch == Some(next.epoch)) {
+            self.0.remove(&producer_id);
+        }
     }
 
     pub(super) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
