@@ -50,8 +50,8 @@ pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, Pa
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
 pub use log::{
-    Appended, Cleanable, CleaningLimits, DueSegments, Flush, Log, LogView, MissingRecords, OpenParams, Recovery,
-    Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
+    Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, OpenParams,
+    Preparation, Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
 };
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};

@@ -5,12 +5,15 @@ mod append;
 mod clean;
 mod close;
 mod flush;
+mod follower;
 mod future;
 mod open;
+mod prepare;
 mod read;
 mod recent;
 mod remove;
 mod retention;
+mod roll;
 mod timestamps;
 mod transactions;
 mod truncate;
@@ -35,7 +38,10 @@ pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
 pub(crate) use close::remove_partition_dir;
 pub use flush::Flush;
 use flush::{ChangeCounters, Shared};
+pub use follower::FetchedBatches;
 pub use open::{OpenParams, Recovery};
+pub use prepare::Preparation;
+use prepare::Requested;
 pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
@@ -47,10 +53,11 @@ pub use view::{LogView, read_optimistically};
 /// One partition's log, exactly as Kafka keeps it on disk. Not synchronised: appends need `&mut`, reads `&`.
 ///
 /// I/O order of each operation, with the stage names that the crash tests use:
-/// - append: *reserve* (occasionally preallocate space), *write* (all batches in one vectored write). Then the index
-///   entries, including the transaction index, are updated in memory, and the log end offset last. A failed write is
-///   truncated (*cut*). If that fails too, the log is poisoned, unless the cause was a lack of file descriptors: then
-///   the next modification retries.
+/// - append: *write* (all batches in one vectored write). Then the index entries, including the transaction index, are
+///   updated in memory, and the log end offset last. A failed write is truncated (*cut*). If that fails too, the log is
+///   poisoned, unless the cause was a lack of file descriptors: then the next modification retries.
+/// - preparation, on another thread: *reserve* (space past the end of the active segment), *blanks* (empty files that
+///   the next roll renames instead of creating files).
 /// - roll: *finish* (add the final time index entry, complete the index files, trim a preallocated file), *snapshot*
 ///   (producer snapshot at the new base offset), *create* (the new segment's files). Nothing is fsynced. The next flush
 ///   makes all of it durable except the snapshot, which has a checksum and can fall back to any older one. Until then
@@ -60,8 +67,8 @@ pub use view::{LogView, read_optimistically};
 ///   `leader-epoch-checkpoint`), *names* (fsync the directory, and the parent of a new log). Then the recovery point
 ///   advances in memory. A flush triggered by a roll skips the active segment.
 /// - truncation: *drop* (later segments, newest first), *names*, *cut* (the remaining segment's index files, then its
-///   `.log`), *producers* (durably delete snapshots past the new end and reload the producer state). The caller writes
-///   the recovery-point checkpoint before it appends again.
+///   `.log`), *producers* (durably delete snapshots past the new end and reload the producer state), *seal* (the next
+///   append goes to a new file). The caller writes the recovery-point checkpoint before it appends again.
 /// - removal of the oldest segments: *keep* (flush, and fsync the producer snapshot of the first remaining segment),
 ///   *rename* (add the suffix `.deleted`, oldest segment first, `.log` before indexes). Durable after the next flush.
 ///   Segments that reappear after a power loss are below the log start offset, which stays checkpointed until that
@@ -111,6 +118,7 @@ pub struct Log {
     flushes: u64,
     /// A segment was rolled since the last flush began.
     rolled: bool,
+    requested: Requested,
     /// When the active segment was created or opened, ms since 1970.
     active_since_ms: i64,
     /// The files are as after [`Log::close`].

@@ -34,6 +34,7 @@ pub(crate) struct Segment {
     tail: Option<Tail>,
     /// Space may still be reserved past the end. Cleared once the index files are durable.
     spare: bool,
+    sealed: bool,
     /// The index files are complete and durable. Never true while the segment is being written.
     pub(crate) indexes_synced: bool,
 }
@@ -54,6 +55,8 @@ pub(crate) struct Tail {
     pub(crate) bytes_since_index: u64,
     /// End of the reserved space, bytes.
     pub(crate) reserved: u64,
+    /// Where the appends of this process began, bytes.
+    pub(crate) first_position: u64,
     /// The zero-filled length that the file was created with, bytes.
     length: u64,
 }
@@ -70,6 +73,7 @@ impl Segment {
             newest: OnceLock::new(),
             tail: None,
             spare: false,
+            sealed: false,
             indexes_synced: true,
         }
     }
@@ -343,6 +347,7 @@ impl Segment {
                 first_timestamp: self.first_timestamp(files)?,
                 bytes_since_index: self.size - last.map_or(0, |last| last.position.min(self.size)),
                 reserved: self.size,
+                first_position: self.size,
                 length: 0,
             };
             self.tail = Some(tail);
@@ -435,11 +440,6 @@ impl Segment {
         self.tail = None;
         self.spare |= !shortened && reserved > self.size;
         Ok(shortened)
-    }
-
-    /// Whether reserved space past the end may remain to be freed.
-    pub(crate) fn has_spare(&self) -> bool {
-        self.spare
     }
 
     /// Records that the index files are durable and the spare space is freed.

@@ -1,27 +1,22 @@
-//! Appends: assigns offsets and epochs in place, rolls segments and issues one vectored write.
+//! Appends: assigns offsets and epochs in place and issues one vectored write.
 
 use std::hint::black_box;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
+use std::ops::Range;
 
-use milena_records::{AnyBatch, Batch, BatchError, BatchMut, any_batches};
+use milena_io::File;
+use milena_records::{AnyBatch, Batch, BatchError, BatchMut};
 use milena_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
 
+use super::Log;
 use super::recent::Start;
-use super::{Log, Segment};
-use crate::config::LogConfig;
+use super::roll::{MAX_SEGMENT_BYTES, Run};
 use crate::error::{IoContext, LogError, Result};
-use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::PartitionFiles;
-use crate::producers::{ProducerAppendError, ProducerBatch, VerificationGuard, write_snapshot};
-use crate::segment::RESERVE_FROM;
+use crate::producers::{ProducerAppendError, ProducerBatch, VerificationGuard};
 
-/// Bounds for the space reserved past the end, bytes. Within them, the reservation equals the segment's size.
-const RESERVE: std::ops::RangeInclusive<u64> = 64 << 10..=64 << 20;
 /// Base sequence of a batch without sequence numbers.
 const NO_SEQUENCE: i32 = -1;
-/// Positions in an index are 31 bits.
-const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 
 /// The result of an append. Each written batch has its base offset in its first eight bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,36 +36,30 @@ enum Origin {
     Coordinator,
 }
 
-/// Simulates an append to the active segment before anything is written.
-struct Plan<'c> {
-    config: &'c LogConfig,
-    segment: Offset,
-    size: u64,
-    first_timestamp: Option<i64>,
-    /// Index entries that still fit; each batch may take one.
-    free_entries: u64,
-    oldest_ms: i64,
-    since_ms: i64,
-    now_ms: i64,
+/// Whole, validated batches whose offsets are assigned.
+pub(super) trait Batches<'a>: Copy {
+    fn batches(self) -> impl Iterator<Item = AnyBatch<'a>>;
+
+    /// The batches of `run`, and the later ones if there are any.
+    fn split_run(self, run: Run) -> (Self, Option<Self>);
+
+    /// Writes them with one call.
+    fn write_to(self, file: &dyn File, position: u64) -> io::Result<()>;
 }
 
-impl Plan<'_> {
-    /// Adds a batch; false when it needs a new segment.
-    fn try_add(&mut self, batch: &AnyBatch<'_>) -> bool {
-        let size = batch.size() as u64;
-        let age = match self.first_timestamp {
-            Some(first) if first >= 0 => batch.max_timestamp().saturating_sub(first),
-            _ => self.now_ms.saturating_sub(self.since_ms),
-        };
-        let full = self.size + size > self.config.segment_bytes.min(MAX_SEGMENT_BYTES) || age > self.oldest_ms;
-        let far = Offset(batch.last_offset()) - self.segment > i64::from(i32::MAX);
-        if (self.size > 0 && full) || far || self.free_entries == 0 {
-            return false;
-        }
-        self.size += size;
-        self.free_entries -= 1;
-        self.first_timestamp.get_or_insert(batch.max_timestamp());
-        true
+/// One batch per slice.
+impl<'a> Batches<'a> for &'a [IoSlice<'a>] {
+    fn batches(self) -> impl Iterator<Item = AnyBatch<'a>> {
+        self.iter().map(|bytes| checked(bytes))
+    }
+
+    fn split_run(self, run: Run) -> (Self, Option<Self>) {
+        let (now, later) = self.split_at(run.count);
+        (now, (!later.is_empty()).then_some(later))
+    }
+
+    fn write_to(self, file: &dyn File, position: u64) -> io::Result<()> {
+        file.write_vectored_at(self, position)
     }
 }
 
@@ -177,171 +166,83 @@ impl Log {
         Ok(())
     }
 
-    /// Appends whole batches whose offsets and epochs were assigned by the partition leader or the metadata quorum.
-    ///
-    /// # Errors
-    /// As [`append`](Self::append), and [`LogError::OutOfOrder`] when a batch begins below the log end offset.
-    pub fn append_as_follower(&mut self, bytes: &[u8], now_ms: i64) -> Result<Appended> {
-        self.writable()?;
-        let mut next = self.log_end_offset;
-        let mut slices = Vec::new();
-        for batch in any_batches(bytes) {
-            let batch = batch?;
-            next = self.check_appendable(&batch, next)?;
-            slices.push(IoSlice::new(batch.bytes()));
-        }
-        self.append_with_offsets(&slices, now_ms)
-    }
-
     /// Validates a batch's size and that its offsets are not below `min`. Returns the next offset.
     #[inline]
     pub(super) fn check_appendable(&self, batch: &AnyBatch<'_>, min: Offset) -> Result<Offset> {
-        let (base_offset, last_offset) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
-        if base_offset < min || last_offset < base_offset || last_offset == Offset::MAX {
-            return Err(LogError::OutOfOrder { base_offset, last_offset, log_end_offset: min });
-        }
+        let offsets = check_offsets(batch, min)?;
         let segment_bytes = self.config.segment_bytes.min(MAX_SEGMENT_BYTES);
         if batch.size() as u64 > segment_bytes {
             return Err(LogError::BatchTooLarge { size: batch.size() as u64, segment_bytes });
         }
-        Ok(last_offset + 1)
+        Ok(offsets.end)
     }
 
     pub(super) fn append_with_offsets(&mut self, batches: &[IoSlice<'_>], now_ms: i64) -> Result<Appended> {
-        let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+        if batches.is_empty() {
             return Err(BatchError::Truncated { needed: milena_records::BATCH_OVERHEAD, available: 0 }.into());
-        };
-        let (first_offset, last_offset) = (Offset(checked(first).base_offset()), Offset(checked(last).last_offset()));
-        let log_end = self.log_end_offset;
-        assert!(first_offset >= log_end, "an append at offset {first_offset} is below the log end offset {log_end}");
-        let before = (self.segments.len(), self.active().size);
-        if let Err(error) = self.write_all(batches, now_ms) {
-            self.undo_append(before, &error);
-            return Err(error);
         }
-        for bytes in batches {
-            if let AnyBatch::Batch(batch) = checked(bytes)
+        let first_offset = self.log_end_offset;
+        self.append_batches(batches, now_ms)?;
+        Ok(Appended { first_offset, last_offset: self.log_end_offset - 1, rejected: Vec::new() })
+    }
+
+    /// Appends one or more batches that start at or above the log end offset.
+    pub(super) fn append_batches<'a>(&mut self, batches: impl Batches<'a>, now_ms: i64) -> Result<()> {
+        let before = (self.segments.len(), self.active().size);
+        let end = self.write_all(batches, now_ms).inspect_err(|error| self.undo_append(before, error))?;
+        for batch in batches.batches() {
+            if let AnyBatch::Batch(batch) = batch
                 && self.epochs.latest() != Some(LeaderEpoch(batch.partition_leader_epoch()))
             {
                 self.epochs.assign(LeaderEpoch(batch.partition_leader_epoch()), Offset(batch.base_offset()));
             }
         }
         self.closed_cleanly = false;
-        self.log_end_offset = last_offset + 1;
-        Ok(Appended { first_offset, last_offset, rejected: Vec::new() })
+        self.log_end_offset = end;
+        Ok(())
     }
 
-    /// Writes the batches in as few runs as rolling allows.
-    fn write_all(&mut self, mut batches: &[IoSlice<'_>], now_ms: i64) -> Result<()> {
-        self.roll_if_tail_is_corrupt(now_ms)?;
+    /// Writes the batches in as few runs as rolling allows. Returns the offset after them.
+    fn write_all<'a>(&mut self, batches: impl Batches<'a>, now_ms: i64) -> Result<Offset> {
+        self.roll_if_unusable(now_ms)?;
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
         active.write_out_if_many(files)?;
         active.prepare_tail(files)?;
-        while !batches.is_empty() {
-            let run = self.run_length(batches, now_ms);
-            if run == 0 {
-                let base_offset = Offset(checked(&batches[0]).base_offset());
+        let (mut rest, mut end) = (Some(batches), self.log_end_offset);
+        while let Some(batches) = rest {
+            let mut run = self.next_run(batches.batches(), now_ms);
+            if run.count == 0 {
+                let base_offset = batches.batches().next().map_or(end, |first| Offset(first.base_offset()));
                 self.roll_to(base_offset, now_ms)?;
-                assert!(
-                    self.run_length(batches, now_ms) > 0,
-                    "a batch does not fit into the new segment {base_offset}"
-                );
-                continue;
+                run = self.next_run(batches.batches(), now_ms);
+                assert!(run.count > 0, "a batch does not fit into the new segment {base_offset}");
             }
-            let (now, later) = batches.split_at(run);
-            self.write_run(now)?;
-            batches = later;
+            let (now, later) = batches.split_run(run);
+            end = self.write_run(now, end)?;
+            rest = later;
         }
-        Ok(())
+        Ok(end)
     }
 
-    /// Before the first append, rolls if the active segment does not end at the log end offset. Batches written after
-    /// corrupt data would be unreachable.
-    fn roll_if_tail_is_corrupt(&mut self, now_ms: i64) -> Result<()> {
-        let active = self.active();
-        if active.tail().is_some() || active.size == 0 {
-            return Ok(());
-        }
-        match active.end_offset(&self.files) {
-            Ok(end) if end == self.log_end_offset => Ok(()),
-            Err(error @ LogError::Io { .. }) => Err(error),
-            Err(error) if active.base_offset == self.log_end_offset => Err(error),
-            _ => self.roll_to(self.log_end_offset, now_ms),
-        }
-    }
-
-    /// How many of the batches fit into the active segment.
-    fn run_length(&self, batches: &[IoSlice<'_>], now_ms: i64) -> usize {
-        let active = self.active();
-        let mut plan = Plan {
-            config: &self.config,
-            segment: active.base_offset,
-            size: active.size,
-            first_timestamp: active.tail().and_then(|tail| tail.first_timestamp),
-            free_entries: self.free_index_entries(active),
-            oldest_ms: self.config.segment_ms.saturating_sub(self.jitter(active.base_offset)),
-            since_ms: self.active_since_ms,
-            now_ms,
-        };
-        batches.iter().take_while(|bytes| plan.try_add(&checked(bytes))).count()
-    }
-
-    /// Index entries that still fit. One time index entry is reserved for the end of the segment.
-    fn free_index_entries(&self, active: &Segment) -> u64 {
-        let Some((offsets, times)) = active.index_lengths() else { return 0 };
-        let limit = self.config.segment_index_bytes;
-        let offsets = (limit / OffsetEntry::SIZE as u64).saturating_sub(offsets);
-        let times = (limit / TimeEntry::SIZE as u64).saturating_sub(1).saturating_sub(times);
-        // An empty segment always accepts a batch. Otherwise the log would roll forever.
-        offsets.min(times).max(u64::from(active.size == 0))
-    }
-
-    /// The jitter subtracted from `segment.ms` for this segment, ms. Deterministic.
-    fn jitter(&self, base_offset: Offset) -> i64 {
-        let limit = self.config.segment_jitter_ms.min(self.config.segment_ms);
-        if limit <= 0 {
-            return 0;
-        }
-        let seed = self.files.dir.as_os_str().as_encoded_bytes().iter();
-        let hash = seed.fold(base_offset.0 as u64 ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        (hash >> 1) as i64 % limit
-    }
-
-    /// Stages *reserve* and *write* for batches that all fit into the active segment.
-    fn write_run(&mut self, batches: &[IoSlice<'_>]) -> Result<()> {
+    /// Stage *write* for batches that all fit into the active segment, which ends at offset `end`. Returns its new end.
+    fn write_run<'a>(&mut self, batches: impl Batches<'a>, mut end: Offset) -> Result<Offset> {
         let files = &self.files;
         let active = self.segments.last_mut().expect("a log has a segment");
-        let position = active.size;
-        let bytes: u64 = batches.iter().map(|bytes| bytes.len() as u64).sum();
-        reserve(active, files, position + bytes, self.config.segment_bytes)?;
-        active.file(files)?.write_vectored_at(batches, position).context_at("writing", || active.path(files))?;
-        for bytes in batches {
-            let batch = checked(bytes);
-            let size = batch.size() as u64;
-            active.record_batch(
-                Offset(batch.last_offset()),
-                batch.max_timestamp(),
-                size,
-                self.config.index_interval_bytes,
-            );
+        batches.write_to(&**active.file(files)?, active.size).context_at("writing", || active.path(files))?;
+        for batch in batches.batches() {
+            let (last_offset, size) = (Offset(batch.last_offset()), batch.size() as u64);
+            assert!(last_offset >= end, "a batch that ends at offset {last_offset} is appended at offset {end}");
+            self.recent.appended(Start { offset: end, segment: active.base_offset, position: active.size, size });
+            active.record_batch(last_offset, batch.max_timestamp(), size, self.config.index_interval_bytes);
             if let Some(aborted) =
                 batch.as_batch().and_then(ProducerBatch::of).and_then(|batch| self.producers.apply(&batch))
             {
                 active.record_aborted(aborted);
             }
+            end = last_offset + 1;
         }
-        let first = checked(&batches[0]);
-        let start = Start {
-            offset: Offset(first.base_offset()),
-            segment: active.base_offset,
-            position,
-            size: first.size() as u64,
-        };
-        self.recent.appended(start, bytes);
-        Ok(())
+        Ok(end)
     }
 
     /// Stage *cut*: truncates back to the log end offset, or poisons the log.
@@ -381,46 +282,21 @@ impl Log {
         self.segments.splice(last.., std::mem::take(&mut self.rollback));
         self.roll_back(last, size)
     }
+}
 
-    /// Rolls a new segment at the log end. Does nothing if the active segment is empty.
-    ///
-    /// # Errors
-    /// [`LogError::Io`]. The current segment stays active.
-    pub fn roll(&mut self, now_ms: i64) -> Result<()> {
-        self.writable()?;
-        if self.active().size == 0 {
-            return Ok(());
-        }
-        self.roll_to(self.log_end_offset, now_ms)
+/// The offsets of a batch, which must not be below `min`.
+#[inline]
+pub(super) fn check_offsets(batch: &AnyBatch<'_>, min: Offset) -> Result<Range<Offset>> {
+    let (base_offset, last_offset) = (Offset(batch.base_offset()), Offset(batch.last_offset()));
+    // An index holds 31-bit offset deltas. Only a compressed message of format 0 or 1 can claim more.
+    if base_offset < min
+        || last_offset < base_offset
+        || last_offset == Offset::MAX
+        || last_offset - base_offset > i64::from(i32::MAX)
+    {
+        return Err(LogError::OutOfOrder { base_offset, last_offset, log_end_offset: min });
     }
-
-    /// Stages *finish*, *snapshot* and *create*. Does not fsync, because the caller holds the log.
-    pub(super) fn roll_to(&mut self, base_offset: Offset, now_ms: i64) -> Result<()> {
-        let files = &self.files;
-        let active = self.segments.last_mut().expect("a log has a segment");
-        if active.base_offset == base_offset {
-            return Ok(());
-        }
-        active.finish(files)?;
-        if self.synced_snapshot != Some(base_offset) {
-            write_snapshot(files, base_offset, &self.producers)?;
-        }
-        self.changes.names += 1;
-        match Segment::create(files, base_offset, self.config.new_length()) {
-            Ok(next) => self.segments.push(next),
-            Err(error) => {
-                // Remove partly created files: startup must not find them while the previous segment keeps growing.
-                if Segment::existing(base_offset, 0).remove(files).is_err() {
-                    self.poison();
-                }
-                return Err(error);
-            }
-        }
-        self.active_since_ms = now_ms;
-        self.closed_cleanly = false;
-        self.rolled = true;
-        Ok(())
-    }
+    Ok(base_offset..last_offset + 1)
 }
 
 /// The batches that were not skipped.
@@ -434,18 +310,4 @@ fn written<'b>(batches: &'b [&mut [u8]], rejected: &[(usize, ProducerAppendError
 #[inline(always)]
 fn checked<'a>(bytes: &'a [u8]) -> AnyBatch<'a> {
     AnyBatch::first(bytes).expect("the append began by parsing every batch")
-}
-
-/// Preallocates space up to and beyond `end`. An allocation failure is ignored: the write reports any real error.
-fn reserve(active: &mut Segment, files: &PartitionFiles, end: u64, segment_bytes: u64) -> Result<()> {
-    let Some(tail) = active.tail().filter(|tail| end > tail.reserved && end >= RESERVE_FROM) else { return Ok(()) };
-    let from = tail.reserved.max(active.size);
-    let to = (end + end.clamp(*RESERVE.start(), *RESERVE.end())).min(segment_bytes.max(end));
-    let reserved = match active.file(files)?.allocate(from, to - from) {
-        Ok(()) => to,
-        Err(error) if error.kind() == std::io::ErrorKind::Unsupported => u64::MAX,
-        Err(_) => end,
-    };
-    active.tail_mut().expect("it had a tail in the lines above").reserved = reserved;
-    Ok(())
 }

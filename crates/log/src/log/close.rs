@@ -7,6 +7,7 @@ use milena_io::{Disk, OpenMode};
 
 use super::Log;
 use super::flush::ChangeCounters;
+use super::prepare::BLANKS;
 use crate::error::{IoContext, Result};
 use crate::names::{
     DirKind, EPOCHS, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before, segment_name, segment_offset,
@@ -98,16 +99,19 @@ impl Log {
         Ok(Some(closing))
     }
 
-    /// Keeps the snapshots at segment base offsets and drops the others. A log that never held a record needs none at
-    /// its end.
+    /// Keeps the snapshots at segment base offsets and drops the others, and the blanks. A log that never held a record
+    /// needs no snapshot at its end.
     fn plan_snapshots(&self, closing: &mut Closing) -> Result<()> {
         let (disk, dir) = (&self.files.disk, &self.files.dir);
         let name = segment_name(self.log_end_offset, SNAPSHOT);
         let mut needed = self.size() > 0 || !self.producers.is_empty();
         needed &= self.synced_snapshot != Some(self.log_end_offset);
         for entry in disk.list(dir).context("listing", dir)? {
-            let Some(offset) = segment_offset(&entry.name, SNAPSHOT) else { continue };
-            if offset != self.log_end_offset && self.segments[self.segment_at(offset)].base_offset != offset {
+            let is_stray =
+                |offset| offset != self.log_end_offset && self.segments[self.segment_at(offset)].base_offset != offset;
+            if segment_offset(&entry.name, SNAPSHOT).is_some_and(is_stray)
+                || BLANKS.iter().any(|(name, _)| *name == entry.name)
+            {
                 closing.strays.push(dir.join(&entry.name));
             }
         }

@@ -15,18 +15,23 @@ use crate::partition_metadata;
 use crate::segment::Segment;
 use crate::text::replace_file;
 
-/// State shared between a log and its in-flight flushes.
+/// State shared between a log and its in-flight flushes and preparations.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) poisoned: AtomicBool,
-    gate: Mutex<Gate>,
+    pub(super) gate: Mutex<Gate>,
+    /// The next segment's blanks are complete, with this many bytes reserved.
+    pub(super) blanks: Mutex<Option<u64>>,
 }
 
-/// Serializes file trimming, directory fsyncs and epoch checkpoint writes among a log's flushes. The newest epochs win.
+/// Serializes file trimming, directory fsyncs and epoch checkpoint writes among a log's flushes, and with its
+/// preparations. The newest epochs win.
 #[derive(Debug, Default)]
-struct Gate {
-    /// Flushes of an older generation must not write anything more.
-    generation: u64,
+pub(super) struct Gate {
+    /// Flushes and preparations of an older generation must not write anything more.
+    pub(super) generation: u64,
+    /// Number of the newest flush that freed spare space.
+    pub(super) trimmed: u64,
     /// Number of the newest flush whose epochs were written.
     newest: u64,
 }
@@ -87,10 +92,14 @@ impl Flush {
     /// A truncation can make one of these segments active again, so it either waits on the gate or supersedes this
     /// flush.
     fn free_spare(&self) -> Result<()> {
-        let gate = self.shared.gate.lock();
+        if self.spare.is_empty() {
+            return Ok(());
+        }
+        let mut gate = self.shared.gate.lock();
         if self.generation < gate.generation {
             return Ok(());
         }
+        gate.trimmed = gate.trimmed.max(self.number);
         self.spare.iter().try_for_each(|(path, file, end)| file.truncate(*end).context("trimming", path))
     }
 

@@ -1,7 +1,6 @@
 //! A future log: a copy in another log directory that catches up and then replaces the current log. Until then its
 //! directory has the suffix `-future`.
 
-use milena_records::any_batches;
 use milena_types::Offset;
 
 use super::Log;
@@ -24,28 +23,6 @@ impl Log {
             return self.truncate_fully_and_start_at(source.log_start_offset());
         }
         self.truncate_to(agreed).map(|_| ())
-    }
-
-    /// Appends the complete batches in `bytes`, which were [`read`](Self::read) from the source log at this log's end
-    /// offset. Returns their total size.
-    ///
-    /// # Errors
-    /// As [`append_as_follower`](Self::append_as_follower); [`LogError::Malformed`](crate::LogError::Malformed) for a batch with a wrong checksum.
-    pub fn append_copy(&mut self, bytes: &[u8], now_ms: i64) -> Result<usize> {
-        let (mut whole, mut first) = (0, self.log_end_offset);
-        for batch in any_batches(bytes).map_while(std::result::Result::ok) {
-            batch.verify_crc()?;
-            if whole == 0 {
-                first = Offset(batch.base_offset());
-            }
-            whole += batch.size();
-        }
-        if self.size() == 0 && first < self.log_end_offset {
-            // The source's log start offset is inside a batch.
-            self.truncate_fully_and_start_at(first)?;
-        }
-        self.append_as_follower(&bytes[..whole], now_ms)?;
-        Ok(whole)
     }
 
     /// Replaces `source` with this fully caught-up copy. The copy is first made at least as durable as `source`.

@@ -12,6 +12,7 @@ use listing::DirContents;
 
 use super::Log;
 use super::flush::ChangeCounters;
+use super::prepare::Requested;
 use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, Result};
@@ -227,7 +228,8 @@ impl Loader {
                 break;
             }
             if !rebuilt.ends_with_legacy {
-                segments[at].free_reserved(&self.files)?;
+                let previous_size = segments[..at].last().map(|previous| previous.size);
+                segments[at].free_reserved(&self.files, previous_size)?;
             }
             if at + 1 < segments.len() {
                 segments[at].finish(&self.files)?;
@@ -436,6 +438,7 @@ impl Loader {
             removed: 0,
             flushes: 0,
             rolled: false,
+            requested: Requested::default(),
             active_since_ms: params.now_ms,
             closed_cleanly: untouched,
             closed: false,

@@ -1,16 +1,20 @@
 //! Caches the positions of recent appends and reads, so that tailing and sequential readers need no index lookup or
 //! disk read. Also tracks, by bytes and by time, which offsets are assumed to be in the page cache.
 
+use std::collections::VecDeque;
+
 use milena_types::Offset;
 use parking_lot::Mutex;
 
-/// Number of append positions cached.
-const APPENDS: usize = 4;
+/// Bounds for the number of batch positions kept. Within them, at most a quarter of the batches are above the high
+/// watermark, so that consumers that trail it find theirs too.
+const MIN_BATCHES: usize = 8;
+const MAX_BATCHES: usize = 1024;
 
 /// A batch start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Start {
-    /// The offset that was looked up. It lies within the batch.
+    /// The offset that was looked up. It lies within the batch, or in a gap before it.
     pub(super) offset: Offset,
     /// Base offset of the segment.
     pub(super) segment: Offset,
@@ -23,11 +27,13 @@ pub(super) struct Start {
 /// Up to twice this many bytes before the log end count as recent.
 const RECENT_BYTES: u64 = 16 << 20;
 
-/// The positions of the last appends and of the last read's start and end.
+/// The positions of the last batches and of the last read's start and end.
 #[derive(Debug)]
 pub(super) struct Recent {
-    appends: [Option<Start>; APPENDS],
-    next: usize,
+    /// Ascending. Grows with the lag of the high watermark, and is freed when the log is idle.
+    batches: VecDeque<Start>,
+    /// [`Offset::MAX`] in a log that has none.
+    high_watermark: Offset,
     found: Mutex<[Option<Start>; 2]>,
     /// The start of the recent range by size, and its next start after [`RECENT_BYTES`] more.
     by_bytes: [Offset; 2],
@@ -39,8 +45,15 @@ pub(super) struct Recent {
 
 impl Default for Recent {
     fn default() -> Self {
-        let (appends, next, found) = Default::default();
-        Self { appends, next, found, by_bytes: [Offset::MAX; 2], since: 0, by_time: [Offset::MIN; 2] }
+        let (batches, found) = Default::default();
+        Self {
+            batches,
+            high_watermark: Offset::MAX,
+            found,
+            by_bytes: [Offset::MAX; 2],
+            since: 0,
+            by_time: [Offset::MIN; 2],
+        }
     }
 }
 
@@ -52,8 +65,9 @@ pub(super) enum End {
 }
 
 impl Recent {
-    /// Records an append of `bytes` at `start`.
-    pub(super) fn appended(&mut self, start: Start, bytes: u64) {
+    /// Records an appended batch.
+    #[inline]
+    pub(super) fn appended(&mut self, start: Start) {
         if self.since >= RECENT_BYTES {
             self.by_bytes = [self.by_bytes[1], start.offset];
             self.since = 0;
@@ -62,14 +76,30 @@ impl Recent {
         for from in self.by_bytes.iter_mut().chain(&mut self.by_time) {
             *from = start.offset.min(*from);
         }
-        self.since += bytes;
-        self.appends[self.next] = Some(start);
-        self.next = (self.next + 1) % APPENDS;
+        self.since += start.size;
+        let len = self.batches.len();
+        if len == self.batches.capacity() {
+            if len < MIN_BATCHES || (len < MAX_BATCHES && self.batches[len - len / 4].offset >= self.high_watermark) {
+                self.batches.reserve_exact((2 * len).clamp(MIN_BATCHES, MAX_BATCHES) - len);
+            } else {
+                self.batches.pop_front();
+            }
+        }
+        self.batches.push_back(start);
+    }
+
+    pub(super) fn set_high_watermark(&mut self, high_watermark: Offset) {
+        self.high_watermark = high_watermark;
     }
 
     /// Data appended before the previous call stops being recent.
     pub(super) fn age(&mut self, log_end: Offset) {
         self.by_time = [self.by_time[1], log_end];
+        let old = self.batches.partition_point(|start| start.offset < self.by_time[0]);
+        if old > 0 {
+            self.batches.drain(..old);
+            self.batches.shrink_to_fit();
+        }
     }
 
     pub(super) fn found(&self, end: End, start: Start) {
@@ -77,8 +107,10 @@ impl Recent {
     }
 
     pub(super) fn get(&self, end: End, offset: Offset) -> Option<Start> {
-        let appended = self.appends.iter().flatten().find(|start| start.offset == offset).copied();
-        appended.or_else(|| self.found.lock()[end as usize].filter(|start| start.offset == offset))
+        match self.batches.binary_search_by_key(&offset, |start| start.offset) {
+            Ok(at) => Some(self.batches[at]),
+            Err(_) => self.found.lock()[end as usize].filter(|start| start.offset == offset),
+        }
     }
 
     /// The first recent offset; at or past the log end if nothing is recent.
@@ -88,7 +120,7 @@ impl Recent {
 
     /// Clears the cached batch positions.
     pub(super) fn clear(&mut self) {
-        (self.appends, self.next, self.found) = Default::default();
+        (self.batches, self.found) = Default::default();
     }
 }
 
@@ -97,8 +129,25 @@ mod tests {
     use super::*;
 
     fn append(recent: &mut Recent, offset: i64, bytes: u64) -> i64 {
-        recent.appended(Start { offset: Offset(offset), segment: Offset(0), position: 0, size: bytes }, bytes);
+        recent.appended(Start { offset: Offset(offset), segment: Offset(0), position: 0, size: bytes });
         recent.from().0
+    }
+
+    #[test]
+    fn the_positions_kept_follow_the_lag_of_the_high_watermark_and_are_freed_when_idle() {
+        for (lag, kept) in [(0, MIN_BATCHES), (80, 512), (5000, MAX_BATCHES)] {
+            let mut recent = Recent::default();
+            assert_eq!(recent.batches.capacity(), 0);
+            for offset in 0..10_000 {
+                recent.set_high_watermark(Offset(offset - lag));
+                append(&mut recent, offset, 1);
+            }
+            assert_eq!((recent.batches.len(), recent.batches.capacity()), (kept, kept), "lag {lag}");
+            recent.age(Offset(10_000));
+            assert_eq!(recent.batches.len(), kept);
+            recent.age(Offset(10_000));
+            assert_eq!(recent.batches.capacity(), 0);
+        }
     }
 
     #[test]

@@ -84,6 +84,7 @@ impl Log {
 
     /// Records the high watermark and returns the last stable offset.
     pub fn last_stable_offset(&mut self, high_watermark: Offset) -> Offset {
+        self.recent.set_high_watermark(high_watermark);
         self.producers.replicated_to(high_watermark);
         self.first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
     }

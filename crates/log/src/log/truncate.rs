@@ -14,15 +14,27 @@ impl Log {
     /// An offset inside a batch removes the whole batch. The caller must write the recovery-point checkpoint before the
     /// next append, because the old checkpoint may mark offsets as durable that are about to be rewritten.
     ///
+    /// A last leader epoch without records is removed in any case. Its leader was deposed before it wrote anything,
+    /// and the next leader does not know the epoch.
+    ///
+    /// Later appends go to another file, so a [`Slice`](crate::Slice) from before never yields their bytes.
+    ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) or a corrupt file. Either poisons the log.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<bool> {
         self.writable()?;
         if offset >= self.log_end_offset {
+            let before = self.epochs.version();
+            self.epochs.truncate_from_end(self.log_end_offset);
+            self.closed_cleanly &= self.epochs.version() == before;
             return Ok(false);
         }
         let first = self.segments[0].base_offset;
-        let cut = if offset < first { self.restart_at(offset.max(Offset::ZERO)) } else { self.truncate_log(offset) };
+        let cut = if offset < first {
+            self.restart_at(offset.max(Offset::ZERO))
+        } else {
+            self.truncate_log(offset).and_then(|()| self.seal_active())
+        };
         if cut.is_err() {
             self.poison();
         }
@@ -62,6 +74,14 @@ impl Log {
         self.epochs.truncate_from_end(self.log_end_offset);
         self.closed_cleanly = false;
         self.restore_producers()
+    }
+
+    /// Stage *seal*. A socket may still hold pages of the truncated file, so no check before `sendfile` could keep new
+    /// bytes in them from being sent.
+    fn seal_active(&mut self) -> Result<()> {
+        let active = self.segments.last_mut().expect("a log has a segment");
+        self.changes.names += u64::from(active.size == 0);
+        active.seal(&self.files)
     }
 
     /// Stage *producers*.

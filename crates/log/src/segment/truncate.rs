@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use milena_io::OpenMode;
 use milena_types::Offset;
 
 use super::{RESERVE_FROM, Segment};
@@ -10,15 +11,25 @@ use crate::index::TimeEntry;
 use crate::names::PartitionFiles;
 use crate::scan::Header;
 
+/// The new file of an emptied segment, until it is renamed. Startup removes it, also Kafka's.
+const REPLACEMENT: &str = "empty.deleted";
+
 impl Segment {
+    /// Whether reserved space past the end may remain to be freed.
+    pub(crate) fn has_spare(&self) -> bool {
+        self.spare
+    }
+
     /// Frees spare space.
     pub(crate) fn free_spare(&mut self, files: &PartitionFiles) -> Result<()> {
         if self.spare { self.truncate_to_size(files) } else { Ok(()) }
     }
 
-    /// Frees space past the end that may have been reserved before a crash.
-    pub(crate) fn free_reserved(&mut self, files: &PartitionFiles) -> Result<()> {
-        if self.size < RESERVE_FROM { Ok(()) } else { self.truncate_to_size(files) }
+    /// Frees space past the end that may have been reserved before a crash. A small segment has some only if it
+    /// followed a large one, which had `previous_size` bytes unless it is gone.
+    pub(crate) fn free_reserved(&mut self, files: &PartitionFiles, previous_size: Option<u64>) -> Result<()> {
+        let followed_large = previous_size.map_or(self.base_offset > Offset::ZERO, |size| size >= RESERVE_FROM);
+        if self.size >= RESERVE_FROM || followed_large { self.truncate_to_size(files) } else { Ok(()) }
     }
 
     /// Truncates the file to `size`, which also frees reserved space.
@@ -51,6 +62,25 @@ impl Segment {
         self.indexes_synced = false;
         self.finish_truncation(files)?;
         Ok(Some(first.base_offset))
+    }
+
+    /// Ends all writes to the `.log` file. An empty segment gets a new file instead, because its successor would have
+    /// the same name.
+    pub(crate) fn seal(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.tail = None;
+        self.sealed = self.size > 0;
+        if !self.sealed {
+            let blank = files.dir.join(REPLACEMENT);
+            let file = files.disk.open(&blank, OpenMode::Create).context("creating", &blank)?;
+            files.disk.rename(&blank, &self.path(files)).context("renaming", &blank)?;
+            self.file = OnceLock::from(file);
+        }
+        Ok(())
+    }
+
+    /// Whether the `.log` file was truncated while readers could hold ranges of it, and so takes no more batches.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.sealed
     }
 
     /// Brings the file and the newest timestamp in line with `size`.

@@ -203,8 +203,8 @@ fn a_follower_keeps_offsets_and_epochs_and_may_skip_but_not_go_back() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &LogConfig::default(), true, 0);
     let bytes = [placed(0, 1, batch(2, 5, 0)), placed(2, 3, batch(2, 5, 0)), placed(9, 3, batch(1, 5, 0))].concat();
-    let appended = log.append_as_follower(&bytes, 0).unwrap();
-    assert_eq!((appended.first_offset, appended.last_offset), (Offset(0), Offset(9)));
+    assert_eq!(log.append_copy(&bytes, 0).unwrap(), bytes.len());
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(10)));
     assert_eq!(read_from(&log, 0, 1 << 20), bytes);
     assert_eq!(
         log.end_offset_for_epoch(LeaderEpoch(1)),
@@ -215,7 +215,7 @@ fn a_follower_keeps_offsets_and_epochs_and_may_skip_but_not_go_back() {
         Some(EpochEnd { epoch: LeaderEpoch(3), end_offset: Offset(10) })
     );
     let back = placed(9, 3, batch(1, 5, 0));
-    assert!(matches!(log.append_as_follower(&back, 0), Err(LogError::OutOfOrder { log_end_offset: Offset(10), .. })));
+    assert!(matches!(log.append_copy(&back, 0), Err(LogError::OutOfOrder { log_end_offset: Offset(10), .. })));
 }
 
 #[test]
@@ -388,22 +388,12 @@ fn a_log_with_only_new_leader_epochs_before_and_after_a_kill_keeps_its_files() {
     assert_eq!(append(&mut log, batch(1, 100, 50)), 80);
 }
 
-/// The disk's steps from number `from` on, without their numbers.
-fn steps_since(disk: &SimDisk, from: usize) -> Vec<String> {
-    let steps = disk.trace().split_off(from);
-    steps
-        .iter()
-        .map(|step| {
-            step.split_whitespace().collect::<Vec<_>>().join(" ").split_once(' ').unwrap().1.replace("/data/t-0/", "")
-        })
-        .collect()
-}
-
 /// A log whose segment has space reserved past its end.
 fn with_reserved_space(disk: &SimDisk) -> Log {
     let (mut log, _) = open(disk, &LogConfig::default(), true, 0);
     for at in 0..10 {
         append(&mut log, batch(1, 9000, at));
+        prepare(&mut log);
     }
     assert!(steps_since(disk, 0).contains(&format!("Allocate {:020}.log", 0)));
     log

@@ -150,3 +150,21 @@ pub(crate) fn time_entries(disk: &SimDisk, base: i64) -> Vec<(i64, i64)> {
     let offset = |bytes: &[u8]| i64::from(u32::from_be_bytes(bytes.try_into().unwrap()));
     bytes.chunks(12).map(|entry| (time(&entry[..8]), base + offset(&entry[8..]))).collect()
 }
+
+/// The disk's steps from number `from` on, without their numbers.
+pub(crate) fn steps_since(disk: &SimDisk, from: usize) -> Vec<String> {
+    let steps = disk.trace().split_off(from);
+    steps
+        .iter()
+        .map(|step| {
+            step.split_whitespace().collect::<Vec<_>>().join(" ").split_once(' ').unwrap().1.replace("/data/t-0/", "")
+        })
+        .collect()
+}
+
+/// Runs the preparation that an append has made due, as the broker's flusher does.
+pub(crate) fn prepare(log: &mut Log) {
+    if log.request_preparation() {
+        log.begin_preparation(0).expect("it was requested").run();
+    }
+}

@@ -434,8 +434,9 @@ fn a_flush_covers_only_earlier_appends_and_nothing_after_a_truncation() {
     flush.sync().unwrap();
     log.truncate_to(Offset(2)).unwrap();
     append(&mut log, batch(9, 100, 1));
-    log.flushed(flush);
-    assert_eq!(log.recovery_point(), Offset(2));
+    assert!(!log.flushed(flush));
+    // The append rolled the truncated segment, whose indexes are not durable yet.
+    assert_eq!((log.flushed_to(), log.recovery_point()), (Offset(2), Offset(0)));
     log.flush().unwrap();
     assert_eq!((log.flushed_to(), log.begin_flush().unwrap().is_none()), (Offset(11), true));
 }

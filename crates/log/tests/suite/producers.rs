@@ -267,7 +267,7 @@ fn follower_appends_update_the_producer_state_without_validation() {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &small(), true, 0);
     let copied = [placed(0, 0, nth(7, 5)), placed(2, 0, nth(7, 1))].concat();
-    log.append_as_follower(&copied, 0).unwrap();
+    log.append_copy(&copied, 0).unwrap();
     assert_eq!(log.producers().collect::<Vec<_>>(), producers_of(&copied));
     assert_eq!(last_sequence(&log), Some(3));
 }

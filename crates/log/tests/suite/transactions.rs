@@ -151,6 +151,19 @@ fn a_transaction_needs_its_guard_when_verification_is_on() {
 }
 
 #[test]
+fn a_marker_ends_every_verification_but_that_of_the_next_transaction() {
+    for (epoch_bumps, marker_epoch, accepted) in [(true, 1, true), (false, 1, false), (true, 0, false)] {
+        let on = LogConfig { transaction_verification: true, ..config() };
+        let (mut log, _) = open(&disk(1), &on, true, 0);
+        let start = VerificationStart { producer_id: 7, epoch: 1, base_sequence: 0, epoch_bumps, now_ms: 0 };
+        let guard = log.begin_verification(&start).unwrap();
+        end(&mut log, 7, marker_epoch, true);
+        let appended = log.append(&mut [&mut in_transaction(7, 1, 0)], &[guard], LeaderEpoch(0), 0).unwrap();
+        assert_eq!(appended.rejected.is_empty(), accepted, "bumps: {epoch_bumps}, marker in epoch {marker_epoch}");
+    }
+}
+
+#[test]
 fn a_read_returns_the_aborted_transactions_that_overlap_it() {
     let disk = disk(1);
     let log = three_aborted(&disk);
@@ -394,7 +407,7 @@ fn a_follower_takes_markers_from_its_leader_as_they_are() {
     let bytes = read_from(&log, 0, 10_000);
     let mut follower = opened(&copy, true, 0);
     for batch in batches(&bytes) {
-        follower.append_as_follower(batch.unwrap().bytes(), 0).unwrap();
+        follower.append_copy(batch.unwrap().bytes(), 0).unwrap();
     }
     assert_eq!(aborted_in(&follower, 0, 10_000), three_entries());
     assert_eq!(follower.producers().collect::<Vec<_>>(), log.producers().collect::<Vec<_>>());

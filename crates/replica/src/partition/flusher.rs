@@ -11,12 +11,17 @@ use rustc_hash::FxHashMap;
 
 use super::Partition;
 
+/// Threads that reserve space and create files. They mostly wait for the disk.
+const PREPARER_THREADS: usize = 2;
+
 /// Flushes partitions on dedicated threads.
 pub struct Flusher {
     threads: ThreadPool,
     /// One thread per log directory, by directory id; `None` once shutdown has begun. Partitions that fill evenly roll
     /// together, and the fsync of a whole segment keeps a CPU busy, so many at once would starve the reactors.
     roll_threads: Mutex<Option<FxHashMap<Uuid, ThreadPool>>>,
+    /// Apart from the flushes, which can take seconds.
+    preparers: ThreadPool,
     env: Env,
     /// Partitions with unflushed records that are subject to `flush.ms`.
     watched: Mutex<Vec<Arc<Partition>>>,
@@ -31,6 +36,7 @@ impl Flusher {
         Self {
             threads: env.pool("flusher", 1),
             roll_threads,
+            preparers: env.pool("preparer", PREPARER_THREADS),
             env: env.clone(),
             watched: Mutex::default(),
             retries: Mutex::default(),
@@ -67,6 +73,17 @@ impl Flusher {
                 // Shutdown waits for these flushes, so spread them over all threads.
                 let stopping = flusher.roll_threads.lock().is_none();
                 if stopping { flusher.queue(partition) } else { flush(&partition) }
+            }
+        });
+    }
+
+    /// Queues the preparation that the partition's log has [requested](milena_log::Log::request_preparation). A log
+    /// requests one at a time.
+    pub fn queue_preparation(&self, partition: Arc<Partition>) {
+        self.preparers.run(move || {
+            let preparation = partition.log.lock().begin_preparation(partition.flusher.now_ms());
+            if let Some(preparation) = preparation.filter(|_| partition.check_online().is_ok()) {
+                preparation.run();
             }
         });
     }
@@ -120,6 +137,7 @@ impl Flusher {
         let roll_threads = self.roll_threads.lock().take().unwrap_or_default();
         roll_threads.values().for_each(ThreadPool::stop);
         self.threads.stop();
+        self.preparers.stop();
         self.watched.lock().clear();
         self.retries.lock().clear();
     }

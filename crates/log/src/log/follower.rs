@@ -1,0 +1,133 @@
+//! Appends batches verbatim, with the offsets and epochs that another log gave them: a partition's leader, the leader of
+//! the metadata quorum, or the original of a moving replica.
+
+use std::io;
+use std::ops::Range;
+
+use milena_io::{File, FileExt};
+use milena_records::{AnyBatch, BatchError, any_batches};
+use milena_types::{LeaderEpoch, Offset};
+
+use super::Log;
+use super::append::{Batches, check_offsets};
+use super::roll::Run;
+use crate::error::{LogError, Result};
+
+/// The whole batches of a fetch response, with valid checksums and ascending offsets. Offsets may be missing between
+/// them, and a batch may have no records, as compaction leaves it.
+#[derive(Debug, Clone, Copy)]
+pub struct FetchedBatches<'a> {
+    bytes: &'a [u8],
+    /// The offsets of the first batch.
+    first: (Offset, Offset),
+    /// The offset after the last batch.
+    end: Offset,
+}
+
+impl<'a> FetchedBatches<'a> {
+    /// Verifies the records of a fetch response. This reads every byte, so call it without holding the log.
+    ///
+    /// Drops a partial last batch. Also drops everything from the first batch whose epoch is above `max_epoch`, the
+    /// leader epoch of the fetch: a deposed leader may send what it has since replicated from its successor
+    /// (KAFKA-18723).
+    ///
+    /// # Errors
+    /// [`LogError::Malformed`] for a wrong checksum, length or magic, and [`LogError::OutOfOrder`].
+    pub fn verify(bytes: &'a [u8], max_epoch: LeaderEpoch) -> Result<Self> {
+        let (mut size, mut first, mut end) = (0, None, Offset::ZERO);
+        for batch in any_batches(bytes) {
+            let batch = match batch {
+                Err(BatchError::Truncated { .. }) => break,
+                batch => batch?,
+            };
+            if LeaderEpoch(batch.partition_leader_epoch()) > max_epoch {
+                break;
+            }
+            batch.verify_crc()?;
+            let offsets = check_offsets(&batch, end)?;
+            first.get_or_insert((offsets.start, offsets.end));
+            end = offsets.end;
+            size += batch.size();
+        }
+        Ok(Self { bytes: &bytes[..size], first: first.unwrap_or_default(), end })
+    }
+
+    /// The accepted prefix of the response's records.
+    pub fn bytes(&self) -> &'a [u8] {
+        self.bytes
+    }
+
+    /// Whether no batch was accepted.
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// From the base offset of the first batch to the offset after the last one; `None` if there is no batch.
+    pub fn offsets(&self) -> Option<Range<Offset>> {
+        (!self.is_empty()).then_some(self.first.0..self.end)
+    }
+}
+
+/// Batches that follow each other in one buffer.
+impl<'a> Batches<'a> for &'a [u8] {
+    fn batches(self) -> impl Iterator<Item = AnyBatch<'a>> {
+        any_batches(self).map(|batch| batch.expect("the batches were verified"))
+    }
+
+    fn split_run(self, run: Run) -> (Self, Option<Self>) {
+        let (now, later) = self.split_at(run.bytes);
+        (now, (!later.is_empty()).then_some(later))
+    }
+
+    fn write_to(self, file: &dyn File, position: u64) -> io::Result<()> {
+        file.write_at(self, position)
+    }
+}
+
+impl Log {
+    /// Appends fetched batches with one write, unless a segment rolls. Updates the leader epochs, the producer state
+    /// and the transaction index from the batch headers and the markers. A batch above `segment.bytes` gets a segment of
+    /// its own, because the leader has already accepted it.
+    ///
+    /// The leader's log start offset can lie inside a batch. An empty log that starts there takes the whole batch.
+    ///
+    /// # Errors
+    /// [`LogError::OutOfOrder`] for any other first batch that begins below the log end offset, or as
+    /// [`append`](Self::append). After a failed write of such a whole batch, the log starts and ends at its base offset.
+    pub fn append_fetched(&mut self, batches: FetchedBatches<'_>, now_ms: i64) -> Result<()> {
+        if batches.is_empty() {
+            return Ok(());
+        }
+        self.writable()?;
+        let ((base_offset, next_offset), log_end_offset) = (batches.first, self.log_end_offset);
+        if base_offset >= log_end_offset {
+            // A former leader may have an epoch without records here.
+            self.epochs.truncate_from_end(log_end_offset);
+            return self.append_batches(batches.bytes, now_ms);
+        }
+        if self.log_start_offset < log_end_offset || next_offset <= log_end_offset {
+            return Err(LogError::OutOfOrder { base_offset, last_offset: next_offset - 1, log_end_offset });
+        }
+        self.truncate_fully_and_start_at(base_offset)?;
+        self.append_batches(batches.bytes, now_ms)?;
+        self.set_log_start_offset(log_end_offset)
+    }
+
+    /// [Verifies](FetchedBatches::verify) and [appends](Self::append_fetched) the whole batches in `bytes`, of any
+    /// epoch. Returns their total size.
+    ///
+    /// # Errors
+    /// Those of both steps.
+    pub fn append_copy(&mut self, bytes: &[u8], now_ms: i64) -> Result<usize> {
+        let batches = FetchedBatches::verify(bytes, LeaderEpoch(i32::MAX))?;
+        self.append_fetched(batches, now_ms).map(|()| batches.bytes.len())
+    }
+
+    /// The old name of [`append_copy`](Self::append_copy).
+    ///
+    /// # Errors
+    /// As `append_copy`.
+    pub fn append_as_follower(&mut self, bytes: &[u8], now_ms: i64) -> Result<usize> {
+        self.append_copy(bytes, now_ms)
+    }
+}

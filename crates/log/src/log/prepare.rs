@@ -1,0 +1,168 @@
+//! Reserves space and creates the next segment's files ahead of the appends, on another thread. Both can wait for the
+//! disk, because the file system has to read its block bitmaps and inode tables.
+//!
+//! All of it is optional. An append that overtakes its preparation writes without a reservation, or creates the files
+//! itself, and reports any real error.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_io::{File, OpenMode};
+use milena_types::Offset;
+
+use super::Log;
+use super::flush::Shared;
+use crate::names::{INDEX, LOG, PartitionFiles, SNAPSHOT, TIME_INDEX};
+use crate::segment::RESERVE_FROM;
+
+/// Bounds for the space reserved past the end, bytes. Within them, the reservation equals the segment's size.
+const MIN_RESERVE: u64 = 64 << 10;
+const MAX_RESERVE: u64 = 64 << 20;
+/// If a segment fills within this time, its successor is reserved in full, ms. A write waits for a reservation in the
+/// same file, so this spares the busiest logs any wait, for at most two minutes' worth of space.
+const FAST_SEGMENT_MS: i64 = 60_000;
+
+/// The empty files that become the next segment's, each with the suffix that it then gets. Startup removes them, also
+/// Kafka's.
+pub(super) const BLANKS: [(&str, &str); 4] = [
+    ("next-snapshot.deleted", SNAPSHOT),
+    ("next-log.deleted", LOG),
+    ("next-index.deleted", INDEX),
+    ("next-timeindex.deleted", TIME_INDEX),
+];
+
+/// Which preparations a log has asked for.
+#[derive(Debug, Default)]
+pub(super) struct Requested {
+    /// The caller has yet to [begin](Log::begin_preparation) one.
+    pending: bool,
+    /// The active segment's successor was begun.
+    next_segment: bool,
+}
+
+/// Work ahead of a log's appends. [`Run`](Self::run) it without holding the log.
+#[derive(Debug)]
+pub struct Preparation {
+    files: PartitionFiles,
+    shared: Arc<Shared>,
+    generation: u64,
+    /// Number of flushes begun before it.
+    flushes: u64,
+    /// The active segment's file and the bytes to reserve in it.
+    reserve: Option<(Arc<dyn File>, Range<u64>)>,
+    /// The bytes to reserve for the next segment, if its files are due.
+    next_segment: Option<u64>,
+}
+
+impl Preparation {
+    /// Stages *reserve* and *blanks*. Blocks on disk I/O. Does nothing if the log was truncated, renamed or closed.
+    pub fn run(self) {
+        let gate = self.shared.gate.lock();
+        if self.generation < gate.generation {
+            return;
+        }
+        // A later flush may have freed the spare space of this segment for good.
+        if let Some((file, range)) = self.reserve.as_ref().filter(|_| gate.trimmed <= self.flushes) {
+            let _ = file.allocate(range.start, range.end - range.start);
+        }
+        // Once the blanks are published, only a roll may touch them.
+        let published = self.shared.blanks.lock().is_some();
+        if let Some(bytes) = self.next_segment.filter(|_| !published) {
+            let reserved = self.create_blanks(bytes).ok();
+            *self.shared.blanks.lock() = reserved;
+        }
+    }
+
+    /// Returns the bytes that were reserved.
+    fn create_blanks(&self, mut bytes: u64) -> io::Result<u64> {
+        for (name, suffix) in BLANKS {
+            let file = self.files.disk.open(&self.files.dir.join(name), OpenMode::Create)?;
+            if suffix == LOG && file.allocate(0, bytes).is_err() {
+                // A full disk needs the part that was reserved.
+                file.truncate(0)?;
+                bytes = 0;
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+impl Log {
+    /// Call after an append. If it returns true, have another thread [begin](Self::begin_preparation) a preparation.
+    /// Returns false until then.
+    #[inline]
+    pub fn request_preparation(&mut self) -> bool {
+        let due = self.active().size >= RESERVE_FROM
+            && !self.requested.pending
+            && (self.due_reservation().is_some() || self.is_next_segment_due());
+        self.requested.pending |= due;
+        due
+    }
+
+    /// The preparation that is due, if any. `now_ms` is the wall clock, ms since 1970.
+    pub fn begin_preparation(&mut self, now_ms: i64) -> Option<Preparation> {
+        self.requested.pending = false;
+        self.check_open().ok()?;
+        let next_segment = self.is_next_segment_due().then(|| self.next_segment_reservation(now_ms));
+        self.requested.next_segment |= next_segment.is_some();
+        let reserve = self.due_reservation().and_then(|range| {
+            let active = self.segments.last_mut()?;
+            active.tail_mut()?.reserved = range.end;
+            Some((Arc::clone(active.file(&self.files).ok()?), range))
+        });
+        (reserve.is_some() || next_segment.is_some()).then(|| Preparation {
+            files: self.files.clone(),
+            shared: Arc::clone(&self.shared),
+            generation: self.generation,
+            flushes: self.flushes,
+            reserve,
+            next_segment,
+        })
+    }
+
+    /// The bytes to reserve in the active segment, once half of the last reservation is used.
+    #[inline]
+    fn due_reservation(&self) -> Option<Range<u64>> {
+        let size = self.active().size;
+        let from = self.active().tail()?.reserved.max(size);
+        let ahead = size.clamp(MIN_RESERVE, MAX_RESERVE);
+        let to = (size + ahead).min(self.config.segment_bytes);
+        (size >= RESERVE_FROM && from < size + ahead / 2 && from < to).then_some(from..to)
+    }
+
+    /// Whether the active segment is close to `segment.bytes` or `segment.ms`.
+    #[inline]
+    fn is_next_segment_due(&self) -> bool {
+        let (active, limit) = (self.active(), self.config.segment_bytes);
+        let Some(tail) = active.tail().filter(|_| active.size >= RESERVE_FROM && !self.requested.next_segment) else {
+            return false;
+        };
+        let age = active.known_newest().zip(tail.first_timestamp);
+        let age = age.map_or(0, |(newest, first)| newest.timestamp.saturating_sub(first));
+        active.size + (limit / 2).min(MAX_RESERVE) >= limit || age > self.max_segment_age() / 8 * 7
+    }
+
+    fn next_segment_reservation(&self, now_ms: i64) -> u64 {
+        let active = self.active();
+        let appended = active.tail().map_or(0, |tail| active.size.saturating_sub(tail.first_position));
+        let fast = now_ms.saturating_sub(self.active_since_ms) <= FAST_SEGMENT_MS;
+        (2 * appended).clamp(MIN_RESERVE, if fast { u64::MAX } else { MAX_RESERVE }).min(self.config.segment_bytes)
+    }
+
+    /// Gives the blanks, if there are any, the names of the segment at `base_offset`. Returns the bytes that may be
+    /// reserved in its `.log` file.
+    pub(super) fn use_blanks(&mut self, base_offset: Offset) -> u64 {
+        self.requested.next_segment = false;
+        let mut blanks = self.shared.blanks.lock();
+        let Some(reserved) = blanks.take() else { return 0 };
+        for (name, suffix) in BLANKS {
+            // A durable snapshot stays. The roll creates any file that is missing.
+            if suffix != SNAPSHOT || self.synced_snapshot != Some(base_offset) {
+                let _ =
+                    self.files.disk.rename(&self.files.dir.join(name), &self.files.segment_file(base_offset, suffix));
+            }
+        }
+        reserved
+    }
+}
