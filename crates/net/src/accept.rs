@@ -36,12 +36,13 @@ pub(crate) async fn run(listener: Listener, shared: Arc<ServerState>, queues: Ar
         Ok(socket) => socket,
         Err(e) => return tracing::error!("listener {name} at {address} cannot be polled: {e}"),
     };
+    let protected = shared.connections.is_protected(&name);
     let mut next_reactor = 0;
     let mut exhausted = false;
     loop {
         match socket.accept().await {
             Ok((AcceptedSocket::Tcp(_), _))
-                if shared.connections.total() >= max_connections(open_files_limit(), queues.len()) =>
+                if shared.connections.total() >= max_connections(open_files_limit(), queues.len(), protected) =>
             {
                 if !std::mem::replace(&mut exhausted, true) {
                     let (limit, connections) = (open_files_limit(), shared.connections.total());
@@ -101,10 +102,10 @@ async fn assign(
 }
 
 /// Maximum connections under an open-files limit. An eighth is reserved for the logs, so that connections cannot block
-/// writes.
-fn max_connections(limit: usize, reactors: usize) -> usize {
+/// writes. The `protected` inter-broker listener may use a quarter of that.
+fn max_connections(limit: usize, reactors: usize, protected: bool) -> usize {
     let reserved = limit / 8 + OTHER_DESCRIPTORS + reactors * DESCRIPTORS_PER_REACTOR;
-    limit.saturating_sub(reserved).max(limit / 4)
+    limit.saturating_sub(reserved).max(limit / 4) + if protected { limit / 32 } else { 0 }
 }
 
 fn is_exhausted(e: &io::Error) -> bool {

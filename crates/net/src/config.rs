@@ -58,12 +58,19 @@ impl Default for ConnectionLimits {
 pub struct NetConfig {
     /// The listeners; one socket each.
     pub listeners: Vec<ListenerConfig>,
+    /// The listener that other brokers connect to (`inter.broker.listener.name`). Unless it is the only one, it is
+    /// exempt from [`ConnectionLimits::max`] and [`ConnectionLimits::max_rate`], as in Kafka.
+    pub inter_broker_listener: Option<Arc<str>>,
+    /// Whether connections are refused until [`BoundServer::start`](crate::BoundServer::start). Otherwise they wait in
+    /// the backlog.
+    pub refuse_until_started: bool,
     /// Reactor threads (`num.network.threads`); `None` is one per available core.
     pub reactors: Option<usize>,
     /// Maximum frame size in bytes, excluding the length prefix (`socket.request.max.bytes`).
     pub max_frame_bytes: usize,
     /// Shared memory limit for partial frames, pending requests, and the unsent replies of connections above
     /// `max_unsent_bytes`. At the limit, connections that need more memory are not read (`queued.max.request.bytes`).
+    /// An eighth more is [reserved](crate::Service::may_use_reserve).
     pub max_receive_memory_bytes: u64,
     /// At the memory limit, connections that hold memory and have made no progress for this long are closed.
     /// Connections whose frame or reply started this long ago are closed one at a time.
@@ -88,6 +95,8 @@ impl Default for NetConfig {
     fn default() -> Self {
         Self {
             listeners: Vec::new(),
+            inter_broker_listener: None,
+            refuse_until_started: false,
             reactors: None,
             max_frame_bytes: 100 << 20,
             max_receive_memory_bytes: 512 << 20,

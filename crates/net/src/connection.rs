@@ -19,6 +19,7 @@ use crate::prefetch::Prefetcher;
 use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::received::ReceiveBuffer;
 use crate::replies::Replies;
+use crate::reserve::{Allowance, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState};
 use crate::stream::Stream;
@@ -61,6 +62,7 @@ pub(crate) struct Connection<S: Service> {
     /// `Some` until the connection is dropped.
     session: Option<S::Session>,
     received: ReceiveBuffer,
+    reservation: Reservation,
     queue: ReplyQueue,
     prefetcher: Prefetcher,
     schedule: Schedule,
@@ -88,6 +90,7 @@ impl<S: Service> Connection<S> {
             service,
             session: Some(session),
             received: ReceiveBuffer::default(),
+            reservation: Reservation::None,
             queue: ReplyQueue::new(),
             prefetcher: Prefetcher::default(),
             schedule: Schedule::default(),
@@ -139,7 +142,8 @@ impl<S: Service> Connection<S> {
             {
                 return Poll::Ready(self.close_reason());
             }
-            if !self.may_read(cx) {
+            let allowance = self.allowance(cx);
+            if allowance == Allowance::Nothing {
                 return Poll::Pending;
             }
             if buffer_was_full {
@@ -147,7 +151,7 @@ impl<S: Service> Connection<S> {
                 yield_turn(cx);
                 return Poll::Pending;
             }
-            match ready!(self.read(cx)) {
+            match ready!(self.read(cx, allowance)) {
                 Ok(was_full) => buffer_was_full = was_full,
                 Err(e) => return Poll::Ready(CloseReason::Failed(e)),
             }
@@ -208,6 +212,7 @@ impl<S: Service> Connection<S> {
                 self.queue.close_now(Cow::Borrowed("frames without a reply"));
             }
             self.received.served(bytes, taken);
+            self.reservation.served();
             self.reactor.begin_frame(&self.entry);
         }
         if self.queue.is_shut() {
@@ -256,25 +261,66 @@ impl<S: Service> Connection<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Whether to read more frames. If only the memory limit prevents it, registers for a wake-up.
-    fn may_read(&mut self, cx: &Context<'_>) -> bool {
-        let wants_read = !self.has_stopped_reading() && self.queue.may_serve(self.limits());
-        let memory = &self.reactor.shared.memory;
-        let waits = wants_read
-            && memory.is_exhausted()
-            && !self.received.fits(self.max_frame_bytes())
-            && memory.wait(self.peer.id, self.entry.claim.get(), cx.waker());
-        if self.entry.waits_for_memory.replace(waits) && !waits {
-            memory.cancel_wait(self.peer.id);
+    /// What to read next. If the memory limit restricts it, registers for a wake-up.
+    fn allowance(&mut self, cx: &Context<'_>) -> Allowance {
+        if let Reservation::Replying { .. } = self.reservation
+            && !self.queue.has_outstanding()
+            && self.queue.out.is_empty()
+        {
+            self.reservation = Reservation::None;
         }
-        wants_read && !waits
+        let wants_read = !self.has_stopped_reading() && self.queue.may_serve(self.limits());
+        if wants_read && self.reactor.shared.memory.is_exhausted() {
+            return self.allowance_at_limit(cx);
+        }
+        self.stop_waiting();
+        if wants_read { Allowance::UpTo(usize::MAX) } else { Allowance::Nothing }
     }
 
-    /// Reads once. Returns whether the buffer filled up, in which case more data may be available.
-    fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+    #[cold]
+    fn allowance_at_limit(&mut self, cx: &Context<'_>) -> Allowance {
+        let (max_frame_bytes, id) = (self.max_frame_bytes(), self.peer.id);
+        let shared = &self.reactor.shared;
+        let allowance = if self.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {
+            Allowance::UpTo(usize::MAX)
+        } else {
+            let received = (self.received.head(max_frame_bytes), &*self.received.bytes_mut());
+            let recognizes = |head: &[u8]| self.service.may_use_reserve(head);
+            self.reservation.allowance(&shared.reserve, (id, cx.waker()), received, recognizes)
+        };
+        if let Allowance::UpTo(_) = allowance {
+            self.stop_waiting();
+            return allowance;
+        }
+        self.entry.waits_for_memory.set(true);
+        if shared.memory.wait(id, self.entry.claim.get(), cx.waker()) {
+            return allowance;
+        }
+        self.stop_waiting();
+        Allowance::UpTo(usize::MAX)
+    }
+
+    fn stop_waiting(&self) {
+        if self.entry.waits_for_memory.replace(false) {
+            self.reactor.shared.memory.cancel_wait(self.peer.id);
+            self.reactor.shared.reserve.cancel_wait(self.peer.id);
+        }
+    }
+
+    /// Reads once. Returns whether it read all it could take, in which case more data may be available.
+    fn read(&mut self, cx: &mut Context<'_>, allowance: Allowance) -> Poll<io::Result<bool>> {
         ready!(self.stream.poll_readable(cx))?;
         let mut pool = self.reactor.pool.borrow_mut();
-        let free_space = self.received.free_space(&mut pool, self.reactor.shared.config.max_frame_bytes);
+        let mut head = [0; HEAD_BYTES];
+        let free_space = match allowance {
+            Allowance::Nothing => return Poll::Ready(Ok(false)),
+            Allowance::Head(len) => &mut head[..len],
+            Allowance::UpTo(max) => {
+                let free_space = self.received.free_space(&mut pool, self.reactor.shared.config.max_frame_bytes);
+                let len = free_space.len().min(max);
+                &mut free_space[..len]
+            }
+        };
         let count = match self.stream.try_read(free_space) {
             Ok(count) => count,
             Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
@@ -284,7 +330,10 @@ impl<S: Service> Connection<S> {
         };
         let was_full = count == free_space.len();
         self.eof = count == 0;
-        self.received.filled(count);
+        match allowance {
+            Allowance::Head(_) => self.received.stash(&mut pool, &head[..count]),
+            _ => self.received.filled(count),
+        }
         self.reactor.touch(&self.entry);
         Poll::Ready(Ok(was_full))
     }
@@ -297,7 +346,9 @@ impl<S: Service> Connection<S> {
             pool.put_output(std::mem::take(&mut self.queue.out.bytes));
         }
         drop(pool);
-        self.claim(self.received.held() + self.held_by_replies());
+        // A head alone must not get a waiting connection closed.
+        let received = Some(self.received.held()).filter(|held| *held > HEAD_BYTES as u64);
+        self.claim(received.unwrap_or(0) + self.held_by_replies());
     }
 
     /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.
@@ -360,9 +411,7 @@ impl<S: Service> Future for Connection<S> {
 impl<S: Service> Drop for Connection<S> {
     fn drop(&mut self) {
         self.claim(0);
-        if self.entry.waits_for_memory.get() {
-            self.reactor.shared.memory.cancel_wait(self.peer.id);
-        }
+        self.stop_waiting();
         self.reactor.unregister(self.peer.id);
         let outstanding = std::mem::replace(&mut self.queue, ReplyQueue::new());
         let session = self.session.take();

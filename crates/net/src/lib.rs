@@ -35,6 +35,8 @@ mod received;
 mod replies;
 /// The outcome of a deferred reply.
 mod reply;
+/// Memory for the requests of replication while the receive memory is exhausted.
+mod reserve;
 /// The order in which a reactor's connections are served and send their replies.
 mod round;
 /// Starting and stopping.

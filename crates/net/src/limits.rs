@@ -27,6 +27,8 @@ pub struct Connections {
 #[derive(Debug)]
 struct Counts {
     limits: ConnectionLimits,
+    /// The listener to which the node's limits do not apply.
+    protected: Option<Arc<str>>,
     total: usize,
     per_ip: HashMap<IpAddr, usize>,
     rate: Rate,
@@ -61,12 +63,17 @@ impl Counts {
     fn throttle(&mut self, listener: &Arc<str>, now: Instant) -> Duration {
         let own_rate = self.limits.listeners.get(listener).map_or(u32::MAX, |limits| limits.max_rate);
         let own = self.per_listener.entry(Arc::clone(listener)).or_default().rate.record(own_rate, now);
-        own.max(self.rate.record(self.limits.max_rate, now))
+        if self.is_protected(listener) { own } else { own.max(self.rate.record(self.limits.max_rate, now)) }
+    }
+
+    fn is_protected(&self, listener: &str) -> bool {
+        self.protected.as_deref() == Some(listener)
     }
 
     fn is_full(&self, listener: &str) -> bool {
         let open = self.per_listener.get(listener).map_or(0, |counts| counts.open);
-        self.total >= self.limits.max || self.limits.listeners.get(listener).is_some_and(|limits| open >= limits.max)
+        (self.total >= self.limits.max && !self.is_protected(listener))
+            || self.limits.listeners.get(listener).is_some_and(|limits| open >= limits.max)
     }
 
     /// Counts a connection, unless its address is at its limit, which is returned.
@@ -96,9 +103,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Connections {
-    pub(crate) fn new(limits: ConnectionLimits) -> Self {
-        let counts =
-            Counts { limits, total: 0, per_ip: HashMap::new(), rate: Rate::default(), per_listener: HashMap::new() };
+    pub(crate) fn new(limits: ConnectionLimits, protected: Option<Arc<str>>) -> Self {
+        let counts = Counts {
+            limits,
+            protected,
+            total: 0,
+            per_ip: HashMap::new(),
+            rate: Rate::default(),
+            per_listener: HashMap::new(),
+        };
         Self { counts: Mutex::new(counts), released: Notify::new() }
     }
 
@@ -106,6 +119,11 @@ impl Connections {
     pub fn limit(&self, limits: ConnectionLimits) {
         lock(&self.counts).limits = limits;
         self.released.notify_waiters();
+    }
+
+    /// Whether a listener is exempt from the node's limits.
+    pub(crate) fn is_protected(&self, listener: &str) -> bool {
+        lock(&self.counts).is_protected(listener)
     }
 
     /// Number of open connections.
@@ -170,6 +188,10 @@ pub(crate) struct ReceiveMemory {
 impl ReceiveMemory {
     pub(crate) fn new(limit: u64) -> Self {
         Self { limit, claimed: AtomicU64::new(0), waiting: Mutex::default() }
+    }
+
+    pub(crate) fn limit(&self) -> u64 {
+        self.limit
     }
 
     /// Whether the limit is reached, so that connections needing more memory must wait.
@@ -255,7 +277,8 @@ mod tests {
     #[test]
     fn a_listener_has_its_own_limit_within_that_of_the_node() {
         let listeners = HashMap::from([("A".into(), ListenerLimits { max: 1, max_rate: u32::MAX })]);
-        let connections = Arc::new(Connections::new(ConnectionLimits { max: 2, listeners, ..Default::default() }));
+        let connections =
+            Arc::new(Connections::new(ConnectionLimits { max: 2, listeners, ..Default::default() }, None));
         let admit = |listener: &str| connections.try_acquire(&listener.into(), [127, 0, 0, 1].into());
         let first = admit("A").unwrap().unwrap();
         assert!(admit("A").is_none());
@@ -268,7 +291,7 @@ mod tests {
     #[test]
     fn connections_beyond_a_creation_rate_are_delayed() {
         let listeners = HashMap::from([("A".into(), ListenerLimits { max: 1, max_rate: 2 })]);
-        let connections = Connections::new(ConnectionLimits { max_rate: 4, listeners, ..Default::default() });
+        let connections = Connections::new(ConnectionLimits { max_rate: 4, listeners, ..Default::default() }, None);
         let start = Instant::now();
         let delay_ms = |listener: &str, after_s| {
             lock(&connections.counts).throttle(&listener.into(), start + Duration::from_secs(after_s)).as_millis()
@@ -281,6 +304,20 @@ mod tests {
     }
 
     #[test]
+    fn only_its_own_limits_apply_to_the_protected_listener() {
+        let listeners = HashMap::from([("A".into(), ListenerLimits { max: 2, max_rate: 10 })]);
+        let limits = ConnectionLimits { max: 1, max_rate: 1, listeners, ..Default::default() };
+        let connections = Arc::new(Connections::new(limits, Some("A".into())));
+        let admit = |listener: &str| connections.try_acquire(&listener.into(), [127, 0, 0, 1].into());
+        let admitted = ["B", "B", "A", "A", "A"].map(admit);
+        assert_eq!(admitted.each_ref().map(Option::is_some), [true, false, true, true, false]);
+        let now = Instant::now();
+        let is_delayed = |listener: &str| !lock(&connections.counts).throttle(&listener.into(), now).is_zero();
+        assert_eq!((0..200).position(|_| is_delayed("A")), Some(100));
+        assert_eq!((0..200).position(|_| is_delayed("B")), Some(10));
+    }
+
+    #[test]
     fn an_address_has_its_own_limit() {
         let [near, far] = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1])];
         let limits = |max_per_ip| ConnectionLimits {
@@ -289,7 +326,7 @@ mod tests {
             per_ip_overrides: HashMap::from([(far, 0)]),
             ..Default::default()
         };
-        let connections = Arc::new(Connections::new(limits(2)));
+        let connections = Arc::new(Connections::new(limits(2), None));
         let admit = |ip| connections.try_acquire(&"A".into(), ip).unwrap();
         let held = [admit(near).unwrap(), admit(near).unwrap()];
         assert_eq!(admit(near).unwrap_err(), 2);

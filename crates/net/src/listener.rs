@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use milena_io::platform;
 use milena_runtime::{Network, SimListener};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::stream::AcceptedSocket;
 use crate::{ListenerConfig, NetConfig, NetError, address};
@@ -53,9 +53,15 @@ impl Listener {
                 Ok(Self { name, socket, address: SocketAddr::new(address.ip(), local.port()) })
             }
             Ok((address, socket)) => Ok(Self { name, socket, address }),
-            Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(NetError::AddressInUse { listener: name, address }),
-            Err(source) => Err(NetError::Bind { listener: name, address, source }),
+            Err(error) => Err(bind_error(name, address, error)),
         }
+    }
+
+    /// Ends [`NetConfig::refuse_until_started`]. Another process may have taken the port in the meantime.
+    pub(crate) fn listen(&self, config: &NetConfig) -> Result<(), NetError> {
+        let ListeningSocket::Tcp(socket) = &self.socket else { return Ok(()) };
+        let listening = SockRef::from(socket).listen(backlog(config));
+        listening.map_err(|error| bind_error(Arc::clone(&self.name), self.address, error))
     }
 }
 
@@ -125,14 +131,25 @@ fn open(address: SocketAddr, dual_stack: bool, config: &NetConfig) -> io::Result
     }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(i32::try_from(config.backlog).unwrap_or(i32::MAX))?;
+    if !config.refuse_until_started {
+        socket.listen(backlog(config))?;
+    }
     Ok(socket.into())
+}
+
+fn backlog(config: &NetConfig) -> i32 {
+    i32::try_from(config.backlog).unwrap_or(i32::MAX)
+}
+
+fn bind_error(listener: Arc<str>, address: SocketAddr, source: io::Error) -> NetError {
+    match source.kind() {
+        io::ErrorKind::AddrInUse => NetError::AddressInUse { listener, address },
+        _ => NetError::Bind { listener, address, source },
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use socket2::SockRef;
-
     use super::*;
 
     #[test]

@@ -82,6 +82,13 @@ impl ReceiveBuffer {
         debug_assert!(self.end <= self.buffer.len());
     }
 
+    /// Adds `bytes` and keeps everything in an exactly sized buffer.
+    pub(crate) fn stash(&mut self, pool: &mut BufferPool, bytes: &[u8]) {
+        let stash = [&self.buffer[self.start..self.end], bytes].concat();
+        (self.start, self.end) = (0, stash.len());
+        pool.put(std::mem::replace(&mut self.buffer, stash));
+    }
+
     /// Ends the wake-up, and returns the buffer to the pool if little or nothing is left in it.
     #[inline]
     pub(crate) fn release_buffers(&mut self, pool: &mut BufferPool) {

@@ -16,7 +16,7 @@ use crate::{NetConfig, NetError, Service};
 /// Maximum number of accepted connections queued for a reactor. Accepting pauses while the queue is full.
 const MAX_QUEUED_CONNECTIONS: usize = 256;
 
-/// Bound listening sockets. Connections wait in the backlog until [`BoundServer::start`].
+/// Bound listening sockets. Connections wait in the backlog, or are refused, until [`BoundServer::start`].
 pub struct BoundServer {
     env: Env,
     listeners: Vec<Listener>,
@@ -60,8 +60,12 @@ impl BoundServer {
     /// simulator.
     ///
     /// # Errors
-    /// [`NetError::Reactor`]. No reactor is left running.
+    /// [`NetError::Reactor`], or with [`NetConfig::refuse_until_started`] those of [`bind`](Self::bind). No reactor is
+    /// left running.
     pub fn start<S: Service>(self, service: Arc<S>) -> Result<Server, NetError> {
+        if self.shared.config.refuse_until_started {
+            self.listeners.iter().try_for_each(|listener| listener.listen(&self.shared.config))?;
+        }
         let count = self.reactors();
         let mut server = Server { addresses: self.local_addrs(), connections: self.limits(), reactors: Vec::new() };
         let (queues, receivers): (Vec<_>, Vec<_>) = (0..count).map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS)).unzip();

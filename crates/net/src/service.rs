@@ -33,6 +33,12 @@ pub trait Service: Send + Sync + 'static {
     /// immediate, deferred or none. It is called again while frames remain. It must not block.
     fn serve(&self, session: &mut Self::Session, frames: &mut Frames<'_>, replies: &mut Replies<'_>);
 
+    /// Whether a frame that begins with `head`, at most two bytes, is read even at the memory limit, from a reserve.
+    /// For requests that those holding the memory may be waiting for.
+    fn may_use_reserve(&self, _head: &[u8]) -> bool {
+        false
+    }
+
     /// The connection has ended; outstanding replies were dropped.
     fn disconnect(&self, session: Self::Session);
 

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::NetConfig;
 use crate::limits::{Connections, ReceiveMemory};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
+use crate::reserve::RESERVE_DIVISOR;
 
 /// Shortest and longest time between two sweeps.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
@@ -24,14 +25,18 @@ pub(crate) struct ServerState {
     pub(crate) config: NetConfig,
     pub(crate) connections: Arc<Connections>,
     pub(crate) memory: Arc<ReceiveMemory>,
+    /// For frames that are read while `memory` is exhausted.
+    pub(crate) reserve: Arc<ReceiveMemory>,
     pub(crate) next_connection_id: AtomicU64,
 }
 
 impl ServerState {
     pub(crate) fn new(config: NetConfig) -> Self {
-        let connections = Arc::new(Connections::new(config.connections.clone()));
+        let protected = config.inter_broker_listener.clone().filter(|_| config.listeners.len() > 1);
+        let connections = Arc::new(Connections::new(config.connections.clone(), protected));
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
-        Self { config, connections, memory, next_connection_id: AtomicU64::new(0) }
+        let reserve = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes / RESERVE_DIVISOR));
+        Self { config, connections, memory, reserve, next_connection_id: AtomicU64::new(0) }
     }
 }
 

@@ -203,6 +203,11 @@ impl Service for TestService {
         }
     }
 
+    /// An argument of `!` marks the requests of replication.
+    fn may_use_reserve(&self, head: &[u8]) -> bool {
+        head.get(1) == Some(&b'!')
+    }
+
     fn disconnect(&self, (): ()) {
         self.record(Event::Disconnected);
     }

@@ -6,4 +6,5 @@ mod bytes;
 mod common;
 mod limits;
 mod order;
+mod replication;
 mod stop;

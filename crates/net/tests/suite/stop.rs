@@ -81,3 +81,12 @@ fn an_empty_host_is_every_interface_and_peers_have_plain_ipv4_addresses() {
     drop(server);
     client.assert_finished();
 }
+
+#[test]
+fn connections_can_be_refused_until_the_start() {
+    let bound = bind(NetConfig { refuse_until_started: true, ..config() }).unwrap();
+    let address = bound.local_addrs()[0].1;
+    assert_eq!(TcpStream::connect(address).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    let _server = bound.start(Arc::new(TestService::default())).unwrap();
+    Client::connect(address).echo(b"r1");
+}
