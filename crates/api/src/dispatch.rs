@@ -17,6 +17,22 @@ use crate::session::{Principal, Session};
 
 /// Limit on the requests that a batched handler gets together.
 const MAX_BATCHED_REQUESTS: usize = 256;
+/// The APIs that replication and the quorum need to make progress. The requests that hold the receive memory may be
+/// waiting for them. Only the end of a Fetch request shows whether a replica sent it, so those of consumers count too.
+const REPLICATION_APIS: [ApiKey; 12] = [
+    ApiKey::API_VERSIONS,
+    ApiKey::FETCH,
+    ApiKey::LIST_OFFSETS,
+    ApiKey::OFFSET_FOR_LEADER_EPOCH,
+    ApiKey::WRITE_TXN_MARKERS,
+    ApiKey::ADD_PARTITIONS_TO_TXN,
+    ApiKey::VOTE,
+    ApiKey::BEGIN_QUORUM_EPOCH,
+    ApiKey::END_QUORUM_EPOCH,
+    ApiKey::FETCH_SNAPSHOT,
+    ApiKey::BROKER_HEARTBEAT,
+    ApiKey::ALTER_PARTITION,
+];
 
 /// Serves the requests of one kind of listener.
 pub struct Dispatch {
@@ -167,6 +183,10 @@ impl Service for Dispatch {
         }
     }
 
+    fn may_use_reserve(&self, head: &[u8]) -> bool {
+        head.first_chunk().is_some_and(|key| REPLICATION_APIS.contains(&ApiKey(i16::from_be_bytes(*key))))
+    }
+
     fn disconnect(&self, _session: Arc<Session>) {}
 
     fn reactor_failed(&self) {
@@ -217,6 +237,16 @@ mod tests {
     #[test]
     fn before_authentication_only_pre_auth_apis_are_admitted_and_produce_is_not() {
         assert_eq!(admitted(&dispatch(), None), [true, false, false, false]);
+    }
+
+    #[test]
+    fn replication_may_use_the_memory_reserve_and_produce_may_not() {
+        let may = |key: ApiKey| dispatch().may_use_reserve(&key.0.to_be_bytes());
+        assert_eq!(
+            [ApiKey::API_VERSIONS, ApiKey::FETCH, ApiKey::WRITE_TXN_MARKERS, ApiKey::PRODUCE].map(may),
+            [true, true, true, false]
+        );
+        assert!(!dispatch().may_use_reserve(&[0]));
     }
 
     #[test]

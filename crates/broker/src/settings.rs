@@ -32,6 +32,9 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
         receive_buffer_bytes: given("socket.receive.buffer.bytes"),
         backlog: u32::try_from(config.socket_listen_backlog_size()).unwrap_or(50),
         max_receive_memory_bytes: receive_memory.unwrap_or(defaults.max_receive_memory_bytes),
+        inter_broker_listener: Some(config.inter_broker_listener_name().to_uppercase().into()),
+        // A start that waits for other nodes can take long. Refused clients go to another broker meanwhile.
+        refuse_until_started: !config.is_controller() || config.quorum_voters().len() > 1,
         ..defaults
     }
 }
