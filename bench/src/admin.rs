@@ -1,5 +1,6 @@
-//! A blocking connection for what happens before and after a run: versions, topics, producer ids.
+//! Blocking connections for what happens before and after a run: versions, topics, producer ids.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -7,11 +8,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::messages::{self, Coordinated, Resource, TOPIC_ID_VERSION, Topic, api};
+use crate::metadata::Metadata;
 use crate::producer::Identity;
 use crate::wire::Reader;
 
 /// How long a server may take over one administrative step: Apache Kafka may need over a minute for 9,900 partitions.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The Produce and Fetch versions of a run.
 #[derive(Clone, Copy, Debug)]
@@ -22,36 +25,42 @@ pub(crate) struct Versions {
     pub fetch: i16,
 }
 
-/// A blocking connection.
+/// Blocking connections to a server, or to the brokers of a cluster.
 pub(crate) struct Admin {
-    stream: TcpStream,
+    bootstrap: SocketAddr,
+    streams: BTreeMap<SocketAddr, TcpStream>,
     correlation: i32,
 }
 
 impl Admin {
     /// Connects to a server.
     pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
-        // While no server listens at a port of the ephemeral range, a connection may reach itself.
-        ensure!(stream.local_addr()? != addr, "no server listens at {addr}");
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
-        Ok(Self { stream, correlation: 0 })
+        Ok(Self { bootstrap: addr, streams: BTreeMap::from([(addr, connect(addr)?)]), correlation: 0 })
     }
 
-    /// Sends one frame and waits for its reply.
-    fn call(&mut self, mut frame: Vec<u8>) -> Result<Vec<u8>> {
+    /// Sends one frame to the first server and waits for its reply.
+    pub(crate) fn call(&mut self, frame: Vec<u8>) -> Result<Vec<u8>> {
+        self.call_at(self.bootstrap, frame)
+    }
+
+    /// Sends one frame to a broker and waits for its reply.
+    pub(crate) fn call_at(&mut self, addr: SocketAddr, mut frame: Vec<u8>) -> Result<Vec<u8>> {
+        let stream = match self.streams.entry(addr) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(connect(addr)?),
+        };
         self.correlation += 1;
         messages::set_correlation(&mut frame, self.correlation);
-        self.stream.write_all(&frame)?;
+        stream.write_all(&frame)?;
         let mut len = [0; 4];
-        self.stream.read_exact(&mut len)?;
+        stream.read_exact(&mut len)?;
         let mut reply = vec![0; u32::from_be_bytes(len) as usize];
-        self.stream.read_exact(&mut reply)?;
+        stream.read_exact(&mut reply)?;
         Ok(reply)
     }
 
-    fn open<'a>(&self, reply: &'a [u8]) -> Result<Reader<'a>> {
+    /// Opens the reply to the last call.
+    pub(crate) fn open<'a>(&self, reply: &'a [u8]) -> Result<Reader<'a>> {
         messages::open_reply(reply, self.correlation)
     }
 
@@ -66,33 +75,42 @@ impl Admin {
         })
     }
 
-    /// Creates a topic and waits until each partition has a leader; an existing one will do.
-    pub(crate) fn create_topic(&mut self, name: &str, partitions: u32, configs: &[(&str, &str)]) -> Result<Topic> {
+    /// Creates a topic and waits as [`Self::find_topic`] does; an existing one will do.
+    pub(crate) fn create_topic(
+        &mut self,
+        name: &str,
+        partitions: u32,
+        replicas: i16,
+        configs: &[(&str, &str)],
+    ) -> Result<Topic> {
         const TOPIC_ALREADY_EXISTS: i16 = 36;
-        let reply = self.call(messages::create_topic(name, partitions, configs))?;
+        let reply = self.call(messages::create_topic(name, partitions, replicas, configs))?;
         match messages::read_create_topic(self.open(&reply)?)? {
             0 | TOPIC_ALREADY_EXISTS => self.find_topic(name, Some(partitions)),
             code => bail!("creating topic {name}: error code {code}"),
         }
     }
 
-    /// Looks a topic up, waiting until each of its partitions has a leader.
+    /// The brokers, and the partitions of a topic.
+    pub(crate) fn metadata(&mut self, topic: Option<&str>) -> Result<Metadata> {
+        let reply = self.call(messages::metadata(topic.as_slice()))?;
+        Metadata::read(self.open(&reply)?)
+    }
+
+    /// Looks a topic up, waiting until each of its partitions has a leader and all its replicas in the ISR.
     pub(crate) fn find_topic(&mut self, name: &str, partitions: Option<u32>) -> Result<Topic> {
-        let until = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let reply = self.call(messages::metadata(&[name]))?;
-            let topics = messages::read_metadata(self.open(&reply)?)?;
-            if let Some((topic, led)) = topics.into_iter().next()
-                && led > 0
-                && led == partitions.unwrap_or(topic.partitions)
-            {
-                return Ok(topic);
-            }
-            if Instant::now() > until {
-                bail!("topic {name} does not exist, or some of its partitions have no leader");
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        retry(POLL_INTERVAL, || {
+            let metadata = self.metadata(Some(name))?;
+            let found = metadata.partitions.len() as u32;
+            ensure!(found > 0 && found == partitions.unwrap_or(found), "topic {name} has {found} partitions");
+            let leaders = metadata.partitions.iter().map(|partition| {
+                ensure!(partition.in_sync, "a partition of {name} is under-replicated");
+                let leader = partition.leader.with_context(|| format!("a partition of {name} has no leader"))?;
+                metadata.address(leader, self.bootstrap)
+            });
+            let leaders = leaders.collect::<Result<_>>()?;
+            Ok(Topic { name: name.to_owned(), id: metadata.topic_id, partitions: found, leaders })
+        })
     }
 
     /// Deletes a topic.
@@ -106,41 +124,23 @@ impl Admin {
         messages::check_code(reader.i16()?, "DeleteTopics")
     }
 
-    /// Waits until the server has a coordinator for a group.
-    pub(crate) fn find_coordinator(&mut self, group: &str) -> Result<()> {
-        let until = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let reply = self.call(messages::find_coordinator(Coordinated::Group(group)))?;
-            let code = messages::read_find_coordinator(self.open(&reply)?)?;
-            if code == 0 {
-                return Ok(());
-            }
-            if Instant::now() > until {
-                bail!("finding the coordinator of {group}: error code {code}");
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+    /// The address of a coordinator. The first request makes the server create the coordinator's topic, so this waits.
+    pub(crate) fn find_coordinator(&mut self, of: Coordinated<'_>) -> Result<SocketAddr> {
+        retry(POLL_INTERVAL, || {
+            let reply = self.call(messages::find_coordinator(of))?;
+            let broker = messages::read_find_coordinator(self.open(&reply)?)?;
+            self.metadata(None)?.address(broker, self.bootstrap)
+        })
     }
 
-    /// Commits offsets of a group, waiting while the server loads its coordinator; gives the request that did.
-    pub(crate) fn commit(&mut self, group: &str, topic: &Topic) -> Result<Vec<u8>> {
-        let until = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let reply = self.call(messages::find_coordinator(Coordinated::Group(group)))?;
-            let mut code = messages::read_find_coordinator(self.open(&reply)?)?;
-            let commit = messages::offset_commit(group, topic);
-            if code == 0 {
-                let reply = self.call(commit.clone())?;
-                code = messages::read_offset_commit(self.open(&reply)?)?;
-            }
-            if code == 0 {
-                return Ok(commit);
-            }
-            if Instant::now() > until {
-                bail!("committing offsets of {group}: error code {code}");
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+    /// Commits offsets of a group, waiting while its coordinator loads; gives the request that did.
+    pub(crate) fn commit(&mut self, coordinator: SocketAddr, group: &str, topic: &Topic) -> Result<Vec<u8>> {
+        let commit = messages::offset_commit(group, topic);
+        retry(POLL_INTERVAL, || {
+            let reply = self.call_at(coordinator, commit.clone())?;
+            messages::check_code(messages::read_offset_commit(self.open(&reply)?)?, "OffsetCommit")
+        })?;
+        Ok(commit)
     }
 
     /// Sets one value of a configuration, or with `None` takes it back.
@@ -151,55 +151,67 @@ impl Admin {
 
     /// Produces one batch to the first partition.
     pub(crate) fn produce(&mut self, version: i16, topic: &Topic, batch: &[u8]) -> Result<()> {
-        let reply = self.call(messages::produce(version, topic, -1, None, &[(0, batch)]).bytes)?;
+        let reply = self.call_at(topic.leaders[0], messages::produce(version, topic, -1, None, &[(0, batch)]).bytes)?;
         messages::read_produce(self.open(&reply)?, version, |_, _| Ok(()))
     }
 
-    /// Gets a producer's id and epoch, waiting while the server loads its coordinator. With an id it is a transactional one.
-    pub(crate) fn producer_id(&mut self, transactional_id: Option<&str>) -> Result<Identity> {
-        let until = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            if let Some(id) = transactional_id {
-                // The first one who asks has the coordinator's topic made.
-                self.call(messages::find_coordinator(Coordinated::Transactions(id)))?;
-            }
-            let reply = self.call(messages::init_producer_id(transactional_id))?;
-            match messages::read_init_producer_id(self.open(&reply)?)? {
-                (0, id, epoch) => return Ok(Identity { id, epoch }),
-                (code, ..) if Instant::now() > until => bail!("InitProducerId: error code {code}"),
-                _ => std::thread::sleep(Duration::from_millis(50)),
-            }
-        }
+    /// Gets a producer's id and epoch from a broker, waiting while it loads. A transactional id needs its coordinator.
+    pub(crate) fn producer_id(&mut self, broker: SocketAddr, transactional_id: Option<&str>) -> Result<Identity> {
+        retry(POLL_INTERVAL, || {
+            let reply = self.call_at(broker, messages::init_producer_id(transactional_id))?;
+            let (code, id, epoch) = messages::read_init_producer_id(self.open(&reply)?)?;
+            messages::check_code(code, "InitProducerId")?;
+            Ok(Identity { id, epoch })
+        })
     }
 
     /// Waits until every partition answers a Fetch: Metadata may name a leader before it leads.
     pub(crate) fn wait_for_leader(&mut self, version: i16, topic: &Topic) -> Result<()> {
-        let until = Instant::now() + WAIT_TIMEOUT;
-        while let Err(e) = self.end_offsets(version, topic, &[]) {
-            if Instant::now() > until {
-                return Err(e);
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
+        retry(POLL_INTERVAL, || self.end_offsets(version, topic, &[]).map(drop))
     }
 
     /// By partition: the offset after the last record. `within` has an offset of each log, its end included; without one it is 0.
     pub(crate) fn end_offsets(&mut self, version: i16, topic: &Topic, within: &[i64]) -> Result<Vec<i64>> {
         let limits = messages::FetchLimits { max_wait_ms: 0, min_bytes: 0, max_bytes: 1, partition_bytes: 1 };
         let no_session = messages::Session { id: 0, epoch: -1 };
-        let from = (0..topic.partitions as usize).map(|at| (at as u32, within.get(at).copied().unwrap_or(0)));
-        let reply = self.call(messages::fetch(version, topic, &limits, no_session, from))?;
         let mut ends = vec![-1; topic.partitions as usize];
-        messages::read_fetch(self.open(&reply)?, version, |part| {
-            messages::check_code(part.code, "Fetch of a partition")?;
-            *ends.get_mut(part.partition as usize).context("a partition that was not requested")? = part.high_watermark;
-            Ok(())
-        })?;
+        for (leader, partitions) in topic.by_leader(0..topic.partitions) {
+            let from = partitions.iter().map(|&at| (at, within.get(at as usize).copied().unwrap_or(0)));
+            let reply = self.call_at(leader, messages::fetch(version, topic, &limits, no_session, from))?;
+            messages::read_fetch(self.open(&reply)?, version, |part| {
+                messages::check_code(part.code, "Fetch of a partition")?;
+                let end = ends.get_mut(part.partition as usize).context("a partition that was not requested")?;
+                *end = part.high_watermark;
+                Ok(())
+            })?;
+        }
         if ends.contains(&-1) {
             bail!("the Fetch response lacks some requested partitions");
         }
         Ok(ends)
+    }
+}
+
+fn connect(addr: SocketAddr) -> Result<TcpStream> {
+    let stream = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
+    // While no server listens at a port of the ephemeral range, a connection may reach itself.
+    ensure!(stream.local_addr()? != addr, "no server listens at {addr}");
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    Ok(stream)
+}
+
+/// Repeats an attempt until it succeeds, a connection fails or [`WAIT_TIMEOUT`] has passed.
+pub(crate) fn retry<T>(interval: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let until = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let started = Instant::now();
+        match attempt() {
+            Err(error) if !error.is::<std::io::Error>() && Instant::now() < until => {}
+            outcome => return outcome,
+        }
+        // A request for thousands of partitions is slow, and must leave the server time for the awaited work.
+        std::thread::sleep(interval.max(started.elapsed() * 4));
     }
 }
 

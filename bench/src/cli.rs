@@ -91,6 +91,9 @@ pub(crate) enum Command {
         window: Window,
         #[command(flatten)]
         load: Load,
+        /// A setting of the topic as `key=value`; may be repeated.
+        #[arg(long, value_parser = setting)]
+        config: Vec<(String, String)>,
     },
     /// Keep classic groups alive, and rebalance them.
     Groups {
@@ -107,6 +110,14 @@ pub(crate) enum Command {
         target: Target,
         #[command(flatten)]
         compact: CompactArgs,
+    },
+    /// Add a replica to each partition of a topic and measure until all are in the ISR, then remove them.
+    CatchUp {
+        #[command(flatten)]
+        target: Target,
+        /// An existing topic with one replica of each partition.
+        #[arg(long)]
+        topic: String,
     },
     /// Kill the server, start it again, and time it until it serves every partition of a topic.
     Recover {
@@ -149,12 +160,15 @@ pub(crate) enum Command {
 /// The server under test.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Target {
-    /// Address of the server.
+    /// Address of the server, or of any broker of a cluster.
     #[arg(long, default_value = "127.0.0.1:9092")]
     pub addr: SocketAddr,
-    /// Process id of the server, for CPU time and memory.
-    #[arg(long)]
-    pub pid: Option<u32>,
+    /// Process id of the server, for CPU time and memory. For a cluster, the comma-separated ids of its brokers.
+    #[arg(long, value_delimiter = ',')]
+    pub pid: Vec<u32>,
+    /// Replication factor of the topics that the run creates.
+    #[arg(long, default_value_t = 1)]
+    pub replicas: i16,
     /// Name of the server in the output.
     #[arg(long, default_value = "server")]
     pub server: String,
@@ -215,7 +229,8 @@ fn setting(text: &str) -> Result<(String, String), String> {
 /// The produce load.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Load {
-    /// Producer connections. The partitions are divided among them, or shared if there are too few.
+    /// Producers, each with a connection to each of its leaders. The partitions are divided among them, or shared if
+    /// there are too few.
     #[arg(long, default_value_t = 4)]
     pub connections: u32,
     /// Requests in flight on each connection.

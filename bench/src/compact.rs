@@ -11,8 +11,7 @@ use crate::admin::{Admin, Versions};
 use crate::batch;
 use crate::cli::{CompactArgs, Target};
 use crate::messages::{Resource, Topic};
-use crate::procstat::{self, Sample};
-use crate::report::{self, Measured};
+use crate::report::{self, Meter};
 use crate::run::own_name;
 
 /// How long the server may take.
@@ -39,29 +38,22 @@ pub(crate) fn compact(target: &Target, args: &CompactArgs) -> Result<Value> {
         ("segment.bytes", &args.segment_bytes.to_string()),
         ("file.delete.delay.ms", "0"),
     ];
-    let topic = admin.create_topic(&name, 1, &configs)?;
+    let topic = admin.create_topic(&name, 1, target.replicas, &configs)?;
     admin.wait_for_leader(versions.fetch, &topic)?;
     fill(&mut admin, versions, &topic, args)?;
     let log = args.data_dir.join(format!("{name}-0"));
     let dirty = bytes_below_last_segment(&log)?;
 
-    let me = std::process::id();
-    let sample = || target.pid.map(Sample::take).transpose();
-    let (own_before, before) = (Sample::take(me)?, sample()?);
+    let meter = Meter::start(&target.pid)?;
     admin.alter_config(Resource::Topic(&name), RATIO, Some(ALWAYS))?;
     let cleaned_to = wait_until_clean(&args.data_dir, &name)?;
-    let (after, own_after) = (sample()?, Sample::take(me)?);
+    let measured = meter.stop()?;
 
     let left = bytes_below_last_segment(&log)?;
     ensure!(left < dirty, "nothing was cleaned: {left} of {dirty} bytes are left");
     admin.delete_topic(&name)?;
     // Later runs are not to pay for a cleaner that looks so often.
     admin.alter_config(Resource::Brokers, BACKOFF, None)?;
-    let measured = Measured {
-        server: after.zip(before).map(|(after, before)| after.since(&before)),
-        memory: target.pid.map(procstat::memory).transpose()?,
-        client: own_after.since(&own_before),
-    };
     Ok(report::compact(target, (dirty, left), cleaned_to as u64, &measured))
 }
 

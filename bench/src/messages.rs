@@ -4,6 +4,9 @@
 //! Metadata 12, CreateTopics 7, DeleteTopics 6, InitProducerId 4, ApiVersions 3,
 //! FindCoordinator 4, OffsetCommit 8, EndTxn 5.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
 use anyhow::{Result, bail, ensure};
 
 use crate::wire::{Put, Reader, Uuid};
@@ -21,7 +24,9 @@ pub(crate) mod api {
     pub(crate) const DELETE_TOPICS: i16 = 20;
     pub(crate) const INIT_PRODUCER_ID: i16 = 22;
     pub(crate) const END_TXN: i16 = 26;
+    pub(crate) const DESCRIBE_LOG_DIRS: i16 = 35;
     pub(crate) const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
+    pub(crate) const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
 }
 
 /// Produce and Fetch versions from this one on carry topic ids.
@@ -40,6 +45,19 @@ pub(crate) struct Topic {
     pub id: Uuid,
     /// How many partitions it has.
     pub partitions: u32,
+    /// By partition: the address of its leader.
+    pub leaders: Vec<SocketAddr>,
+}
+
+impl Topic {
+    /// Groups partitions by the address of their leader.
+    pub(crate) fn by_leader(&self, partitions: impl IntoIterator<Item = u32>) -> BTreeMap<SocketAddr, Vec<u32>> {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for partition in partitions {
+            groups.entry(self.leaders[partition as usize]).or_default().push(partition);
+        }
+        groups
+    }
 }
 
 /// Whose configuration is changed.
@@ -135,13 +153,13 @@ pub(crate) fn read_api_versions(reply: &[u8]) -> Result<Vec<(i16, i16)>> {
     Ok(newest)
 }
 
-/// CreateTopics 7 of one topic, replication factor 1.
-pub(crate) fn create_topic(name: &str, partitions: u32, configs: &[(&str, &str)]) -> Vec<u8> {
+/// CreateTopics 7 of one topic.
+pub(crate) fn create_topic(name: &str, partitions: u32, replicas: i16, configs: &[(&str, &str)]) -> Vec<u8> {
     frame(api::CREATE_TOPICS, 7, |out| {
         out.compact_len(1);
         out.compact_str(name);
         out.i32(partitions as i32);
-        out.i16(1);
+        out.i16(replicas);
         out.compact_len(0); // no manual assignment
         out.compact_len(configs.len());
         for (key, value) in configs {
@@ -220,50 +238,6 @@ pub(crate) fn metadata(names: &[&str]) -> Vec<u8> {
     })
 }
 
-/// Reads a Metadata 12 reply: each topic with how many of its partitions have a leader.
-pub(crate) fn read_metadata(mut reader: Reader<'_>) -> Result<Vec<(Topic, u32)>> {
-    reader.i32()?; // throttle, ms
-    for _ in 0..reader.compact_len()?.unwrap_or(0) {
-        reader.i32()?; // node
-        reader.compact_str()?; // host
-        reader.i32()?; // port
-        reader.compact_str()?; // rack
-        reader.skip_tags()?;
-    }
-    reader.compact_str()?; // cluster id
-    reader.i32()?; // controller
-    let mut topics = Vec::new();
-    for _ in 0..reader.compact_len()?.unwrap_or(0) {
-        topics.push(read_metadata_topic(&mut reader)?);
-    }
-    Ok(topics)
-}
-
-fn read_metadata_topic(reader: &mut Reader<'_>) -> Result<(Topic, u32)> {
-    reader.i16()?; // error code: a topic still being made shows as partitions without a leader
-    let name = reader.compact_str()?.to_owned();
-    let id = reader.uuid()?;
-    reader.i8()?; // internal
-    let partitions = reader.compact_len()?.unwrap_or(0) as u32;
-    let mut led = 0;
-    for _ in 0..partitions {
-        let code = reader.i16()?;
-        reader.i32()?; // partition
-        let leader = reader.i32()?;
-        reader.i32()?; // leader epoch
-        for _ in 0..3 {
-            // replicas, in-sync replicas, offline replicas
-            let count = reader.compact_len()?.unwrap_or(0);
-            reader.take(4 * count)?;
-        }
-        reader.skip_tags()?;
-        led += u32::from(code == 0 && leader >= 0);
-    }
-    reader.i32()?; // authorized operations
-    reader.skip_tags()?;
-    Ok((Topic { name, id, partitions }, led))
-}
-
 /// FindCoordinator 4 of one group, or transactional id.
 pub(crate) fn find_coordinator(of: Coordinated<'_>) -> Vec<u8> {
     let (kind, key) = match of {
@@ -278,15 +252,16 @@ pub(crate) fn find_coordinator(of: Coordinated<'_>) -> Vec<u8> {
     })
 }
 
-/// Reads the error code of a FindCoordinator 4 reply for one key.
-pub(crate) fn read_find_coordinator(mut reader: Reader<'_>) -> Result<i16> {
+/// Reads the broker id in a FindCoordinator 4 reply for one key.
+pub(crate) fn read_find_coordinator(mut reader: Reader<'_>) -> Result<i32> {
     reader.i32()?; // throttle, ms
     ensure!(reader.compact_len()? == Some(1), "FindCoordinator returned the wrong number of keys");
     reader.compact_str()?;
-    reader.i32()?; // node
+    let broker = reader.i32()?;
     reader.compact_bytes()?; // host
     reader.i32()?; // port
-    reader.i16()
+    check_code(reader.i16()?, "FindCoordinator")?;
+    Ok(broker)
 }
 
 /// OffsetCommit 8 of a group without members: offset 1 of each partition.

@@ -57,9 +57,14 @@ const TICK_S: f64 = 0.01;
 impl Sample {
     /// Looks at a process now.
     pub(crate) fn take(pid: u32) -> Result<Self> {
+        Self::take_all(&[pid])
+    }
+
+    /// Looks at the threads of several processes as if they were one.
+    pub(crate) fn take_all(pids: &[u32]) -> Result<Self> {
         let mut threads = BTreeMap::new();
-        let tasks = fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("no process {pid}"))?;
-        for task in tasks {
+        let tasks = |pid| fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("no process {pid}"));
+        for task in pids.iter().map(tasks).collect::<Result<Vec<_>>>()?.into_iter().flatten() {
             let path = task?.path();
             // A thread may end between the listing and the look: it's left out.
             if let (Some(id), Some(thread)) =

@@ -63,6 +63,11 @@ impl Reactor {
         })
     }
 
+    /// The index of the next connection that is added.
+    pub(crate) fn next_index(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Adds a connection, which starts at its first turn in [`Self::run_until`].
     pub(crate) fn add(&mut self, conn: Conn, role: Box<dyn Role>) -> Result<()> {
         let (at, conn) = (self.slots.len(), conn.small_buffers(role.uses_small_buffers()));
@@ -139,7 +144,8 @@ impl Reactor {
                 epoll::add(&self.epoll, conn.stream(), data, epoll::EventFlags::IN)?;
             }
         }
-        self.pump(at, now, world)
+        self.pump(at, now, world)?;
+        std::mem::take(&mut world.woken).try_for_each(|other| self.pump(other, now, world))
     }
 
     fn pump(&mut self, at: usize, now: u64, world: &mut World) -> Result<()> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 
@@ -27,7 +27,7 @@ const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 
 /// Runs it.
 pub(crate) fn recover(target: &Target, args: &RecoverArgs) -> Result<Value> {
-    let pid = target.pid.context("--pid is required")?;
+    let [pid] = target.pid[..] else { bail!("--pid must be the id of one process") };
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
     let topic = admin.find_topic(&args.topic, None)?;

@@ -1,19 +1,43 @@
 //! The line of JSON that a run prints.
 
+use anyhow::Result;
 use serde_json::{Map, Value, json};
 
 use crate::cli::{Load, Target};
-use crate::procstat::{Memory, Usage};
+use crate::procstat::{self, Memory, Sample, Usage};
 use crate::world::{Latency, ReaderKind, ReaderStats, Stalls, Stats};
 
 /// What was measured beside the counters.
 pub(crate) struct Measured {
     /// The server's use of the CPU, if its process is known.
     pub server: Option<Usage>,
-    /// The server's memory at the end of the window.
+    /// The server's memory at the end of the window. In a cluster, that of the broker with the highest peak.
     pub memory: Option<Memory>,
     /// The load tool's own use of the CPU.
     pub client: Usage,
+}
+
+/// Measures the servers' processes and the load tool over one window.
+pub(crate) struct Meter<'a> {
+    pids: &'a [u32],
+    server: Sample,
+    client: Sample,
+}
+
+impl<'a> Meter<'a> {
+    /// Begins the window.
+    pub(crate) fn start(pids: &'a [u32]) -> Result<Self> {
+        Ok(Self { pids, server: Sample::take_all(pids)?, client: Sample::take(std::process::id())? })
+    }
+
+    /// Ends the window.
+    pub(crate) fn stop(self) -> Result<Measured> {
+        let client = Sample::take(std::process::id())?.since(&self.client);
+        let server = Sample::take_all(self.pids)?.since(&self.server);
+        let memory = self.pids.iter().map(|&pid| procstat::memory(pid)).collect::<Result<Vec<_>>>()?;
+        let memory = memory.into_iter().max_by(|a, b| a.peak.total_cmp(&b.peak));
+        Ok(Measured { server: (!self.pids.is_empty()).then_some(server), memory, client })
+    }
 }
 
 /// Counts by which the server's CPU time is divided.
@@ -95,6 +119,11 @@ pub(crate) fn compact(target: &Target, (dirty, left): (u64, u64), offsets: u64, 
     let mut out = common(target, measured, &work);
     put(&mut out, "bytes_left", json!(left));
     Value::Object(out)
+}
+
+/// The report of `catch-up`, which copied so many bytes.
+pub(crate) fn catch_up(target: &Target, bytes: u64, measured: &Measured) -> Value {
+    Value::Object(common(target, measured, &Work { bytes, ..Work::default() }))
 }
 
 /// The report of `recover`: the new process, and how long it took until it answered and until it served everything, ms.

@@ -1,5 +1,6 @@
 //! Runs: connect, warm up, measure the steady window, drain, verify, report.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -12,12 +13,11 @@ use crate::cli::{Call, FetchArgs, GroupArgs, Load, OtherClients, Target, TopicAr
 use crate::conn::Conn;
 use crate::consumer::{Consumer, ConsumerSpec};
 use crate::member::{Member, MemberConfig};
-use crate::messages::{self, TOPIC_ID_VERSION, Topic};
-use crate::procstat::{self, Sample};
+use crate::messages::{self, Coordinated, TOPIC_ID_VERSION, Topic};
 use crate::producer::{Pace, Producer, ProducerSpec};
 use crate::reactor::{Reactor, Role};
-use crate::report::{self, Measured};
-use crate::transactor::{Transactor, TransactorSpec};
+use crate::report::{self, Measured, Meter};
+use crate::transactor::{self, TransactorSpec};
 use crate::world::{Ledger, ReaderKind, World};
 
 /// How long the last replies may take, in ns.
@@ -37,8 +37,7 @@ pub(crate) fn produce(
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
     let name = topic_args.topic.clone().unwrap_or_else(|| own_name("load"));
-    let settings: Vec<_> = topic_args.config.iter().map(|(key, value)| (&key[..], &value[..])).collect();
-    let topic = admin.create_topic(&name, topic_args.partitions, &settings)?;
+    let topic = admin.create_topic(&name, topic_args.partitions, target.replicas, &borrowed(&topic_args.config))?;
     admin.wait_for_leader(versions.fetch, &topic)?;
 
     let spec = load.batch_spec();
@@ -53,7 +52,12 @@ pub(crate) fn produce(
         add_other_clients(&mut run, &mut admin, versions, &topic, others, fetch)?;
         if others.idle > 0 {
             idle_topic = Some(own_name("idle"));
-            let idle = admin.create_topic(idle_topic.as_deref().unwrap_or_default(), others.idle_partitions, &[])?;
+            let idle = admin.create_topic(
+                idle_topic.as_deref().unwrap_or_default(),
+                others.idle_partitions,
+                target.replicas,
+                &[],
+            )?;
             admin.wait_for_leader(versions.fetch, &idle)?;
             add_idle(&mut run, versions, &idle, others, fetch)?;
         }
@@ -93,31 +97,38 @@ pub(crate) fn call(
     depth: usize,
 ) -> Result<Value> {
     let mut admin = Admin::connect(target.addr)?;
-    let topic = if api == Call::ApiVersions { None } else { Some(admin.create_topic(name, partitions, &[])?) };
+    let topic = if api == Call::ApiVersions {
+        None
+    } else {
+        Some(admin.create_topic(name, partitions, target.replicas, &[])?)
+    };
     let mut run = Run::new(target, window, Vec::new())?;
     for at in 0..connections {
-        run.add(match api {
+        let mut broker = target.addr;
+        let caller = match api {
             Call::Metadata => Caller::new(messages::metadata(&[name]), depth),
             Call::ApiVersions => Caller::new(messages::api_versions(), depth),
             Call::OffsetCommit => {
-                let topic = topic.as_ref().context("offsets are those of a topic")?;
-                Caller::new(admin.commit(&format!("kbench-{at}"), topic)?, depth).checked(messages::read_offset_commit)
+                let (topic, group) = (topic.as_ref().context("offsets are those of a topic")?, format!("kbench-{at}"));
+                broker = admin.find_coordinator(Coordinated::Group(&group))?;
+                Caller::new(admin.commit(broker, &group, topic)?, depth).checked(messages::read_offset_commit)
             }
             Call::Connection => Caller::reconnecting(vec![messages::api_versions(), messages::metadata(&[name])]),
-        })?;
+        };
+        run.add(broker, caller)?;
     }
     let measured = run.measure()?;
     Ok(report::call(target, &run.world.stats, &measured))
 }
 
-/// `kbench transact`: each connection has a transactional id, and partitions of its own.
-pub(crate) fn transact(target: &Target, window: &Window, load: &Load) -> Result<Value> {
+/// `kbench transact`: each producer has a transactional id, and partitions of its own.
+pub(crate) fn transact(target: &Target, window: &Window, load: &Load, config: &[(String, String)]) -> Result<Value> {
     let mut admin = Admin::connect(target.addr)?;
     let versions = admin.versions(target.names)?;
     ensure!(versions.produce >= TOPIC_ID_VERSION, "the server has no transactions of version 2");
     let name = own_name("transact");
     let spread = u32::try_from(load.spread.max(1))?;
-    let topic = admin.create_topic(&name, load.connections * spread, &[])?;
+    let topic = admin.create_topic(&name, load.connections * spread, target.replicas, &borrowed(config))?;
     admin.wait_for_leader(versions.fetch, &topic)?;
 
     let mut batch = batch::build(&load.batch_spec(), 1)?;
@@ -125,15 +136,23 @@ pub(crate) fn transact(target: &Target, window: &Window, load: &Load) -> Result<
     let mut run = Run::new(target, window, Vec::new())?;
     for at in 0..load.connections {
         let id = format!("{name}-{at}");
-        let per_partition: Vec<_> =
-            (at * spread..(at + 1) * spread).map(|partition| (partition, &batch.bytes[..])).collect();
-        run.add(Transactor::new(TransactorSpec {
+        let coordinator = admin.find_coordinator(Coordinated::Transactions(&id))?;
+        let frames = topic.by_leader(at * spread..(at + 1) * spread).into_iter().map(|(leader, partitions)| {
+            let per_partition: Vec<_> = partitions.iter().map(|&partition| (partition, &batch.bytes[..])).collect();
+            (leader, messages::produce(versions.produce, &topic, -1, Some(&id), &per_partition))
+        });
+        let spec = TransactorSpec {
             version: versions.produce,
-            identity: admin.producer_id(Some(&id))?,
-            frame: messages::produce(versions.produce, &topic, -1, Some(&id), &per_partition),
+            identity: admin.producer_id(coordinator, Some(&id))?,
+            frames: frames.collect(),
             id,
+            coordinator,
             records_per_batch: batch.records,
-        }))?;
+            pace: pace(load, at, f64::from(batch.records * spread)),
+        };
+        for (broker, role) in transactor::connections(spec, run.reactor.next_index()) {
+            run.add(broker, role)?;
+        }
     }
     let measured = run.measure()?;
     admin.delete_topic(&name)?;
@@ -153,11 +172,11 @@ pub(crate) fn groups(target: &Target, window: &Window, args: &GroupArgs) -> Resu
     let own = own_name("group");
     for group in 0..args.groups {
         let name = format!("{own}-{group}");
-        admin.find_coordinator(&name)?;
+        let coordinator = admin.find_coordinator(Coordinated::Group(&name))?;
         for member in 0..args.members {
             // Heartbeats are spread evenly over the time between two of them.
             let (at, all) = (u64::from(group * args.members + member), u64::from(args.groups * args.members));
-            run.add(Member::new(name.clone(), config, config.heartbeat * at / all))?;
+            run.add(coordinator, Member::new(name.clone(), config, config.heartbeat * at / all))?;
         }
     }
     let measured = run.measure()?;
@@ -177,10 +196,11 @@ impl<'a> Run<'a> {
         Ok(Self { target, window, reactor: Reactor::new()?, world: World::new(ledgers) })
     }
 
-    fn add(&mut self, role: impl Role + 'static) -> Result<()> {
-        self.reactor.add(Conn::connect(self.target.addr)?, Box::new(role))
+    fn add(&mut self, broker: SocketAddr, role: impl Role + 'static) -> Result<()> {
+        self.reactor.add(Conn::connect(broker)?, Box::new(role))
     }
 
+    /// Adds a consumer, with a connection to each leader of its partitions.
     fn add_consumer(
         &mut self,
         kind: ReaderKind,
@@ -190,16 +210,21 @@ impl<'a> Run<'a> {
         args: &FetchArgs,
         start_at: u64,
     ) -> Result<()> {
-        self.add(Consumer::new(ConsumerSpec {
-            kind,
-            version: versions.fetch,
-            topic: topic.clone(),
-            partitions,
-            limits: args.limits(),
-            check_crc: args.check_crc,
-            sessions: !args.no_session,
-            start_at,
-        }))
+        for (leader, partitions) in topic.by_leader(partitions) {
+            let spec = ConsumerSpec {
+                kind,
+                version: versions.fetch,
+                topic: topic.clone(),
+                partitions,
+                limits: args.limits(),
+                check_crc: args.check_crc,
+                sessions: !args.no_session,
+                start_at,
+            };
+            self.add(leader, Consumer::new(spec))?;
+            self.world.cold_left += usize::from(kind == ReaderKind::Cold);
+        }
+        Ok(())
     }
 
     /// Restarts the clock, warms up, measures the steady window, and waits for the last replies.
@@ -208,9 +233,7 @@ impl<'a> Run<'a> {
         let warm = (self.window.warmup * SECOND) as u64;
         self.reactor.run_until(&mut self.world, warm, |_| false)?;
 
-        let me = std::process::id();
-        let sample = |pid: Option<u32>| pid.map(Sample::take).transpose();
-        let (own_before, before) = (Sample::take(me)?, sample(self.target.pid)?);
+        let meter = Meter::start(&self.target.pid)?;
         self.world.recording = true;
         let end = self.world.now() + (self.window.duration * SECOND) as u64;
         let cap = self.window.max_mib.map_or(u64::MAX, |mib| mib << 20);
@@ -219,16 +242,14 @@ impl<'a> Run<'a> {
             world.stats.produced_bytes >= cap || reads_cold && world.cold_left == 0
         })?;
         self.world.recording = false;
-        let (after, own_after) = (sample(self.target.pid)?, Sample::take(me)?);
-
-        let measured = Measured {
-            server: after.zip(before).map(|(after, before)| after.since(&before)),
-            memory: self.target.pid.map(procstat::memory).transpose()?,
-            client: own_after.since(&own_before),
-        };
+        let measured = meter.stop()?;
         self.reactor.drain(&mut self.world, DRAIN_LIMIT)?;
         Ok(measured)
     }
+}
+
+fn borrowed(config: &[(String, String)]) -> Vec<(&str, &str)> {
+    config.iter().map(|(key, value)| (&key[..], &value[..])).collect()
 }
 
 /// A topic name that no other run has.
@@ -240,6 +261,13 @@ pub(crate) fn own_name(what: &str) -> String {
 /// The partitions of member `at` out of `members`: its share, or one of them if there are too few.
 fn share(at: u32, members: u32, partitions: u32) -> Vec<u32> {
     if members <= partitions { (at..partitions).step_by(members as usize).collect() } else { vec![at % partitions] }
+}
+
+/// The schedule of producer `at` in an open loop, if it sends `records` records each time.
+fn pace(load: &Load, at: u32, records: f64) -> Option<Pace> {
+    let interval = (records * f64::from(load.connections) / load.rate? * SECOND) as u64;
+    // Producers take turns rather than all send at once.
+    Some(Pace { next: interval * u64::from(at) / u64::from(load.connections), interval: interval.max(1) })
 }
 
 /// Adds the producers for the first `active` partitions of a topic.
@@ -255,33 +283,32 @@ fn add_producers(
     let records = batches[0].records;
     for at in 0..load.connections {
         let partitions = share(at, load.connections, active);
-        let frames: Vec<_> = partitions
-            .chunks(load.spread.max(1))
-            .map(|chunk| {
-                let per_partition: Vec<_> = chunk
-                    .iter()
-                    .map(|&partition| (partition, &batches[partition as usize % batches.len()].bytes[..]))
-                    .collect();
-                messages::produce(versions.produce, topic, load.acks, None, &per_partition)
-            })
-            .collect();
-        let identity = load.idempotent.then(|| admin.producer_id(None)).transpose()?;
-        let pace = load.rate.map(|rate| {
-            let batches_a_frame = partitions.len() as f64 / frames.len() as f64;
-            let records_a_frame = f64::from(records) * batches_a_frame;
-            let interval = (records_a_frame * f64::from(load.connections) / rate * SECOND) as u64;
-            // Connections take turns rather than all send at once.
-            Pace { next: interval * u64::from(at) / u64::from(load.connections), interval: interval.max(1) }
-        });
-        run.add(Producer::new(ProducerSpec {
-            version: versions.produce,
-            acked: load.acks != 0,
-            depth: load.depth,
-            frames,
-            records_per_batch: records,
-            pace,
-            identity,
-        }))?;
+        let identity = load.idempotent.then(|| admin.producer_id(run.target.addr, None)).transpose()?;
+        // Each of the producer's partitions gets one batch while a connection sends each of its frames once.
+        let records_per_cycle = f64::from(records) * partitions.len() as f64;
+        for (leader, partitions) in topic.by_leader(partitions) {
+            let frame = |chunk: &[u32]| {
+                let batch = |&partition| (partition, &batches[partition as usize % batches.len()].bytes[..]);
+                messages::produce(
+                    versions.produce,
+                    topic,
+                    load.acks,
+                    None,
+                    &chunk.iter().map(batch).collect::<Vec<_>>(),
+                )
+            };
+            let frames: Vec<_> = partitions.chunks(load.spread.max(1)).map(frame).collect();
+            let spec = ProducerSpec {
+                version: versions.produce,
+                acked: load.acks != 0,
+                depth: load.depth,
+                pace: pace(load, at, records_per_cycle / frames.len() as f64),
+                frames,
+                records_per_batch: records,
+                identity,
+            };
+            run.add(leader, Producer::new(spec))?;
+        }
     }
     Ok(())
 }
@@ -304,11 +331,10 @@ fn add_other_clients(
         for at in 0..others.cold_readers {
             let partitions = share(at, others.cold_readers, cold.partitions);
             run.add_consumer(ReaderKind::Cold, versions, &cold, partitions, fetch, from_window)?;
-            run.world.cold_left += 1;
         }
     }
     for _ in 0..others.silent {
-        run.add(Silent)?;
+        run.add(run.target.addr, Silent)?;
     }
     Ok(())
 }
@@ -375,7 +401,7 @@ mod tests {
         report
     }
 
-    fn run_line(line: &str, addr: std::net::SocketAddr) -> Value {
+    fn run_line(line: &str, addr: SocketAddr) -> Value {
         let pid = std::process::id();
         let line = format!("kbench {line} --addr {addr} --pid {pid} --duration 0.3 --warmup 0.1");
         match Cli::parse_from(line.split_whitespace()).command {

@@ -1,6 +1,7 @@
 //! What the connections of a run share: offset checks, counters, latency histograms.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -19,6 +20,8 @@ pub(crate) struct World {
     pub stats: Stats,
     /// Cold readers that have not reached the end of their topic.
     pub cold_left: usize,
+    /// Connections that may send because of a reply on another one, as indexes in the reactor.
+    pub woken: Range<usize>,
 }
 
 impl World {
@@ -31,6 +34,7 @@ impl World {
             ledgers,
             stats: Stats::default(),
             cold_left: 0,
+            woken: 0..0,
         }
     }
 

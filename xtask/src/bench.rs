@@ -1,8 +1,9 @@
 //! `cargo xtask bench`: runs Apache Kafka, the baseline server (`floor`) and Milena under the same load, in turn, each
 //! in its own directory and pinned to one CPU. The load generator and the comparison are in `bench/`. `--clients`
-//! compares clients instead.
+//! compares clients instead, and `--cluster` compares clusters.
 
 mod clients;
+mod cluster;
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -33,12 +34,20 @@ pub(crate) struct Args {
     /// Compares Milena's client, librdkafka and the Java client against Milena, instead of servers
     #[arg(long, conflicts_with_all = ["servers", "fill_scale", "no_warm", "out", "compare"])]
     clients: bool,
-    /// Comma-separated cells of bench/cells.toml, or of `--clients`; all by default
+    /// Compares three Milena brokers with three Apache Kafka brokers, at replication factor 3
+    #[arg(long, conflicts_with_all = ["clients", "server_cpu", "client_cpu", "compare"])]
+    cluster: bool,
+    #[command(flatten)]
+    cluster_args: cluster::ClusterArgs,
+    /// Comma-separated cells of bench/cells.toml, of `--clients` or of `--cluster`; all by default
     #[arg(long)]
     cells: Option<String>,
     /// The binary of Milena, instead of building it
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// The binary of kbench, instead of building it
+    #[arg(long, conflicts_with = "clients")]
+    kbench: Option<PathBuf>,
     /// Number of measured rounds
     #[arg(long, default_value_t = 5)]
     rounds: u32,
@@ -46,7 +55,7 @@ pub(crate) struct Args {
     /// xtask optimize`. A `+` after a name makes that server run checkpoints, retention and compaction continuously
     #[arg(long, default_value = "floor,milena,kafka")]
     servers: String,
-    /// Scale factor for the size of the topics that cells read or recover, for a quick run
+    /// Scale factor for the size of the topics that cells read, recover, copy or leave idle, for a quick run
     #[arg(long, default_value_t = 1.0)]
     fill_scale: f64,
     /// Skip the warm-up, for a quick run (a JVM is slow without it)
@@ -57,6 +66,7 @@ pub(crate) struct Args {
     dir: Option<PathBuf>,
     /// File to which each run's JSON is appended
     #[arg(long, default_value = "target/bench-runs.jsonl")]
+    #[arg(default_value_if("cluster", "true", "target/bench-cluster-runs.jsonl"))]
     out: PathBuf,
     /// CPU of the servers
     #[arg(long, default_value_t = 0)]
@@ -80,7 +90,7 @@ const BUSY: &[(&str, &str)] = &[
 ];
 
 enum Running {
-    Server(Server),
+    Server(Box<Server>),
     Floor { child: Child, addr: SocketAddr, dir: PathBuf },
 }
 
@@ -110,8 +120,11 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.clients {
         return clients::run(args);
     }
+    if args.cluster {
+        return cluster::run(args);
+    }
     let repository = cache::repository();
-    let kbench = build("release", "kbench")?;
+    let kbench = kbench(args)?;
     let temp = tempfile::Builder::new().prefix("milena-bench-").tempdir()?;
     let root = args.dir.clone().unwrap_or_else(|| temp.path().to_owned());
     let mut running = Vec::new();
@@ -129,10 +142,10 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             match name.trim_end_matches('+') {
                 "kafka" => {
                     let kind = Kind::Kafka(oracle::ensure_jars()?);
-                    Running::Server(options(kind).start()?)
+                    Running::Server(Box::new(options(kind).start()?))
                 }
-                "milena" => Running::Server(options(milena(args)?).start()?),
-                "optimized" => Running::Server(options(Kind::Milena(optimize::built()?)).start()?),
+                "milena" => Running::Server(Box::new(options(milena(args)?).start()?)),
+                "optimized" => Running::Server(Box::new(options(Kind::Milena(optimize::built()?)).start()?)),
                 "floor" => floor(&kbench, &dir, args.server_cpu)?,
                 other => bail!("no server named {other}: floor, milena, optimized and kafka exist"),
             },
@@ -162,6 +175,12 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 fn milena(args: &Args) -> Result<Kind> {
     let binary = args.binary.as_deref().map(std::path::absolute).transpose()?;
     Ok(Kind::Milena(binary.map_or_else(|| build("dist", "milena"), Ok)?))
+}
+
+/// The kbench binary from `--kbench`, or else the release build.
+fn kbench(args: &Args) -> Result<PathBuf> {
+    let binary = args.kbench.as_deref().map(std::path::absolute).transpose()?;
+    binary.map_or_else(|| build("release", "kbench"), Ok)
 }
 
 /// Starts kbench with these arguments against a running server. Its standard output is piped.
