@@ -261,7 +261,8 @@ impl Client {
             }
             (ErrorCode::MEMBER_ID_REQUIRED, Reply::Join(response)) => self.member = response.member_id.to_string(),
             // The client retries.
-            (ErrorCode::NOT_COORDINATOR | ErrorCode::UNRELEASED_INSTANCE_ID | ErrorCode::UNKNOWN_SERVER_ERROR, _) => {}
+            (ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE, _) => {}
+            (ErrorCode::UNRELEASED_INSTANCE_ID | ErrorCode::UNKNOWN_SERVER_ERROR, _) => {}
             // Another member has taken the instance id, which is fatal.
             (ErrorCode::FENCED_INSTANCE_ID, _) => self.stop(),
             // The next heartbeat returns the current epoch.
