@@ -364,9 +364,15 @@ pub(crate) const BUILT_IN_DEFAULTS: [(&str, &str); 11] = [
 ];
 
 fn fill_built_in_defaults(settings: &mut Settings) {
+    let text = |name: &str| settings.get(name).map(|setting| setting.value.as_str());
+    let has_one_role =
+        text("process.roles").is_some_and(|roles| roles.contains("broker") != roles.contains("controller"));
+    let in_cluster = has_one_role || text("controller.quorum.voters").is_some_and(|voters| voters.contains(','));
     for (name, value) in BUILT_IN_DEFAULTS {
+        // A cluster keeps Kafka's defaults, so that it does not lose an internal topic with one node.
+        let is_for_one_node = name.ends_with(".replication.factor") || name.ends_with(".min.isr");
         // `broker.id` is the deprecated synonym of `node.id`.
-        if name != "node.id" || settings.get("broker.id").is_none() {
+        if (name != "node.id" || settings.get("broker.id").is_none()) && !(in_cluster && is_for_one_node) {
             settings.set(name.to_owned(), value.to_owned(), Origin::BuiltIn);
         }
     }

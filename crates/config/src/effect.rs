@@ -22,6 +22,9 @@ pub const UNSUPPORTED_KEYS: [&str; 4] = [
     "remote.log.storage.system.enable",
 ];
 
+/// The only value of `replica.selector.class` that changes anything.
+pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
 /// Keys that take effect with a listener's prefix.
 const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connections"];
 
@@ -51,6 +54,7 @@ impl Settings {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
         let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
+            None if *name == "replica.selector.class" => ![RACK_AWARE_SELECTOR, ""].contains(&setting.value.trim()),
             // Without a file, `log.dirs` has a built-in value.
             None if *name == "log.dir" => !self.has_file() || self.get("log.dirs").is_some(),
             None => is_without_effect(name, setting),

@@ -1,7 +1,9 @@
 //! A topic's configuration (its overrides on top of the broker's defaults), and its validation when a topic is created
 //! or altered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_types::BrokerId;
 
 use crate::Overrides;
 use crate::broker::BrokerConfig;
@@ -42,6 +44,40 @@ pub enum TimestampType {
     CreateTime,
     /// The broker's time at append.
     LogAppendTime,
+}
+
+/// `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ThrottledReplicas {
+    /// `*`.
+    All,
+    /// Pairs of a partition index and a broker.
+    Listed(BTreeSet<(i32, BrokerId)>),
+}
+
+impl ThrottledReplicas {
+    /// Whether the broker's replica of this partition is throttled.
+    #[inline]
+    pub fn contains(&self, partition: i32, broker: BrokerId) -> bool {
+        match self {
+            Self::All => true,
+            Self::Listed(replicas) => replicas.contains(&(partition, broker)),
+        }
+    }
+}
+
+impl FromValue for ThrottledReplicas {
+    fn from_value(value: Option<&Value>) -> Self {
+        let pair = |entry: &String| {
+            let (partition, broker) = entry.split_once(':')?;
+            partition.parse().ok().zip(broker.parse().ok())
+        };
+        match value {
+            Some(Value::List(entries)) if *entries == ["*"] => Self::All,
+            Some(Value::List(entries)) => Self::Listed(entries.iter().filter_map(pair).collect()),
+            _ => Self::Listed(BTreeSet::new()),
+        }
+    }
 }
 
 impl FromValue for CleanupPolicy {
@@ -109,7 +145,9 @@ topic_config! {
     file_delete_delay_ms: i64 = "file.delete.delay.ms";
     flush_messages: i64 = "flush.messages";
     flush_ms: i64 = "flush.ms";
+    follower_replication_throttled_replicas: ThrottledReplicas = "follower.replication.throttled.replicas";
     index_interval_bytes: i32 = "index.interval.bytes";
+    leader_replication_throttled_replicas: ThrottledReplicas = "leader.replication.throttled.replicas";
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms";
     max_decompressed_message_bytes: i32 = "max.decompressed.message.bytes";
     max_message_bytes: i32 = "max.message.bytes";

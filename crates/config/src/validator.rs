@@ -234,7 +234,7 @@ fn check_servers(name: &str, entries: &[String]) -> Result<(), ConfigError> {
 }
 
 /// Host and port of `[protocol://]host:port`; the host may be empty, or an IPv6 address with or without brackets.
-pub(crate) fn host_and_port(address: &str) -> Option<(&str, u16)> {
+pub fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').unwrap_or(host);

@@ -29,6 +29,12 @@ pub enum Fatal {
         /// `log.dir.failure.timeout.ms`.
         timeout: Duration,
     },
+    /// The node cannot follow the metadata quorum.
+    #[error("{reason}; the node is stopping")]
+    Quorum {
+        /// The cause.
+        reason: String,
+    },
     /// An essential thread has panicked.
     #[error("the thread {thread} has panicked, the broker is stopping; the next start recovers")]
     Panic {
