@@ -8,10 +8,11 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use milena_api::YieldBudget;
-use milena_replica::partition::{CommitTicket, Partition};
+use milena_replica::partition::{CommitTicket, Interest, Partition, Waiter};
 
 /// A registration as a waiter on several partitions. Dropping it unregisters.
 pub(crate) struct Waiting {
+    interest: Interest,
     notify: Arc<Notify>,
     registrations: Vec<Registration>,
     budget: YieldBudget,
@@ -25,15 +26,20 @@ type Registration = (Arc<Partition>, u64);
 struct SpareWaiting(Arc<Notify>, Vec<Registration>);
 
 impl Waiting {
-    /// Registers with these partitions. Earlier changes are not reported, so check the partitions after this call.
+    /// Waits for commits in these partitions. Earlier changes are not reported, so check the partitions after this call.
     pub(crate) fn join(partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
+        Self::join_for(Interest::Commit, partitions)
+    }
+
+    /// Like [`join`](Self::join), for any kind of change.
+    pub(crate) fn join_for(interest: Interest, partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
         let SpareWaiting(notify, mut registrations) = spare::take().unwrap_or_default();
         let join = |partition: Arc<Partition>| {
-            let id = partition.waiters().join(&notify);
+            let id = partition.waiters().join(interest, Waiter::Request(Arc::clone(&notify)));
             (partition, id)
         };
         registrations.extend(partitions.map(join));
-        Self { notify, registrations, budget: YieldBudget::default() }
+        Self { interest, notify, registrations, budget: YieldBudget::default() }
     }
 
     /// Returns when one of the partitions may have changed.
@@ -52,7 +58,7 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         for (partition, id) in self.registrations.drain(..) {
-            partition.waiters().leave(id);
+            partition.waiters().leave(self.interest, id);
         }
         if let Some(notify) = Arc::get_mut(&mut self.notify) {
             // Discard a late wake-up, so that the next user does not see it.

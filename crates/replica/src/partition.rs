@@ -3,7 +3,10 @@
 
 mod flush;
 mod flusher;
+pub(crate) mod follower;
 mod future;
+mod leader;
+mod offsets;
 mod read;
 mod role;
 mod waiters;
@@ -14,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering}
 
 use arc_swap::{ArcSwap, Guard};
 use milena_io::FileOwner;
-use milena_log::{Appended, Checkpoint, EpochEnd, Log, LogError, ProducerAppendError, TxnMarker};
+use milena_log::{Appended, Checkpoint, Log, LogError, ProducerAppendError, TxnMarker};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replication::ReplicaState;
@@ -27,9 +30,10 @@ use crate::settings::PartitionSettings;
 use flush::Flushes;
 pub use flusher::Flusher;
 pub use future::FutureReplica;
+pub use leader::{FetchEpochs, FetchRecorded};
 pub use read::{FetchedSlice, Isolation};
 pub use role::leadership;
-pub use waiters::Waiters;
+pub use waiters::{Interest, Waiter, Waiters, WokenList};
 
 /// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
 const RECENT_FAILURE_MS: i64 = 30_000;
@@ -49,6 +53,9 @@ pub enum AppendError {
     /// This broker does not lead the partition, or not in the writer's leader epoch.
     #[error("this broker is not the leader")]
     NotLeader,
+    /// The ISR is smaller than `min.insync.replicas`.
+    #[error("the ISR is smaller than min.insync.replicas")]
+    NotEnoughReplicas,
     /// The log can't be written.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -75,22 +82,30 @@ pub struct Partition {
     future: Mutex<Option<Arc<FutureReplica>>>,
     /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
     stamping: Mutex<()>,
-    /// The role and the ISR. Lock it after `log`. The next three fields are its copy for readers.
+    /// The role and the ISR. Lock it after `log`. The next four fields are its copy for readers.
     state: Mutex<ReplicaState>,
     leader_epoch: AtomicI32,
     is_leader: AtomicBool,
+    is_under_min_isr: AtomicBool,
     /// How far the ISR lets the high watermark advance.
     high_watermark_limit: AtomicOffset,
     high_watermark: AtomicOffset,
     /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
     last_stable_offset: AtomicOffset,
     log_start: AtomicOffset,
+    log_end: AtomicOffset,
+    /// The leader's records below this offset wait for no fsync.
+    written_to: AtomicOffset,
+    /// A DeleteRecords request may be waiting for the followers' log start offsets. Changes under `state`'s lock.
+    is_deleting_records: AtomicBool,
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
     /// Reads from this offset on are served from memory.
     recent_from: AtomicOffset,
     settings: ArcSwap<PartitionSettings>,
     retired: AtomicBool,
+    /// Retired because other brokers have taken over.
+    reassigned: AtomicBool,
     failing: AtomicBool,
     /// When the disk last rejected an append, in ms since 1970, and why. Valid while `failing` is set.
     last_failure: Mutex<Option<(i64, String)>>,
@@ -124,14 +139,19 @@ impl Partition {
             state: Mutex::new(ReplicaState::new(node_id)),
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
-            high_watermark_limit: AtomicOffset::new(high_watermark),
+            is_under_min_isr: AtomicBool::new(false),
+            high_watermark_limit: AtomicOffset::new(Offset::MIN),
             high_watermark: AtomicOffset::new(high_watermark),
             last_stable_offset: AtomicOffset::new(log.last_stable_offset(high_watermark)),
             log_start: AtomicOffset::new(log.log_start_offset()),
+            log_end: AtomicOffset::new(log.log_end_offset()),
+            written_to: AtomicOffset::new(log.log_end_offset()),
+            is_deleting_records: AtomicBool::new(false),
             cleaned_to: AtomicI64::new(-1),
             recent_from: AtomicOffset::new(log.recent_from()),
             settings: ArcSwap::new(settings),
             retired: AtomicBool::new(false),
+            reassigned: AtomicBool::new(false),
             failing: AtomicBool::new(false),
             last_failure: Mutex::default(),
             waiters: Waiters::default(),
@@ -168,7 +188,7 @@ impl Partition {
     /// the guard from [`begin_verification`](Self::begin_verification).
     ///
     /// # Errors
-    /// As `append_as_leader`.
+    /// As `append_as_leader`, and under min ISR.
     pub fn append_as_coordinator(
         self: &Arc<Self>,
         batch: &mut [u8],
@@ -176,6 +196,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
+        self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
         self.append_with(Some(leader_epoch), |log, epoch| log.append_as_coordinator(batch, guard, epoch, now_ms))
     }
 
@@ -194,13 +215,14 @@ impl Partition {
     /// Appends the marker that ends a transaction. With `leader_epoch`, only in that epoch.
     ///
     /// # Errors
-    /// As [`append_as_leader`](Self::append_as_leader). The inner error says why the marker may not be written.
+    /// As [`append_as_coordinator`](Self::append_as_coordinator). The inner error says why the marker may not be written.
     pub fn append_marker(
         self: &Arc<Self>,
         marker: &TxnMarker,
         leader_epoch: Option<LeaderEpoch>,
         now_ms: i64,
     ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
+        self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
         let (appended, ticket) =
             self.append_with(leader_epoch, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
         Ok(appended.map(|_| ticket))
@@ -224,6 +246,7 @@ impl Partition {
             let appended = append(&mut log, leader_epoch).inspect_err(|error| self.failed(error))?;
             self.recent_from.store(log.recent_from(), Ordering::Relaxed);
             let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
+            self.log_end.store(ticket.end_offset, Ordering::Release);
             (appended, ticket, self.after_append(&mut log))
         };
         self.request_flushes(&after);
@@ -233,6 +256,8 @@ impl Partition {
         }
         if after.moved {
             self.waiters.wake();
+        } else {
+            self.waiters.wake_for(Interest::Append);
         }
         Ok((appended, ticket))
     }
@@ -284,15 +309,6 @@ impl Partition {
         Ok(())
     }
 
-    /// Largest known leader epoch that is not above `epoch`, and where it ended. The current epoch ends at the log end.
-    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        let log = self.log.lock();
-        if epoch >= LeaderEpoch(0) && epoch == self.leader_epoch() {
-            return Some(EpochEnd { epoch, end_offset: log.log_end_offset() });
-        }
-        log.end_offset_for_epoch(epoch)
-    }
-
     /// The checkpoint entries for the log's directory and the future replica's; `None` where there is no entry.
     pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, Offset)>; 2] {
         // The directory changes only while the log is locked.
@@ -336,18 +352,6 @@ impl Partition {
         self.log.lock()
     }
 
-    /// Changes the log in a way that may raise its start offset; readers see it afterwards.
-    ///
-    /// # Errors
-    /// Those of `change`; the log start offset may have been raised all the same.
-    pub fn change_log_start<T>(&self, change: impl FnOnce(&mut Log) -> Result<T, LogError>) -> Result<T, LogError> {
-        let mut log = self.log.lock();
-        let changed = change(&mut log);
-        self.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
-        self.log_start.store(log.log_start_offset(), Ordering::Release);
-        changed
-    }
-
     /// Applies new settings.
     pub fn set_settings(self: &Arc<Self>, settings: Arc<PartitionSettings>) {
         let timed = settings.log.flush_ms < i64::MAX;
@@ -359,7 +363,10 @@ impl Partition {
             }
             log.flushed_to() < log.log_end_offset()
         };
-        self.settings.store(settings);
+        let min_isr = settings.min_isr;
+        if self.settings.swap(settings).min_isr != min_isr {
+            self.change_leader(|_, _| ());
+        }
         if timed && unflushed {
             self.watch();
         }
@@ -380,6 +387,12 @@ impl Partition {
         self.notify_commit_listeners();
     }
 
+    /// Like [`retire`](Self::retire), for a partition that lives on on other brokers.
+    pub fn retire_reassigned(&self) {
+        self.reassigned.store(true, Ordering::Release);
+        self.retire();
+    }
+
     /// Whether the partition has been removed.
     #[inline]
     pub fn is_retired(&self) -> bool {
@@ -390,6 +403,7 @@ impl Partition {
     pub fn retired_error(&self) -> ErrorCode {
         match self.directory().is_offline() {
             true => ErrorCode::KAFKA_STORAGE_ERROR,
+            false if self.reassigned.load(Ordering::Acquire) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         }
     }
@@ -403,37 +417,9 @@ impl Partition {
     pub fn append_error(&self, error: &AppendError) -> ErrorCode {
         match error {
             AppendError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            AppendError::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS,
             AppendError::Log(_) => self.failure_error(),
         }
-    }
-
-    /// The high watermark: the offset after the last committed record, which is the last that consumers may see.
-    #[inline]
-    pub fn high_watermark(&self) -> Offset {
-        self.high_watermark.load(Ordering::Acquire)
-    }
-
-    /// Advances the high watermark towards `end`, as far as the ISR allows, and updates the last stable offset. The log
-    /// must be locked.
-    #[inline]
-    fn advance_high_watermark(&self, log: &mut Log, end: Offset) {
-        let end = end.min(self.high_watermark_limit.load(Ordering::Relaxed));
-        let (before, log_end) = (self.high_watermark(), log.log_end_offset());
-        assert!((before..=log_end).contains(&end), "high watermark {end} is outside of {before}..={log_end}");
-        self.high_watermark.store(end, Ordering::Release);
-        self.last_stable_offset.store(log.last_stable_offset(end), Ordering::Release);
-    }
-
-    /// Offset of the first record that belongs to an open transaction, else the high watermark.
-    #[inline]
-    pub fn last_stable_offset(&self) -> Offset {
-        self.last_stable_offset.load(Ordering::Acquire)
-    }
-
-    /// First offset that can be read.
-    #[inline]
-    pub fn log_start_offset(&self) -> Offset {
-        self.log_start.load(Ordering::Acquire)
     }
 
     /// Registers a commit listener. Earlier commits are not reported, so check the partition after this call.

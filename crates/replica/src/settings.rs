@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use milena_config::topic::CompressionType;
+use milena_config::topic::{CompressionType, ThrottledReplicas};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::LogConfig;
 use milena_metadata::Image;
@@ -18,6 +18,7 @@ pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 pub type LiveConfig = Arc<ArcSwap<BrokerConfig>>;
 
 /// A partition's settings, from its topic's configuration.
+#[derive(Clone)]
 pub struct PartitionSettings {
     /// The log's settings.
     pub log: Arc<LogConfig>,
@@ -27,6 +28,12 @@ pub struct PartitionSettings {
     pub records: RecordRules,
     /// The compaction settings.
     pub compaction: CompactionRules,
+    /// `min.insync.replicas`.
+    pub min_isr: usize,
+    /// `leader.replication.throttled.replicas`.
+    pub leader_throttled: ThrottledReplicas,
+    /// `follower.replication.throttled.replicas`.
+    pub follower_throttled: ThrottledReplicas,
 }
 
 /// When a compacted log is cleaned, and which records are retained for a while.
@@ -88,6 +95,9 @@ impl PartitionSettings {
                 max_lag_ms: config.max_compaction_lag_ms,
                 delete_retention_ms: config.delete_retention_ms,
             },
+            min_isr: usize::try_from(config.min_insync_replicas).unwrap_or(1),
+            leader_throttled: config.leader_replication_throttled_replicas,
+            follower_throttled: config.follower_replication_throttled_replicas,
         })
     }
 }

@@ -1,6 +1,8 @@
 //! A replica's role, as the controller assigns it.
 
-use milena_types::{BrokerId, LeaderEpoch, Offset};
+use milena_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+
+use crate::leader::Leader;
 
 /// The controller's decision about a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -9,14 +11,18 @@ pub struct Leadership {
     pub leader: Option<BrokerId>,
     /// Grows with every change of leader.
     pub leader_epoch: LeaderEpoch,
+    /// Grows with every change.
+    pub partition_epoch: PartitionEpoch,
+    /// The assigned replicas, including those that a reassignment adds or removes.
+    pub replicas: Vec<BrokerId>,
     /// The in-sync replicas, including the leader.
     pub isr: Vec<BrokerId>,
 }
 
-/// What a [`Leadership`] changed for a replica.
+/// What a [`Leadership`] changes for a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transition {
-    /// The leader epoch is the same, or older and ignored. The ISR may have changed.
+    /// The leader epoch is the same, or older and ignored. The replicas and the ISR may have changed.
     SameEpoch,
     /// The replica leads in a new epoch, which starts at its log end offset.
     Leader,
@@ -30,91 +36,91 @@ pub struct ReplicaState {
     id: BrokerId,
     /// `None` until the first leadership is applied.
     leader_epoch: Option<LeaderEpoch>,
-    leader: Option<BrokerId>,
-    /// Whether the ISR has members other than this replica.
-    has_isr_peers: bool,
+    leader_id: Option<BrokerId>,
+    leading: Option<Leader>,
 }
 
 impl ReplicaState {
     /// The replica on broker `id`. It knows no leader yet.
     pub fn new(id: BrokerId) -> Self {
-        Self { id, leader_epoch: None, leader: None, has_isr_peers: false }
+        Self { id, leader_epoch: None, leader_id: None, leading: None }
+    }
+
+    /// What [`apply`](Self::apply) would change.
+    pub fn transition(&self, leadership: &Leadership) -> Transition {
+        if Some(leadership.leader_epoch) <= self.leader_epoch {
+            Transition::SameEpoch
+        } else if leadership.leader == Some(self.id) {
+            Transition::Leader
+        } else {
+            Transition::Follower
+        }
     }
 
     /// Applies the controller's decision. The leader epoch never decreases.
     ///
     /// # Panics
     /// If one epoch has two leaders.
-    pub fn apply(&mut self, leadership: &Leadership) -> Transition {
-        let Leadership { leader, leader_epoch, isr } = leadership;
-        if Some(*leader_epoch) < self.leader_epoch {
-            return Transition::SameEpoch;
+    pub fn apply(&mut self, leadership: &Leadership, log_end: Offset) {
+        let (transition, epoch) = (self.transition(leadership), leadership.leader_epoch);
+        if transition != Transition::SameEpoch {
+            (self.leader_id, self.leader_epoch) = (leadership.leader, Some(epoch));
+            self.leading = (transition == Transition::Leader).then(|| Leader::new(self.id, leadership, log_end));
+        } else if Some(epoch) == self.leader_epoch {
+            assert_eq!(leadership.leader, self.leader_id, "leader epoch {epoch} has two leaders");
+            self.leading.iter_mut().for_each(|leader| leader.apply(leadership));
         }
-        self.has_isr_peers = isr.iter().any(|member| *member != self.id);
-        if Some(*leader_epoch) == self.leader_epoch {
-            assert_eq!(*leader, self.leader, "leader epoch {leader_epoch} has two leaders");
-            return Transition::SameEpoch;
-        }
-        (self.leader, self.leader_epoch) = (*leader, Some(*leader_epoch));
-        if self.is_leader() { Transition::Leader } else { Transition::Follower }
     }
 
     /// The partition's leader, if there is one.
     pub fn leader(&self) -> Option<BrokerId> {
-        self.leader
+        self.leader_id
     }
 
-    /// Whether this replica is the leader.
-    pub fn is_leader(&self) -> bool {
-        self.leader == Some(self.id)
-    }
-
-    /// The offset up to which the high watermark may advance, as far as the other replicas are concerned. A record is
-    /// committed when the whole ISR has it. Followers do not fetch, so only a leader that is alone in the ISR commits.
-    pub fn high_watermark_limit(&self, high_watermark: Offset) -> Offset {
-        if self.is_leader() && !self.has_isr_peers { Offset::MAX } else { high_watermark }
+    /// This replica's state as the leader, if it is.
+    #[inline]
+    pub fn leading(&mut self) -> Option<&mut Leader> {
+        self.leading.as_mut()
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn leadership(leader: i32, epoch: i32, isr: &[i32]) -> Leadership {
-        let isr = isr.iter().copied().map(BrokerId).collect();
-        Leadership { leader: BrokerId::from_wire(leader), leader_epoch: LeaderEpoch(epoch), isr }
+    /// A partition with the replicas 1, 2 and 3.
+    pub(crate) fn leadership(leader: i32, epoch: i32, isr: &[i32]) -> Leadership {
+        Leadership {
+            leader: BrokerId::from_wire(leader),
+            leader_epoch: LeaderEpoch(epoch),
+            partition_epoch: PartitionEpoch(0),
+            replicas: BrokerId::list_from_wire(&[1, 2, 3]).to_vec(),
+            isr: BrokerId::list_from_wire(isr).to_vec(),
+        }
     }
 
     #[test]
     fn the_role_follows_the_newest_leader_epoch() {
         let mut state = ReplicaState::new(BrokerId(1));
-        assert_eq!(state.apply(&leadership(1, 0, &[1])), Transition::Leader);
-        assert_eq!(state.apply(&leadership(1, 0, &[1])), Transition::SameEpoch);
-        assert_eq!(state.apply(&leadership(2, 2, &[2])), Transition::Follower);
-        assert_eq!(state.apply(&leadership(1, 1, &[1])), Transition::SameEpoch);
-        assert_eq!(state.leader(), Some(BrokerId(2)));
-        assert_eq!(state.apply(&leadership(-1, 3, &[])), Transition::Follower);
-        assert_eq!(state.apply(&leadership(1, 4, &[1])), Transition::Leader);
-        assert_eq!(state.apply(&leadership(1, 5, &[1])), Transition::Leader);
-    }
-
-    #[test]
-    fn the_high_watermark_waits_for_the_other_members_of_the_isr() {
-        let mut state = ReplicaState::new(BrokerId(1));
-        let mut limit = |leadership| {
-            state.apply(&leadership);
-            state.high_watermark_limit(Offset(7))
+        let mut apply = |leadership| {
+            let transition = state.transition(&leadership);
+            state.apply(&leadership, Offset(0));
+            (transition, BrokerId::to_wire(state.leader()), state.leading().is_some())
         };
-        assert_eq!(limit(leadership(1, 0, &[1, 2])), Offset(7));
-        assert_eq!(limit(leadership(1, 0, &[1])), Offset::MAX);
-        assert_eq!(limit(leadership(-1, 1, &[1])), Offset(7));
+        assert_eq!(apply(leadership(1, 0, &[1])), (Transition::Leader, 1, true));
+        assert_eq!(apply(leadership(1, 0, &[1])), (Transition::SameEpoch, 1, true));
+        assert_eq!(apply(leadership(2, 2, &[2])), (Transition::Follower, 2, false));
+        assert_eq!(apply(leadership(1, 1, &[1])), (Transition::SameEpoch, 2, false));
+        assert_eq!(apply(leadership(-1, 3, &[])), (Transition::Follower, -1, false));
+        assert_eq!(apply(leadership(1, 4, &[1])), (Transition::Leader, 1, true));
+        assert_eq!(apply(leadership(1, 5, &[1])), (Transition::Leader, 1, true));
     }
 
     #[test]
     #[should_panic(expected = "two leaders")]
     fn one_epoch_has_one_leader() {
         let mut state = ReplicaState::new(BrokerId(1));
-        state.apply(&leadership(1, 0, &[1]));
-        state.apply(&leadership(2, 0, &[2]));
+        state.apply(&leadership(1, 0, &[1]), Offset(0));
+        state.apply(&leadership(2, 0, &[2]), Offset(0));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 
 use milena_log::{Log, LogError};
-use milena_types::AtomicOffset;
+use milena_types::{AtomicOffset, Offset};
 
 use super::Partition;
 
@@ -44,6 +44,11 @@ impl Flushes {
         Self { last_ms: AtomicI64::new(now_ms), ..Self::default() }
     }
 
+    /// Records beyond the log end no longer wait for a flush. The log must be locked.
+    pub(super) fn truncate_to(&self, log_end: Offset) {
+        self.must_flush_to.store(self.must_flush_to.load(Ordering::Relaxed).min(log_end), Ordering::Relaxed);
+    }
+
     /// Requests a flush. Returns whether the caller must queue the partition.
     fn request(&self) -> bool {
         let next = |state| match state {
@@ -67,6 +72,7 @@ pub(super) struct AfterAppend {
     pub(super) moved: bool,
     flush: bool,
     rolled: bool,
+    prepare: bool,
     watch: bool,
 }
 
@@ -81,12 +87,9 @@ impl Partition {
             must_flush_to = end;
             self.flushes.must_flush_to.store(end, Ordering::Relaxed);
         }
-        let moved = must_flush_to <= flushed_to;
-        if moved {
-            self.advance_high_watermark(log, end);
-        }
+        let moved = must_flush_to <= flushed_to && self.advance_high_watermark(log, end);
         let watch = log.config().flush_ms < i64::MAX && !self.flushes.watched.load(Ordering::Relaxed);
-        AfterAppend { moved, flush: due, rolled: log.needs_flush(), watch }
+        AfterAppend { moved, flush: due, rolled: log.needs_flush(), prepare: log.request_preparation(), watch }
     }
 
     /// Requests the flushes that an append has made due.
@@ -96,6 +99,9 @@ impl Partition {
             self.flush_soon();
         } else if after.rolled {
             self.flush_finished_soon();
+        }
+        if after.prepare {
+            self.flusher.queue_preparation(Arc::clone(self));
         }
         if after.watch {
             self.watch();
@@ -216,11 +222,18 @@ impl Partition {
         self.flushes.failed.load(Ordering::Acquire)
     }
 
-    /// Advances the high watermark over the records that wait for no fsync. The log must be locked.
-    pub(super) fn update_high_watermark(&self, log: &mut Log) {
+    /// Whether records wait for the fsync that `flush.messages` requires.
+    pub(super) fn awaits_flush(&self) -> bool {
+        self.flushes.must_flush_to.load(Ordering::Relaxed) > self.log.lock().flushed_to()
+    }
+
+    /// Advances the high watermark over the records that wait for no fsync, and returns whether it moved. The log must be
+    /// locked.
+    pub(super) fn update_high_watermark(&self, log: &mut Log) -> bool {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let held = self.flushes.must_flush_to.load(Ordering::Relaxed) > flushed_to;
-        self.advance_high_watermark(log, if held { self.high_watermark().max(flushed_to) } else { end });
+        let written_to = if held { self.written_to.load(Ordering::Relaxed).max(flushed_to) } else { end };
+        self.advance_high_watermark(log, written_to)
     }
 }
 

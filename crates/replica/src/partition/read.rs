@@ -9,10 +9,12 @@ use parking_lot::MutexGuard;
 
 use super::Partition;
 
-/// A consumer's isolation level.
+/// Which records a reader may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// Every record.
+    /// Every record, for a follower.
+    LogEnd,
+    /// The records below the high watermark.
     Uncommitted,
     /// The records before the first open transaction.
     Committed,
@@ -46,7 +48,7 @@ impl ReadParams {
     ) -> Result<Option<FetchedSlice>, LogError> {
         let Some(slice) = read(log, self.offset, self.max_bytes, self.end, self.at_least_one)? else { return Ok(None) };
         let aborted = match self.isolation {
-            Isolation::Uncommitted => Vec::new(),
+            Isolation::LogEnd | Isolation::Uncommitted => Vec::new(),
             Isolation::Committed => aborted(log, self.offset, &slice, self.end)?,
         };
         Ok(Some(FetchedSlice { slice, aborted }))
@@ -58,7 +60,7 @@ impl Partition {
     /// are [recent](Self::is_recent), this may block on disk I/O, without the log's lock.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`] outside of log start and high watermark.
+    /// [`LogError::OffsetOutOfRange`] outside of the log.
     pub fn read(
         &self,
         offset: Offset,
@@ -84,7 +86,7 @@ impl Partition {
     fn find(&self, params: &ReadParams) -> Result<Option<FetchedSlice>, LogError> {
         if !self.is_recent(params.offset) {
             let view = |log: &Log| match params.isolation {
-                Isolation::Uncommitted => log.view_from(params.offset),
+                Isolation::LogEnd | Isolation::Uncommitted => log.view_from(params.offset),
                 Isolation::Committed => log.view_of_committed_from(params.offset),
             };
             let (found, log) = self
@@ -114,6 +116,7 @@ impl Partition {
     /// Offset after the last record that a reader may see.
     pub fn readable_to(&self, isolation: Isolation) -> Offset {
         match isolation {
+            Isolation::LogEnd => self.log_end_offset(),
             Isolation::Uncommitted => self.high_watermark(),
             Isolation::Committed => self.last_stable_offset(),
         }
@@ -121,14 +124,12 @@ impl Partition {
 
     /// Whether `offset` is between the log start offset and the log end offset, inclusive.
     pub fn reaches(&self, offset: Offset) -> bool {
-        let (start, high_watermark) = (self.log_start_offset(), self.high_watermark());
-        // Lock the log only for offsets above the high watermark.
-        (start..=high_watermark).contains(&offset) || (offset > high_watermark && offset <= self.log().log_end_offset())
+        (self.log_start_offset()..=self.log_end_offset()).contains(&offset)
     }
 
     /// Whether a read from `offset` is served from memory alone.
     pub fn is_recent(&self, offset: Offset) -> bool {
-        let old = self.log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.high_watermark());
+        let old = self.log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.log_end_offset());
         !old.contains(&offset)
     }
 

@@ -3,16 +3,22 @@
 
 use std::sync::atomic::Ordering;
 
-use milena_log::LogError;
+use milena_log::{EpochEnd, Log, LogError};
 use milena_protocol::ErrorCode;
 use milena_replication::{CommitTicket, Leadership, Transition};
-use milena_types::{BrokerId, LeaderEpoch};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::Partition;
 
-/// The leader, leader epoch and ISR that the metadata gives a partition.
+/// The leader, epochs, replicas and ISR that the metadata gives a partition.
 pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
-    Leadership { leader: metadata.leader, leader_epoch: metadata.leader_epoch, isr: metadata.isr.clone() }
+    Leadership {
+        leader: metadata.leader,
+        leader_epoch: metadata.leader_epoch,
+        partition_epoch: metadata.partition_epoch,
+        replicas: metadata.replicas.clone(),
+        isr: metadata.isr.clone(),
+    }
 }
 
 impl Partition {
@@ -24,20 +30,18 @@ impl Partition {
         {
             let mut log = self.log.lock();
             let mut state = self.state.lock();
-            let mut next = state.clone();
-            let transition = next.apply(leadership);
+            let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
             if transition == Transition::Leader {
-                let end = log.log_end_offset();
-                log.assign_epoch(leadership.leader_epoch, end)?;
+                log.assign_epoch(leadership.leader_epoch, log_end)?;
             }
-            *state = next;
+            state.apply(leadership, log_end);
             if transition != Transition::SameEpoch {
-                // Before the high watermark moves, so that it can't complete a ticket of the previous epoch.
+                // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
+                // that sees the new epoch also sees the new role.
+                self.is_leader.store(transition == Transition::Leader, Ordering::Release);
                 self.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
-                self.is_leader.store(state.is_leader(), Ordering::Release);
             }
-            let limit = state.high_watermark_limit(self.high_watermark());
-            self.high_watermark_limit.store(limit, Ordering::Relaxed);
+            self.publish_isr(state.leading().as_deref());
             self.update_high_watermark(&mut log);
         }
         self.waiters.wake();
@@ -54,6 +58,12 @@ impl Partition {
     /// The current leader, if there is one.
     pub fn leader(&self) -> Option<BrokerId> {
         self.state.lock().leader()
+    }
+
+    /// The current leader and its epoch, read together.
+    pub fn leader_and_epoch(&self) -> (Option<BrokerId>, LeaderEpoch) {
+        let state = self.state.lock();
+        (state.leader(), self.leader_epoch())
     }
 
     /// The current leader epoch.
@@ -74,13 +84,47 @@ impl Partition {
         }
     }
 
+    /// Checks that this broker is the leader, in `current_epoch` if the client has named one.
+    ///
+    /// # Errors
+    /// Those of [`check_leader_epoch`](Self::check_leader_epoch), then NOT_LEADER_OR_FOLLOWER.
+    #[inline]
+    pub fn check_leader(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
+        current_epoch.map_or(Ok(()), |epoch| self.check_leader_epoch(epoch))?;
+        if self.is_leader() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+
+    /// Largest known leader epoch that is not above `epoch`, and where it ended. A leader's current epoch ends at the log
+    /// end.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
+        self.epoch_end(&self.log.lock(), epoch)
+    }
+
+    pub(super) fn epoch_end(&self, log: &Log, epoch: LeaderEpoch) -> Option<EpochEnd> {
+        if epoch == self.leader_epoch() && self.is_leader() {
+            return Some(EpochEnd { epoch, end_offset: log.log_end_offset() });
+        }
+        log.end_offset_for_epoch(epoch)
+    }
+
     /// Whether appended records may be acknowledged; `None` while they wait for the ISR or an fsync.
     ///
     /// # Errors
     /// When they never will be: the leader epoch has ended, an fsync has failed or the partition was removed.
     #[inline]
     pub fn commit_status(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
-        match ticket.is_committed(self.high_watermark(), self.leader_epoch()) {
+        self.status(ticket, self.high_watermark())
+    }
+
+    /// Like [`commit_status`](Self::commit_status), for acks=1: the records wait only for this broker's fsync.
+    #[inline]
+    pub fn write_status(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
+        self.status(ticket, self.written_to.load(Ordering::Acquire))
+    }
+
+    #[inline]
+    fn status(&self, ticket: CommitTicket, reached: Offset) -> Option<Result<(), ErrorCode>> {
+        match ticket.is_committed(reached, self.leader_epoch()) {
             Some(true) => Some(Ok(())),
             _ if self.has_failed_flush() => Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
             _ if self.is_retired() => Some(Err(self.retired_error())),
@@ -92,8 +136,6 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use milena_types::Offset;
-
     use super::*;
     use crate::partition::AppendError;
     use crate::testing::partitions::{EPOCH, append, led_by, topic};

@@ -7,9 +7,39 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+/// The change that a waiter is interested in. Every waiter is also woken by a change of the role, the ISR or the log
+/// start offset, and by the partition's removal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interest {
+    /// The high watermark advances, or a flush ends.
+    Commit,
+    /// The log end offset advances.
+    Append,
+}
+
+/// How a waiter is woken.
+pub enum Waiter {
+    /// At every change.
+    Request(Arc<Notify>),
+    /// Once, by adding this key to the list. So one list can watch many idle partitions at no cost.
+    Parked(Arc<WokenList>, (u64, i32)),
+}
+
+/// The keys of the [parked](Waiter::Parked) waiters that were woken.
+#[derive(Default)]
+pub struct WokenList {
+    /// In the order of their wake-ups.
+    pub keys: Mutex<Vec<(u64, i32)>>,
+    /// Notified after a key is added.
+    pub notify: Notify,
+}
+
 /// The waiters of one partition.
 #[derive(Default)]
-pub struct Waiters {
+pub struct Waiters([WaitList; 2]);
+
+#[derive(Default)]
+struct WaitList {
     waiting: Mutex<Registrations>,
     count: AtomicUsize,
 }
@@ -17,17 +47,18 @@ pub struct Waiters {
 #[derive(Default)]
 struct Registrations {
     next: u64,
-    by_id: FxHashMap<u64, Arc<Notify>>,
+    by_id: FxHashMap<u64, Waiter>,
 }
 
 impl Waiters {
     /// Adds a waiter until the returned id is given back to [`Waiters::leave`].
-    pub fn join(&self, notify: &Arc<Notify>) -> u64 {
-        let mut waiting = self.waiting.lock();
+    pub fn join(&self, interest: Interest, waiter: Waiter) -> u64 {
+        let list = &self.0[interest as usize];
+        let mut waiting = list.waiting.lock();
         let id = waiting.next;
         waiting.next += 1;
-        waiting.by_id.insert(id, Arc::clone(notify));
-        self.count.store(waiting.by_id.len(), Ordering::Relaxed);
+        waiting.by_id.insert(id, waiter);
+        list.count.store(waiting.by_id.len(), Ordering::Relaxed);
         drop(waiting);
         // Either the waiter sees the change, or the writer sees the waiter.
         fence(Ordering::SeqCst);
@@ -35,21 +66,49 @@ impl Waiters {
     }
 
     /// Removes a waiter.
-    pub fn leave(&self, id: u64) {
-        let mut waiting = self.waiting.lock();
+    pub fn leave(&self, interest: Interest, id: u64) {
+        let list = &self.0[interest as usize];
+        let mut waiting = list.waiting.lock();
         waiting.by_id.remove(&id);
-        self.count.store(waiting.by_id.len(), Ordering::Relaxed);
+        list.count.store(waiting.by_id.len(), Ordering::Relaxed);
     }
 
-    /// Wakes all waiters. Costs only a fence and a load when there are none.
+    /// Wakes all waiters. Costs only a fence and two loads when there are none.
     #[inline]
     pub(super) fn wake(&self) {
         fence(Ordering::SeqCst);
-        if self.count.load(Ordering::Relaxed) == 0 {
-            return;
+        self.0.iter().for_each(WaitList::wake);
+    }
+
+    /// Wakes the waiters with this interest.
+    #[inline]
+    pub(super) fn wake_for(&self, interest: Interest) {
+        fence(Ordering::SeqCst);
+        self.0[interest as usize].wake();
+    }
+}
+
+impl WaitList {
+    #[inline]
+    fn wake(&self) {
+        if self.count.load(Ordering::Relaxed) > 0 {
+            self.wake_each();
         }
-        for notify in self.waiting.lock().by_id.values() {
-            notify.notify_one();
-        }
+    }
+
+    fn wake_each(&self) {
+        let mut waiting = self.waiting.lock();
+        waiting.by_id.retain(|_, waiter| match waiter {
+            Waiter::Request(notify) => {
+                notify.notify_one();
+                true
+            }
+            Waiter::Parked(list, key) => {
+                list.keys.lock().push(*key);
+                list.notify.notify_one();
+                false
+            }
+        });
+        self.count.store(waiting.by_id.len(), Ordering::Relaxed);
     }
 }

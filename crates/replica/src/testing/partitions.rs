@@ -2,17 +2,19 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_config::{BrokerConfig, Settings};
 use milena_io::SimDisk;
 use milena_log::{Log, LogDirectory, OpenParams};
 use milena_records::BatchBuilder;
+use milena_replication::FollowerFetch;
 use milena_runtime::{Env, FatalErrors};
-use milena_types::{BrokerId, LeaderEpoch, Offset};
+use milena_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 use super::image::{id, image, topic_config};
 use crate::directory::{Directory, DirectoryHealth};
-use crate::partition::{CommitTicket, Flusher, Leadership, Partition, TopicIdentity};
+use crate::partition::{CommitTicket, FetchEpochs, FetchRecorded, Flusher, Leadership, Partition, TopicIdentity};
 use crate::replicas::Replicas;
 use crate::settings::PartitionSettings;
 
@@ -21,10 +23,16 @@ pub const NODE: BrokerId = BrokerId(1);
 /// Leader epoch of all partitions here.
 pub const EPOCH: i32 = 3;
 
-/// A leadership of this broker id, epoch and ISR.
+/// A leadership of this broker id, epoch and ISR. The replicas are the ISR.
 pub fn led_by(leader: i32, epoch: i32, isr: &[i32]) -> Leadership {
-    let isr = isr.iter().copied().map(BrokerId).collect();
-    Leadership { leader: BrokerId::from_wire(leader), leader_epoch: LeaderEpoch(epoch), isr }
+    let (leader, isr) = (BrokerId::from_wire(leader), BrokerId::list_from_wire(isr).to_vec());
+    Leadership {
+        leader,
+        leader_epoch: LeaderEpoch(epoch),
+        partition_epoch: PartitionEpoch(0),
+        replicas: isr.clone(),
+        isr,
+    }
 }
 
 /// The topic `t`, with a partition for each entry. An entry has the timestamps of its records, batch by batch.
@@ -39,6 +47,11 @@ pub fn topic_on(disk: &Arc<SimDisk>, partitions: &[&[&[i64]]]) -> Replicas {
     let partitions = (0..).zip(partitions).map(|(index, batches)| partition(disk, &identity, index, batches));
     replicas.add(partitions.collect());
     replicas
+}
+
+/// An empty partition of any topic, on a disk of its own. The topic's id ends with `last`.
+pub fn partition_of(name: &str, last: u8, index: i32) -> Arc<Partition> {
+    partition(&Arc::new(SimDisk::new(0)), &Arc::new(TopicIdentity { name: name.into(), id: id(last) }), index, &[])
 }
 
 /// The directory that the partitions are in.
@@ -65,7 +78,7 @@ fn partition(disk: &Arc<SimDisk>, identity: &Arc<TopicIdentity>, index: i32, bat
         now_ms: 0,
     };
     let directory = directory(disk);
-    let (disk, dir) = (Arc::<SimDisk>::clone(disk), format!("/t-{index}"));
+    let (disk, dir) = (Arc::<SimDisk>::clone(disk), format!("/{}-{index}", identity.name));
     let (log, _) = Log::open(disk, Path::new(&dir), Arc::clone(&settings.log), params).unwrap();
     let flusher = Arc::new(Flusher::new(&Env::real()));
     let partition = Partition::new(Arc::clone(identity), index, directory, (log, Offset(0)), NODE, settings, &flusher);
@@ -85,4 +98,11 @@ pub fn append(partition: &Arc<Partition>, timestamps: &[i64]) -> CommitTicket {
     }
     let mut batch = builder.build().unwrap();
     partition.append_as_leader(&mut [&mut batch], &[], 0).unwrap().1
+}
+
+/// Records a fetch of follower `id`, whose log is `log_start..offset`.
+pub fn follower_fetch(partition: &Partition, id: i32, offset: i64, log_start: i64) -> FetchRecorded {
+    let (id, offset, log_start) = (BrokerId(id), Offset(offset), Offset(log_start));
+    let fetch = FollowerFetch { id, broker_epoch: None, is_eligible: true, offset, log_start };
+    partition.record_follower_fetch(fetch, FetchEpochs::default(), Duration::ZERO, Duration::MAX).unwrap()
 }

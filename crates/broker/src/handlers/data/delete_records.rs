@@ -1,7 +1,9 @@
-//! DeleteRecords. v2: flexible. Success is reported only after the new log start offsets are on disk.
+//! DeleteRecords. v2: flexible. Success is reported only after the new log start offsets are on disk, and every
+//! follower that is alive has taken them over.
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use indexmap::IndexMap;
 use milena_log::LogError;
@@ -20,9 +22,13 @@ use milena_replica::maintenance::Maintenance;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
-use milena_types::Offset;
+use milena_types::{BrokerId, Offset};
+use tokio::time::Instant;
 
-type State = (Arc<Replicas>, Maintenance);
+use crate::metadata_cache::MetadataCache;
+use crate::purgatory::Waiting;
+
+type State = (Arc<Replicas>, Maintenance, Arc<MetadataCache>);
 
 /// Advances the log start offset of partitions.
 pub(in crate::handlers) const API: Api<State> =
@@ -31,19 +37,56 @@ pub(in crate::handlers) const API: Api<State> =
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-fn handle(request: OwnedRequest, (replicas, maintenance): State) -> HandlerFuture {
+fn handle(request: OwnedRequest, (replicas, maintenance, metadata): State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: DeleteRecordsRequest<'_> = call.request()?;
-        let mut response = delete(&requested, &replicas.topics());
+        let deadline = Instant::now() + Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
+        let topics = Arc::clone(&replicas.topics());
+        let mut response = delete(&requested, &topics);
         if responses(&mut response).any(|result| succeeded(result)) && !maintenance.checkpoint_log_start_offsets().await
         {
             responses(&mut response).filter(|result| succeeded(result)).for_each(|result| {
                 *result = failed(result.partition_index, ErrorCode::KAFKA_STORAGE_ERROR);
             });
         }
+        let is_alive = |id| metadata.image().cluster().broker(id).is_some_and(|broker| !broker.fenced);
+        await_followers(&mut response, &topics, is_alive, deadline).await;
         frame(|out| call.respond(out, &response))
     })
+}
+
+/// Waits until the followers' log start offsets have reached the leader's, which the successful results hold.
+async fn await_followers(
+    response: &mut DeleteRecordsResponse<'_>,
+    topics: &Topics,
+    is_alive: impl Fn(BrokerId) -> bool + Copy,
+    deadline: Instant,
+) {
+    let mut pending = Vec::new();
+    for topic in &mut response.topics {
+        let hosted = topics.by_name(&topic.name);
+        for result in topic.partitions.iter_mut().filter(|result| succeeded(result)) {
+            let partition = hosted.and_then(|hosted| hosted.partition(result.partition_index));
+            pending.extend(partition.map(|partition| (partition, Offset(result.low_watermark), result)));
+        }
+    }
+    let mut waiting = Waiting::join(pending.iter().map(|(partition, ..)| Arc::clone(partition)));
+    loop {
+        pending.retain_mut(|(partition, required, result)| {
+            let (low_watermark, error) = match partition.low_watermark(is_alive) {
+                _ if partition.is_retired() => (-1, partition.retired_error()),
+                None => (-1, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                Some(reached) if reached >= *required => (reached.0, ErrorCode::NONE),
+                Some(reached) => (reached.0, ErrorCode::REQUEST_TIMED_OUT),
+            };
+            (result.low_watermark, result.error_code) = (low_watermark, error.0);
+            error == ErrorCode::REQUEST_TIMED_OUT
+        });
+        if pending.is_empty() || !waiting.changed_before(deadline).await {
+            return;
+        }
+    }
 }
 
 fn responses<'r>(
@@ -83,7 +126,7 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteR
     DeleteRecordsResponse { topics: results.collect(), ..Default::default() }
 }
 
-/// Validates in Kafka's order, then advances the log start offset. The low watermark is that of the only replica.
+/// Validates in Kafka's order, then advances the log start offset. Returns the new one.
 fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i64) -> Result<Offset, ErrorCode> {
     let partition = partition?;
     if is_internal(topic) {
@@ -183,13 +226,32 @@ mod tests {
         let partition = topics.by_name("t").unwrap().partition(0).unwrap();
         let with = |compact, delete| {
             let log = milena_log::LogConfig { compact, delete, ..milena_log::LogConfig::default() };
-            let (records, compaction) = (partition.settings().records.clone(), partition.settings().compaction);
-            let settings = PartitionSettings { log: log.into(), file_delete_delay_ms: 0, records, compaction };
+            let settings = PartitionSettings { log: log.into(), ..PartitionSettings::clone(&partition.settings()) };
             partition.set_settings(Arc::new(settings));
             one(&replicas, 1)
         };
         assert_eq!(with(true, false), (-1, ErrorCode::POLICY_VIOLATION.0));
         assert_eq!([with(true, true), with(false, false)], [(1, 0), (1, 0)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_response_waits_for_the_log_start_of_the_followers_that_are_alive() {
+        let replicas = test_partitions::topic(&[&[&[1, 2, 3]]]);
+        let topics = Arc::clone(&replicas.topics());
+        let partition = topics.by_name("t").unwrap().partition(0).unwrap();
+        partition.apply_leadership(&test_partitions::led_by(1, test_partitions::EPOCH, &[1, 2, 3])).unwrap();
+        test_partitions::follower_fetch(partition, 2, 3, 0);
+        let partitions = vec![self::partition(0, 2)];
+        let request =
+            DeleteRecordsRequest { topics: vec![DeleteRecordsTopic { name: "t".into(), partitions }], timeout_ms: 0 };
+        let run = async || {
+            let mut response = delete(&request, &topics);
+            await_followers(&mut response, &topics, |id| id.0 == 2, Instant::now() + Duration::from_secs(5)).await;
+            (response.topics[0].partitions[0].low_watermark, ErrorCode(response.topics[0].partitions[0].error_code))
+        };
+        assert_eq!(run().await, (0, ErrorCode::REQUEST_TIMED_OUT));
+        let follow = async { test_partitions::follower_fetch(partition, 2, 3, 2) };
+        assert_eq!(tokio::join!(biased; run(), follow).0, (2, ErrorCode::NONE));
     }
 
     #[test]

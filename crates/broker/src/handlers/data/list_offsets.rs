@@ -37,6 +37,10 @@ const FIRST_LEADER_EPOCH_VERSION: i16 = 4;
 const NO_EPOCH: i32 = -1;
 /// The replica id that a consumer sends.
 const CONSUMER: i32 = -1;
+/// The replica id of a tool that may also ask followers.
+const DEBUGGING: i32 = -2;
+/// First version whose clients know OFFSET_NOT_AVAILABLE.
+const FIRST_NOT_AVAILABLE_VERSION: i16 = 5;
 /// Maximum decompressed size of a batch that is searched for a timestamp, in bytes.
 const MAX_DECOMPRESSED: usize = 256 << 20;
 
@@ -74,7 +78,8 @@ fn handle(
 fn response<'r>(request: &'r ListOffsetsRequest<'r>, version: i16, topics: &Topics) -> ListOffsetsResponse<'r> {
     let results = match Bound::of(request) {
         Some(bound) => {
-            let mut lookup = Lookup { version, bound, decompressor: Decompressor::new(MAX_DECOMPRESSED) };
+            let (needs_leader, decompressor) = (request.replica_id != DEBUGGING, Decompressor::new(MAX_DECOMPRESSED));
+            let mut lookup = Lookup { version, bound, needs_leader, decompressor };
             result(request, &mut lookup, topics)
         }
         None => fail(request),
@@ -108,7 +113,7 @@ impl Bound {
         match self {
             Self::HighWatermark => partition.high_watermark(),
             Self::LastStableOffset => partition.last_stable_offset(),
-            Self::LogEnd => partition.log().log_end_offset(),
+            Self::LogEnd => partition.log_end_offset(),
         }
     }
 }
@@ -131,7 +136,7 @@ fn result<'r>(
         let hosted = topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         let result = |(index, requested): (i32, Result<&ListOffsetsPartition, ErrorCode>)| match requested {
             Ok(requested) => {
-                let partition = hosted.and_then(|topic| topic.leader(index));
+                let partition = hosted.and_then(|topic| topic.replica(index));
                 lookup.result(requested, partition.map(|partition| &**partition))
             }
             Err(error) => failed(index, error),
@@ -161,6 +166,7 @@ fn failed(partition_index: i32, error: ErrorCode) -> ListOffsetsPartitionRespons
 struct Lookup {
     version: i16,
     bound: Bound,
+    needs_leader: bool,
     decompressor: Decompressor,
 }
 
@@ -201,8 +207,14 @@ impl Lookup {
         if requested.current_leader_epoch != NO_EPOCH {
             partition.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
         }
+        if self.needs_leader {
+            partition.check_leader(None)?;
+        }
+        // Before the high watermark is loaded.
+        let is_current = self.check_high_watermark(partition);
         match requested.timestamp {
             LATEST => {
+                is_current?;
                 let (offset, leader_epoch) = (self.bound.offset(partition), Some(partition.leader_epoch()));
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }
@@ -213,7 +225,17 @@ impl Lookup {
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-            timestamp => self.find_record(timestamp, partition),
+            timestamp => self.find_record(timestamp, partition)?.map_or(is_current.map(|()| None), |it| Ok(Some(it))),
+        }
+    }
+
+    /// A consumer must not see the end of a partition move backwards after a change of leader (KIP-207).
+    fn check_high_watermark(&self, partition: &Partition) -> Result<(), ErrorCode> {
+        match self.bound {
+            Bound::LogEnd => Ok(()),
+            _ if !partition.is_high_watermark_stale() => Ok(()),
+            _ if self.version < FIRST_NOT_AVAILABLE_VERSION => Err(ErrorCode::LEADER_NOT_AVAILABLE),
+            _ => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
         }
     }
 

@@ -51,10 +51,9 @@ fn partition(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) 
 }
 
 fn end_of_epoch(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) -> Result<(i32, i64), ErrorCode> {
-    let partition = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.leader(requested.partition)?;
-    if requested.current_leader_epoch != NO_EPOCH {
-        partition.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
-    }
+    let partition = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.replica(requested.partition)?;
+    let current_epoch = requested.current_leader_epoch;
+    partition.check_leader((current_epoch != NO_EPOCH).then_some(LeaderEpoch(current_epoch)))?;
     let end = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
     Ok(end.map_or((NO_EPOCH, -1), |end| (end.epoch.0, end.end_offset.0)))
 }

@@ -3,9 +3,9 @@
 //!
 //! Consecutive Produce requests from one wake-up are processed together. Each batch is validated in the receive buffer,
 //! each partition appends all its batches in one write, and the responses are sent in request order. A rejected batch
-//! has no effect, and partitions fail or succeed independently. A response waits until its records are committed,
-//! and a batch that opens a transaction waits for verification first. Decompressed bytes are limited per request. When they exceed the reactor's budget, a `worker` thread
-//! continues the append.
+//! has no effect, and partitions fail or succeed independently. With acks=all, a response waits until its records are
+//! committed. A batch that opens a transaction waits for verification first. Decompressed bytes are limited per request.
+//! When they exceed the reactor's budget, a `worker` thread continues the append.
 
 mod append;
 mod check;
@@ -28,6 +28,7 @@ use milena_runtime::ThreadPool;
 
 use crate::coordinators::Coordinators;
 use crate::handlers::Services;
+use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::metadata_cache::MetadataCache;
 use plan::Plan;
 use records::Effort;
@@ -44,6 +45,12 @@ pub(in crate::handlers) struct ProduceState {
     coordinators: Arc<Coordinators>,
     workers: ThreadPool,
     clock: Arc<dyn Clock>,
+}
+
+impl ProduceState {
+    fn leaders<'s>(&'s self, session: &'s Session) -> LeaderLookup<'s> {
+        LeaderLookup { replicas: &self.replicas, metadata: &self.metadata, listener: &session.peer.listener }
+    }
 }
 
 impl FromServices<Services> for Arc<ProduceState> {
@@ -78,21 +85,21 @@ fn serve(
     };
     if plan.requests.iter().any(|request| request.transactional_id.is_some()) {
         if let Some(pending) = verify::verify(frames, &mut plan, 0, state) {
-            wait::for_verification(frames, plan, pending, state, replies);
+            wait::for_verification(frames, plan, pending, session, state, replies);
             return checked;
         }
         check::transactional(frames, &mut plan);
     }
     if !append::append(frames, &mut plan, Effort::Short, now_ms) {
-        wait::for_worker(frames, plan, state, replies);
+        wait::for_worker(frames, plan, session, state, replies);
         return checked;
     }
     if plan.parts.iter().any(|part| part.ticket.is_some()) {
-        wait::for_commit(plan, replies);
+        wait::for_commit(plan, session, state, replies);
         return checked;
     }
     for request in &plan.requests {
-        reply::respond(request, &plan, replies)?;
+        reply::respond(request, &plan, state.leaders(session), replies)?;
     }
     plan.put_back();
     checked

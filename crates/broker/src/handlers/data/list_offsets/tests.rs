@@ -120,7 +120,12 @@ fn a_search_that_waits_for_the_disk_holds_no_append_up() {
     let topics = replicas.topics();
     let partition = topics.by_name("t").unwrap().partition(0).unwrap();
     disk.hold(StepKind::Read);
-    let mut lookup = Lookup { version: 11, bound: Bound::HighWatermark, decompressor: Decompressor::new(1 << 20) };
+    let mut lookup = Lookup {
+        version: 11,
+        bound: Bound::HighWatermark,
+        needs_leader: true,
+        decompressor: Decompressor::new(1 << 20),
+    };
     let found = std::thread::scope(|scope| {
         let search = scope.spawn(|| lookup.find_record(4, partition));
         while disk.held(StepKind::Read) == 0 {

@@ -87,12 +87,14 @@ fn append_group(
     drop(taken);
     match appended {
         Ok((appended, ticket)) => {
-            let ticket = (partition.commit_status(ticket) != Some(Ok(()))).then_some(ticket);
+            let is_committed = partition.commit_status(ticket) == Some(Ok(()));
+            let is_written = is_committed || partition.write_status(ticket) == Some(Ok(()));
             for ((at, accepted), &base_offset) in good.iter().zip(&*offsets) {
                 parts[*at].base_offset = base_offset;
                 parts[*at].append_time = accepted.append_time.unwrap_or(-1);
                 parts[*at].log_start_offset = partition.log_start_offset().0;
-                parts[*at].ticket = ticket;
+                let is_done = if parts[*at].awaits_isr { is_committed } else { is_written };
+                parts[*at].ticket = (!is_done).then_some(ticket);
             }
             for (index, why) in appended.rejected {
                 record_unwritten(&mut parts[good[index].0], why);
@@ -112,12 +114,14 @@ fn record_unwritten(part: &mut ProducePart, why: ProducerAppendError) {
         _ => (-1, -1),
     };
     match why {
-        ProducerAppendError::Duplicate { .. } => {}
+        // It waits for the commit like the original.
+        ProducerAppendError::Duplicate { .. } => return,
         ProducerAppendError::OutOfOrderSequence => part.fail_at_log(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER),
         ProducerAppendError::InvalidProducerEpoch => part.fail_at_log(ErrorCode::INVALID_PRODUCER_EPOCH),
         ProducerAppendError::InvalidTransactionState => part.fail_at_log(ErrorCode::INVALID_TXN_STATE),
         ProducerAppendError::CoordinatorFenced => part.fail_at_log(ErrorCode::TRANSACTION_COORDINATOR_FENCED),
     }
+    part.ticket = None;
 }
 
 /// Validates the records of one partition's batches, and returns the accepted batches.

@@ -1,8 +1,9 @@
 //! Validates a Produce request before anything is written, in Kafka's order: topic and partition, structure, acks,
-//! internal topics, batch header, size, checksum. Individual records are validated in `records`.
+//! internal topics, min ISR, batch header, size, checksum. Individual records are validated in `records`.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_metadata::is_internal;
 use milena_protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
@@ -56,6 +57,7 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
         version: header.version,
         correlation_id: header.correlation_id,
         acks: body.acks,
+        timeout: Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0)),
         transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
         topics: first_topic..plan.topics.len(),
         logged: None,
@@ -161,6 +163,7 @@ fn check_part<'f>(
     match sole_batch(bytes, version) {
         Ok(batch) => {
             part.batch.end = part.batch.start + batch.size();
+            part.awaits_isr = acks == -1;
             if !(-1..=1).contains(&acks) {
                 part.fail(ErrorCode::INVALID_REQUIRED_ACKS, None);
             } else if is_internal(&partition.topic.name) {
@@ -229,8 +232,15 @@ fn sole_batch(bytes: &[u8], version: i16) -> Result<Batch<'_>, ErrorCode> {
     }
 }
 
-/// Checks a batch by its header and checksum.
+/// Checks the size of the ISR, then the batch by its header and checksum.
 fn check_batch(part: &mut ProducePart, batch: &Batch<'_>, partition: &Partition) {
+    if part.awaits_isr
+        && let Err(error) = partition.check_min_isr()
+    {
+        part.fail_at_log(error);
+        part.message = Some("The ISR is smaller than min.insync.replicas");
+        return;
+    }
     if batch.base_offset() != 0 {
         return part.fail_at_log(ErrorCode::INVALID_RECORD);
     }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_log::VerificationGuard;
 use milena_protocol::{ErrorCode, Uuid};
@@ -56,14 +57,14 @@ impl Plan {
         &self.topics[request.topics.clone()]
     }
 
-    /// Whether the request's response is ready.
-    pub(super) fn poll_complete(&mut self, request: usize) -> bool {
+    /// Whether the request's response is ready. With `is_late`, it no longer waits for followers.
+    pub(super) fn poll_complete(&mut self, request: usize, is_late: bool) -> bool {
         let Self { requests, topics, parts } = self;
         let topics = &topics[requests[request].topics.clone()];
         topics.iter().fold(true, |is_complete, topic| {
             parts[topic.parts.clone()]
                 .iter_mut()
-                .fold(is_complete, |is_complete, part| part.poll_complete() && is_complete)
+                .fold(is_complete, |is_complete, part| part.poll_complete(is_late) && is_complete)
         })
     }
 
@@ -83,6 +84,8 @@ pub(super) struct Request {
     pub correlation_id: i32,
     /// The request's `acks`, not validated.
     pub acks: i16,
+    /// How long acks=all waits for the followers.
+    pub timeout: Duration,
     /// Set if the request has transactional batches.
     pub transactional_id: Option<Box<str>>,
     /// Its topics, as positions in [`Plan::topics`].
@@ -143,7 +146,9 @@ pub(super) struct ProducePart {
     pub base_offset: i64,
     /// Log start offset, or -1 if the request did not reach the log.
     pub log_start_offset: i64,
-    /// Set while the batch is appended but not committed.
+    /// Whether the request has acks=all.
+    pub awaits_isr: bool,
+    /// Set while the batch is appended but may not be acknowledged yet.
     pub ticket: Option<CommitTicket>,
     /// The guard that the log requires to start a transaction in the partition.
     pub guard: Option<VerificationGuard>,
@@ -167,21 +172,29 @@ impl ProducePart {
             append_time: -1,
             base_offset: -1,
             log_start_offset: -1,
+            awaits_isr: false,
             ticket: None,
             guard: None,
             replaced: false,
         }
     }
 
-    /// Whether the outcome is final. The part fails if it can no longer be committed or the worker never
-    /// processed it.
-    pub(super) fn poll_complete(&mut self) -> bool {
+    /// Whether the outcome is final. The part fails if it can no longer be committed, the worker never processed it, or
+    /// it `is_late` for the followers. The timeout does not cover this broker's own fsync.
+    pub(super) fn poll_complete(&mut self, is_late: bool) -> bool {
         if self.is_pending() {
             self.fail(ErrorCode::REQUEST_TIMED_OUT, None);
         }
         let Some((partition, ticket)) = self.partition.as_ref().zip(self.ticket) else { return true };
-        match partition.commit_status(ticket) {
+        let status = if self.awaits_isr { partition.commit_status(ticket) } else { partition.write_status(ticket) };
+        match status {
+            None if is_late && partition.write_status(ticket).is_some() => {
+                self.fail(ErrorCode::REQUEST_TIMED_OUT, None)
+            }
             None => return false,
+            Some(Ok(())) if self.awaits_isr && partition.check_min_isr().is_err() => {
+                self.fail(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND, None);
+            }
             Some(Ok(())) => {}
             Some(Err(error)) => {
                 (self.base_offset, self.append_time, self.log_start_offset) = (-1, -1, -1);

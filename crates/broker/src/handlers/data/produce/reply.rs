@@ -4,34 +4,44 @@ use std::borrow::Cow;
 
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
+    TopicProduceResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::check::FIRST_TOPIC_ID_VERSION;
 use super::plan::{Plan, ProducePart, Request, Topic};
+use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::frame;
 use milena_api::{Header, RequestError, write_response};
+
+/// First version that returns the current leader with NOT_LEADER_OR_FOLLOWER.
+const FIRST_LEADER_VERSION: i16 = 10;
 
 /// Responds to one request. With acks=0 nothing is sent.
 ///
 /// # Errors
 /// [`RequestError::SilentFailure`] if an acks=0 request failed. Closing the connection notifies the client.
-pub(super) fn respond(request: &Request, plan: &Plan, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+pub(super) fn respond(
+    request: &Request,
+    plan: &Plan,
+    leaders: LeaderLookup<'_>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
     if request.acks == 0 {
         check_unacknowledged(request, plan)?;
         replies.none();
         return Ok(());
     }
-    replies.try_ready(|out| put(request, plan, out))
+    replies.try_ready(|out| put(request, plan, leaders, out))
 }
 
 /// Like [`respond`], for a deferred response.
-pub(super) fn later(request: &Request, plan: &Plan) -> Reply {
+pub(super) fn later(request: &Request, plan: &Plan, leaders: LeaderLookup<'_>) -> Reply {
     let reply = if request.acks == 0 {
         check_unacknowledged(request, plan).map(|()| Reply::none())
     } else {
-        frame(|out| put(request, plan, out)).map(Reply::frame)
+        frame(|out| put(request, plan, leaders, out)).map(Reply::frame)
     };
     reply.unwrap_or_else(|rejection| Reply::close(rejection.to_string()))
 }
@@ -45,14 +55,33 @@ fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestErr
     failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
 }
 
-fn put(request: &Request, plan: &Plan, out: &mut Outgoing) -> Result<(), RequestError> {
+fn put(request: &Request, plan: &Plan, leaders: LeaderLookup<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
-    let response = ProduceResponse { responses, ..Default::default() };
+    let mut response = ProduceResponse { responses, ..Default::default() };
+    let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    if results.any(is_misdirected) && request.version >= FIRST_LEADER_VERSION {
+        add_leaders(&mut response, LeaderHints::new(leaders));
+    }
     let mut header = Header::new(ApiKey::PRODUCE, request.version, request.correlation_id, None);
     header.logged.clone_from(&request.logged);
     write_response(&header, out, &response)?;
     response.recycle();
     Ok(())
+}
+
+fn is_misdirected(result: &PartitionProduceResponse<'_>) -> bool {
+    result.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER.0
+}
+
+#[cold]
+fn add_leaders(response: &mut ProduceResponse<'_>, mut hints: LeaderHints<'_>) {
+    for topic in &mut response.responses {
+        for result in topic.partition_responses.iter_mut().filter(|result| is_misdirected(result)) {
+            let (leader_id, leader_epoch) = hints.current_leader(&topic.name, topic.topic_id, result.index);
+            result.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+        }
+    }
+    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| NodeEndpoint { node_id, host, port, rack });
 }
 
 fn topic_responses<'p>(topics: &'p [Topic], parts: &'p [ProducePart], version: i16) -> Vec<TopicProduceResponse<'p>> {

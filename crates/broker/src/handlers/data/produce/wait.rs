@@ -4,8 +4,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use milena_api::Session;
 use milena_net::{Claim, Pipelining, Replies, Reply};
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 
 use super::plan::Plan;
 use super::records::Effort;
@@ -14,13 +16,19 @@ use super::{ProduceState, append, check, reply};
 use crate::purgatory::Waiting;
 
 /// Responds to each request once its batches are committed. Later requests of the connection are served meanwhile.
-pub(super) fn for_commit(plan: Plan, replies: &mut Replies<'_>) {
-    defer_each(plan, Pipelining::Continue, replies);
+pub(super) fn for_commit(plan: Plan, session: &Arc<Session>, state: &Arc<ProduceState>, replies: &mut Replies<'_>) {
+    defer_each(plan, Pipelining::Continue, session, state, replies);
 }
 
 /// Hands the pending batches to a worker and responds afterwards.
-pub(super) fn for_worker(frames: &[&mut [u8]], plan: Plan, state: &Arc<ProduceState>, replies: &mut Replies<'_>) {
-    Job::new(frames, plan, state, replies).queue();
+pub(super) fn for_worker(
+    frames: &[&mut [u8]],
+    plan: Plan,
+    session: &Arc<Session>,
+    state: &Arc<ProduceState>,
+    replies: &mut Replies<'_>,
+) {
+    Job::new(frames, plan, session, state, replies).queue();
 }
 
 /// Waits for the transaction coordinator, then verifies the remaining requests and appends.
@@ -28,10 +36,11 @@ pub(super) fn for_verification(
     frames: &[&mut [u8]],
     plan: Plan,
     pending: PendingVerification,
+    session: &Arc<Session>,
     state: &Arc<ProduceState>,
     replies: &mut Replies<'_>,
 ) {
-    tokio::task::spawn_local(Job::new(frames, plan, state, replies).verify(pending));
+    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).verify(pending));
 }
 
 /// Appends that continue with a copy of their frames.
@@ -45,10 +54,16 @@ struct Job {
 impl Job {
     /// Defers the responses until the job is dropped. Later requests of the connection wait, so that their batches do
     /// not overtake these.
-    fn new(frames: &[&mut [u8]], plan: Plan, state: &Arc<ProduceState>, replies: &mut Replies<'_>) -> Self {
+    fn new(
+        frames: &[&mut [u8]],
+        plan: Plan,
+        session: &Arc<Session>,
+        state: &Arc<ProduceState>,
+        replies: &mut Replies<'_>,
+    ) -> Self {
         let frames: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
         let _claim = replies.claim(frames.iter().map(Vec::len).sum());
-        let plan = defer_each(plan, Pipelining::Hold, replies);
+        let plan = defer_each(plan, Pipelining::Hold, session, state, replies);
         let plan = plan.try_lock_owned().expect("no response is polled before the handler has returned");
         Self { frames, plan, state: Arc::clone(state), _claim }
     }
@@ -93,24 +108,53 @@ fn slices(frames: &mut [Vec<u8>]) -> Vec<&mut [u8]> {
     frames.iter_mut().map(Vec::as_mut_slice).collect()
 }
 
+/// What the deferred responses of one plan share.
+struct Responder {
+    plan: Arc<Mutex<Plan>>,
+    session: Arc<Session>,
+    state: Arc<ProduceState>,
+    _claim: Claim,
+}
+
 /// Defers the response of each request. None completes while the plan is locked.
-fn defer_each(plan: Plan, pipelining: Pipelining, replies: &mut Replies<'_>) -> Arc<Mutex<Plan>> {
-    let (requests, claim) = (plan.requests.len(), Rc::new(replies.claim(plan.size())));
-    let plan = Arc::new(Mutex::new(plan));
+fn defer_each(
+    plan: Plan,
+    pipelining: Pipelining,
+    session: &Arc<Session>,
+    state: &Arc<ProduceState>,
+    replies: &mut Replies<'_>,
+) -> Arc<Mutex<Plan>> {
+    let (requests, _claim) = (plan.requests.len(), replies.claim(plan.size()));
+    let (plan, session, state) = (Arc::new(Mutex::new(plan)), Arc::clone(session), Arc::clone(state));
+    let (responder, since) = (Rc::new(Responder { plan: Arc::clone(&plan), session, state, _claim }), Instant::now());
     for request in 0..requests {
-        replies.later(response(Arc::clone(&plan), request, Rc::clone(&claim)), pipelining);
+        replies.later(Rc::clone(&responder).respond(request, since), pipelining);
     }
     plan
 }
 
-async fn response(plan: Arc<Mutex<Plan>>, request: usize, _claim: Rc<Claim>) -> Reply {
-    let waiting = Waiting::join(plan.lock().await.awaited(request));
-    while !plan.lock().await.poll_complete(request) {
-        waiting.changed().await;
+impl Responder {
+    async fn respond(self: Rc<Self>, request: usize, since: Instant) -> Reply {
+        let mut plan = self.plan.lock().await;
+        if !plan.poll_complete(request, false) {
+            let (mut waiting, mut is_late) = (Waiting::join(plan.awaited(request)), false);
+            let deadline = since + plan.requests[request].timeout;
+            while !plan.poll_complete(request, is_late) {
+                drop(plan);
+                if is_late {
+                    waiting.changed().await;
+                } else {
+                    is_late = !waiting.changed_before(deadline).await;
+                }
+                plan = self.plan.lock().await;
+            }
+        }
+        let reply = reply::later(&plan.requests[request], &plan, self.state.leaders(&self.session));
+        // The plan lives until its last response is built, so release the log entry now.
+        plan.requests[request].logged = None;
+        if Rc::strong_count(&self) == 1 {
+            std::mem::take(&mut *plan).put_back();
+        }
+        reply
     }
-    let mut plan = plan.lock().await;
-    let reply = reply::later(&plan.requests[request], &plan);
-    // The plan lives until its last response is built, so release the log entry now.
-    plan.requests[request].logged = None;
-    reply
 }

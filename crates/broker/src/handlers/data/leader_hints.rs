@@ -1,0 +1,58 @@
+//! The current leader and its address, for a client that has asked another broker (KIP-951).
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use milena_protocol::Uuid;
+use milena_replica::replicas::{Replicas, Topics};
+use milena_types::BrokerId;
+
+use crate::metadata_cache::{MetadataCache, Published};
+
+/// Where leaders are looked up, for a client on this listener.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderLookup<'s> {
+    pub replicas: &'s Replicas,
+    pub metadata: &'s MetadataCache,
+    pub listener: &'s str,
+}
+
+/// The hints of one response.
+pub(super) struct LeaderHints<'s> {
+    topics: Arc<Topics>,
+    image: Arc<Published>,
+    listener: &'s str,
+    named: BTreeSet<BrokerId>,
+}
+
+impl<'s> LeaderHints<'s> {
+    pub(super) fn new(LeaderLookup { replicas, metadata, listener }: LeaderLookup<'s>) -> Self {
+        let (topics, image) = (Arc::clone(&replicas.topics()), Arc::clone(&metadata.image()));
+        Self { topics, image, listener, named: BTreeSet::new() }
+    }
+
+    /// The leader's id and epoch, or -1. The topic is looked up by `id` if `name` is empty.
+    pub(super) fn current_leader(&mut self, name: &str, id: Uuid, index: i32) -> (i32, i32) {
+        let topic = if name.is_empty() { self.image.topics().get_by_id(id) } else { self.image.topics().get(name) };
+        let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
+            return (-1, -1);
+        };
+        // A local replica learns of a change before the image is published.
+        let local = self.topics.by_id(topic.id).and_then(|topic| topic.partition(index));
+        let (leader, epoch) =
+            local.map_or((partition.leader, partition.leader_epoch), |local| local.leader_and_epoch());
+        self.named.extend(leader);
+        (BrokerId::to_wire(leader), epoch.0)
+    }
+
+    /// The named leaders that the client can reach, built from node id, host, port and rack.
+    pub(super) fn endpoints<'r, E>(self, new: impl Fn(i32, Cow<'r, str>, i32, Option<Cow<'r, str>>) -> E) -> Vec<E> {
+        let endpoint = |&id: &BrokerId| {
+            let broker = self.image.cluster().broker(id).filter(|broker| !broker.fenced)?;
+            let endpoint = broker.listener(self.listener)?;
+            Some(new(id.0, endpoint.host.clone().into(), endpoint.port.into(), broker.rack.clone().map(Into::into)))
+        };
+        self.named.iter().filter_map(endpoint).collect()
+    }
+}

@@ -1,0 +1,1 @@
+//! A follower's operations on its log.

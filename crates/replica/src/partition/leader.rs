@@ -1,0 +1,164 @@
+//! A leader's followers and ISR. `milena_replication` decides; this module moves the high watermark accordingly.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use milena_log::{EpochEnd, Log};
+use milena_protocol::ErrorCode;
+use milena_replication::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
+
+use super::{Interest, Partition};
+
+/// The epochs in a Fetch of one partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FetchEpochs {
+    /// The leader epoch that the sender believes to be current.
+    pub current: Option<LeaderEpoch>,
+    /// The epoch of the last record that it has.
+    pub last_fetched: Option<LeaderEpoch>,
+}
+
+/// What a follower's Fetch has led to.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FetchRecorded {
+    /// Whether the follower is in the ISR.
+    pub is_in_sync: bool,
+    /// Whether there is a new [`isr_proposal`](Partition::isr_proposal), which the caller must send.
+    pub has_proposed: bool,
+}
+
+impl Partition {
+    /// Records a follower's progress, unless its log diverges from this one. `now` is the monotonic clock.
+    ///
+    /// # Errors
+    /// The partition's error code for the Fetch response.
+    pub fn record_follower_fetch(
+        &self,
+        fetch: FollowerFetch,
+        epochs: FetchEpochs,
+        now: Duration,
+        max_lag: Duration,
+    ) -> Result<FetchRecorded, ErrorCode> {
+        let (recorded, is_deleting) = self
+            .change_leader(|leader, log| {
+                let recorded = self.check_follower(leader, log, fetch, epochs).map(|is_prefix| {
+                    let log = LogOffsets { high_watermark: self.high_watermark(), log_end: log.log_end_offset() };
+                    let has_proposed = is_prefix && leader.on_fetch(fetch, log, now, max_lag);
+                    FetchRecorded { is_in_sync: leader.is_in_sync(fetch.id), has_proposed }
+                });
+                (recorded, self.is_deleting_records.load(Ordering::Relaxed))
+            })
+            .unwrap_or_else(|| (self.check_leader(epochs.current).and(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)), false));
+        if is_deleting {
+            self.waiters.wake_for(Interest::Commit);
+        }
+        recorded
+    }
+
+    /// Returns whether the follower's log is a prefix of this one.
+    fn check_follower(
+        &self,
+        leader: &Leader,
+        log: &Log,
+        fetch: FollowerFetch,
+        epochs: FetchEpochs,
+    ) -> Result<bool, ErrorCode> {
+        self.check_leader(epochs.current)?;
+        if !leader.has_follower(fetch.id) {
+            // If the fetcher sends an epoch, the metadata that makes it a replica may not have arrived yet.
+            return Err(epochs.current.map_or(ErrorCode::NOT_LEADER_OR_FOLLOWER, |_| ErrorCode::UNKNOWN_LEADER_EPOCH));
+        }
+        let is_in_log = (log.log_start_offset()..=log.log_end_offset()).contains(&fetch.offset);
+        let diverging = epochs.last_fetched.map(|epoch| divergence(self.epoch_end(log, epoch), epoch, fetch.offset));
+        Ok(is_in_log && diverging.transpose()?.flatten().is_none())
+    }
+
+    /// The epoch and end offset at which a log diverges from this one, if it does. That log ends at `offset`, with a
+    /// record of the epoch `last_fetched`.
+    ///
+    /// # Errors
+    /// OFFSET_OUT_OF_RANGE if this log does not know that epoch.
+    pub fn diverging_epoch(&self, last_fetched: LeaderEpoch, offset: Offset) -> Result<Option<EpochEnd>, ErrorCode> {
+        if last_fetched == self.leader_epoch() && self.is_leader() && offset <= self.log_end_offset() {
+            return Ok(None);
+        }
+        divergence(self.end_offset_for_epoch(last_fetched), last_fetched, offset)
+    }
+
+    /// Finds the followers that lag too far. Returns whether there is a new [`isr_proposal`](Self::isr_proposal).
+    pub fn check_follower_lag(&self, now: Duration, max_lag: Duration, is_active: impl Fn(BrokerId) -> bool) -> bool {
+        self.change_leader(|leader, log| leader.check_lag(log.log_end_offset(), now, max_lag, is_active)) == Some(true)
+    }
+
+    /// The ISR, and the change to it that waits for the controller.
+    pub fn isr_proposal(&self) -> Option<(Vec<BrokerId>, IsrProposal)> {
+        let mut state = self.state.lock();
+        let leader = state.leading()?;
+        leader.proposal().map(|proposal| (leader.isr().to_vec(), proposal.clone()))
+    }
+
+    /// Applies the controller's response to a proposal.
+    pub fn complete_isr_proposal(&self, sent: &IsrProposal, outcome: &AlterPartitionOutcome) {
+        self.change_leader(|leader, _| leader.on_alter_partition(sent, outcome));
+        self.waiters.wake();
+    }
+
+    /// Checks that the ISR is large enough for a write with acks=all.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS.
+    #[inline]
+    pub fn check_min_isr(&self) -> Result<(), ErrorCode> {
+        if self.is_under_min_isr.load(Ordering::Acquire) { Err(ErrorCode::NOT_ENOUGH_REPLICAS) } else { Ok(()) }
+    }
+
+    /// Whether a new leader's high watermark may still be below the one that its predecessor reported (KIP-207).
+    pub fn is_high_watermark_stale(&self) -> bool {
+        self.state.lock().leading().is_some_and(|leader| leader.epoch_start() > self.high_watermark())
+    }
+
+    /// The lowest log start offset of the replicas that are alive; `None` if this broker is not the leader. While that is
+    /// below the leader's own, followers' fetches wake the partition's waiters.
+    pub fn low_watermark(&self, is_alive: impl Fn(BrokerId) -> bool) -> Option<Offset> {
+        let mut state = self.state.lock();
+        let own = self.log_start_offset();
+        let lowest = state.leading()?.followers_log_start(is_alive).map_or(own, |lowest| lowest.min(own));
+        self.is_deleting_records.store(lowest < own, Ordering::Relaxed);
+        Some(lowest)
+    }
+
+    /// The follower among `candidates` that a consumer at `offset` should fetch from, if this broker is the leader.
+    pub fn preferred_read_replica(&self, candidates: &[BrokerId], offset: Offset) -> Option<BrokerId> {
+        self.state.lock().leading()?.most_caught_up(candidates, offset)
+    }
+
+    /// Runs `change` if this broker is the leader, and advances the high watermark as far as the result allows.
+    pub(super) fn change_leader<T>(&self, change: impl FnOnce(&mut Leader, &Log) -> T) -> Option<T> {
+        let (result, moved) = {
+            let (mut log, mut state) = (self.log.lock(), self.state.lock());
+            let leader = state.leading()?;
+            let result = change(leader, &log);
+            self.publish_isr(Some(leader));
+            (result, self.update_high_watermark(&mut log))
+        };
+        if moved {
+            self.waiters.wake_for(Interest::Commit);
+            self.notify_commit_listeners();
+        }
+        Some(result)
+    }
+
+    /// Publishes what appends need to know of the ISR. The log must be locked.
+    pub(super) fn publish_isr(&self, leader: Option<&Leader>) {
+        let min_isr = self.settings().min_isr;
+        let limit = leader.map_or(Offset::MIN, |leader| leader.high_watermark_limit(min_isr));
+        self.high_watermark_limit.store(limit, Ordering::Relaxed);
+        self.is_under_min_isr.store(leader.is_some_and(|leader| leader.is_under_min_isr(min_isr)), Ordering::Release);
+    }
+}
+
+fn divergence(end: Option<EpochEnd>, last_fetched: LeaderEpoch, offset: Offset) -> Result<Option<EpochEnd>, ErrorCode> {
+    let end = end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    Ok((end.epoch < last_fetched || end.end_offset < offset).then_some(end))
+}

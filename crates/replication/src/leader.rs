@@ -1,0 +1,269 @@
+//! A leader's view of its followers during one leader epoch.
+//!
+//! Only the controller changes the ISR. The leader proposes one change at a time (KIP-497). Until it knows the outcome,
+//! a record is committed only when the members of both the old and the proposed ISR have it.
+
+use std::time::Duration;
+
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+
+use crate::state::Leadership;
+
+/// The leader's own offsets.
+#[derive(Debug, Clone, Copy)]
+pub struct LogOffsets {
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+}
+
+/// A follower's Fetch of one partition, whose log does not diverge from the leader's.
+#[derive(Debug, Clone, Copy)]
+pub struct FollowerFetch {
+    /// The follower.
+    pub id: BrokerId,
+    /// Its broker epoch, which Fetch has from v15 on.
+    pub broker_epoch: Option<BrokerEpoch>,
+    /// Whether it may join the ISR: it is registered with that epoch, and neither fenced nor shutting down.
+    pub is_eligible: bool,
+    /// The fetch offset. The follower has every record below it.
+    pub offset: Offset,
+    /// Its log start offset.
+    pub log_start: Offset,
+}
+
+/// The ISR that a leader asks the controller for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IsrProposal {
+    /// The leader epoch in which it was proposed.
+    pub leader_epoch: LeaderEpoch,
+    /// The partition epoch that it is based on.
+    pub partition_epoch: PartitionEpoch,
+    /// The members, each follower with the broker epoch of its last fetch (KIP-903).
+    pub isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
+}
+
+/// The controller's response to an [`IsrProposal`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AlterPartitionOutcome {
+    /// The partition now has this state.
+    Accepted {
+        /// The new partition epoch.
+        partition_epoch: PartitionEpoch,
+        /// The new ISR.
+        isr: Vec<BrokerId>,
+    },
+    /// The partition is unchanged.
+    Rejected,
+}
+
+#[derive(Debug, Clone)]
+struct Follower {
+    id: BrokerId,
+    /// `None` until it fetches in this leader epoch.
+    last_fetch: Option<LastFetch>,
+    /// The last time at which it is known to have had the leader's whole log.
+    caught_up_at: Option<Duration>,
+    /// Not in the ISR, but eligible and within the lag limit. The high watermark waits for it, or it might never reach a
+    /// busy leader's.
+    is_joining: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastFetch {
+    fetch: FollowerFetch,
+    at: Duration,
+    leader_end: Offset,
+}
+
+impl Follower {
+    fn log_end(&self) -> Option<Offset> {
+        self.last_fetch.map(|last| last.fetch.offset)
+    }
+
+    fn is_within_lag(&self, leader_end: Offset, now: Duration, max_lag: Duration) -> bool {
+        self.log_end() == Some(leader_end) || self.caught_up_at.is_some_and(|at| now.saturating_sub(at) <= max_lag)
+    }
+}
+
+/// The state of a leader. `now` is a monotonic clock, and `max_lag` is `replica.lag.time.max.ms`.
+#[derive(Debug, Clone)]
+pub struct Leader {
+    id: BrokerId,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: PartitionEpoch,
+    epoch_start: Offset,
+    isr: Vec<BrokerId>,
+    followers: Vec<Follower>,
+    proposal: Option<IsrProposal>,
+}
+
+impl Leader {
+    /// Broker `id` leads from `log_end` on.
+    pub(crate) fn new(id: BrokerId, leadership: &Leadership, log_end: Offset) -> Self {
+        let Leadership { leader_epoch, partition_epoch, .. } = *leadership;
+        let (isr, followers) = (Vec::new(), Vec::new());
+        let mut leader =
+            Self { id, leader_epoch, partition_epoch, epoch_start: log_end, isr, followers, proposal: None };
+        leader.apply(leadership);
+        leader
+    }
+
+    /// Applies metadata of the same leader epoch, unless a response of the controller was newer.
+    pub(crate) fn apply(&mut self, leadership: &Leadership) {
+        if leadership.partition_epoch < self.partition_epoch {
+            return;
+        }
+        self.followers.retain(|follower| leadership.replicas.contains(&follower.id));
+        for &id in &leadership.replicas {
+            if id != self.id && !self.has_follower(id) {
+                self.followers.push(Follower { id, last_fetch: None, caught_up_at: None, is_joining: false });
+            }
+        }
+        if leadership.partition_epoch > self.partition_epoch {
+            // The controller has accepted the proposal by now, or never will.
+            self.proposal = None;
+        }
+        self.set_isr(leadership.partition_epoch, &leadership.isr);
+    }
+
+    fn set_isr(&mut self, partition_epoch: PartitionEpoch, isr: &[BrokerId]) {
+        self.partition_epoch = partition_epoch;
+        isr.clone_into(&mut self.isr);
+        self.followers.iter_mut().for_each(|follower| follower.is_joining &= !isr.contains(&follower.id));
+    }
+
+    /// Records a follower's progress. Returns whether that has led to a [`proposal`](Self::proposal).
+    ///
+    /// # Panics
+    /// If the broker is not a [follower](Self::has_follower), or fetches from beyond the log end.
+    pub fn on_fetch(&mut self, fetch: FollowerFetch, log: LogOffsets, now: Duration, max_lag: Duration) -> bool {
+        let FollowerFetch { id, offset, .. } = fetch;
+        assert!(offset <= log.log_end, "follower {id} is ahead of its leader: {offset} > {}", log.log_end);
+        let follower = self.followers.iter_mut().find(|follower| follower.id == id).expect("the caller has checked");
+        let previous = follower.last_fetch.replace(LastFetch { fetch, at: now, leader_end: log.log_end });
+        // On a busy partition a follower is always behind, but it has caught up with the time of its previous fetch.
+        let reached = previous.filter(|previous| offset >= previous.leader_end).map(|previous| previous.at);
+        follower.caught_up_at = follower.caught_up_at.max(if offset == log.log_end { Some(now) } else { reached });
+        let may_join = fetch.is_eligible && !self.isr.contains(&id);
+        follower.is_joining = may_join && follower.is_within_lag(log.log_end, now, max_lag);
+        // The previous leader may have committed records that are above this one's high watermark.
+        let has_committed_records = offset >= log.high_watermark.max(self.epoch_start);
+        let joins = may_join && has_committed_records && self.proposal.is_none();
+        if joins {
+            // It gets the whole lag limit to reach the log end.
+            follower.caught_up_at = Some(now);
+            self.propose(&[&self.isr[..], &[id]].concat());
+        }
+        joins
+    }
+
+    /// Finds the followers that lag too far. Call it regularly. `is_active` tells whether a broker is neither fenced nor
+    /// shutting down. Returns whether there is a new [`proposal`](Self::proposal).
+    pub fn check_lag(
+        &mut self,
+        log_end: Offset,
+        now: Duration,
+        max_lag: Duration,
+        is_active: impl Fn(BrokerId) -> bool,
+    ) -> bool {
+        let mut lagging = Vec::new();
+        for follower in &mut self.followers {
+            if self.isr.contains(&follower.id) {
+                // A member that has not fetched from this leader yet has the whole lag limit to do so.
+                follower.caught_up_at.get_or_insert(now);
+                lagging.extend((!follower.is_within_lag(log_end, now, max_lag)).then_some(follower.id));
+            } else if follower.is_joining {
+                follower.is_joining = follower.is_within_lag(log_end, now, max_lag) && is_active(follower.id);
+            }
+        }
+        let shrinks = !lagging.is_empty() && self.proposal.is_none();
+        if shrinks {
+            self.propose(&self.isr.iter().copied().filter(|id| !lagging.contains(id)).collect::<Vec<_>>());
+        }
+        shrinks
+    }
+
+    fn propose(&mut self, isr: &[BrokerId]) {
+        let epoch_of = |id| self.follower(id)?.last_fetch?.fetch.broker_epoch;
+        let isr = isr.iter().map(|&id| (id, epoch_of(id))).collect();
+        self.proposal =
+            Some(IsrProposal { leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch, isr });
+    }
+
+    /// The change of the ISR whose outcome is not known yet.
+    pub fn proposal(&self) -> Option<&IsrProposal> {
+        self.proposal.as_ref()
+    }
+
+    /// Applies the response to `sent`, unless newer metadata has settled it already.
+    pub fn on_alter_partition(&mut self, sent: &IsrProposal, outcome: &AlterPartitionOutcome) {
+        if self.proposal.take_if(|proposal| proposal == sent).is_some()
+            && let AlterPartitionOutcome::Accepted { partition_epoch, isr } = outcome
+        {
+            self.set_isr(*partition_epoch, isr);
+        }
+    }
+
+    /// The offset up to which the followers let the high watermark advance. It stands still under min ISR, so that the
+    /// eligible leader replicas keep every committed record (KIP-966).
+    #[inline]
+    pub fn high_watermark_limit(&self, min_isr: usize) -> Offset {
+        if self.is_under_min_isr(min_isr) {
+            return Offset::MIN;
+        }
+        let is_proposed = |id| self.proposal.iter().flat_map(|it| &it.isr).any(|(member, _)| *member == id);
+        let awaited = self.followers.iter().filter(|it| it.is_joining || self.is_in_sync(it.id) || is_proposed(it.id));
+        awaited.map(|follower| follower.log_end().unwrap_or(Offset::MIN)).min().unwrap_or(Offset::MAX)
+    }
+
+    /// Whether the ISR is smaller than `min.insync.replicas`, which the replication factor caps.
+    #[inline]
+    pub fn is_under_min_isr(&self, min_isr: usize) -> bool {
+        self.isr.len() < min_isr.min(self.followers.len() + 1)
+    }
+
+    /// The lowest log start offset of the followers that are alive; -1 while one of them has not fetched.
+    pub fn followers_log_start(&self, is_alive: impl Fn(BrokerId) -> bool) -> Option<Offset> {
+        let alive = self.followers.iter().filter(|follower| is_alive(follower.id));
+        alive.map(|follower| follower.last_fetch.map_or(Offset(-1), |last| last.fetch.log_start)).min()
+    }
+
+    /// Of the `candidates` in the ISR whose log has `offset`, the one that has replicated the most (KIP-392).
+    pub fn most_caught_up(&self, candidates: &[BrokerId], offset: Offset) -> Option<BrokerId> {
+        let in_sync = self.followers.iter().filter(|it| candidates.contains(&it.id) && self.is_in_sync(it.id));
+        let fetches = in_sync.filter_map(|follower| Some(follower.last_fetch?.fetch));
+        let has_offset = fetches.filter(|fetch| (fetch.log_start..=fetch.offset).contains(&offset));
+        has_offset.max_by_key(|fetch| fetch.offset).map(|fetch| fetch.id)
+    }
+
+    /// The log end offset at which this leader epoch began.
+    pub fn epoch_start(&self) -> Offset {
+        self.epoch_start
+    }
+
+    /// The ISR, as the controller last confirmed it.
+    pub fn isr(&self) -> &[BrokerId] {
+        &self.isr
+    }
+
+    /// Whether the broker is in that ISR.
+    #[inline]
+    pub fn is_in_sync(&self, id: BrokerId) -> bool {
+        self.isr.contains(&id)
+    }
+
+    /// Whether the broker is one of the other assigned replicas.
+    #[inline]
+    pub fn has_follower(&self, id: BrokerId) -> bool {
+        self.follower(id).is_some()
+    }
+
+    fn follower(&self, id: BrokerId) -> Option<&Follower> {
+        self.followers.iter().find(|follower| follower.id == id)
+    }
+}
+
+#[cfg(test)]
+mod tests;
