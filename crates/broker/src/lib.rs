@@ -9,6 +9,7 @@ mod controller_channel;
 mod coordinators;
 mod forwarder;
 mod handlers;
+mod isr_changes;
 mod lifecycle;
 pub mod log_levels;
 mod metadata_cache;

@@ -30,6 +30,7 @@ use crate::controller_channel::{ControllerChannel, ControllerTransport};
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::handlers::{self, Readers, Services};
+use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::producer_ids::ProducerIds;
@@ -275,6 +276,8 @@ impl Components {
         let (maintenance, task) = Maintenance::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?;
         self.log_tasks.push(task);
         self.cleaner = Some(LogCleaner::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?);
+        let (isr_changes, task) = IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas)?;
+        self.log_tasks.push(task);
         let routes = handlers::routes(self.channel.api_versions().as_deref());
         let services = Services {
             apis: routes.iter().map(|route| route.spec.clone()).collect(),
@@ -284,6 +287,7 @@ impl Components {
             coordinators: Arc::clone(&self.coordinators),
             forwarder,
             auto_topics,
+            isr_changes,
             publisher: handle,
             maintenance,
             readers: Readers(self.readers.clone()),

@@ -11,6 +11,7 @@ use milena_runtime::{Env, ThreadPool};
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
+use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
 
@@ -42,6 +43,7 @@ services! {
     coordinators: Arc<Coordinators>,
     forwarder: Arc<Forwarder>,
     auto_topics: Arc<AutoTopics>,
+    isr_changes: Arc<IsrChanges>,
     publisher: PublisherHandle,
     maintenance: Maintenance,
     readers: Readers,

@@ -4,12 +4,15 @@
 //!
 //! A fetch reads each partition's offsets without its lock, returns file ranges rather than bytes, and waits only on
 //! the partitions that it names. Records that are not recent are read on another thread, so that the reactor does not
-//! block on the disk.
+//! block on the disk. A follower's fetch also reports its progress, and reads up to the log end.
 
 mod context;
+mod follower;
 mod read;
 mod reply;
 mod sessions;
+#[cfg(test)]
+mod tests;
 mod wait;
 
 use std::ops::ControlFlow::{Break, Continue};
@@ -17,14 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_api::{Access, Api, Call, FromServices, Handler, ListenerKind, OwnedRequest, RequestError, later};
-use milena_io::Rng;
+use milena_io::{Clock, Rng};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_replica::replicas::Replicas;
+use milena_replication::ReplicationQuota;
 use milena_runtime::ThreadPool;
 
 use crate::handlers::Services;
+use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
+use context::Fetch;
 use sessions::FetchSessions;
 
 /// Reads records from partitions.
@@ -39,6 +45,10 @@ pub(in crate::handlers) struct FetchState {
     replicas: Arc<Replicas>,
     metadata: Arc<MetadataCache>,
     sessions: FetchSessions,
+    isr_changes: Arc<IsrChanges>,
+    /// `leader.replication.throttled.rate`.
+    quota: ReplicationQuota,
+    clock: Arc<dyn Clock>,
     readers: ThreadPool,
     workers: ThreadPool,
 }
@@ -51,6 +61,9 @@ impl FromServices<Services> for Arc<FetchState> {
             replicas: Arc::clone(&services.replicas),
             metadata: Arc::clone(&services.metadata),
             sessions: FetchSessions::new(slots, SESSION_EVICTION, services.env.rng().next_u64()),
+            isr_changes: Arc::clone(&services.isr_changes),
+            quota: ReplicationQuota::default(),
+            clock: Arc::clone(services.env.clock()),
             readers: services.readers.0.clone(),
             workers: services.workers.clone(),
         })
@@ -66,13 +79,13 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
         later(serve_long(OwnedRequest::new(call, replies), Arc::clone(state)), replies);
         return Ok(());
     }
-    let fetch = context::open(call, state)?;
+    let fetch = open(call, state)?;
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
     }
     let mut read = read::read(&fetch, read::Reach::Memory);
     if read.is_complete(&fetch) {
-        replies.try_ready(|out| reply::respond(&fetch, &mut read, &state.sessions, out))?;
+        replies.try_ready(|out| reply::respond(&fetch, &mut read, state, out))?;
         fetch.recycle();
         return Ok(());
     }
@@ -80,12 +93,19 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
     Ok(())
 }
 
+/// Decodes a request, and records a follower's progress.
+fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
+    let fetch = context::open(call, state)?;
+    follower::record_progress(&fetch, state);
+    Ok(fetch)
+}
+
 /// Serves a large request on a `worker` thread, up to the point where it has to wait.
 async fn serve_long(request: OwnedRequest, state: Arc<FetchState>) -> Result<Reply, RequestError> {
     let shared = Arc::clone(&state);
     let served = state.workers.call(move || {
         let call = request.call();
-        let fetch = context::open(&call, &shared)?;
+        let fetch = open(&call, &shared)?;
         if fetch.has_invalid_isolation() {
             let mut out = Outgoing::new();
             return reply::reject_isolation(&call, &mut out).map(|()| Break(out));

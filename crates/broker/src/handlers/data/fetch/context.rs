@@ -9,15 +9,22 @@ use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 
 use super::FetchState;
+use super::follower::Follower;
 use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
+use crate::metadata_cache::MetadataCache;
 use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError};
+use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_replica::partition::{Isolation, TopicIdentity};
 use milena_replica::replicas::{HostedTopic, Topics};
-use milena_types::Offset;
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 /// First version with sessions.
 const FIRST_SESSION_VERSION: i16 = 7;
+/// First version in which a consumer may read from a follower (KIP-392).
+const FIRST_RACK_VERSION: i16 = 11;
+/// The replica id of a tool that may read from any replica.
+const DEBUGGING: i32 = -2;
 /// First version that names topics by id.
 pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 /// First version with a replica state instead of a replica id.
@@ -46,8 +53,14 @@ pub(super) struct Fetch {
     pub max_bytes: i64,
     /// 0 is read uncommitted and 1 is read committed. Other values are rejected if any partition exists.
     pub isolation: i8,
-    /// The fetching replica's id, or -1 for a consumer.
-    pub replica: i32,
+    /// The fetching replica; `None` for a consumer.
+    pub follower: Option<Follower>,
+    /// Whether a follower may serve it.
+    pub allows_follower: bool,
+    /// The brokers that the consumer would rather read from.
+    pub closer_brokers: Vec<BrokerId>,
+    /// The listener that the request came in on.
+    pub listener: Arc<str>,
     /// The partitions to fetch.
     pub partitions: Arc<Mutex<FetchPartitions>>,
     /// How the request uses a fetch session.
@@ -67,7 +80,11 @@ impl Fetch {
 
     /// The requested isolation level.
     pub(super) fn isolation(&self) -> Isolation {
-        if self.isolation == 0 { Isolation::Uncommitted } else { Isolation::Committed }
+        match self.isolation {
+            _ if self.follower.is_some() => Isolation::LogEnd,
+            0 => Isolation::Uncommitted,
+            _ => Isolation::Committed,
+        }
     }
 
     /// Call after responding. A sessionless fetch passes its memory on to the next one.
@@ -111,6 +128,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
     let max_bytes = request.max_bytes.min(state.metadata.config().fetch_max_bytes()).min(MAX_BYTES);
+    let listener = &call.session.peer.listener;
     let fetch = Fetch {
         version,
         correlation_id: call.header.correlation_id,
@@ -119,12 +137,31 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         min_bytes: i64::from(request.min_bytes.min(max_bytes)),
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
-        replica,
+        follower: BrokerId::from_wire(replica)
+            .map(|id| Follower::new(id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
+        allows_follower: replica == DEBUGGING || (replica < 0 && version >= FIRST_RACK_VERSION),
+        closer_brokers: if replica < 0 && !request.rack_id.is_empty() {
+            closer_brokers(&request.rack_id, listener, &state.metadata)
+        } else {
+            Vec::new()
+        },
+        listener: Arc::clone(listener),
         partitions,
         session,
     };
     request.recycle();
     Ok(fetch)
+}
+
+/// The brokers in a consumer's rack, if the rack-aware replica selector is configured and this broker is in another.
+fn closer_brokers(rack: &str, listener: &str, metadata: &MetadataCache) -> Vec<BrokerId> {
+    let config = metadata.config();
+    if config.str("replica.selector.class") != Some(RACK_AWARE_SELECTOR) || config.str("broker.rack") == Some(rack) {
+        return Vec::new();
+    }
+    let image = metadata.image();
+    let reachable = image.cluster().brokers().filter(|broker| !broker.fenced && broker.listener(listener).is_some());
+    reachable.filter(|broker| broker.rack.as_deref() == Some(rack)).map(|broker| broker.id).collect()
 }
 
 /// A request with too many unknown partitions gets no session, as if the session cache were full, and does not wait.
@@ -195,7 +232,8 @@ fn apply_incremental_fetch(
     sessions: &FetchSessions,
 ) -> Option<SessionUse> {
     let mut partitions = partitions.lock();
-    let size = partitions.slots().len();
+    let size = partitions.len();
+    partitions.unpark_woken();
     add(&mut partitions, requested, by_id);
     let forgotten = request.forgotten_topics_data.iter();
     partitions
@@ -204,8 +242,8 @@ fn apply_incremental_fetch(
         sessions.end(request.session_id);
         return None;
     }
-    if partitions.slots().len() != size {
-        sessions.resized(request.session_id, partitions.slots().len());
+    if partitions.len() != size {
+        sessions.resized(request.session_id, partitions.len());
     }
     for slot in partitions.slots() {
         refresh(slot, by_id, topics);
@@ -244,6 +282,8 @@ fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id
 
 fn update(slot: &mut Slot, requested: &FetchPartition) {
     slot.offset = Offset(requested.fetch_offset);
+    slot.idle_rounds = 0;
+    slot.log_start = Offset(requested.log_start_offset);
     slot.max_bytes = requested.partition_max_bytes;
     slot.current_leader_epoch = requested.current_leader_epoch;
     slot.last_fetched_epoch = requested.last_fetched_epoch;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_log::{AbortedTxn, EpochEnd, LogError, Slice};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
-use milena_types::LeaderEpoch;
+use milena_types::BrokerId;
 
 use super::context::{Fetch, SessionUse};
 use super::sessions::Slot;
@@ -23,6 +23,8 @@ pub(super) struct PartitionRead {
     pub log_start: i64,
     /// The epoch and end offset at which the client's log diverges from this one.
     pub diverging: Option<EpochEnd>,
+    /// The follower that the consumer should read from instead.
+    pub preferred_replica: Option<BrokerId>,
     /// File range of the records.
     pub slice: Option<Slice>,
     /// The partition that the records belong to.
@@ -41,6 +43,7 @@ impl PartitionRead {
             last_stable_offset: -1,
             log_start: -1,
             diverging: None,
+            preferred_replica: None,
             slice: None,
             partition: None,
             aborted: Vec::new(),
@@ -51,6 +54,11 @@ impl PartitionRead {
     /// Replaces the result with an error.
     pub(super) fn fail(&mut self, error: ErrorCode) {
         *self = Self::failed(error, false);
+    }
+
+    /// Whether the client has to truncate its log or to fetch from another broker.
+    pub(super) fn is_redirected(&self) -> bool {
+        self.diverging.is_some() || self.preferred_replica.is_some()
     }
 
     /// Bytes of records.
@@ -125,7 +133,9 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
     let mut left = fetch.max_bytes;
     for slot in slots {
         let is_on_disk = |partition: &Arc<Partition>| {
-            !partition.is_recent(slot.offset) && slot.offset < partition.readable_to(fetch.isolation())
+            !partition.is_recent(slot.offset)
+                && slot.offset < partition.readable_to(fetch.isolation())
+                && !slot.is_throttled
         };
         if reach == Reach::Memory && slot.partition.as_ref().is_ok_and(is_on_disk) {
             read.wants_disk = true;
@@ -133,7 +143,9 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
         }
         let part = read_slot(slot, fetch, left, read.bytes == 0);
         read.nothing_to_wait_for &= part.unknown;
-        read.ends_wait |= (part.error != ErrorCode::NONE && !part.unknown) || part.diverging.is_some();
+        read.ends_wait |= (part.error != ErrorCode::NONE && !part.unknown) || part.is_redirected();
+        // DeleteRecords waits for the followers to take over the log start offset.
+        read.ends_wait |= fetch.follower.is_some() && (0..part.log_start).contains(&slot.sent_log_start);
         let len = part.len() as i64;
         read.bytes += len;
         if !part.unknown {
@@ -165,18 +177,13 @@ fn read_partition(
     left: i64,
     at_least_one: bool,
 ) -> Result<PartitionRead, ErrorCode> {
-    if slot.current_leader_epoch >= 0 {
-        partition.check_leader_epoch(LeaderEpoch(slot.current_leader_epoch))?;
+    let epochs = slot.epochs();
+    match epochs.current {
+        current if !fetch.allows_follower => partition.check_leader(current)?,
+        Some(current) => partition.check_leader_epoch(current)?,
+        None => {}
     }
-    if !partition.is_leader() {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    }
-    if fetch.replica >= 0 {
-        // There are no other replicas. If the fetcher sends an epoch, the metadata that makes it a replica may not have
-        // arrived yet.
-        let knows_epoch = slot.current_leader_epoch >= 0;
-        return Err(if knows_epoch { ErrorCode::UNKNOWN_LEADER_EPOCH } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
-    }
+    slot.follower_error.map_or(Ok(()), Err)?;
     let last_stable_offset = partition.last_stable_offset();
     let mut read = PartitionRead {
         error: ErrorCode::NONE,
@@ -184,22 +191,26 @@ fn read_partition(
         last_stable_offset: last_stable_offset.0,
         log_start: partition.log_start_offset().0,
         diverging: None,
+        preferred_replica: None,
         slice: None,
         partition: None,
         aborted: Vec::new(),
         unknown: false,
     };
-    if slot.last_fetched_epoch >= 0 {
-        read.diverging = diverging(partition, slot)?;
-        if read.diverging.is_some() {
-            return Ok(read);
-        }
+    if !fetch.closer_brokers.is_empty() {
+        read.preferred_replica = partition.preferred_read_replica(&fetch.closer_brokers, slot.offset);
+    }
+    if let Some(last_fetched) = epochs.last_fetched.filter(|_| slot.offset >= partition.log_start_offset()) {
+        read.diverging = partition.diverging_epoch(last_fetched, slot.offset)?;
+    }
+    if read.is_redirected() {
+        return Ok(read);
     }
     if !partition.reaches(slot.offset) {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let isolation = fetch.isolation();
-    if slot.offset >= partition.readable_to(isolation) {
+    if slot.offset >= partition.readable_to(isolation) || slot.is_throttled {
         return Ok(read);
     }
     // Kafka rejects a negative limit only when it starts to read.
@@ -213,13 +224,6 @@ fn read_partition(
         (read.slice, read.partition, read.aborted) = (Some(slice), Some(Arc::clone(partition)), aborted);
     }
     Ok(read)
-}
-
-/// The epoch and end offset at which the client's log diverges from this one, if it does.
-fn diverging(partition: &Partition, slot: &Slot) -> Result<Option<EpochEnd>, ErrorCode> {
-    let last_fetched = LeaderEpoch(slot.last_fetched_epoch);
-    let end = partition.end_offset_for_epoch(last_fetched).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
-    Ok((end.epoch < last_fetched || end.end_offset < slot.offset).then_some(end))
 }
 
 fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
@@ -248,7 +252,7 @@ mod tests {
 
     use super::super::reply;
     use super::*;
-    use crate::handlers::data::fetch::sessions::{FetchPartitions, FetchSessions, TopicKey};
+    use crate::handlers::data::fetch::sessions::{FetchPartitions, TopicKey};
     use milena_replica::partition::Isolation;
     use milena_replica::replicas::Replicas;
     use milena_replica::testing::partitions::{append, topic_on};
@@ -278,9 +282,9 @@ mod tests {
             min_bytes: 1,
             max_bytes: 1 << 20,
             isolation: 0,
-            replica: -1,
             partitions: Arc::new(Mutex::new(partitions)),
             session: SessionUse::None,
+            ..Fetch::default()
         }
     }
 
@@ -341,7 +345,7 @@ mod tests {
             let mut builder = BatchBuilder::new().base_offset(10);
             builder.push(2, None, Some(b"value"), &[]);
             let mut log = partition.log();
-            log.append_as_follower(&builder.build().unwrap(), 0).unwrap();
+            log.append_copy(&builder.build().unwrap(), 0).unwrap();
             log.close().unwrap();
         }
         let partition = only(&topic_on(&disk, &[&[]]));
@@ -415,8 +419,8 @@ mod tests {
         assert!(while_held(&|| *found.lock() = Some(read(&fetch, Reach::Disk))));
         // The records are copied into the response.
         assert!(while_held(&|| {
-            let (sessions, mut out) = (FetchSessions::new(0, Duration::ZERO, 0), Outgoing::new());
-            reply::respond(&fetch, found.lock().as_mut().unwrap(), &sessions, &mut out).unwrap();
+            let (state, mut out) = (super::super::tests::state(Replicas::default(), &[]), Outgoing::new());
+            reply::respond(&fetch, found.lock().as_mut().unwrap(), &state, &mut out).unwrap();
             assert!(out.bytes.len() > 61);
         }));
     }

@@ -4,6 +4,7 @@
 use milena_types::BrokerId;
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -13,7 +14,8 @@ use milena_log::{AbortedTxn, Slice};
 use milena_net::{FileOwner, FileRange, Outgoing};
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::{
-    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
+    PartitionData,
 };
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, Records, reused};
@@ -21,8 +23,10 @@ use milena_protocol::{ErrorCode, Records, reused};
 use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
 use super::sessions::{FetchSessions, Slot};
+use super::{FetchState, follower};
+use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::{Call, RequestError, write_response};
-use milena_replica::partition::Partition;
+use milena_replica::partition::{Isolation, Partition};
 
 /// First version that returns the current leader with a leadership error.
 const FIRST_LEADER_VERSION: i16 = 16;
@@ -38,7 +42,7 @@ const MAX_COPIED: usize = 1 << 20;
 pub(super) fn respond(
     fetch: &Fetch,
     read: &mut Read,
-    sessions: &FetchSessions,
+    state: &FetchState,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
     if let SessionUse::Rejected(error) = fetch.session {
@@ -54,22 +58,47 @@ pub(super) fn respond(
         SessionUse::Incremental { .. } => true,
         _ => false,
     };
-    let session_id = session_id(fetch, partitions.slots().len(), sessions);
+    let session_id = session_id(fetch, partitions.len(), &state.sessions);
     let listed = select_slots(partitions.slots(), &read.partitions, incremental);
     let slots: &[Slot] = partitions.slots();
-    let response = FetchResponse {
+    let mut response = FetchResponse {
         session_id,
         responses: topics(fetch, slots, &listed, &read.partitions, &copied),
         ..Default::default()
     };
+    if fetch.version >= FIRST_LEADER_VERSION && read.partitions.iter().any(|read| is_misdirected(read.error)) {
+        let leaders = LeaderLookup { replicas: &state.replicas, metadata: &state.metadata, listener: &fetch.listener };
+        add_leaders(&mut response, LeaderHints::new(leaders));
+    }
     let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
     put(fetch, out, &response, large)?;
     response.recycle();
+    if fetch.follower.is_some() {
+        follower::note_response(partitions.slots(), &read.partitions, state);
+    }
     if incremental && read.has_records() {
         partitions.rotate(|at| read.partitions[at].len() > 0);
     }
+    if incremental && fetch.follower.is_some() {
+        partitions.park(follower::is_idle);
+    }
     Ok(())
+}
+
+fn is_misdirected(error: ErrorCode) -> bool {
+    matches!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
+}
+
+#[cold]
+fn add_leaders(response: &mut FetchResponse<'_>, mut hints: LeaderHints<'_>) {
+    for topic in &mut response.responses {
+        for data in topic.partitions.iter_mut().filter(|data| is_misdirected(ErrorCode(data.error_code))) {
+            let (leader_id, leader_epoch) = hints.current_leader(&topic.topic, topic.topic_id, data.partition_index);
+            data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+        }
+    }
+    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| NodeEndpoint { node_id, host, port, rack });
 }
 
 /// Rejects an invalid isolation level with a top-level error. Versions without topic ids repeat the error for each
@@ -104,6 +133,9 @@ fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
     match fetch.session {
         SessionUse::Begin => {
             let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
+            if fetch.follower.is_some() {
+                return sessions.begin_for_follower(&fetch.partitions, size, by_id, Instant::now());
+            }
             sessions.begin(&fetch.partitions, size, by_id, Instant::now())
         }
         SessionUse::Incremental { id, .. } => id,
@@ -123,7 +155,7 @@ fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) 
     for rank in 0..=2 {
         for (at, (slot, read)) in slots.iter_mut().zip(reads).enumerate() {
             let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
-            let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.diverging.is_some();
+            let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.is_redirected();
             if rank_of(read) == rank && (changed || !incremental) {
                 (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
                 listed.push(at);
@@ -165,6 +197,11 @@ impl Copied {
         }
         self.buffer.resize(self.buffer.len().max(end), 0);
         if let Err(error) = slice.file.read_exact_at(&mut self.buffer[start..end], slice.position) {
+            // A replica that has become a follower may have truncated the range away.
+            if error.kind() == ErrorKind::UnexpectedEof && read.partition.as_ref().is_some_and(|it| !it.is_leader()) {
+                read.fail(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                return Some(start..start);
+            }
             tracing::error!(segment = slice.segment.0, position = slice.position, %error, "records can't be read");
             if let Some(partition) = &read.partition {
                 partition.read_failed(slice.segment, error);
@@ -215,14 +252,8 @@ fn topics<'r>(
 }
 
 fn partition<'r>(fetch: &Fetch, slot: &Slot, read: &PartitionRead, records: Records<'r>) -> PartitionData<'r> {
-    let was_read = read.error == ErrorCode::NONE && read.diverging.is_none();
-    let lists_aborted = read.unknown || (fetch.isolation != 0 && was_read);
-    let wrong = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH].contains(&read.error);
-    let led = slot.partition.as_ref().ok().filter(|_| wrong && fetch.version >= FIRST_LEADER_VERSION);
-    let leader = |led: &Arc<Partition>| LeaderIdAndEpoch {
-        leader_id: BrokerId::to_wire(led.leader()),
-        leader_epoch: led.leader_epoch().0,
-    };
+    let was_read = read.error == ErrorCode::NONE && !read.is_redirected();
+    let lists_aborted = read.unknown || (fetch.isolation() == Isolation::Committed && was_read);
     PartitionData {
         partition_index: slot.index,
         error_code: read.error.0,
@@ -232,7 +263,7 @@ fn partition<'r>(fetch: &Fetch, slot: &Slot, read: &PartitionRead, records: Reco
         diverging_epoch: read
             .diverging
             .map_or_else(Default::default, |end| EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }),
-        current_leader: led.map_or_else(Default::default, leader),
+        preferred_read_replica: BrokerId::to_wire(read.preferred_replica),
         aborted_transactions: lists_aborted.then(|| read.aborted.iter().map(aborted).collect()),
         records: Some(records),
         ..Default::default()
@@ -292,7 +323,6 @@ mod tests {
             min_bytes: 1,
             max_bytes: 1,
             isolation: 0,
-            replica: -1,
             partitions: Arc::clone(&partitions),
             session: SessionUse::Incremental { id: 7, request },
             ..Default::default()
@@ -301,7 +331,7 @@ mod tests {
         add(&partitions, 1);
         partitions.lock().begin_request();
         let mut out = Outgoing::new();
-        respond(&fetch, &mut read, &FetchSessions::new(1, Duration::ZERO, 0), &mut out).unwrap();
+        respond(&fetch, &mut read, &super::super::tests::state(Default::default(), &[]), &mut out).unwrap();
         // Skip the size, the correlation id and the empty tagged fields.
         let response = FetchResponse::decode(&mut Reader::new(&out.bytes[9..]), VERSION).unwrap();
         let rejected = (ErrorCode::INVALID_FETCH_SESSION_EPOCH.0, 7);

@@ -1,6 +1,8 @@
 //! Fetch sessions (KIP-227). The broker caches a client's partitions between requests, so that requests and responses
 //! carry only changes. Sessions keep resolved partitions.
 
+mod parked;
+
 use milena_io::{Rng, SimRng};
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -13,8 +15,9 @@ use milena_protocol::{ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use milena_replica::partition::{Partition, TopicIdentity};
-use milena_types::Offset;
+use milena_replica::partition::{FetchEpochs, Partition, TopicIdentity};
+use milena_types::{LeaderEpoch, Offset};
+use parked::ParkedSlots;
 
 /// Epoch of a request that begins a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
@@ -42,6 +45,14 @@ pub(crate) struct Slot {
     pub sent_high_watermark: i64,
     /// The log start offset last sent to the client.
     pub sent_log_start: i64,
+    /// A follower's log start offset.
+    pub log_start: Offset,
+    /// Why a follower's progress was not recorded.
+    pub follower_error: Option<ErrorCode>,
+    /// Whether a follower gets no records in this round.
+    pub is_throttled: bool,
+    /// How many responses in a row had nothing for a follower in the ISR.
+    pub idle_rounds: u8,
     forgotten: bool,
 }
 
@@ -58,8 +69,18 @@ impl Slot {
             last_fetched_epoch: -1,
             sent_high_watermark: -1,
             sent_log_start: -1,
+            log_start: Offset(-1),
+            follower_error: None,
+            is_throttled: false,
+            idle_rounds: 0,
             forgotten: false,
         }
+    }
+
+    /// The epochs that the client has named.
+    pub(crate) fn epochs(&self) -> FetchEpochs {
+        let (current, last_fetched) = (self.current_leader_epoch, self.last_fetched_epoch);
+        FetchEpochs { current: LeaderEpoch::from_wire(current), last_fetched: LeaderEpoch::from_wire(last_fetched) }
     }
 
     /// Whether the topic or partition is unknown.
@@ -114,6 +135,8 @@ pub(crate) struct FetchPartitions {
     forgotten: usize,
     /// Counts the session's incremental requests.
     request: u64,
+    /// The partitions that have no slot at present.
+    parked: ParkedSlots,
 }
 
 impl FetchPartitions {
@@ -125,7 +148,7 @@ impl FetchPartitions {
 
     /// Clears the partitions and keeps their memory for [`Self::recycled`], unless they are still shared.
     pub(crate) fn recycle(mut partitions: Arc<Mutex<Self>>) {
-        let Some(Self { slots, topics, last_topic, positions, forgotten, request }) =
+        let Some(Self { slots, topics, last_topic, positions, forgotten, request, parked: _ }) =
             Arc::get_mut(&mut partitions).map(Mutex::get_mut)
         else {
             return;
@@ -147,17 +170,21 @@ impl FetchPartitions {
             self.last_topic += 1;
             FetchedTopic { number: self.last_topic, slots: 0 }
         });
-        TopicSlots { topic, slots: &mut self.slots, positions: &mut self.positions }
+        TopicSlots { topic, slots: &mut self.slots, positions: &mut self.positions, parked: &mut self.parked }
     }
 
     /// Removes partitions.
     pub(crate) fn forget(&mut self, topics: impl IntoIterator<Item = (TopicKey, impl IntoIterator<Item = i32>)>) {
         for (key, partitions) in topics {
             let Some(topic) = self.topics.get_mut(&key) else { continue };
-            for at in partitions.into_iter().filter_map(|index| self.positions.remove(&(topic.number, index))) {
-                self.slots[at].forgotten = true;
-                self.forgotten += 1;
-                topic.slots -= 1;
+            for key in partitions.into_iter().map(|index| (topic.number, index)) {
+                if let Some(at) = self.positions.remove(&key) {
+                    self.slots[at].forgotten = true;
+                    self.forgotten += 1;
+                    topic.slots -= 1;
+                } else if self.parked.take(key).is_some() {
+                    topic.slots -= 1;
+                }
             }
             if topic.slots == 0 {
                 self.topics.remove(&key);
@@ -166,7 +193,7 @@ impl FetchPartitions {
         self.drop_forgotten();
     }
 
-    /// All slots, in serving order.
+    /// The slots that are not parked, in serving order.
     pub(crate) fn slots(&mut self) -> &mut [Slot] {
         &mut self.slots
     }
@@ -182,9 +209,14 @@ impl FetchPartitions {
         self.request
     }
 
+    /// The number of partitions, parked or not.
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len() + self.parked.len()
+    }
+
     /// Whether there are no partitions.
     pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.len() == 0
     }
 
     /// Moves the slots for which `served` is true to the back, so that no partition starves.
@@ -250,15 +282,18 @@ pub(crate) struct TopicSlots<'p> {
     topic: &'p mut FetchedTopic,
     slots: &'p mut Vec<Slot>,
     positions: &'p mut HashMap<SlotKey, usize>,
+    parked: &'p mut ParkedSlots,
 }
 
 impl TopicSlots<'_> {
     /// Returns a partition's slot, adding it if it is missing.
     pub(crate) fn entry(&mut self, index: i32, new: impl FnOnce() -> Slot) -> &mut Slot {
-        let slots = &mut *self.slots;
-        let at = *self.positions.entry((self.topic.number, index)).or_insert_with(|| {
-            self.topic.slots += 1;
-            slots.push(new());
+        let (slots, key) = (&mut *self.slots, (self.topic.number, index));
+        let at = *self.positions.entry(key).or_insert_with(|| {
+            slots.push(self.parked.take(key).unwrap_or_else(|| {
+                self.topic.slots += 1;
+                new()
+            }));
             slots.len() - 1
         });
         &mut self.slots[at]
@@ -273,6 +308,7 @@ pub(crate) struct FetchSession {
     pub(crate) uses_topic_ids: bool,
     /// The session's partitions.
     pub partitions: Arc<Mutex<FetchPartitions>>,
+    is_followers: bool,
     epoch: i32,
     /// The partition count.
     size: usize,
@@ -305,8 +341,30 @@ impl FetchSessions {
         uses_topic_ids: bool,
         now: Instant,
     ) -> i32 {
+        self.insert(partitions, size, uses_topic_ids, false, now)
+    }
+
+    /// Like [`begin`](Self::begin). A follower's session may evict any consumer's.
+    pub(crate) fn begin_for_follower(
+        &self,
+        partitions: &Arc<Mutex<FetchPartitions>>,
+        size: usize,
+        uses_topic_ids: bool,
+        now: Instant,
+    ) -> i32 {
+        self.insert(partitions, size, uses_topic_ids, true, now)
+    }
+
+    fn insert(
+        &self,
+        partitions: &Arc<Mutex<FetchPartitions>>,
+        size: usize,
+        uses_topic_ids: bool,
+        is_followers: bool,
+        now: Instant,
+    ) -> i32 {
         let mut sessions = self.sessions.lock();
-        if sessions.len() >= self.max_sessions && !self.evict_one(&mut sessions, size, now) {
+        if sessions.len() >= self.max_sessions && !self.evict_one(&mut sessions, is_followers, size, now) {
             return 0;
         }
         let id = loop {
@@ -316,7 +374,10 @@ impl FetchSessions {
             }
         };
         let partitions = Arc::clone(partitions);
-        sessions.insert(id, FetchSession { id, uses_topic_ids, partitions, epoch: 1, size, started: now, used: now });
+        sessions.insert(
+            id,
+            FetchSession { id, uses_topic_ids, partitions, is_followers, epoch: 1, size, started: now, used: now },
+        );
         id
     }
 
@@ -355,11 +416,20 @@ impl FetchSessions {
     }
 
     /// Evicts a session in favour of a new one with `size` partitions. Returns false if none may be evicted.
-    fn evict_one(&self, sessions: &mut FxHashMap<i32, FetchSession>, size: usize, now: Instant) -> bool {
+    fn evict_one(
+        &self,
+        sessions: &mut FxHashMap<i32, FetchSession>,
+        is_followers: bool,
+        size: usize,
+        now: Instant,
+    ) -> bool {
         let stale = sessions.values().filter(|session| now - session.used > self.eviction);
-        let smaller =
-            sessions.values().filter(|session| session.size < size && session.used - session.started > self.eviction);
-        let evicted = stale.min_by_key(|session| session.used).or_else(|| smaller.min_by_key(|session| session.size));
+        let rank = |session: &&FetchSession| (session.is_followers, session.size);
+        let is_evictable = |session: &&FetchSession| {
+            session.used - session.started > self.eviction || session.is_followers != is_followers
+        };
+        let lower = sessions.values().filter(|session| rank(session) < (is_followers, size)).filter(is_evictable);
+        let evicted = stale.min_by_key(|session| session.used).or_else(|| lower.min_by_key(rank));
         let evicted = evicted.map(|session| session.id);
         evicted.and_then(|id| sessions.remove(&id)).is_some()
     }

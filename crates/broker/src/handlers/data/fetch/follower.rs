@@ -1,0 +1,92 @@
+//! What a leader does for a follower's Fetch besides reading: it records the follower's progress, and throttles it.
+
+use milena_protocol::ErrorCode;
+use milena_replica::partition::Partition;
+use milena_replication::FollowerFetch;
+use milena_types::{BrokerEpoch, BrokerId};
+
+use super::FetchState;
+use super::context::Fetch;
+use super::read::PartitionRead;
+use super::sessions::Slot;
+use crate::isr_changes::max_lag;
+
+/// A partition that had nothing to send in this many responses in a row may be parked.
+const IDLE_ROUNDS: u8 = 8;
+/// Parked partitions are recorded as fetched this many times per `replica.lag.time.max.ms`.
+const REFRESHES_PER_MAX_LAG: u32 = 10;
+
+/// The sender of a replica Fetch.
+#[derive(Clone, Copy)]
+pub(super) struct Follower {
+    id: BrokerId,
+    broker_epoch: Option<BrokerEpoch>,
+}
+
+impl Follower {
+    pub(super) fn new(id: BrokerId, broker_epoch: Option<BrokerEpoch>) -> Self {
+        Self { id, broker_epoch }
+    }
+}
+
+/// Records the offsets of a request from a follower, which may advance high watermarks and expand ISRs.
+pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
+    let Some(Follower { id, broker_epoch }) = fetch.follower else { return };
+    let (image, config, now) = (state.metadata.image(), state.metadata.config(), state.clock.monotonic());
+    let (registered, max_lag) = (image.cluster().broker(id), max_lag(&config));
+    // A request from before the follower's restart says nothing about its log now.
+    let is_stale = registered.zip(broker_epoch).is_some_and(|(broker, epoch)| epoch < broker.epoch);
+    let is_eligible = registered.is_some_and(|it| it.is_active() && broker_epoch.is_none_or(|epoch| epoch == it.epoch));
+    state.quota.set_rate(config.leader_replication_throttled_rate());
+    let is_exceeded = state.quota.is_exceeded(now);
+    let record = |slot: &mut Slot| {
+        let Ok(partition) = &slot.partition else { return };
+        let fetch = FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start };
+        let recorded = match is_stale {
+            true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            false => partition.record_follower_fetch(fetch, slot.epochs(), now, max_lag),
+        };
+        if recorded.is_ok_and(|recorded| recorded.has_proposed) {
+            state.isr_changes.submit(partition);
+        }
+        let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
+        slot.is_throttled = is_exceeded && !is_in_sync && is_listed_as_throttled(partition, state);
+        slot.follower_error = recorded.err();
+        if !is_in_sync {
+            slot.idle_rounds = 0;
+        }
+    };
+    let mut partitions = fetch.partitions.lock();
+    partitions.slots().iter_mut().for_each(record);
+    partitions.parked_if_due(now, max_lag / REFRESHES_PER_MAX_LAG).for_each(record);
+}
+
+fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {
+    partition.settings().leader_throttled.contains(partition.index, state.metadata.node.id)
+}
+
+/// Counts the bytes of a response towards the throttle, and the rounds in which a partition had none.
+pub(super) fn note_response(slots: &mut [Slot], reads: &[PartitionRead], state: &FetchState) {
+    let mut throttled_bytes = 0;
+    for (slot, read) in slots.iter_mut().zip(reads) {
+        let is_empty = read.len() == 0 && read.error == ErrorCode::NONE && !read.is_redirected();
+        slot.idle_rounds = if is_empty { slot.idle_rounds.saturating_add(1) } else { 0 };
+        if read.partition.as_ref().is_some_and(|partition| is_listed_as_throttled(partition, state)) {
+            throttled_bytes += read.len() as u64;
+        }
+    }
+    if throttled_bytes > 0 {
+        state.quota.record(throttled_bytes, state.clock.monotonic());
+    }
+}
+
+/// Whether the follower knows all there is to know of a partition until its waiters are woken.
+pub(super) fn is_idle(slot: &Slot) -> bool {
+    slot.idle_rounds >= IDLE_ROUNDS
+        && slot.partition.as_ref().is_ok_and(|partition| {
+            (slot.offset, slot.sent_high_watermark) == (partition.log_end_offset(), slot.offset.0)
+                && slot.sent_log_start == partition.log_start_offset().0
+                && partition.check_leader(slot.epochs().current).is_ok()
+                && !partition.is_retired()
+        })
+}

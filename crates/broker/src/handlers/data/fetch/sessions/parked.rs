@@ -1,0 +1,104 @@
+//! The idle partitions of a follower's session. They leave its slots, so that a round of fetching costs nothing for them,
+//! and return when they change or a request names them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_protocol::reused;
+use milena_replica::partition::{Interest, Waiter, WokenList};
+
+use super::{FetchPartitions, Slot, SlotKey};
+
+/// Fewer idle partitions than this are cheaper to check than to park.
+const MIN_IDLE: usize = 16;
+
+#[derive(Default)]
+pub(super) struct ParkedSlots {
+    /// Each with its id as a waiter of its partition.
+    slots: BTreeMap<SlotKey, (Slot, u64)>,
+    woken: Option<Arc<WokenList>>,
+    /// When [`FetchPartitions::parked_if_due`] returned them last.
+    refreshed_at: Duration,
+}
+
+impl ParkedSlots {
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn take(&mut self, key: SlotKey) -> Option<Slot> {
+        let (slot, waiter) = self.slots.remove(&key)?;
+        leave(&slot, waiter);
+        Some(slot)
+    }
+}
+
+impl Drop for ParkedSlots {
+    fn drop(&mut self) {
+        self.slots.values().for_each(|(slot, waiter)| leave(slot, *waiter));
+    }
+}
+
+fn leave(slot: &Slot, waiter: u64) {
+    slot.partition.iter().for_each(|partition| partition.waiters().leave(Interest::Append, waiter));
+}
+
+impl FetchPartitions {
+    /// Parks the slots that are idle.
+    pub(crate) fn park(&mut self, is_idle: impl Fn(&Slot) -> bool) {
+        if self.slots.len() < MIN_IDLE || self.slots.iter().filter(|slot| is_idle(slot)).count() < MIN_IDLE {
+            return;
+        }
+        let Self { slots, positions, forgotten, parked, .. } = self;
+        let woken = parked.woken.get_or_insert_default();
+        // In the order of the slots, so that the order of the waiters does not depend on a hash seed.
+        let mut idle: Vec<_> =
+            positions.iter().map(|(&key, &at)| (at, key)).filter(|&(at, _)| is_idle(&slots[at])).collect();
+        idle.sort_unstable();
+        for (at, key) in idle {
+            let slot = &mut slots[at];
+            let Ok(partition) = &slot.partition else { continue };
+            let waiter = partition.waiters().join(Interest::Append, Waiter::Parked(Arc::clone(woken), key));
+            // It may have changed before the waiter was added.
+            if is_idle(slot) {
+                parked.slots.insert(key, (slot.clone(), waiter));
+                positions.remove(&key);
+                slot.forgotten = true;
+                *forgotten += 1;
+            } else {
+                leave(slot, waiter);
+            }
+        }
+        self.drop_forgotten();
+    }
+
+    /// Reports when a parked partition has changed; `None` if none was ever parked.
+    pub(crate) fn woken(&self) -> Option<Arc<WokenList>> {
+        self.parked.woken.clone()
+    }
+
+    /// Returns the parked partitions that have changed to the slots. Returns whether there were any.
+    pub(crate) fn unpark_woken(&mut self) -> bool {
+        let Some(woken) = self.woken() else { return false };
+        let before = self.slots.len();
+        // The list must be unlocked when a waiter leaves its partition.
+        let keys = reused!(SlotKey).with(woken.keys.lock().drain(..));
+        for &key in keys.iter() {
+            if let Some(slot) = self.parked.take(key) {
+                self.positions.insert(key, self.slots.len());
+                self.slots.push(slot);
+            }
+        }
+        self.slots.len() > before
+    }
+
+    /// The parked slots, once per `interval`.
+    pub(crate) fn parked_if_due(&mut self, now: Duration, interval: Duration) -> impl Iterator<Item = &mut Slot> {
+        let is_due = now.saturating_sub(self.parked.refreshed_at) >= interval;
+        if is_due {
+            self.parked.refreshed_at = now;
+        }
+        is_due.then(|| self.parked.slots.values_mut()).into_iter().flatten().map(|(slot, _)| slot)
+    }
+}

@@ -1,0 +1,205 @@
+//! Fetches of a replicated topic, from the encoded request to the decoded response.
+
+use std::pin::pin;
+use std::task::{Context, Waker};
+
+use milena_api::Session;
+use milena_config::effect::RACK_AWARE_SELECTOR;
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use milena_protocol::messages::fetch_response::FetchResponse;
+use milena_protocol::{ErrorCode, Message, MetadataRecord, Reader, Request, Writer};
+use milena_replica::partition::Partition;
+use milena_replica::testing::image::{self, LISTENER};
+use milena_replica::testing::partitions::{EPOCH, append, led_by, settings, topic};
+use milena_replication::Leadership;
+use milena_runtime::Env;
+use milena_types::{BrokerId, Offset};
+
+use super::*;
+
+const VERSION: i16 = 17;
+/// The epoch of every broker in the image.
+const BROKER_EPOCH: i64 = 5;
+
+/// Broker 1 of three, each in the rack that is named after it. Topic `t` is in the image with one partition.
+pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
+    let in_rack = |id: i32| match image::broker(id, false) {
+        MetadataRecord::RegisterBroker(mut broker) => {
+            broker.rack = Some(id.to_string().into());
+            MetadataRecord::RegisterBroker(broker)
+        }
+        other => other,
+    };
+    let image = image::image((1..=3).map(in_rack).chain(image::topic("t", 1, &[&[1, 2, 3]])));
+    let env = Env::real();
+    Arc::new(FetchState {
+        replicas: Arc::new(replicas),
+        metadata: MetadataCache::for_test(image, overrides),
+        sessions: FetchSessions::new(10, SESSION_EVICTION, 0),
+        isr_changes: Arc::default(),
+        quota: ReplicationQuota::default(),
+        clock: Arc::clone(env.clock()),
+        readers: env.pool("reader", 1),
+        workers: env.pool("worker", 1),
+    })
+}
+
+/// Leads `count` empty partitions with the replicas 1, 2 and 3.
+fn leader(count: usize, isr: &[i32], overrides: &[&str]) -> (Arc<FetchState>, Vec<Arc<Partition>>) {
+    let state = state(topic(&vec![&[][..]; count]), overrides);
+    let partitions: Vec<_> = state.replicas.topics().partitions().cloned().collect();
+    let leadership = Leadership { replicas: [1, 2, 3].map(BrokerId).into(), ..led_by(1, EPOCH, isr) };
+    partitions.iter().for_each(|partition| partition.apply_leadership(&leadership).unwrap());
+    (state, partitions)
+}
+
+/// A sessionless request of broker `replica_id`, or of a consumer, for the first partitions at these offsets.
+fn request(replica_id: i32, offsets: &[i64]) -> FetchRequest<'static> {
+    let partitions = (0..).zip(offsets).map(|(partition, &fetch_offset)| FetchPartition {
+        partition,
+        current_leader_epoch: EPOCH,
+        fetch_offset,
+        log_start_offset: 0,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    });
+    FetchRequest {
+        replica_state: ReplicaState { replica_id, replica_epoch: if replica_id < 0 { -1 } else { BROKER_EPOCH } },
+        max_wait_ms: 60_000,
+        min_bytes: 1,
+        topics: vec![FetchTopic { topic_id: image::id(1), partitions: partitions.collect(), ..Default::default() }],
+        ..Default::default()
+    }
+}
+
+fn opened(state: &FetchState, request: &FetchRequest<'_>) -> Fetch {
+    let (address, mut frame) = (([127, 0, 0, 1], 1).into(), Writer::new());
+    let peer = milena_net::Peer { id: 0, listener: LISTENER.into(), local: address, remote: address, reactor: 0 };
+    request.encode_request(&mut frame, 1, None, VERSION).unwrap();
+    let session = Arc::new(Session { peer, principal: None });
+    open(&OwnedRequest::from_frame(frame.into_bytes()[4..].to_vec(), session).unwrap().call(), state).unwrap()
+}
+
+/// The response as it is now, without waiting.
+fn respond(state: &FetchState, fetch: &Fetch) -> FetchResponse<'static> {
+    let mut out = Outgoing::new();
+    reply::respond(fetch, &mut read::read(fetch, read::Reach::Disk), state, &mut out).unwrap();
+    FetchResponse::decode(&mut Reader::new(&out.bytes.to_vec().leak()[9..]), VERSION).unwrap()
+}
+
+fn send(state: &FetchState, request: &FetchRequest<'_>) -> FetchResponse<'static> {
+    respond(state, &opened(state, request))
+}
+
+/// The first partition's error, its high watermark, and whether it has records.
+fn summary(state: &FetchState, request: &FetchRequest<'_>) -> (ErrorCode, i64, bool) {
+    let response = send(state, request);
+    let data = &response.responses[0].partitions[0];
+    (ErrorCode(data.error_code), data.high_watermark, data.records.as_ref().is_some_and(|it| !it.is_empty()))
+}
+
+#[test]
+fn followers_read_to_the_log_end_and_their_next_fetches_commit() {
+    let (state, partitions) = leader(1, &[1, 2, 3], &[]);
+    let ticket = append(&partitions[0], &[1, 2]);
+    assert_eq!(summary(&state, &request(2, &[0])), (ErrorCode::NONE, 0, true));
+    assert_eq!(summary(&state, &request(2, &[2])), (ErrorCode::NONE, 0, false));
+    assert_eq!(summary(&state, &request(-1, &[0])), (ErrorCode::NONE, 0, false));
+    assert_eq!((partitions[0].write_status(ticket), partitions[0].commit_status(ticket)), (Some(Ok(())), None));
+    assert_eq!(summary(&state, &request(3, &[2])), (ErrorCode::NONE, 2, false));
+    assert_eq!(summary(&state, &request(-1, &[0])), (ErrorCode::NONE, 2, true));
+    assert_eq!(partitions[0].commit_status(ticket), Some(Ok(())));
+}
+
+#[test]
+fn a_stale_unknown_or_diverging_follower_commits_nothing() {
+    let (state, partitions) = leader(1, &[1, 2], &[]);
+    append(&partitions[0], &[1, 2]);
+    let with = |change: fn(&mut FetchRequest<'_>)| {
+        let mut request = request(2, &[2]);
+        change(&mut request);
+        let response = send(&state, &request);
+        let data = &response.responses[0].partitions[0];
+        assert_eq!(partitions[0].high_watermark(), Offset(0));
+        (ErrorCode(data.error_code), data.diverging_epoch.end_offset)
+    };
+    assert_eq!(with(|it| it.replica_state.replica_epoch -= 1), (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1));
+    assert_eq!(with(|it| it.replica_state.replica_id = 9), (ErrorCode::UNKNOWN_LEADER_EPOCH, -1));
+    assert_eq!(with(|it| it.topics[0].partitions[0].current_leader_epoch -= 1), (ErrorCode::FENCED_LEADER_EPOCH, -1));
+    assert_eq!(with(|it| it.topics[0].partitions[0].fetch_offset = 3), (ErrorCode::OFFSET_OUT_OF_RANGE, -1));
+    assert_eq!(with(|it| it.topics[0].partitions[0].last_fetched_epoch = EPOCH - 1), (ErrorCode::NONE, 0));
+}
+
+#[test]
+fn a_follower_serves_consumers_and_names_the_leader_to_other_followers() {
+    let (state, partitions) = leader(1, &[1], &[]);
+    append(&partitions[0], &[1]);
+    partitions[0].apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap();
+    let [mut consumer, mut follower] = [-1, 3].map(|id| request(id, &[0]));
+    consumer.topics[0].partitions[0].current_leader_epoch += 1;
+    follower.topics[0].partitions[0].current_leader_epoch += 1;
+    assert_eq!(summary(&state, &consumer), (ErrorCode::NONE, 1, true));
+    let response = send(&state, &follower);
+    let (data, endpoint) = (&response.responses[0].partitions[0], &response.node_endpoints[0]);
+    assert_eq!(data.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+    assert_eq!((data.current_leader.leader_id, data.current_leader.leader_epoch), (2, EPOCH + 1));
+    assert_eq!((endpoint.node_id, &*endpoint.host, endpoint.rack.as_deref()), (2, "broker2", Some("2")));
+}
+
+#[test]
+fn the_rack_aware_selector_sends_a_consumer_to_the_in_sync_follower_in_its_rack() {
+    let selector = format!("replica.selector.class={RACK_AWARE_SELECTOR}");
+    for (overrides, expected) in [(&[&*selector, "broker.rack=1"][..], [-1, 2, -1, -1]), (&[], [-1; 4])] {
+        let (state, partitions) = leader(1, &[1, 2], overrides);
+        append(&partitions[0], &[1]);
+        send(&state, &request(2, &[1]));
+        send(&state, &request(3, &[0]));
+        let preferred = |rack: &'static str| {
+            let fetch = opened(&state, &FetchRequest { rack_id: rack.into(), ..request(-1, &[0]) });
+            assert!(read::read(&fetch, read::Reach::Memory).is_complete(&fetch));
+            respond(&state, &fetch).responses[0].partitions[0].preferred_read_replica
+        };
+        assert_eq!(["1", "2", "3", ""].map(preferred), expected);
+    }
+}
+
+#[test]
+fn only_a_follower_outside_the_isr_is_throttled() {
+    let (state, partitions) = leader(1, &[1, 2], &[]);
+    partitions[0].set_settings(settings(&[("leader.replication.throttled.replicas", "0:1")]));
+    let broker = [("leader.replication.throttled.rate".to_owned(), "1".to_owned())].into();
+    let dynamic = milena_config::broker::DynamicConfig { broker, ..Default::default() };
+    state.metadata.live_config().store(Arc::new(state.metadata.config().with_dynamic(dynamic).0));
+    append(&partitions[0], &[1]);
+    send(&state, &request(2, &[1]));
+    let has_records = |id| summary(&state, &request(id, &[0])).2;
+    assert_eq!([3, 3, 2].map(has_records), [true, false, true]);
+    partitions[0].set_settings(settings(&[("leader.replication.throttled.replicas", "0:2,1:1")]));
+    assert!(has_records(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_partitions_leave_the_rounds_of_a_session_until_they_change() {
+    let (state, partitions) = leader(100, &[1, 2], &[]);
+    let session_id = send(&state, &FetchRequest { session_epoch: 0, ..request(2, &[0; 100]) }).session_id;
+    let mut epochs = 1..;
+    let mut next = |offsets| {
+        opened(&state, &FetchRequest { session_id, session_epoch: epochs.next().unwrap(), ..request(2, offsets) })
+    };
+    let active = |fetch: &Fetch| fetch.partitions.lock().slots().iter().map(|slot| slot.index).collect::<Vec<_>>();
+    (0..8).for_each(|_| assert!(respond(&state, &next(&[])).responses.is_empty()));
+    let fetch = next(&[]);
+    assert_eq!((active(&fetch), fetch.partitions.lock().len()), (vec![], 100));
+
+    let mut waiting = pin!(wait::respond_later(fetch, Arc::clone(&state)));
+    let mut is_ready = || waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
+    assert!(!is_ready());
+    append(&partitions[0], &[1]);
+    assert!(is_ready());
+    assert_eq!((active(&next(&[1, 0])), partitions[0].high_watermark()), (vec![0, 1], Offset(1)));
+
+    partitions[7].apply_leadership(&led_by(2, EPOCH + 1, &[2])).unwrap();
+    let response = respond(&state, &next(&[]));
+    let listed = response.responses[0].partitions.iter().map(|it| (it.partition_index, ErrorCode(it.error_code)));
+    assert_eq!(listed.collect::<Vec<_>>(), [(0, ErrorCode::NONE), (7, ErrorCode::FENCED_LEADER_EPOCH)]);
+}

@@ -1,0 +1,202 @@
+//! Finds lagging followers, and sends the leaders' ISR changes to the controller, many in one AlterPartition request.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_metadata::LeaderRecoveryState;
+use milena_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_response};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
+use milena_replication::{AlterPartitionOutcome, IsrProposal};
+use milena_runtime::{Env, Task};
+use milena_types::{BrokerEpoch, BrokerId, PartitionEpoch};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::controller_channel::{ControllerChannel, check};
+use crate::metadata_cache::MetadataCache;
+
+/// Limit on the partitions in one request, each of which takes a metadata record.
+const MAX_PARTITIONS: usize = 5_000;
+/// The pause after a request that did not succeed for every partition.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// The longest time between two checks for lagging followers in a cluster.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A topic id and a partition index.
+type PartitionId = (Uuid, i32);
+/// A proposal with its partition and the ISR that it would replace.
+type Submitted = (Arc<Partition>, Vec<BrokerId>, IsrProposal);
+
+/// `replica.lag.time.max.ms`.
+pub(crate) fn max_lag(config: &BrokerConfig) -> Duration {
+    Duration::from_millis(u64::try_from(config.replica_lag_time_max_ms()).unwrap_or(0))
+}
+
+/// The partitions whose proposals have to be sent. Each is queued at most once.
+#[derive(Default)]
+pub(crate) struct IsrChanges {
+    queued: Mutex<BTreeMap<PartitionId, Arc<Partition>>>,
+    submitted: Notify,
+}
+
+impl IsrChanges {
+    /// Queues the partition's proposal.
+    pub(crate) fn submit(&self, partition: &Arc<Partition>) {
+        self.queued.lock().insert((partition.topic.id, partition.index), Arc::clone(partition));
+        self.submitted.notify_one();
+    }
+
+    /// Starts the `isr` thread.
+    ///
+    /// # Errors
+    /// When no thread can be started.
+    pub(crate) fn start(
+        env: &Env,
+        channel: &Arc<ControllerChannel>,
+        metadata: &Arc<MetadataCache>,
+        replicas: &Arc<Replicas>,
+    ) -> io::Result<(Arc<Self>, Task)> {
+        let changes = Arc::<Self>::default();
+        let shared =
+            (Arc::clone(&changes), env.clone(), Arc::clone(channel), Arc::clone(metadata), Arc::clone(replicas));
+        let task = env.spawn("isr", |shutdown| async move {
+            let (changes, env, channel, metadata, replicas) = &shared;
+            let both = async {
+                tokio::join!(biased; changes.send_proposals(channel), changes.check_lag(env, metadata, replicas))
+            };
+            shutdown.unless_requested(both).await;
+        })?;
+        Ok((changes, task))
+    }
+
+    async fn check_lag(&self, env: &Env, metadata: &MetadataCache, replicas: &Replicas) {
+        loop {
+            let (image, max_lag) = (metadata.image().clone(), max_lag(&metadata.config()));
+            let mut interval = (max_lag / 2).max(RETRY_BACKOFF);
+            if image.cluster().brokers().any(|broker| broker.id != metadata.node.id) {
+                interval = interval.min(MAX_CHECK_INTERVAL);
+                let (now, is_active) = (env.monotonic(), |id| image.cluster().is_active(id));
+                for partition in replicas.topics().partitions().filter(|partition| partition.is_leader()) {
+                    if partition.check_follower_lag(now, max_lag, is_active) {
+                        self.submit(partition);
+                    }
+                }
+            }
+            drop(image);
+            sleep(interval).await;
+        }
+    }
+
+    async fn send_proposals(&self, channel: &ControllerChannel) {
+        let mut last_error = None;
+        loop {
+            let mut sent = self.take_queued();
+            if sent.is_empty() {
+                self.submitted.notified().await;
+                continue;
+            }
+            let outcome = alter_partitions(channel, &mut sent).await;
+            if let Err(error) = outcome
+                && last_error != Some(error)
+            {
+                tracing::warn!(%error, "the controller has not changed an ISR");
+            }
+            last_error = outcome.err();
+            sent.values().for_each(|(partition, ..)| self.submit(partition));
+            if outcome.is_err() {
+                sleep(RETRY_BACKOFF).await;
+            }
+        }
+    }
+
+    fn take_queued(&self) -> BTreeMap<PartitionId, Submitted> {
+        let taken = std::iter::from_fn(|| self.queued.lock().pop_first()).filter(|(_, it)| !it.is_retired());
+        let proposed = taken.filter_map(|(id, it)| it.isr_proposal().map(|(isr, proposal)| (id, (it, isr, proposal))));
+        proposed.take(MAX_PARTITIONS).collect()
+    }
+}
+
+/// Sends the proposals, and leaves those in `sent` that have to be sent again.
+///
+/// # Errors
+/// The error of the request, or of a proposal that is retried or may be made again.
+async fn alter_partitions(
+    channel: &ControllerChannel,
+    sent: &mut BTreeMap<PartitionId, Submitted>,
+) -> Result<(), ErrorCode> {
+    let response = channel.call(3, request(channel, sent)).await?;
+    let response: AlterPartitionResponse<'_> = response.decode()?;
+    check(response.error_code)?;
+    let mut outcome = Ok(());
+    for topic in &response.topics {
+        for result in &topic.partitions {
+            let id = (topic.topic_id, result.partition_index);
+            let Some(submitted) = sent.get(&id) else { continue };
+            let (is_settled, error) = complete(submitted, result);
+            if is_settled {
+                sent.remove(&id);
+            }
+            outcome = outcome.and(error);
+        }
+    }
+    outcome.and(if sent.is_empty() { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) })
+}
+
+fn request(channel: &ControllerChannel, sent: &BTreeMap<PartitionId, Submitted>) -> AlterPartitionRequest<'static> {
+    let (broker_id, broker_epoch) = (channel.broker_id, channel.broker_epoch());
+    let member = |&(id, epoch): &(BrokerId, Option<BrokerEpoch>)| BrokerState {
+        broker_id: id.0,
+        broker_epoch: BrokerEpoch::to_wire(if id == broker_id { broker_epoch } else { epoch }),
+    };
+    let mut topics: Vec<TopicData<'_>> = Vec::new();
+    for (&(topic_id, partition_index), (.., proposal)) in sent {
+        if topics.last().is_none_or(|topic| topic.topic_id != topic_id) {
+            topics.push(TopicData { topic_id, partitions: Vec::new() });
+        }
+        topics.last_mut().expect("the topic was added").partitions.push(PartitionData {
+            partition_index,
+            leader_epoch: proposal.leader_epoch.0,
+            new_isr_with_epochs: proposal.isr.iter().map(member).collect(),
+            leader_recovery_state: LeaderRecoveryState::Recovered.value(),
+            partition_epoch: proposal.partition_epoch.0,
+            ..Default::default()
+        });
+    }
+    AlterPartitionRequest { broker_id: broker_id.0, broker_epoch: BrokerEpoch::to_wire(broker_epoch), topics }
+}
+
+/// Applies the result of one proposal. Returns whether it needs no retry, and the error that calls for a pause.
+fn complete(
+    (partition, before, proposal): &Submitted,
+    result: &alter_partition_response::PartitionData<'_>,
+) -> (bool, Result<(), ErrorCode>) {
+    match ErrorCode(result.error_code) {
+        ErrorCode::NONE if result.leader_epoch == proposal.leader_epoch.0 => {
+            let isr = BrokerId::list_from_wire(&result.isr).to_vec();
+            tracing::info!(%partition, from = ?before, to = ?isr, "the ISR has changed");
+            let partition_epoch = PartitionEpoch(result.partition_epoch);
+            partition.complete_isr_proposal(proposal, &AlterPartitionOutcome::Accepted { partition_epoch, isr });
+            (true, Ok(()))
+        }
+        error @ (ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED) => {
+            partition.complete_isr_proposal(proposal, &AlterPartitionOutcome::Rejected);
+            (true, Err(error))
+        }
+        // The partition has changed, perhaps by an earlier attempt. The proposal stays in force until the metadata arrives.
+        ErrorCode::NONE
+        | ErrorCode::FENCED_LEADER_EPOCH
+        | ErrorCode::INVALID_UPDATE_VERSION
+        | ErrorCode::NEW_LEADER_ELECTED
+        | ErrorCode::INVALID_REQUEST
+        | ErrorCode::UNKNOWN_TOPIC_ID
+        | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => (true, Ok(())),
+        error => (false, Err(error)),
+    }
+}
