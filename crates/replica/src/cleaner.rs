@@ -198,7 +198,10 @@ impl Shared {
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
         let mut cleaning = Cleaning { shared: self, partition, number, yielded_at: self.storage.env().monotonic() };
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
-        partition.set_cleaned_to(Some(cleaned.end));
+        let log = partition.log();
+        // A follower may have been truncated since the last segment was replaced.
+        partition.set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
+        drop(log);
         self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
         Ok(cleaned)
     }

@@ -3,6 +3,7 @@
 
 pub mod cleaner;
 pub mod directory;
+pub mod fetcher;
 pub mod maintenance;
 mod millis;
 pub mod mover;

@@ -16,6 +16,8 @@ use crate::storage::Storage;
 
 /// How often the thread checks for due tasks.
 const TICK: Duration = Duration::from_secs(1);
+/// The shortest interval between two high watermark checkpoints, ms. Without one they would keep the disk busy.
+const MIN_INTERVAL_MS: i64 = 10;
 /// Records are assumed to stay in the page cache for one to two times this long, in ms. Linux writes a page back after
 /// 30 s and may then evict it.
 const RECENT_MS: i64 = 30_000;
@@ -105,7 +107,8 @@ impl Scheduler {
     /// The time until the next tick.
     fn pause(&self) -> Duration {
         let now = self.storage.env().monotonic();
-        self.tick.left(now).min(self.retention.left(now))
+        let [high_watermark, ..] = &self.checkpoints;
+        self.tick.left(now).min(self.retention.left(now)).min(high_watermark.left(now))
     }
 
     async fn run(mut self, mut queue: mpsc::Receiver<oneshot::Sender<bool>>, shutdown: Shutdown) {
@@ -143,7 +146,7 @@ impl Scheduler {
         }
         let config = self.config.load();
         let every = [
-            (Checkpoint::HighWatermark, config.replica_high_watermark_checkpoint_interval_ms()),
+            (Checkpoint::HighWatermark, config.replica_high_watermark_checkpoint_interval_ms().max(MIN_INTERVAL_MS)),
             (Checkpoint::RecoveryPoint, i64::from(config.log_flush_offset_checkpoint_interval_ms())),
             (Checkpoint::LogStart, i64::from(config.log_flush_start_offset_checkpoint_interval_ms())),
         ];

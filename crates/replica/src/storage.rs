@@ -13,8 +13,9 @@ mod lock;
 mod moves;
 mod open;
 mod placement;
+mod truncation;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -36,6 +37,7 @@ use checkpoints::Checkpointed;
 pub use moves::MoveRequest;
 pub use open::{OpenReport, Opened};
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
+pub(crate) use truncation::TruncationRequest;
 
 /// Above this many new partitions the whole file system is synced instead, because two fsyncs for each would take
 /// seconds.
@@ -56,6 +58,10 @@ pub struct Storage {
     checkpointed: Mutex<Checkpointed>,
     /// Partitions that could not be created or take their role, by topic id and index.
     missing: Mutex<BTreeSet<(Uuid, i32)>>,
+    /// The directories that AlterReplicaLogDirs requested for replicas that do not exist yet, by topic name and index.
+    preferred: Mutex<BTreeMap<(Arc<str>, i32), Uuid>>,
+    /// Held from a truncation until its checkpoints are written. Lock it before `checkpointed` and any log.
+    truncating: Mutex<()>,
     /// Replicas that are in another directory than the metadata says.
     assignments: Mutex<Vec<DirectoryAssignment>>,
     /// The lock on the metadata directory, if that is not one of the log directories.
@@ -128,6 +134,11 @@ impl Storage {
         true
     }
 
+    /// This broker's id.
+    pub(crate) fn node_id(&self) -> BrokerId {
+        self.node_id
+    }
+
     /// The node's environment.
     pub fn env(&self) -> &Env {
         &self.env
@@ -140,9 +151,21 @@ impl Storage {
         u128::from_le_bytes(bytes)
     }
 
+    /// Deletes the replicas that a reassignment has taken off this broker. Only the thread that applies metadata calls
+    /// this.
+    pub fn remove_replicas(&self, replicas: &Replicas, removed: &[Arc<Partition>]) {
+        replicas.add_remote(removed.iter().map(|partition| (Arc::clone(&partition.topic), partition.index)));
+        removed.iter().for_each(|partition| partition.retire_reassigned());
+        for partition in removed {
+            tracing::info!(%partition, "a replica is removed from this broker");
+            self.disown_lines(&partition.topic);
+            self.delete_later(partition);
+        }
+    }
+
     /// Renames a retired partition's directory for deletion. Its files are deleted after `file.delete.delay.ms`.
     pub fn delete_later(&self, partition: &Arc<Partition>) {
-        // If this fails, the next start deletes the future replica, because its topic is gone.
+        // If this fails, the next start deletes the future replica, because the replica is not assigned.
         let _ = self.drop_future(partition);
         let mut log = partition.log();
         if self.created.lock().iter().any(|path| path == log.dir()) {

@@ -1,1 +1,202 @@
-//! A follower's operations on its log.
+//! A follower's changes to its log: appending the leader's batches, and truncating what the leader lacks.
+//!
+//! Each change answers a fetch from some [`FetchPosition`]. It is applied only if, under the log's lock, the partition
+//! still follows in that leader epoch and its log still ends there.
+
+use std::sync::Arc;
+
+use milena_log::{Checkpoint, EpochEnd, FetchedBatches, Log, LogError};
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::MutexGuard;
+use tokio::sync::Notify;
+
+use super::{CommitListener, Partition};
+
+/// What a follower tells the leader about its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FetchPosition {
+    /// The epoch of the leader that is followed.
+    pub leader_epoch: LeaderEpoch,
+    /// The log end offset.
+    pub offset: Offset,
+    /// The leader epoch of the last record; `None` if there is none, or its format has no epochs.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// The log start offset.
+    pub log_start: Offset,
+}
+
+/// The leader's response for one partition.
+pub(crate) struct Fetched<'a> {
+    pub batches: FetchedBatches<'a>,
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+}
+
+/// Why and where a follower's log is truncated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Truncation {
+    /// The logs diverge at or before the end of this epoch in the leader's log (KIP-595).
+    DivergingEpoch(EpochEnd),
+    /// The log has no epochs to compare, so only committed records are known to match.
+    HighWatermark,
+    /// The leader's log ends at this offset, before the follower's does.
+    LeaderEnd(Offset),
+    /// The leader's log starts at this offset, after the follower's ends.
+    LeaderStart(Offset),
+}
+
+/// Why a follower's log was not changed as the leader's response requires.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FollowerError {
+    #[error("the leader epoch or the log end offset has changed since the request")]
+    Superseded,
+    #[error("the leader reports that the logs diverge at offset {0}, which is not in this log")]
+    NothingToTruncate(Offset),
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
+
+impl FetchPosition {
+    fn of(log: &Log, leader_epoch: LeaderEpoch) -> Self {
+        let offset = log.log_end_offset();
+        Self { leader_epoch, offset, last_epoch: log.epoch_for_offset(offset - 1), log_start: log.log_start_offset() }
+    }
+}
+
+/// Notified by the next flush.
+#[derive(Default)]
+struct FlushListener(Notify);
+
+impl CommitListener for FlushListener {
+    fn committed(&self) -> bool {
+        self.0.notify_one();
+        false
+    }
+}
+
+impl Partition {
+    /// Where to fetch from the leader of `leader_epoch`.
+    pub(crate) fn fetch_position(&self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, FollowerError> {
+        Ok(FetchPosition::of(&*self.lock_as_follower(leader_epoch)?, leader_epoch))
+    }
+
+    fn lock_as_follower(&self, leader_epoch: LeaderEpoch) -> Result<MutexGuard<'_, Log>, FollowerError> {
+        let log = self.log.lock();
+        if self.is_retired() || self.is_leader() || self.leader_epoch() != leader_epoch {
+            return Err(FollowerError::Superseded);
+        }
+        self.check_online()?;
+        if log.is_poisoned() {
+            return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
+        }
+        Ok(log)
+    }
+
+    fn lock_at(&self, from: &FetchPosition) -> Result<MutexGuard<'_, Log>, FollowerError> {
+        let log = self.lock_as_follower(from.leader_epoch)?;
+        let now = FetchPosition::of(&log, from.leader_epoch);
+        // Retention may have raised the log start offset, and dropped the last epoch with the last record.
+        let is_same = now.offset == from.offset && (now.last_epoch == from.last_epoch || now.last_epoch.is_none());
+        if is_same { Ok(log) } else { Err(FollowerError::Superseded) }
+    }
+
+    /// Appends the response to a fetch at `from`, and adopts the leader's high watermark and log start offset as far as
+    /// the log reaches. Returns the next position, and whether to [wait for a flush](Self::wait_for_flush) before it is
+    /// sent: a fetch acknowledges the records before its offset.
+    pub(crate) fn append_as_follower(
+        self: &Arc<Self>,
+        from: &FetchPosition,
+        fetched: &Fetched<'_>,
+        now_ms: i64,
+    ) -> Result<(FetchPosition, bool), FollowerError> {
+        let mut log = self.lock_at(from)?;
+        if let Err(error) = log.append_fetched(fetched.batches, now_ms) {
+            // An empty log may have restarted at the first batch.
+            self.publish_offsets(&mut log, self.high_watermark());
+            self.note_error(&error);
+            return Err(error.into());
+        }
+        // A new leader's high watermark may lag behind the one that its predecessor has sent.
+        let high_watermark = fetched.high_watermark.min(log.log_end_offset()).max(self.high_watermark());
+        log.set_log_start_offset(fetched.log_start.min(high_watermark))?;
+        self.publish_offsets(&mut log, high_watermark);
+        let after = self.after_append(&mut log);
+        let next = (FetchPosition::of(&log, from.leader_epoch), log.config().flush_messages < i64::MAX);
+        drop(log);
+        self.request_flushes(&after);
+        self.waiters.wake();
+        Ok(next)
+    }
+
+    /// Returns when the records that `flush.messages` requires on disk are fsynced.
+    pub(crate) async fn wait_for_flush(&self, leader_epoch: LeaderEpoch) -> Result<(), FollowerError> {
+        let awaits_flush = || self.lock_as_follower(leader_epoch).map(drop).map(|()| self.awaits_flush());
+        while awaits_flush()? {
+            let listener = Arc::new(FlushListener::default());
+            self.add_listener(Arc::<FlushListener>::clone(&listener));
+            if awaits_flush()? {
+                listener.0.notified().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Truncates the log and the future replica after a fetch at `from`. Returns the checkpoints that may now have too
+    /// high an offset. They must be written before the next append.
+    pub(crate) fn truncate_as_follower(
+        &self,
+        from: &FetchPosition,
+        truncation: Truncation,
+    ) -> Result<Vec<Checkpoint>, FollowerError> {
+        let mut log = self.lock_at(from)?;
+        let offset = self.truncation_offset(&log, truncation);
+        let restarts = matches!(truncation, Truncation::LeaderStart(_));
+        if !restarts && !(Offset::ZERO..from.offset).contains(&offset) {
+            return Err(FollowerError::NothingToTruncate(offset));
+        }
+        let (future, high_watermark, log_start) = (self.future(), self.high_watermark(), log.log_start_offset());
+        let flushed_to = log.flushed_to().max(future.as_ref().map_or(Offset::ZERO, |it| it.log().flushed_to()));
+        future.iter().for_each(|future| future.discard_chunk());
+        let truncated =
+            if restarts { log.truncate_fully_and_start_at(offset) } else { log.truncate_to(offset).map(drop) };
+        let end = log.log_end_offset();
+        self.publish_offsets(&mut log, high_watermark);
+        future.iter().for_each(|future| future.truncate_to(end));
+        let active = log.segment_base_offsets().last();
+        let is_dirty_again = self.cleaned_to() > active;
+        if is_dirty_again {
+            self.set_cleaned_to(active);
+        }
+        drop(log);
+        self.waiters.wake();
+        truncated.inspect_err(|error| self.note_error(error))?;
+        self.log_truncation(truncation, from.offset, end, high_watermark);
+        let stale = Checkpoint::ALL.into_iter().filter(|which| match which {
+            Checkpoint::RecoveryPoint => flushed_to > end,
+            Checkpoint::LogStart => log_start > end,
+            Checkpoint::HighWatermark => high_watermark > end,
+            Checkpoint::Cleaner => is_dirty_again,
+        });
+        Ok(stale.collect())
+    }
+
+    fn truncation_offset(&self, log: &Log, truncation: Truncation) -> Offset {
+        match truncation {
+            Truncation::DivergingEpoch(EpochEnd { epoch, end_offset }) => {
+                log.end_offset_for_epoch(epoch).map_or(end_offset, |own| own.end_offset.min(end_offset))
+            }
+            Truncation::HighWatermark => self.high_watermark(),
+            Truncation::LeaderEnd(offset) | Truncation::LeaderStart(offset) => offset,
+        }
+    }
+
+    fn log_truncation(&self, truncation: Truncation, Offset(from): Offset, Offset(to): Offset, committed: Offset) {
+        if matches!(truncation, Truncation::LeaderStart(_)) {
+            tracing::info!(partition = %self, from, to, "the log restarts at the leader's log start offset");
+        } else if to < committed.0 {
+            tracing::warn!(partition = %self, from, to, high_watermark = committed.0, "the log is truncated below its high watermark: the leader lacks committed records");
+        } else {
+            tracing::info!(partition = %self, from, to, "the log is truncated to match the leader's");
+        }
+    }
+}

@@ -3,10 +3,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use milena_io::FileExt;
 use milena_log::{Log, LogError, Slice};
+use milena_types::Offset;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
@@ -24,13 +25,22 @@ pub struct FutureReplica {
     log: Mutex<Log>,
     dropped: AtomicBool,
     failing: AtomicBool,
+    /// How often the source was truncated. Changes only while both logs are locked.
+    truncations: AtomicU64,
+}
+
+/// The next records to copy.
+struct Chunk {
+    slice: Slice,
+    /// [`FutureReplica::truncations`] when they were located.
+    truncations: u64,
 }
 
 impl FutureReplica {
     /// Wraps an open log that holds all or part of the partition's records.
     pub fn new(directory: Arc<Directory>, log: Log) -> Arc<Self> {
         let (dropped, failing) = (AtomicBool::new(false), AtomicBool::new(false));
-        Arc::new(Self { directory, log: Mutex::new(log), dropped, failing })
+        Arc::new(Self { directory, log: Mutex::new(log), dropped, failing, truncations: AtomicU64::new(0) })
     }
 
     /// Locks the replica's log. When both logs are needed, lock the partition's first.
@@ -71,19 +81,30 @@ impl FutureReplica {
         self.log().truncate_to_common_epoch(source).inspect_err(|error| self.directory.note_error(error))
     }
 
+    /// Call before the source is truncated, with its log locked: a chunk that is being read is not appended.
+    pub(super) fn discard_chunk(&self) {
+        let _log = self.log();
+        self.truncations.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Follows a truncation of the source. After a failure the log takes no more records, so the move stalls.
+    pub(super) fn truncate_to(&self, end: Offset) {
+        if let Err(error) = self.log().truncate_to(end) {
+            tracing::error!(%error, "a future replica can't be truncated");
+            self.directory.note_error(&error);
+        }
+    }
+
     /// The next chunk to copy from `source`; `None` when caught up. If its log ends before the start of `source`, it is
     /// emptied and restarts there.
-    fn find(&self, source: &Log) -> Result<Option<Slice>, LogError> {
+    fn find(&self, source: &Log) -> Result<Option<Chunk>, LogError> {
         let (mut log, start) = (self.log(), source.log_start_offset());
         if log.log_end_offset() < start {
             let restarted = log.truncate_fully_and_start_at(start);
             restarted.inspect_err(|error| self.directory.note_error(error))?;
         }
-        source.read(log.log_end_offset(), CHUNK_BYTES, source.log_end_offset(), true)
-    }
-
-    fn append(&self, bytes: &[u8], now_ms: i64) -> Result<usize, LogError> {
-        self.log().append_copy(bytes, now_ms).inspect_err(|error| self.directory.note_error(error))
+        let slice = source.read(log.log_end_offset(), CHUNK_BYTES, source.log_end_offset(), true)?;
+        Ok(slice.map(|slice| Chunk { slice, truncations: self.truncations.load(Ordering::Relaxed) }))
     }
 }
 
@@ -110,7 +131,7 @@ impl Partition {
         future.inspect(|future| future.dropped.store(true, Ordering::Release))
     }
 
-    /// Copies the next chunk to the future replica. Returns the bytes copied; 0 when it has caught up.
+    /// Copies the next chunk to the future replica. Returns the bytes read; 0 when it has caught up.
     ///
     /// # Errors
     /// Those of both logs, already reported to the failed directory.
@@ -120,19 +141,28 @@ impl Partition {
             self.check_online()?;
             future.find(&log).inspect_err(|error| self.note_error(error))?
         };
-        found.map_or(Ok(0), |slice| self.copy_slice(future, &slice, now_ms))
+        found.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
     }
 
-    fn copy_slice(&self, future: &FutureReplica, slice: &Slice, now_ms: i64) -> Result<usize, LogError> {
+    fn copy(
+        &self,
+        future: &FutureReplica,
+        Chunk { slice, truncations }: &Chunk,
+        now_ms: i64,
+    ) -> Result<usize, LogError> {
         let mut bytes = vec![0; slice.len];
         let read = slice.file.read_exact_at(&mut bytes, slice.position);
+        let mut log = future.log();
+        if future.truncations.load(Ordering::Relaxed) != *truncations {
+            return Ok(slice.len);
+        }
         read.map_err(|source| LogError::Io {
             operation: "reading",
             path: self.directory().path().join(self.to_string()),
             source,
         })
         .inspect_err(|error| self.note_error(error))?;
-        future.append(&bytes, now_ms)
+        log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error))
     }
 
     /// Replaces the log with the future replica. Returns the location of the old log, which awaits deletion, or `None`
@@ -156,10 +186,15 @@ impl Partition {
         future.flush()?;
         let mut log = self.log.lock();
         self.check_online()?;
-        while let Some(slice) = future.find(&log)? {
-            self.copy_slice(future, &slice, now_ms)?;
+        while let Some(chunk) = future.find(&log)? {
+            self.copy(future, &chunk, now_ms)?;
         }
         let mut copy = future.log();
+        if copy.log_end_offset() < log.log_end_offset() {
+            // The log was truncated to an offset that compaction had removed. The next append closes the gap.
+            let (offset, start, end) = (log.log_end_offset(), copy.log_start_offset(), copy.log_end_offset());
+            return Err(LogError::OffsetOutOfRange { offset, start, end });
+        }
         copy.replace_current(&mut log, suffix)?;
         std::mem::swap(&mut *log, &mut *copy);
         let left = self.directory.swap(Arc::clone(&future.directory));

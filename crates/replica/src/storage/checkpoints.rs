@@ -137,6 +137,17 @@ impl Storage {
         result
     }
 
+    /// Treats a topic's lines like those of a deleted topic until the next checkpoint. One of its replicas was removed,
+    /// and must not inherit its offsets if it is added again.
+    pub(super) fn disown_lines(&self, topic: &TopicIdentity) {
+        let mut checkpointed = self.checkpointed.lock();
+        checkpointed
+            .0
+            .iter_mut()
+            .filter_map(|topics| topics.get_mut(&topic.name))
+            .for_each(|lines| lines.id = Uuid::ZERO);
+    }
+
     /// Rewrites the checkpoints that have lines of deleted topics. A failure is logged, and retried by the next call.
     pub fn forget_deleted(&self, replicas: &Replicas) {
         for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
@@ -150,7 +161,8 @@ impl Storage {
         }
     }
 
-    /// Call before a partition of `topic` is created: rewrites the checkpoints that have offsets of an earlier topic of the same name.
+    /// Call before a partition of `topic` is created: rewrites the checkpoints that have offsets of an earlier topic of
+    /// the same name, or of a removed replica.
     ///
     /// # Errors
     /// When one can't be written. The partition must not be created then.

@@ -35,6 +35,8 @@ impl Storage {
             created: Mutex::default(),
             checkpointed: Mutex::default(),
             missing: Mutex::default(),
+            preferred: Mutex::default(),
+            truncating: Mutex::default(),
             assignments: Mutex::default(),
             metadata: None,
         };

@@ -54,11 +54,14 @@ impl Storage {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
         let topics = replicas.topics();
-        let topic = topics.by_name(&request.topic).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
-        let partition = topic.replica(request.index).map_err(|error| match error {
-            ErrorCode::KAFKA_STORAGE_ERROR => error,
-            _ => ErrorCode::REPLICA_NOT_AVAILABLE,
-        })?;
+        let partition = match topics.by_name(&request.topic).map(|topic| topic.replica(request.index)) {
+            Some(Ok(partition)) => partition,
+            Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)) => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            _ => {
+                self.prefer_directory(request, directory);
+                return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
+            }
+        };
         if partition.future().is_some_and(|future| Arc::ptr_eq(&future.directory, directory)) {
             return Ok(());
         }

@@ -6,6 +6,8 @@ use super::*;
 
 /// Stands for all log directories in `cordoned.log.dirs`.
 pub const EVERY_DIRECTORY: &str = "*";
+/// Limit on the directories that are remembered for replicas that do not exist.
+const MAX_PREFERRED_DIRECTORIES: usize = 10_000;
 
 /// A replica that the metadata assigns to this broker.
 pub struct AssignedReplica {
@@ -35,18 +37,21 @@ pub struct DirectoryAssignment {
 }
 
 impl Storage {
-    /// Creates a partition in the directory that the metadata names, or else in the one with the fewest partitions. If
-    /// that directory goes offline, the next one is tried.
+    /// Creates a partition in the directory that AlterReplicaLogDirs or else the metadata names, or else in the one with
+    /// the fewest partitions. If that directory goes offline, the next one is tried.
     ///
     /// # Errors
     /// When the partition's files can't be created.
     pub fn create(&self, new: &AssignedReplica) -> Result<Partition, LogError> {
         let mut failed = None;
-        for directory in self.candidates(new.directory) {
+        let name = (Arc::from(new.topic.name.as_str()), new.index);
+        let preferred = self.preferred.lock().get(&name).copied();
+        for directory in self.candidates(preferred.unwrap_or(new.directory)) {
             match self.create_in(directory, new) {
                 Ok(log) => {
                     let partition = self.host(new, directory, (log, Offset::ZERO))?;
                     self.assign_if_moved(new, directory, false);
+                    self.preferred.lock().remove(&name);
                     return Ok(partition);
                 }
                 Err(error) => {
@@ -59,6 +64,17 @@ impl Storage {
             }
         }
         Err(failed.unwrap_or_else(|| LogError::Offline { dir: self.directories[0].path().to_owned() }))
+    }
+
+    /// Remembers where to create a replica that does not exist yet. A reassignment tool requests this before the
+    /// reassignment reaches the broker.
+    pub(super) fn prefer_directory(&self, request: &MoveRequest, directory: &Directory) {
+        let mut preferred = self.preferred.lock();
+        if preferred.len() == MAX_PREFERRED_DIRECTORIES {
+            // The tool repeats its request until the replica exists, and then the replica is moved.
+            preferred.clear();
+        }
+        preferred.insert((Arc::clone(&request.topic), request.index), directory.id);
     }
 
     /// The directories to try, in order. Cordoned ones come last: the controller assigns no replica to a broker that

@@ -330,3 +330,24 @@ fn a_crash_at_any_step_keeps_all_records_once_and_the_move_resumes() {
         }
     }
 }
+
+#[test]
+fn a_replica_is_created_in_the_directory_that_was_requested_before_it_existed() {
+    let node = node(1);
+    let request = |index| MoveRequest { topic: "t".into(), index, directory: "/c".into() };
+    let errors = node.storage.alter_directories(&node.replicas, &[request(3), request(4)]);
+    assert_eq!(errors, [ErrorCode::REPLICA_NOT_AVAILABLE; 2]);
+    node.storage.take_assignments();
+    assert_eq!([3, 4, 5].map(|index| node.create("t", index).unwrap().directory().index()), [2, 2, 0]);
+    assert_eq!(node.storage.take_assignments()[0].directory, id(103));
+}
+
+#[test]
+fn removing_a_replica_ends_its_move() {
+    let node = node(1);
+    assert_eq!(node.alter("/b"), ErrorCode::NONE);
+    node.copy();
+    node.storage.remove_replicas(&node.replicas, &[node.partition(0)]);
+    node.finish();
+    assert_eq!(node.positions(), [""; 0]);
+}

@@ -1,0 +1,210 @@
+//! Replica fetchers, which copy the logs of followed partitions from their leaders. This file assigns partitions to
+//! fetchers. Each fetcher has a thread and a connection to one leader, and exists only while it has partitions.
+
+mod followed;
+mod inbox;
+mod session;
+mod settings;
+mod task;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_metadata::{Endpoint, Image};
+use milena_runtime::Task;
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use crate::replicas::Replicas;
+use crate::settings::LiveConfig;
+use crate::storage::Storage;
+use inbox::{Assignment, Inbox};
+use session::PartitionId;
+use task::{Context, Fetcher};
+
+/// The fetchers of a broker.
+pub struct Fetchers {
+    context: Arc<Context>,
+    /// `None` once stopped.
+    running: Mutex<Option<Running>>,
+}
+
+/// A leader, and a number below `num.replica.fetchers`.
+type FetcherId = (BrokerId, usize);
+
+struct Running {
+    fetchers: BTreeMap<FetcherId, FetcherHandle>,
+    placements: BTreeMap<PartitionId, Placement>,
+    /// `num.replica.fetchers`, when the partitions were placed.
+    fetchers_per_leader: usize,
+    /// The leaders whose missing listener has been logged.
+    without_endpoint: BTreeSet<BrokerId>,
+    /// Each task holds a sender until it ends. Nothing is sent.
+    alive: (mpsc::Sender<()>, mpsc::Receiver<()>),
+}
+
+struct FetcherHandle {
+    endpoint: Endpoint,
+    inbox: Arc<Inbox>,
+    partitions: usize,
+    /// Dropping it stops the fetcher.
+    _task: Task,
+}
+
+/// The fetcher of a partition, and what it was given.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Placement {
+    fetcher: FetcherId,
+    leader_epoch: LeaderEpoch,
+    /// Identifies the replica: one that is removed and added again is another.
+    sequence: usize,
+}
+
+impl Fetchers {
+    /// Starts no thread yet. `broker_epoch` returns the epoch of this broker's registration.
+    pub fn new(
+        storage: Arc<Storage>,
+        replicas: Arc<Replicas>,
+        config: LiveConfig,
+        broker_epoch: impl Fn() -> Option<BrokerEpoch> + Send + Sync + 'static,
+    ) -> Self {
+        let running = Running {
+            fetchers: BTreeMap::new(),
+            placements: BTreeMap::new(),
+            fetchers_per_leader: 1,
+            without_endpoint: BTreeSet::new(),
+            alive: mpsc::channel(1),
+        };
+        let context = Arc::new(Context::new(storage, replicas, config, Box::new(broker_epoch)));
+        Self { context, running: Mutex::new(Some(running)) }
+    }
+
+    /// Applies the broker's settings, the metadata version and the leaders' addresses, and then updates all partitions.
+    /// Call it first, and when one of these changes or a directory fails.
+    pub fn update_all(&self, image: &Image) {
+        let mut running = self.running.lock();
+        let Some(running) = running.as_mut() else { return };
+        let config = self.context.config.load();
+        self.context.configure(&config, image.features().metadata_version());
+        let fetchers_per_leader = usize::try_from(config.num_replica_fetchers()).unwrap_or(1).max(1);
+        let is_resized =
+            std::mem::replace(&mut running.fetchers_per_leader, fetchers_per_leader) != fetchers_per_leader;
+        let is_outdated = |(leader, _): &FetcherId, fetcher: &mut FetcherHandle| {
+            is_resized || self.endpoint(image, *leader) != Some(&fetcher.endpoint)
+        };
+        if running.fetchers.extract_if(.., is_outdated).count() > 0 {
+            running.placements.retain(|_, placement| running.fetchers.contains_key(&placement.fetcher));
+        }
+        let topics = self.context.replicas.topics();
+        let followers = topics.partitions().filter(|partition| !partition.is_leader());
+        let ids: Vec<_> =
+            running.placements.keys().copied().chain(followers.map(|it| (it.topic.id, it.index))).collect();
+        self.place_all(running, image, ids);
+    }
+
+    /// Starts, moves or ends the replication of these partitions, by topic id and index. They have their roles in
+    /// `image` already.
+    pub fn update(&self, image: &Image, changed: impl IntoIterator<Item = PartitionId>) {
+        if let Some(running) = self.running.lock().as_mut() {
+            self.place_all(running, image, changed);
+        }
+    }
+
+    /// Stops the fetchers for good, and returns when none writes to a log any more.
+    pub async fn stop(&self) {
+        let ended = self.running.lock().take().map(|running| running.alive.1);
+        if let Some(mut ended) = ended {
+            ended.recv().await;
+        }
+    }
+
+    fn endpoint<'i>(&self, image: &'i Image, broker: BrokerId) -> Option<&'i Endpoint> {
+        image.cluster().broker(broker)?.listener(self.context.config.load().inter_broker_listener_name())
+    }
+
+    fn place_all(&self, running: &mut Running, image: &Image, ids: impl IntoIterator<Item = PartitionId>) {
+        ids.into_iter().for_each(|id| self.place(running, image, id));
+        running.fetchers.retain(|_, fetcher| fetcher.partitions > 0);
+        running.fetchers.values().for_each(|fetcher| fetcher.inbox.notify());
+    }
+
+    fn place(&self, running: &mut Running, image: &Image, id: PartitionId) {
+        let wanted = self.assignment(image, id).map(|(leader, assignment)| {
+            let spread = usize::from(id.0.as_bytes()[15]) + id.1.unsigned_abs() as usize;
+            let fetcher = (leader, spread % running.fetchers_per_leader);
+            let (leader_epoch, sequence) = (assignment.leader_epoch, assignment.partition.sequence);
+            (Placement { fetcher, leader_epoch, sequence }, assignment)
+        });
+        if running.placements.get(&id) == wanted.as_ref().map(|(placement, _)| placement) {
+            return;
+        }
+        if let Some(old) = running.placements.remove(&id) {
+            let fetcher = running.fetchers.get_mut(&old.fetcher).expect("a fetcher with partitions is kept");
+            fetcher.partitions -= 1;
+            fetcher.inbox.put(id, None);
+        }
+        if let Some((placement, assignment)) = wanted
+            && let Some(fetcher) = self.fetcher(running, image, placement.fetcher, id)
+        {
+            fetcher.partitions += 1;
+            fetcher.inbox.put(id, Some(assignment));
+            running.placements.insert(id, placement);
+        }
+    }
+
+    /// The leader to follow; `None` if this broker leads the partition, has no replica of it, or it has no leader.
+    fn assignment(&self, image: &Image, (topic_id, index): PartitionId) -> Option<(BrokerId, Assignment)> {
+        let node_id = self.context.node_id;
+        let registration = image.topics().get_by_id(topic_id)?.partition(index)?;
+        let leader = registration.leader.filter(|leader| *leader != node_id)?;
+        let partition = Arc::clone(self.context.replicas.topics().by_id(topic_id)?.partition(index)?);
+        let is_in_isr = registration.isr.contains(&node_id);
+        Some((leader, Assignment { partition, leader_epoch: registration.leader_epoch, is_in_isr }))
+    }
+
+    /// Returns a fetcher for the partition `id`, and starts it if necessary.
+    fn fetcher<'r>(
+        &self,
+        running: &'r mut Running,
+        image: &Image,
+        (leader, number): FetcherId,
+        id: PartitionId,
+    ) -> Option<&'r mut FetcherHandle> {
+        if !running.fetchers.contains_key(&(leader, number)) {
+            let Some(endpoint) = self.endpoint(image, leader).cloned() else {
+                if running.without_endpoint.insert(leader) {
+                    let config = self.context.config.load();
+                    tracing::error!(%leader, listener = config.inter_broker_listener_name(), "a leader can't be followed: it has not registered the inter-broker listener");
+                }
+                return None;
+            };
+            running.without_endpoint.remove(&leader);
+            match self.start((leader, number), endpoint, running.alive.0.clone()) {
+                Ok(fetcher) => drop(running.fetchers.insert((leader, number), fetcher)),
+                Err(error) => {
+                    if !self.context.storage.has_missing() {
+                        tracing::error!(%leader, %error, "a replica fetcher's thread can't be started; it will be retried");
+                    }
+                    self.context.storage.add_missing(id.0, id.1);
+                }
+            }
+        }
+        running.fetchers.get_mut(&(leader, number))
+    }
+
+    fn start(&self, id: FetcherId, endpoint: Endpoint, alive: mpsc::Sender<()>) -> std::io::Result<FetcherHandle> {
+        let inbox = Arc::new(Inbox::default());
+        let parts = (Arc::clone(&self.context), endpoint.clone(), Arc::clone(&inbox));
+        let name = format!("fetcher-{}-{}", id.1, id.0);
+        let task = self.context.storage.env().spawn_networked(&name, move |shutdown| async move {
+            let (context, endpoint, inbox) = parts;
+            shutdown.unless_requested(Fetcher::new(context, id, endpoint, inbox).run()).await;
+            drop(alive);
+        })?;
+        Ok(FetcherHandle { endpoint, inbox, partitions: 0, _task: task })
+    }
+}
+
+#[cfg(test)]
+mod tests;

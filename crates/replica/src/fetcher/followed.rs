@@ -1,0 +1,245 @@
+//! The partitions of one fetcher. Each is either in the fetch session or delayed, after a failure or by the throttle.
+//! Nothing here takes time in proportion to the number of idle partitions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_log::{EpochEnd, FetchedBatches};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::fetch_response::PartitionData;
+use milena_types::{BrokerId, LeaderEpoch, Offset};
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+
+use super::inbox::Assignment;
+use super::session::{FetchSession, PartitionId};
+use super::settings::Failures;
+use crate::partition::Partition;
+use crate::partition::follower::{FetchPosition, Fetched, FollowerError, Truncation};
+use crate::storage::TruncationRequest;
+
+/// How long a throttled partition stays out of the session before the quota is checked again.
+const THROTTLE_DELAY: Duration = Duration::from_millis(100);
+
+/// Why a partition makes no progress.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PartitionError {
+    #[error("the leader returns {0}")]
+    Leader(ErrorCode),
+    #[error("the leader's response has no complete batch of its epoch or an earlier one")]
+    NoBatch,
+    #[error(transparent)]
+    Follower(#[from] FollowerError),
+}
+
+impl PartitionError {
+    /// Whether the error is expected while brokers apply a metadata change at different times.
+    fn is_transient(&self) -> bool {
+        const TRANSIENT: [ErrorCode; 7] = [
+            ErrorCode::UNKNOWN_LEADER_EPOCH,
+            ErrorCode::FENCED_LEADER_EPOCH,
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            ErrorCode::UNKNOWN_TOPIC_ID,
+            ErrorCode::INCONSISTENT_TOPIC_ID,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            ErrorCode::OFFSET_OUT_OF_RANGE,
+        ];
+        match self {
+            Self::Leader(code) => TRANSIENT.contains(code),
+            Self::NoBatch | Self::Follower(FollowerError::Superseded) => true,
+            Self::Follower(_) => false,
+        }
+    }
+}
+
+/// The work that is left when the records of a response are appended.
+#[derive(Default)]
+pub(super) struct Round {
+    /// The partitions to fsync before the next request.
+    pub flushing: Vec<(Arc<Partition>, LeaderEpoch)>,
+    /// The partitions whose fetch offset is outside of the leader's log.
+    pub out_of_range: Vec<(Arc<Partition>, FetchPosition)>,
+    pub truncations: Vec<TruncationRequest>,
+    /// The bytes that count towards `follower.replication.throttled.rate`.
+    pub throttled_bytes: u64,
+    /// Whether the response had a complete batch so far.
+    pub has_appended: bool,
+}
+
+struct Followed {
+    partition: Arc<Partition>,
+    leader_epoch: LeaderEpoch,
+    /// Whether the log reaches the leader's high watermark. Such a replica is never throttled.
+    is_in_sync: bool,
+    /// Whether the leader has accepted a position, so that the log is a prefix of the leader's.
+    is_matched: bool,
+    failures: Failures,
+    delayed_until: Option<Instant>,
+}
+
+pub(super) struct FollowedPartitions {
+    pub session: FetchSession,
+    node_id: BrokerId,
+    leader: BrokerId,
+    max_backoff: Duration,
+    partitions: FxHashMap<PartitionId, Followed>,
+    delayed: BTreeSet<(Instant, PartitionId)>,
+    /// The partitions that leave the session when the quota is exceeded.
+    throttled: BTreeSet<PartitionId>,
+}
+
+impl FollowedPartitions {
+    pub(super) fn new(node_id: BrokerId, leader: BrokerId, max_backoff: Duration) -> Self {
+        let (session, partitions, delayed, throttled) = Default::default();
+        Self { session, node_id, leader, max_backoff, partitions, delayed, throttled }
+    }
+
+    /// Adds, replaces or removes a partition. A new one joins the session with the next [`resume_due`](Self::resume_due).
+    pub(super) fn assign(&mut self, id: PartitionId, assignment: Option<Assignment>) {
+        self.unschedule(id);
+        let Some(Assignment { partition, leader_epoch, is_in_isr }) = assignment else {
+            self.partitions.remove(&id);
+            return;
+        };
+        let (failures, delayed_until) = Default::default();
+        let followed =
+            Followed { partition, leader_epoch, is_in_sync: is_in_isr, is_matched: false, failures, delayed_until };
+        self.partitions.insert(id, followed);
+        self.delay(id, Duration::ZERO);
+    }
+
+    fn unschedule(&mut self, id: PartitionId) {
+        self.session.remove(id);
+        self.throttled.remove(&id);
+        self.end_delay(id);
+    }
+
+    fn end_delay(&mut self, id: PartitionId) {
+        if let Some(until) = self.partitions.get_mut(&id).and_then(|followed| followed.delayed_until.take()) {
+            self.delayed.remove(&(until, id));
+        }
+    }
+
+    fn delay(&mut self, id: PartitionId, delay: Duration) {
+        self.unschedule(id);
+        let until = Instant::now() + delay;
+        self.followed(id).delayed_until = Some(until);
+        self.delayed.insert((until, id));
+    }
+
+    fn followed(&mut self, id: PartitionId) -> &mut Followed {
+        self.partitions.get_mut(&id).expect("partitions are removed only between rounds, and unscheduled first")
+    }
+
+    /// When the next delay ends.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.delayed.first().map(|(until, _)| *until)
+    }
+
+    /// Returns the partitions whose delay has ended to the session. Some may need a truncation first.
+    pub(super) fn resume_due(&mut self, truncations: &mut Vec<TruncationRequest>) {
+        while let Some(&(_, id)) = self.delayed.first().filter(|(until, _)| *until <= Instant::now()) {
+            let Some(from) = self.resume(id) else { continue };
+            let Followed { partition, is_matched, .. } = self.followed(id);
+            if !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset {
+                let partition = Arc::clone(partition);
+                truncations.push(TruncationRequest { partition, from, truncation: Truncation::HighWatermark });
+            }
+        }
+    }
+
+    /// Fetches a partition from its log end.
+    pub(super) fn resume(&mut self, id: PartitionId) -> Option<FetchPosition> {
+        let node_id = self.node_id;
+        let followed = self.followed(id);
+        let is_throttled = !followed.is_in_sync && is_throttled(&followed.partition, node_id);
+        let position = followed.partition.fetch_position(followed.leader_epoch);
+        let position = position.map_err(|error| self.fail(id, &error.into())).ok()?;
+        self.end_delay(id);
+        self.session.set(id, position);
+        self.set_throttled(id, is_throttled);
+        Some(position)
+    }
+
+    fn set_throttled(&mut self, id: PartitionId, is_throttled: bool) {
+        _ = if is_throttled { self.throttled.insert(id) } else { self.throttled.remove(&id) };
+    }
+
+    /// Takes the throttled partitions out of the session if the quota `is_exceeded`.
+    pub(super) fn throttle(&mut self, is_exceeded: impl FnOnce() -> bool) {
+        if !self.throttled.is_empty() && is_exceeded() {
+            std::mem::take(&mut self.throttled).into_iter().for_each(|id| self.delay(id, THROTTLE_DELAY));
+        }
+    }
+
+    /// Takes a partition out of the session for a backoff.
+    pub(super) fn fail(&mut self, id: PartitionId, error: &PartitionError) {
+        let (leader, max_backoff) = (self.leader, self.max_backoff);
+        let Followed { partition, failures, .. } = self.followed(id);
+        let (backoff, should_log) = failures.add(error.is_transient(), max_backoff);
+        if should_log {
+            tracing::warn!(%partition, %leader, %error, "a partition can't be replicated; it will be retried");
+        }
+        self.delay(id, backoff);
+    }
+
+    /// Applies one partition of a response. One that was not requested is ignored.
+    pub(super) fn receive(&mut self, id: PartitionId, data: &PartitionData<'_>, now_ms: i64, round: &mut Round) {
+        let Some(from) = self.session.position(id) else { return };
+        let (epoch, end_offset) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
+        match ErrorCode(data.error_code) {
+            // The response's high watermark is not adopted: it may cover records that are about to be truncated.
+            ErrorCode::NONE if epoch >= LeaderEpoch(0) => {
+                let truncation = Truncation::DivergingEpoch(EpochEnd { epoch, end_offset });
+                let partition = Arc::clone(&self.followed(id).partition);
+                round.truncations.push(TruncationRequest { partition, from, truncation });
+            }
+            ErrorCode::NONE => {
+                self.append(id, &from, data, now_ms, round).unwrap_or_else(|error| self.fail(id, &error))
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => round.out_of_range.push((Arc::clone(&self.followed(id).partition), from)),
+            code => self.fail(id, &PartitionError::Leader(code)),
+        }
+    }
+
+    fn append(
+        &mut self,
+        id: PartitionId,
+        from: &FetchPosition,
+        data: &PartitionData<'_>,
+        now_ms: i64,
+        round: &mut Round,
+    ) -> Result<(), PartitionError> {
+        let records = data.records.map_or(&[][..], |records| records.bytes());
+        let batches = FetchedBatches::verify(records, from.leader_epoch).map_err(FollowerError::Log)?;
+        // Only the first batch of a response is complete whatever its size.
+        if batches.is_empty() && !records.is_empty() && !round.has_appended {
+            return Err(PartitionError::NoBatch);
+        }
+        round.has_appended |= !batches.is_empty();
+        let (node_id, leader, high_watermark) = (self.node_id, self.leader, Offset(data.high_watermark));
+        let Followed { partition, is_in_sync, is_matched, failures, .. } = self.followed(id);
+        let fetched = Fetched { batches, high_watermark, log_start: Offset(data.log_start_offset) };
+        let (next, awaits_flush) = partition.append_as_follower(from, &fetched, now_ms)?;
+        if awaits_flush {
+            round.flushing.push((Arc::clone(partition), from.leader_epoch));
+        }
+        if failures.clear() {
+            tracing::info!(%partition, %leader, "a partition is replicated again");
+        }
+        (*is_in_sync, *is_matched) = (next.offset >= high_watermark, true);
+        let is_listed = is_throttled(partition, node_id);
+        if is_listed {
+            round.throttled_bytes += records.len() as u64;
+        }
+        self.set_throttled(id, is_listed && next.offset < high_watermark);
+        self.session.set(id, next);
+        Ok(())
+    }
+}
+
+/// Whether `follower.replication.throttled.replicas` names this replica.
+fn is_throttled(partition: &Partition, node_id: BrokerId) -> bool {
+    partition.settings().follower_throttled.contains(partition.index, node_id)
+}

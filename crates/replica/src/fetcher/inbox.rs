@@ -1,0 +1,55 @@
+//! The changes to a fetcher's partitions that it has not applied yet. It applies them between two requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use milena_types::LeaderEpoch;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::session::PartitionId;
+use crate::partition::Partition;
+
+/// A partition to follow.
+pub(super) struct Assignment {
+    pub partition: Arc<Partition>,
+    pub leader_epoch: LeaderEpoch,
+    pub is_in_isr: bool,
+}
+
+/// The last change of each partition; `None` removes it.
+type Changes = BTreeMap<PartitionId, Option<Assignment>>;
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    changes: Mutex<Changes>,
+    changed: Notify,
+}
+
+impl Inbox {
+    /// Queues a change. Call [`notify`](Self::notify) after the last one.
+    pub(super) fn put(&self, id: PartitionId, assignment: Option<Assignment>) {
+        self.changes.lock().insert(id, assignment);
+    }
+
+    pub(super) fn notify(&self) {
+        if self.has_assignment() {
+            self.changed.notify_one();
+        }
+    }
+
+    pub(super) fn take(&self) -> Changes {
+        std::mem::take(&mut *self.changes.lock())
+    }
+
+    /// Returns when there is a new partition or leader epoch to follow. A removal is not urgent.
+    pub(super) async fn assigned(&self) {
+        while !self.has_assignment() {
+            self.changed.notified().await;
+        }
+    }
+
+    fn has_assignment(&self) -> bool {
+        self.changes.lock().values().any(Option::is_some)
+    }
+}

@@ -1,0 +1,134 @@
+//! The follower's side of an incremental fetch session (KIP-227). After the first request, a request names only the
+//! partitions whose position has changed, so an idle partition costs nothing.
+
+use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
+
+use milena_protocol::Uuid;
+use milena_protocol::messages::FetchRequest;
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use milena_types::LeaderEpoch;
+use rustc_hash::FxHashMap;
+
+use crate::partition::follower::FetchPosition;
+
+/// A topic id and a partition index.
+pub(super) type PartitionId = (Uuid, i32);
+
+/// The session id of a leader that keeps no session.
+const NO_SESSION: i32 = 0;
+/// The epoch of a full request, which replaces the session that it names.
+const FULL: i32 = 0;
+
+/// The partitions to fetch, and what the leader knows of them.
+#[derive(Default)]
+pub(super) struct FetchSession {
+    id: i32,
+    epoch: i32,
+    /// Each position, and the value of `responses` when it last changed.
+    positions: FxHashMap<PartitionId, (FetchPosition, u64)>,
+    /// Added or moved since the last request.
+    changed: Vec<PartitionId>,
+    /// Removed since the last request.
+    forgotten: BTreeSet<PartitionId>,
+    /// The responses since the session began.
+    responses: u64,
+}
+
+impl FetchSession {
+    pub(super) fn is_empty(&self) -> bool {
+        self.positions.is_empty()
+    }
+
+    /// Whether no response has arrived since the session began or restarted.
+    pub(super) fn is_new(&self) -> bool {
+        self.responses == 0
+    }
+
+    pub(super) fn position(&self, id: PartitionId) -> Option<FetchPosition> {
+        self.positions.get(&id).map(|(position, _)| *position)
+    }
+
+    /// Adds a partition, or changes its position.
+    pub(super) fn set(&mut self, id: PartitionId, position: FetchPosition) {
+        match self.positions.entry(id) {
+            Entry::Occupied(entry) if entry.get().0 == position => return,
+            entry => _ = entry.insert_entry((position, self.responses)),
+        }
+        self.changed.push(id);
+        if self.forgotten.contains(&id) {
+            // The leader would not repeat the high watermark of a response that was discarded.
+            self.restart();
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: PartitionId) {
+        if self.positions.remove(&id).is_some() {
+            self.forgotten.insert(id);
+        }
+    }
+
+    /// Makes the next request a full one. Call it when a response is lost or has an error.
+    pub(super) fn restart(&mut self) {
+        (self.epoch, self.responses) = (FULL, 0);
+        self.forgotten.clear();
+    }
+
+    /// Notes a successful response with this session id.
+    pub(super) fn advance(&mut self, id: i32) {
+        let is_kept = id != NO_SESSION && (self.epoch == FULL || id == self.id);
+        self.epoch = if is_kept { self.epoch.checked_add(1).unwrap_or(1) } else { FULL };
+        self.id = id;
+        self.responses += 1;
+    }
+
+    /// The session's part of the next request. [`advance`](Self::advance) or [`restart`](Self::restart) must follow.
+    pub(super) fn request(&mut self, partition_max_bytes: i32) -> FetchRequest<'static> {
+        if self.epoch == FULL {
+            self.forgotten.clear();
+            self.changed.clear();
+            self.changed.extend(self.positions.keys());
+            // The leader fills a response in this order, so the partitions that were served last come last.
+            self.changed.sort_unstable_by_key(|id| (self.positions[id].1, *id));
+        } else {
+            self.changed.sort_unstable();
+            self.changed.dedup();
+        }
+        let mut topics = FetchTopic::list();
+        for ids in self.changed.chunk_by(|one, other| one.0 == other.0) {
+            let mut partitions = FetchPartition::list();
+            partitions.extend(
+                ids.iter().filter_map(|id| Some(fetch_partition(id.1, self.position(*id)?, partition_max_bytes))),
+            );
+            if !partitions.is_empty() {
+                topics.push(FetchTopic { topic_id: ids[0].0, partitions, ..FetchTopic::default() });
+            }
+        }
+        self.changed.clear();
+        let forgotten: Vec<_> = std::mem::take(&mut self.forgotten).into_iter().collect();
+        let forgotten = forgotten.chunk_by(|one, other| one.0 == other.0).map(|ids| ForgottenTopic {
+            topic_id: ids[0].0,
+            partitions: ids.iter().map(|id| id.1).collect(),
+            ..ForgottenTopic::default()
+        });
+        FetchRequest {
+            session_id: self.id,
+            session_epoch: self.epoch,
+            topics,
+            forgotten_topics_data: forgotten.collect(),
+            ..FetchRequest::default()
+        }
+    }
+}
+
+fn fetch_partition(index: i32, position: FetchPosition, partition_max_bytes: i32) -> FetchPartition {
+    FetchPartition {
+        partition: index,
+        current_leader_epoch: position.leader_epoch.0,
+        fetch_offset: position.offset.0,
+        last_fetched_epoch: LeaderEpoch::to_wire(position.last_epoch),
+        log_start_offset: position.log_start.0,
+        partition_max_bytes,
+        ..FetchPartition::default()
+    }
+}

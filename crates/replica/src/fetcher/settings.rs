@@ -1,0 +1,78 @@
+//! The settings of a fetcher, and the backoff that follows from them.
+
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_metadata::MetadataVersion;
+use milena_rpc::TcpConnector;
+
+use crate::millis::millis;
+
+/// The first backoff. Most failures mean that the leader applies a metadata change a moment later than this broker.
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+/// A failure that a metadata change explains is logged only if it occurs this often in a row, which takes about 5 s.
+const QUIET_FAILURES: u32 = 12;
+const RECEIVE_BUFFER: &str = "replica.socket.receive.buffer.bytes";
+
+/// The settings that can't change while the broker runs.
+pub(super) struct FetchSettings {
+    pub max_wait: Duration,
+    pub min_bytes: i32,
+    pub partition_max_bytes: i32,
+    pub response_max_bytes: i32,
+    pub max_backoff: Duration,
+    pub timeout: Duration,
+    pub socket: TcpConnector,
+}
+
+impl FetchSettings {
+    pub(super) fn new(config: &BrokerConfig) -> Self {
+        // Kafka's default of 64 KiB would turn off the kernel's tuning of the buffer.
+        let is_set = config.effective().contains_key(RECEIVE_BUFFER);
+        let receive_buffer = u32::try_from(config.replica_socket_receive_buffer_bytes()).ok().filter(|_| is_set);
+        Self {
+            max_wait: millis(config.replica_fetch_wait_max_ms()),
+            min_bytes: config.replica_fetch_min_bytes(),
+            partition_max_bytes: config.replica_fetch_max_bytes(),
+            response_max_bytes: config.replica_fetch_response_max_bytes(),
+            max_backoff: millis(config.replica_fetch_backoff_ms()).max(MIN_BACKOFF),
+            timeout: millis(config.replica_socket_timeout_ms()),
+            socket: TcpConnector { receive_buffer, ..TcpConnector::default() },
+        }
+    }
+}
+
+/// The Fetch version that every broker of a cluster at this metadata version supports.
+pub(super) fn fetch_version(metadata_version: MetadataVersion) -> i16 {
+    match metadata_version.level() {
+        27.. => 18,
+        21.. => 17,
+        19.. => 16,
+        10.. => 15,
+        9 => 14,
+        _ => 13,
+    }
+}
+
+/// The consecutive failures of a partition or a connection.
+#[derive(Default)]
+pub(super) struct Failures {
+    count: u32,
+    is_logged: bool,
+}
+
+impl Failures {
+    /// Counts a failure. Returns the backoff, and whether to log the failure.
+    pub(super) fn add(&mut self, is_transient: bool, max_backoff: Duration) -> (Duration, bool) {
+        let doubled = MIN_BACKOFF.saturating_mul(2u32.saturating_pow(self.count));
+        self.count = self.count.saturating_add(1);
+        let should_log = !self.is_logged && (!is_transient || self.count >= QUIET_FAILURES);
+        self.is_logged |= should_log;
+        (if is_transient { doubled.min(max_backoff) } else { max_backoff }, should_log)
+    }
+
+    /// Notes a success. Returns whether a failure was logged since the previous one.
+    pub(super) fn clear(&mut self) -> bool {
+        std::mem::take(self).is_logged
+    }
+}

@@ -1,0 +1,269 @@
+//! One fetcher's loop: it sends a Fetch request, applies the response, and repeats.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI16, Ordering};
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_metadata::{Endpoint, MetadataVersion};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::fetch_request::ReplicaState;
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use milena_replication::ReplicationQuota;
+use milena_rpc::{Peer, Response, RpcError};
+use milena_types::{BrokerEpoch, BrokerId, Offset};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::followed::{FollowedPartitions, PartitionError, Round};
+use super::inbox::Inbox;
+use super::settings::{Failures, FetchSettings, fetch_version};
+use crate::partition::Partition;
+use crate::partition::follower::{FetchPosition, Truncation};
+use crate::replicas::Replicas;
+use crate::settings::LiveConfig;
+use crate::storage::{Storage, TruncationRequest};
+
+/// How long a new partition waits for the pending response, before the request is abandoned with its connection.
+const ABANDON_AFTER: Duration = Duration::from_millis(10);
+/// From this Fetch version on, a follower sends its broker epoch (KIP-903).
+const REPLICA_STATE_VERSION: i16 = 15;
+/// Every supported metadata version has it, and later versions add nothing that a follower needs.
+const LIST_OFFSETS_VERSION: i16 = 7;
+/// The ListOffsets timestamps of the log end offset and the log start offset.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+type BrokerEpochSource = Box<dyn Fn() -> Option<BrokerEpoch> + Send + Sync>;
+
+/// What all fetchers of a broker share.
+pub(super) struct Context {
+    pub storage: Arc<Storage>,
+    pub replicas: Arc<Replicas>,
+    pub config: LiveConfig,
+    pub node_id: BrokerId,
+    broker_epoch: BrokerEpochSource,
+    fetch_version: AtomicI16,
+    quota: ReplicationQuota,
+}
+
+impl Context {
+    pub(super) fn new(
+        storage: Arc<Storage>,
+        replicas: Arc<Replicas>,
+        config: LiveConfig,
+        broker_epoch: BrokerEpochSource,
+    ) -> Self {
+        let (node_id, fetch_version) = (storage.node_id(), fetch_version(MetadataVersion::MINIMUM).into());
+        Self { storage, replicas, config, node_id, broker_epoch, fetch_version, quota: ReplicationQuota::default() }
+    }
+
+    pub(super) fn configure(&self, config: &BrokerConfig, metadata_version: MetadataVersion) {
+        self.fetch_version.store(fetch_version(metadata_version), Ordering::Relaxed);
+        self.quota.set_rate(config.integer("follower.replication.throttled.rate").unwrap_or(i64::MAX));
+    }
+}
+
+pub(super) struct Fetcher {
+    context: Arc<Context>,
+    settings: FetchSettings,
+    leader: BrokerId,
+    endpoint: Endpoint,
+    peer: Peer,
+    inbox: Arc<Inbox>,
+    followed: FollowedPartitions,
+}
+
+impl Fetcher {
+    pub(super) fn new(
+        context: Arc<Context>,
+        (leader, number): (BrokerId, usize),
+        endpoint: Endpoint,
+        inbox: Arc<Inbox>,
+    ) -> Self {
+        let settings = FetchSettings::new(&context.config.load());
+        let connector = context.storage.env().connector_with(settings.socket);
+        let peer = Peer::new(connector, format!("broker-{}-fetcher-{number}", context.node_id), settings.timeout);
+        let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
+        Self { context, settings, leader, endpoint, peer, inbox, followed }
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn run(mut self) {
+        let (mut round, mut failures, leader) = (Round::default(), Failures::default(), self.leader);
+        loop {
+            self.inbox.take().into_iter().for_each(|(id, assignment)| self.followed.assign(id, assignment));
+            if self.followed.next_due().is_some_and(|due| due <= Instant::now()) {
+                // A partition's previous fetcher may be between a truncation and its checkpoints.
+                let _paused = self.context.storage.pause_truncations();
+                self.followed.resume_due(&mut round.truncations);
+            }
+            self.truncate(&mut round);
+            self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
+            if self.followed.session.is_empty() {
+                self.pause(self.followed.next_due()).await;
+                continue;
+            }
+            let fetched = self.fetch(&mut round).await;
+            self.truncate(&mut round);
+            match fetched {
+                Ok(()) if failures.clear() => tracing::info!(%leader, "fetching from a leader succeeds again"),
+                Ok(()) => {}
+                Err(error) => {
+                    self.followed.session.restart();
+                    let (backoff, should_log) = failures.add(true, self.settings.max_backoff);
+                    if should_log {
+                        tracing::warn!(%leader, %error, "fetching from a leader fails; it will be retried");
+                    }
+                    self.pause(Some(Instant::now() + backoff)).await;
+                }
+            }
+        }
+    }
+
+    /// Waits until this time, or until there is a new partition.
+    async fn pause(&self, until: Option<Instant>) {
+        match until {
+            Some(until) => _ = timeout_at(until, self.inbox.assigned()).await,
+            None => self.inbox.assigned().await,
+        }
+    }
+
+    /// Sends one request and applies its response, except for the truncations.
+    async fn fetch(&mut self, round: &mut Round) -> Result<(), RpcError> {
+        let Some(response) = self.send().await? else {
+            self.followed.session.restart();
+            return Ok(());
+        };
+        self.receive(&response, round)?;
+        drop(response);
+        for (partition, leader_epoch) in round.flushing.drain(..) {
+            if let Err(error) = partition.wait_for_flush(leader_epoch).await {
+                self.followed.fail((partition.topic.id, partition.index), &error.into());
+            }
+        }
+        if round.out_of_range.is_empty() { Ok(()) } else { Box::pin(self.find_range(round)).await }
+    }
+
+    /// Returns `None` if the request was abandoned for a new partition. The first request of a session does not wait for
+    /// records and is never abandoned, so that a series of metadata changes can't stop replication.
+    async fn send(&mut self) -> Result<Option<Response<FetchRequest<'static>>>, RpcError> {
+        let (is_first, version) = (self.followed.session.is_new(), self.context.fetch_version.load(Ordering::Relaxed));
+        let until_due = self.followed.next_due().map(|due| due.saturating_duration_since(Instant::now()));
+        let max_wait =
+            if is_first { Duration::ZERO } else { self.settings.max_wait.min(until_due.unwrap_or(Duration::MAX)) };
+        let mut request = self.followed.session.request(self.settings.partition_max_bytes);
+        request.max_wait_ms = i32::try_from(max_wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
+        (request.min_bytes, request.max_bytes) = (self.settings.min_bytes, self.settings.response_max_bytes);
+        let replica_id = self.context.node_id.0;
+        if version >= REPLICA_STATE_VERSION {
+            let replica_epoch = BrokerEpoch::to_wire((self.context.broker_epoch)());
+            request.replica_state = ReplicaState { replica_id, replica_epoch };
+        } else {
+            request.replica_id = replica_id;
+        }
+        let abandoned = async {
+            self.inbox.assigned().await;
+            sleep(ABANDON_AFTER).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, version) => Some(response),
+            () = abandoned, if !is_first => None,
+        };
+        request.recycle();
+        response.transpose()
+    }
+
+    fn receive(&mut self, response: &Response<FetchRequest<'static>>, round: &mut Round) -> Result<(), RpcError> {
+        let (response, env) = (response.decode()?, self.context.storage.env());
+        if response.error_code != ErrorCode::NONE.0 {
+            return Err(ErrorCode(response.error_code).into());
+        }
+        self.followed.session.advance(response.session_id);
+        let now_ms = env.now_ms();
+        (round.throttled_bytes, round.has_appended) = (0, false);
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                self.followed.receive((topic.topic_id, data.partition_index), data, now_ms, round);
+            }
+        }
+        response.recycle();
+        if round.throttled_bytes > 0 {
+            self.context.quota.record(round.throttled_bytes, env.monotonic());
+        }
+        Ok(())
+    }
+
+    /// Applies the truncations that the round has collected.
+    fn truncate(&mut self, round: &mut Round) {
+        if round.truncations.is_empty() {
+            return;
+        }
+        let requests = std::mem::take(&mut round.truncations);
+        let results = self.context.storage.truncate(&self.context.replicas, &requests);
+        for (TruncationRequest { partition, .. }, result) in requests.iter().zip(results) {
+            let id = (partition.topic.id, partition.index);
+            match result {
+                Ok(()) => _ = self.followed.resume(id),
+                Err(error) => self.followed.fail(id, &error.into()),
+            }
+        }
+    }
+
+    /// Asks where the leader's logs start and end, and requests the truncations that bring the fetch offsets in range.
+    async fn find_range(&mut self, round: &mut Round) -> Result<(), RpcError> {
+        let partitions = std::mem::take(&mut round.out_of_range);
+        let ends = self.list_offsets(&partitions, LATEST).await?;
+        let starts = self.list_offsets(&partitions, EARLIEST).await?;
+        for ((partition, from), range) in partitions.into_iter().zip(starts.into_iter().zip(ends)) {
+            let truncation = match range {
+                (Err(code), _) | (_, Err(code)) => Err(code),
+                (_, Ok(end)) if end < from.offset => Ok(Truncation::LeaderEnd(end)),
+                (Ok(start), _) if start > from.offset => Ok(Truncation::LeaderStart(start)),
+                // The leader's log has grown past the fetch offset since.
+                _ => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+            };
+            match truncation {
+                Ok(truncation) => round.truncations.push(TruncationRequest { partition, from, truncation }),
+                Err(code) => self.followed.fail((partition.topic.id, partition.index), &PartitionError::Leader(code)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The leader's offset at `timestamp` for each partition, in order.
+    async fn list_offsets(
+        &mut self,
+        partitions: &[(Arc<Partition>, FetchPosition)],
+        timestamp: i64,
+    ) -> Result<Vec<Result<Offset, ErrorCode>>, RpcError> {
+        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (partition, from) in partitions {
+            let (partition_index, current_leader_epoch) = (partition.index, from.leader_epoch.0);
+            let requested = ListOffsetsPartition { partition_index, current_leader_epoch, timestamp };
+            topics.entry(&partition.topic.name).or_default().push(requested);
+        }
+        let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions });
+        let request =
+            ListOffsetsRequest { replica_id: self.context.node_id.0, topics: topics.collect(), ..Default::default() };
+        let response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, LIST_OFFSETS_VERSION).await?;
+        let response = response.decode()?;
+        let mut offsets = BTreeMap::new();
+        for topic in &response.topics {
+            for found in &topic.partitions {
+                let offset = match ErrorCode(found.error_code) {
+                    ErrorCode::NONE => Some(Offset(found.offset))
+                        .filter(|offset| (Offset::ZERO..Offset::MAX).contains(offset))
+                        .ok_or(ErrorCode::OFFSET_NOT_AVAILABLE),
+                    code => Err(code),
+                };
+                offsets.insert((&*topic.name, found.partition_index), offset);
+            }
+        }
+        let offset = |partition: &Partition| offsets.get(&(partition.topic.name.as_str(), partition.index)).copied();
+        let missing = Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        Ok(partitions.iter().map(|(partition, _)| offset(partition).unwrap_or(missing)).collect())
+    }
+}
