@@ -13,6 +13,7 @@ use milena_log::LogError;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, LeaderRecoveryState, Loaded, Topic, Update};
 use milena_net::Connections;
 use milena_protocol::ErrorCode;
+use milena_replica::fetcher::Fetchers;
 use milena_replica::partition::{Partition, TopicIdentity, leadership};
 use milena_replica::replicas::Replicas;
 use milena_replica::settings::PartitionSettings;
@@ -33,6 +34,8 @@ pub(crate) struct Publisher {
     pub replicas: Arc<Replicas>,
     /// The log directories.
     pub storage: Arc<Storage>,
+    /// The replica fetchers.
+    pub fetchers: Arc<Fetchers>,
     /// The group and transaction coordinators.
     pub coordinators: Arc<Coordinators>,
     /// The threads that read from disk for requests.
@@ -66,9 +69,24 @@ impl Publisher {
         self.delete(delta);
         self.update_partitions(image, delta);
         self.publish_topic_configs(image, &delta.configs);
+        self.update_fetchers(image, delta);
         if !delta.topics.changed.is_empty() || !delta.topics.deleted.is_empty() {
             self.coordinators.follow(&self.replicas.topics(), image);
         }
+    }
+
+    fn update_fetchers(&self, image: &Image, delta: &Delta) {
+        let configures_broker = delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER);
+        if configures_broker || !delta.brokers.is_empty() || !delta.features.is_empty() {
+            return self.fetchers.update_all(image);
+        }
+        let deleted = delta
+            .topics
+            .deleted
+            .iter()
+            .flat_map(|(id, topic)| (0..).zip(&topic.partitions).map(|(index, _)| (*id, index)));
+        let changed = delta.topics.changed.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index)));
+        self.fetchers.update(image, deleted.chain(changed));
     }
 
     fn publish_broker_config(&self, image: &Image, changed: &BTreeSet<ConfigResource>) {
@@ -148,6 +166,7 @@ impl Publisher {
         for (id, index) in missing.by_ref() {
             let Some(topic) = image.topics().get_by_id(id) else { continue };
             self.replicas.add(self.update_topic(&image, topic, &BTreeSet::from([index])));
+            self.fetchers.update(&image, [(id, index)]);
             if self.storage.has_missing() {
                 break;
             }
@@ -156,7 +175,7 @@ impl Publisher {
         self.coordinators.follow(&self.replicas.topics(), &image);
     }
 
-    /// Gives a topic's changed partitions their roles, and returns the newly created ones.
+    /// Gives a topic's changed partitions their roles, deletes the removed replicas, and returns the newly created ones.
     fn update_topic(&self, image: &Image, topic: &Topic, changed: &BTreeSet<i32>) -> Vec<Arc<Partition>> {
         let hosted = self.replicas.topics().by_id(topic.id).cloned();
         let identity = match &hosted {
@@ -165,11 +184,14 @@ impl Publisher {
         };
         let (node_id, settings) =
             (self.metadata.node.id, PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name));
-        let (mut created, mut remote) = (Vec::new(), Vec::new());
+        let (mut created, mut remote, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         for (index, registration) in changed.iter().filter_map(|&index| Some((index, topic.partition(index)?))) {
             let leadership = leadership(registration);
             match (hosted.as_ref().map(|hosted| hosted.replica(index)), registration.directory_of(node_id)) {
-                (Some(Ok(partition)), _) => {
+                (Some(Ok(partition)), None) => removed.push(Arc::clone(partition)),
+                (Some(Ok(partition)), Some(_)) => {
+                    let is_promoted = registration.leader == Some(node_id) && !partition.is_leader();
+                    let _paused = is_promoted.then(|| self.storage.pause_truncations());
                     if let Err(error) = partition.apply_leadership(&leadership) {
                         tracing::error!(%partition, %error, "a new leader epoch can't be recorded; it will be retried");
                         partition.note_error(&error);
@@ -196,6 +218,7 @@ impl Publisher {
             }
         }
         self.replicas.add_remote(remote);
+        self.storage.remove_replicas(&self.replicas, &removed);
         created
     }
 }

@@ -18,6 +18,7 @@ use milena_metadata::{Endpoint, Image, Update};
 use milena_net::{BoundServer, NetError, Server};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::cleaner::LogCleaner;
+use milena_replica::fetcher::Fetchers;
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::{OpenReport, Storage};
@@ -116,6 +117,7 @@ struct Components {
     coordinators: Arc<Coordinators>,
     readers: ThreadPool,
     workers: ThreadPool,
+    fetchers: Arc<Fetchers>,
     cleaner: Option<LogCleaner>,
     /// Whether the logs may have been opened.
     has_logs: bool,
@@ -168,10 +170,14 @@ impl Broker {
             let all = async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch()) };
             shutdown.unless_requested(all).await;
         })?;
+        let (live, registered) = (Arc::clone(metadata.live_config()), Arc::clone(&channel));
+        let fetchers =
+            Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
         let mut components = Components {
             coordinators: Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
+            fetchers: Arc::new(fetchers),
             cleaner: None,
             has_logs: false,
             log_tasks: Vec::new(),
@@ -254,6 +260,7 @@ impl Components {
             metadata: Arc::clone(&self.metadata),
             replicas: Arc::clone(replicas),
             storage: Arc::clone(storage),
+            fetchers: Arc::clone(&self.fetchers),
             coordinators: Arc::clone(&self.coordinators),
             readers: self.readers.clone(),
             connections: bound.limits(),
@@ -326,6 +333,7 @@ impl Components {
 
     /// Stops everything that reads or writes logs. Queued fsyncs finish first.
     async fn stop_log_work(&mut self) {
+        self.fetchers.stop().await;
         self.workers.stop();
         self.coordinators.stop();
         self.readers.stop();

@@ -67,6 +67,7 @@ impl PublisherHandle {
 impl Publisher {
     /// Runs until shutdown. It never waits for the controller, which may be waiting for space in `updates`.
     pub(crate) async fn run(self, mut updates: mpsc::Receiver<Update>, mut queue: PublisherQueue, shutdown: Shutdown) {
+        self.fetchers.update_all(&self.metadata.image());
         loop {
             self.handle_failed_directories();
             self.retry_missing();
@@ -99,6 +100,7 @@ impl Publisher {
 
     fn handle_failed_directories(&self) {
         if self.storage.handle_failed_directories(&self.replicas, &self.metadata.image()) {
+            self.fetchers.update_all(&self.metadata.image());
             self.coordinators.follow(&self.replicas.topics(), &self.metadata.image());
         }
     }

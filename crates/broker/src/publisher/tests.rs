@@ -47,7 +47,10 @@ impl Cluster {
         let coordinators = Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids);
         let (readers, recovered) = (env.pool("reader", 1), Arc::default());
         let connections = milena_net::BoundServer::bind(milena_net::NetConfig::default(), &env).unwrap().limits();
-        let publisher = Publisher { metadata, replicas, storage, coordinators, readers, connections, recovered };
+        let live = Arc::clone(metadata.live_config());
+        let fetchers = Arc::new(Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, || None));
+        let publisher =
+            Publisher { metadata, replicas, storage, fetchers, coordinators, readers, connections, recovered };
         Self { disk, publisher }
     }
 
@@ -329,6 +332,48 @@ fn only_the_leader_serves_a_partition_and_others_point_away() {
         |partition_id, leader| PartitionChangeRecord { topic_id: id(1), partition_id, leader, ..Default::default() };
     cluster.follow(&[elect(0, -1).into(), elect(1, 1).into()]);
     assert_eq!(errors(), [elsewhere, None, elsewhere, unknown]);
+}
+
+impl Cluster {
+    /// Gives partition 0 these replicas, all in sync and led by the first.
+    fn reassign(&self, replicas: &[i32]) {
+        let (list, directories) =
+            (|| Some(replicas.to_vec().into()), replicas.iter().map(|broker| id(100 + *broker as u8)));
+        let (leader, directories) = (replicas[0], Some(directories.collect()));
+        self.follow(&[PartitionChangeRecord {
+            topic_id: id(1),
+            leader,
+            replicas: list(),
+            isr: list(),
+            directories,
+            ..Default::default()
+        }
+        .into()]);
+    }
+}
+
+#[test]
+fn a_removed_replica_points_away_and_is_deleted() {
+    let cluster = checkpointed();
+    let (partition, elsewhere) = (cluster.partition(0).unwrap(), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    cluster.reassign(&[2]);
+    assert_eq!(cluster.publisher.replicas.topics().by_name("t").unwrap().replica(0).err(), Some(elsewhere));
+    assert_eq!((partition.is_retired(), partition.retired_error()), (true, elsewhere));
+    assert_eq!(cluster.disk.metadata(&Path::new(DIR).join("t-0")).unwrap(), None);
+    assert!(partition.log().dir().to_string_lossy().ends_with("-delete"));
+}
+
+#[test]
+fn a_replica_that_is_added_again_inherits_nothing() {
+    let cluster = checkpointed();
+    cluster.reassign(&[2]);
+    cluster.reassign(&[2, 1]);
+    let partition = cluster.partition(0).unwrap();
+    assert_eq!(
+        (partition.is_retired(), partition.is_leader(), partition.log().log_end_offset()),
+        (false, false, Offset(0))
+    );
+    assert_eq!(Checkpoint::ALL.map(|which| cluster.lines(which).len()), [0; 4]);
 }
 
 #[test]
