@@ -7,6 +7,7 @@ mod api_error;
 mod cluster;
 mod configs;
 mod delta;
+mod diff;
 mod error;
 mod features;
 mod image;

@@ -1,29 +1,25 @@
-//! The controller's task. It owns the metadata log, feeds the controller engine with requests, and publishes committed
-//! metadata. All requests that are queued when a round starts share one fsync.
+//! The controller of this node: the handle that queues requests for it, and the driver that connects its engine to the
+//! metadata log. The task in `quorum` runs the driver.
 
 mod driver;
 mod quorum_apis;
+mod raft_requests;
 mod registration;
 
-use std::future::pending;
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use milena_config::BrokerConfig;
-use milena_controller::{Request, RequestError};
-use milena_metadata::{Image, Update};
-use milena_protocol::{ApiKey, DecodeError, EncodeError, Uuid};
-use milena_quorum::{MetadataLog, QuorumError};
-use milena_runtime::{Env, Shutdown, Task};
+use milena_controller::{Committed, Request, RequestError};
+use milena_protocol::{ApiKey, DecodeError, EncodeError};
+use milena_quorum::QuorumError;
+use milena_raft::wire;
 use tokio::sync::{mpsc, oneshot};
 
-use driver::{Driver, Responder};
+pub(crate) use driver::Driver;
+use driver::Responder;
 
-/// Limit on requests that wait for the controller. Further callers wait to enqueue.
+/// Limit on the requests in each queue. Further callers wait to enqueue.
 const MAX_QUEUED_REQUESTS: usize = 1000;
-/// Limit on the requests of one round, and so on the deferred responses.
-const MAX_REQUESTS_PER_ROUND: usize = 100;
-/// Limit on committed changes that the broker has not received yet. At the limit the controller waits.
-const MAX_QUEUED_UPDATES: usize = 64;
 
 /// Why a request gets no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -53,110 +49,46 @@ pub enum ControllerTaskError {
     Panicked,
 }
 
-/// The running controller.
-pub(crate) struct Controller {
-    task: Task<Result<(), QuorumError>>,
-    handle: ControllerHandle,
-}
-
-impl Controller {
-    /// Registers this node as a controller, fences the broker of an earlier run, and starts the task. `config` is the
-    /// static config. The broker in this process must register with the same `incarnation_id`.
-    ///
-    /// Also returns the committed image and the changes after it. Each change is sent before the responses that waited
-    /// for it, so the task that receives the changes must not wait for a response without receiving.
-    ///
-    /// # Errors
-    /// When the metadata log cannot be written or the thread cannot be started.
-    pub(crate) fn start(
-        env: &Env,
-        log: MetadataLog,
-        config: BrokerConfig,
-        cluster_id: String,
-        incarnation_id: Uuid,
-    ) -> Result<(Self, Image, mpsc::Receiver<Update>), ControllerTaskError> {
-        let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id)?;
-        let image = driver.image().clone();
-        let (requests, queue) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        let (publisher, updates) = mpsc::channel(MAX_QUEUED_UPDATES);
-        let task = env.spawn("controller", move |shutdown| run(driver, queue, publisher, shutdown));
-        let task = task.map_err(ControllerTaskError::Thread)?;
-        Ok((Self { task, handle: ControllerHandle { requests } }, image, updates))
-    }
-
-    /// A handle for sending requests.
-    pub(crate) fn handle(&self) -> ControllerHandle {
-        self.handle.clone()
-    }
-
-    /// Resigns and closes the metadata log. Queued requests fail with [`ControllerError::Stopped`].
-    ///
-    /// # Errors
-    /// When the log cannot be closed or the task has panicked. The next start recovers.
-    pub(crate) async fn stop(self) -> Result<(), ControllerTaskError> {
-        Ok(self.task.stop().await.ok_or(ControllerTaskError::Panicked)??)
-    }
-}
-
 /// Sends requests to the controller in this process.
 #[derive(Clone)]
 pub(crate) struct ControllerHandle {
-    requests: mpsc::Sender<(Request, Responder)>,
+    controller: mpsc::Sender<(Request, Responder)>,
+    raft: mpsc::Sender<(Request, Responder)>,
+    committed: Arc<Mutex<Committed>>,
+}
+
+/// The receiving end of a [`ControllerHandle`].
+pub(crate) struct RequestQueues {
+    pub(crate) controller: mpsc::Receiver<(Request, Responder)>,
+    /// These have a queue of their own, because the other requests may wait for a fetch to commit their records.
+    pub(crate) raft: mpsc::Receiver<(Request, Responder)>,
 }
 
 impl ControllerHandle {
+    pub(crate) fn new(driver: &Driver) -> (Self, RequestQueues) {
+        let [(controller, controller_queue), (raft, raft_queue)] = [(); 2].map(|()| mpsc::channel(MAX_QUEUED_REQUESTS));
+        let queues = RequestQueues { controller: controller_queue, raft: raft_queue };
+        (Self { controller, raft, committed: Arc::clone(&driver.committed) }, queues)
+    }
+
+    /// The committed metadata. It includes the records of every request that has got its response.
+    pub(crate) fn committed(&self) -> Committed {
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Sends a request body and returns the response body, once its records are committed and published.
     ///
     /// # Errors
     /// [`ControllerError`]. All other failures are error codes in the response.
     pub(crate) async fn request(&self, key: ApiKey, version: i16, body: Box<[u8]>) -> Result<Vec<u8>, ControllerError> {
         let (responder, response) = oneshot::channel();
-        self.requests.send((Request { key, version, body }, responder)).await.map_err(|_| ControllerError::Stopped)?;
+        let queue = if wire::is_raft_api(key) { &self.raft } else { &self.controller };
+        queue.send((Request { key, version, body }, responder)).await.map_err(|_| ControllerError::Stopped)?;
         response.await.map_err(|_| ControllerError::Stopped)?.map_err(|error| match error {
             RequestError::Decode(error) => ControllerError::Decode(error),
             RequestError::Encode(error) => ControllerError::Encode(error),
         })
     }
-}
-
-async fn run(
-    mut driver: Driver,
-    mut queue: mpsc::Receiver<(Request, Responder)>,
-    publisher: mpsc::Sender<Update>,
-    shutdown: Shutdown,
-) -> Result<(), QuorumError> {
-    let serve = async {
-        loop {
-            let timeout = driver.time_to_deadline();
-            let timer = async move {
-                match timeout {
-                    Some(timeout) => tokio::time::sleep(timeout).await,
-                    None => pending().await,
-                }
-            };
-            let first = tokio::select! {
-                biased;
-                Some(request) = queue.recv() => Some(request),
-                () = timer => None,
-            };
-            let requests = first.into_iter().chain(std::iter::from_fn(|| queue.try_recv().ok()));
-            let output = driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
-            for update in output.updates {
-                // A node without a broker has no receiver.
-                let _ = publisher.send(update).await;
-            }
-            for (responder, response) in output.responses {
-                // The caller's connection may have closed.
-                let _ = responder.send(response);
-            }
-            driver.maybe_snapshot();
-            if shutdown.is_requested() {
-                break;
-            }
-        }
-    };
-    shutdown.unless_requested(serve).await;
-    driver.stop()
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@ use milena_io::{Disk, Rng};
 use milena_log::LogError;
 use milena_metadata::Endpoint;
 use milena_protocol::Uuid;
-use milena_quorum::MetadataLogOptions;
-use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
+use milena_raft::VoterEndpoint;
 use milena_runtime::Env;
 
 use crate::endpoints;
@@ -75,31 +74,4 @@ fn format_options(config: &BrokerConfig, env: &Env) -> FormatOptions {
         ignore_formatted: false,
         scram: Vec::new(),
     }
-}
-
-/// The options for opening the metadata log.
-pub(crate) fn metadata_options(config: &BrokerConfig, directories: &Directories) -> MetadataLogOptions {
-    let metadata_dir = PathBuf::from(config.metadata_log_dir());
-    let directory_id = directories.id(&metadata_dir).unwrap_or(Uuid::ZERO);
-    MetadataLogOptions {
-        min_insync_replicas: config.min_insync_replicas(),
-        snapshot_max_bytes: u64::try_from(config.metadata_log_max_record_bytes_between_snapshots()).unwrap_or(0),
-        snapshot_max_interval_ms: config.metadata_log_max_snapshot_interval_ms(),
-        segment_bytes: u64::try_from(config.metadata_log_segment_bytes()).unwrap_or(0),
-        segment_ms: config.metadata_log_segment_ms(),
-        retention_bytes: config.metadata_max_retention_bytes(),
-        retention_ms: config.metadata_max_retention_ms(),
-        ..MetadataLogOptions::new(metadata_dir, config.node_id(), directory_id, static_voters(config))
-    }
-}
-
-/// The voters of `controller.quorum.voters`. All endpoints use the name of this node's controller listener.
-fn static_voters(config: &BrokerConfig) -> VoterSet {
-    let name = endpoints::controller_listener(config).name;
-    let voters = config.quorum_voters().iter().map(|voter| Voter {
-        key: ReplicaKey { id: voter.id, directory_id: Uuid::ZERO },
-        endpoints: vec![VoterEndpoint { name: name.clone(), host: voter.host.clone(), port: voter.port }],
-        kraft_versions: (0, 0),
-    });
-    VoterSet::new(voters)
 }

@@ -7,6 +7,7 @@ mod directories;
 mod endpoints;
 mod error;
 mod node;
+mod quorum;
 mod supported;
 
 pub use controller::ControllerTaskError;

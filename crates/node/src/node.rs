@@ -17,15 +17,15 @@ use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
 
-use crate::controller::Controller;
 use crate::controller_apis::InProcess;
 use crate::error::NodeError;
+use crate::quorum::{Quorum, metadata_options};
 use crate::{directories, endpoints, supported};
 
 /// A running node.
 pub struct Node {
     broker: Broker,
-    controller: Controller,
+    quorum: Quorum,
     env: Env,
     node_id: BrokerId,
     report: StartReport,
@@ -52,7 +52,7 @@ impl Node {
         let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
         let (mut directories, formatted) = directories::prepare(&env, &config, may_format)?;
-        let options = directories::metadata_options(&config, &directories);
+        let options = metadata_options(&env, &config, &directories);
         let usable = directories::in_order(&config, &mut directories);
         let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
         // Run the steps that fail without side effects first.
@@ -62,9 +62,9 @@ impl Node {
         let clean = storage.previous_broker_epoch().is_some();
 
         let (cluster_id, incarnation_id) = (directories.cluster_id, Uuid::random(|bytes| env.rng().fill(bytes)));
-        let (controller, image, updates) =
-            Controller::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
-        let transport = Arc::new(InProcess::new(controller.handle(), &env));
+        let (quorum, mut updates) = Quorum::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
+        let first = updates.try_recv().expect("the only voter has sent its image");
+        let transport = Arc::new(InProcess::new(quorum.controller(), &env));
         let listeners = endpoints::advertised_listeners(&config, &bound.local_addrs());
         let setup = BrokerSetup {
             config,
@@ -74,18 +74,18 @@ impl Node {
             bound,
             storage,
             transport,
-            image,
-            kraft_version: 0,
+            image: first.loaded.image,
+            kraft_version: first.kraft_version,
             updates,
         };
         match Broker::start(setup, std::future::pending()).await {
             Ok(broker) => {
                 let report = StartReport { formatted, found: broker.opened(), clean };
-                Ok(Self { broker, controller, env, node_id, report })
+                Ok(Self { broker, quorum, env, node_id, report })
             }
             Err(error) => {
                 // The broker's error is the one to report.
-                _ = controller.stop().await;
+                _ = quorum.stop().await;
                 Err(error.into())
             }
         }
@@ -124,7 +124,7 @@ impl Node {
     /// # Errors
     /// When a write fails or an essential thread has panicked. The next start then runs recovery.
     pub async fn stop(self) -> Result<(), NodeError> {
-        let (broker, controller) = (self.broker.stop().await, self.controller.stop().await);
+        let (broker, controller) = (self.broker.stop().await, self.quorum.stop().await);
         let broker = broker?;
         controller?;
         if let Err(panic @ Fatal::Panic { .. }) = self.env.fatal().check() {

@@ -215,6 +215,14 @@ pub(crate) fn decode<'a>(batch: &Batch<'a>) -> Result<BatchRecords<'a>, String> 
     Ok(BatchRecords::Data(data))
 }
 
+/// The KRaftVersion and Voters records of a batch, each with the batch's end offset. A batch that cannot be decoded has
+/// none, and fails when it is loaded.
+pub(crate) fn quorum_records(batch: &Batch<'_>) -> Vec<(Offset, ControlRecord)> {
+    let Some(Ok(BatchRecords::Control(records))) = batch.is_control().then(|| decode(batch)) else { return Vec::new() };
+    let is_wanted = |record: &_| matches!(record, ControlRecord::KRaftVersion(_) | ControlRecord::Voters(_));
+    records.into_iter().filter(is_wanted).map(|record| (Offset(batch.next_offset()), record)).collect()
+}
+
 /// A voter from the static configuration. It has no directory id and supports only `kraft.version` 0.
 pub(crate) fn static_voter(id: BrokerId, endpoints: Vec<VoterEndpoint>) -> Voter {
     Voter { key: ReplicaKey { id, directory_id: Uuid::ZERO }, endpoints, kraft_versions: (0, 0) }

@@ -12,7 +12,7 @@ use milena_types::Offset;
 use crate::batches::encode_value;
 use crate::error::QuorumError;
 use crate::files::{METADATA_DIR, create_dir};
-use crate::snapshot::{self, QuorumRecords, SnapshotId};
+use crate::snapshot::{self, QuorumRecords};
 
 /// Creates the metadata log's directory in `metadata_dir`, with the snapshot `0-0` that holds the bootstrap records.
 ///
@@ -29,7 +29,7 @@ pub fn write_bootstrap_snapshot<'r>(
     let dir = metadata_dir.join(METADATA_DIR);
     create_dir(disk, &dir)?;
     let quorum = QuorumRecords { last_contained_log_timestamp: now_ms, kraft_version, voters };
-    snapshot::write(disk, &dir, SnapshotId::BOOTSTRAP, &quorum, records.map(|record| encode_value(&record)), now_ms)
+    snapshot::write(disk, &dir, snapshot::BOOTSTRAP, &quorum, records.map(|record| encode_value(&record)), now_ms)
 }
 
 /// The first records of a new cluster's log, given the `encoded` records of its bootstrap snapshot.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use milena_log::LogError;
 use milena_metadata::ReplayError;
-use milena_raft::ElectionStateError;
+use milena_raft::{ElectionStateError, RaftError};
 use milena_types::{BrokerId, Offset};
 
 /// An error of the metadata log. Committed records stay on disk.
@@ -24,6 +24,17 @@ pub enum QuorumError {
     /// The log failed.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// The quorum's state contradicts this replica's.
+    #[error(transparent)]
+    Raft(#[from] RaftError),
+    /// A fetched or new snapshot cannot be read.
+    #[error("the metadata snapshot {} cannot be used: {reason}", path.display())]
+    UnusableSnapshot {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        reason: String,
+    },
     /// A record contradicts the image.
     #[error("metadata log, offsets {base_offset} to {last_offset}: {source}")]
     Replay {

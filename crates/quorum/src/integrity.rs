@@ -1,6 +1,6 @@
-//! Distinguishes corruption from a torn write before the log is opened, because recovery would truncate both. Every
-//! batch is fsynced, so only the last batch can be torn. A bad batch followed by a valid one was acknowledged, as was
-//! the data after it, so truncating there would lose topics.
+//! Distinguishes corruption from a torn write before the log is opened, because recovery would truncate both. A leader
+//! fsyncs every batch, so only the last batch can be torn. A bad batch followed by a valid one was acknowledged, as was
+//! the data after it, so an only voter that truncated there would lose topics. Any other replica fetches them again.
 
 use std::path::{Path, PathBuf};
 
@@ -9,9 +9,10 @@ use milena_records::layout::{BATCH_OVERHEAD, MAGIC, MAGIC_AT};
 use milena_records::{Batch, BatchError, batches};
 use milena_types::{LeaderEpoch, Offset};
 
+use crate::batches::{ControlRecord, quorum_records};
 use crate::error::{IoContext, QuorumError};
 use crate::files::METADATA_DIR;
-use crate::snapshot::{self, SnapshotId};
+use crate::snapshot;
 
 /// Size of the read window, bytes. It holds more than two batches of the maximum size.
 const WINDOW: usize = 32 << 20;
@@ -33,12 +34,16 @@ pub(crate) struct ValidRange {
     pub(crate) end: Offset,
     /// Epoch of the last valid batch, or 0 if there is none.
     pub(crate) epoch: LeaderEpoch,
+    /// The valid KRaftVersion and Voters records, each with the end offset of its batch.
+    pub(crate) quorum_records: Vec<(Offset, ControlRecord)>,
+    /// [`QuorumError::Corrupt`], if valid batches follow the end.
+    pub(crate) corruption: Option<QuorumError>,
 }
 
 /// Scans all batches for a bad one that is followed by a valid one. A missing log counts as empty.
 ///
 /// # Errors
-/// [`QuorumError::Corrupt`]. No file is changed.
+/// [`QuorumError::Io`]. No file is changed.
 pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<ValidRange, QuorumError> {
     let mut range = ValidRange::default();
     if disk.metadata(dir).context("cannot stat", dir)?.is_none() {
@@ -53,15 +58,18 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<ValidRange, QuorumErr
         let is_empty = file.len().context("cannot read", &path)? == 0;
         if let Some((path, bad)) = bad.take() {
             // A later segment gets records only after the previous one is complete and flushed.
-            return if is_empty { Ok(range) } else { Err(corrupt(path, bad)) };
+            range.corruption = (!is_empty).then(|| corrupt(path, bad));
+            break;
         }
         if base_offset != range.end && !is_empty {
             let reason = format!("the segment begins with {base_offset}");
-            return Err(corrupt(path, InvalidBatch { position: 0, offset: range.end, reason }));
+            range.corruption = Some(corrupt(path, InvalidBatch { position: 0, offset: range.end, reason }));
+            break;
         }
         if let Some(found) = first_invalid(&*file, &path, &mut range)? {
             if has_valid_batch_after(&*file, &found, &path)? {
-                return Err(corrupt(path, found));
+                range.corruption = Some(corrupt(path, found));
+                break;
             }
             bad = Some((path, found));
         }
@@ -119,7 +127,7 @@ pub fn holds_no_metadata(disk: &dyn Disk, metadata_dir: &Path) -> Result<bool, Q
     if disk.metadata(&dir).context("cannot stat", &dir)?.is_none() {
         return Ok(true);
     }
-    if snapshot::list(disk, &dir)?.iter().any(|id| *id != SnapshotId::BOOTSTRAP) {
+    if snapshot::list(disk, &dir)?.iter().any(|id| *id != snapshot::BOOTSTRAP) {
         return Ok(false);
     }
     for (_, path) in segments(disk, &dir)? {
@@ -170,6 +178,7 @@ fn first_invalid(file: &dyn File, path: &Path, range: &mut ValidRange) -> Result
                     used += batch.size();
                     (range.end, range.epoch) =
                         (Offset(batch.next_offset()), LeaderEpoch(batch.partition_leader_epoch()));
+                    range.quorum_records.extend(quorum_records(&batch));
                     continue;
                 }
                 Ok(batch) => format!("its base offset is {}", batch.base_offset()),

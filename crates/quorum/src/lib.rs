@@ -3,6 +3,7 @@
 //! This crate does the disk I/O. The logic is elsewhere: leader election and commit in `raft`, the meaning of records
 //! in `metadata`, and the choice of records to write in `controller`.
 
+mod accumulator;
 mod batches;
 mod bootstrap;
 mod error;
@@ -13,8 +14,10 @@ mod metadata_log;
 mod options;
 mod raft_log;
 mod recovery;
+mod replicated_log;
 mod retention;
 mod snapshot;
+mod voter_history;
 
 pub use bootstrap::write_bootstrap_snapshot;
 pub use error::QuorumError;
@@ -22,4 +25,5 @@ pub use files::create_dir;
 pub use integrity::holds_no_metadata;
 pub use metadata_log::{KRAFT_VERSIONS, MetadataLog};
 pub use options::MetadataLogOptions;
+pub use raft_log::{Now, Outgoing};
 pub use snapshot::SnapshotId;

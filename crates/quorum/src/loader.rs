@@ -10,7 +10,7 @@ use milena_types::{LeaderEpoch, Offset};
 
 use crate::batches::{BatchRecords, ControlRecord, decode};
 use crate::error::QuorumError;
-use crate::snapshot::SnapshotId;
+use crate::snapshot::{self, Snapshot, SnapshotId};
 
 /// The state that the committed part of the metadata log describes.
 pub(crate) struct MetadataLoader {
@@ -18,8 +18,6 @@ pub(crate) struct MetadataLoader {
     pub(crate) kraft_version: i16,
     /// The recorded voters; `None` when only the configuration names them.
     pub(crate) voters: Option<VoterSet>,
-    /// Whether `kraft.version` and the voters are only in the bootstrap snapshot and must be written to the log.
-    pub(crate) voters_unlogged: bool,
     /// The end offset and epoch of the last loaded batch or snapshot.
     pub(crate) position: SnapshotId,
     /// Bytes loaded since the newest snapshot.
@@ -34,11 +32,18 @@ impl MetadataLoader {
             images: Loader::new(Image::default()),
             kraft_version: 0,
             voters: None,
-            voters_unlogged: false,
-            position: SnapshotId::BOOTSTRAP,
+            position: snapshot::BOOTSTRAP,
             bytes_since_snapshot: 0,
             oldest_unsnapshotted: None,
         }
+    }
+
+    /// Continues after a snapshot, and returns the image that it replaces.
+    pub(crate) fn load_snapshot(&mut self, id: SnapshotId, Snapshot { quorum, image }: Snapshot) -> Image {
+        self.kraft_version = self.kraft_version.max(quorum.kraft_version);
+        self.voters = quorum.voters.or(self.voters.take());
+        (self.position, self.bytes_since_snapshot, self.oldest_unsnapshotted) = (id, 0, None);
+        std::mem::replace(&mut self.images, Loader::new(image)).image().clone()
     }
 
     /// Loads the next committed batch of the log in `dir`, and returns the changes to publish.
@@ -70,10 +75,7 @@ impl MetadataLoader {
         for record in records {
             match record {
                 ControlRecord::KRaftVersion(level) => self.kraft_version = level,
-                ControlRecord::Voters(voters) => {
-                    self.voters = Some(voters);
-                    self.voters_unlogged = false;
-                }
+                ControlRecord::Voters(voters) => self.voters = Some(voters),
                 _ => {}
             }
         }

@@ -1,25 +1,27 @@
-//! The metadata log of a single-node quorum. A record is appended, then flushed and committed, then loaded. Only loaded
-//! records are visible in the image.
+//! One replica of the metadata log. A record is appended or fetched, then committed, then loaded. Only loaded records
+//! are visible in the image.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena_io::Disk;
+use milena_io::{Disk, Rng, SimRng};
 use milena_log::{Log, LogConfig, OpenParams, read_topic_id, write_topic_id};
-use milena_metadata::{Image, Update, VersionedRecord};
+use milena_metadata::{Delta, Image, Loaded, Update, VersionedRecord};
 use milena_protocol::messages::AbortTransactionRecord;
-use milena_raft::{Event, Quorum, ReplicaKey, Voter, VoterEndpoint, VoterSet};
+use milena_raft::{Address, LogView, Raft, ReplicaKey, Request, RequestId, Response, Voter, VoterEndpoint, VoterSet};
 use milena_records::batches;
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::batches::{ControlRecord, encode_value};
+use crate::batches::{ControlRecord, MAX_BATCH_BYTES, encode_value};
 use crate::error::QuorumError;
 use crate::files::{METADATA_DIR, create_dir};
 use crate::loader::MetadataLoader;
 use crate::options::MetadataLogOptions;
-use crate::raft_log::{RaftLog, read_election};
+use crate::raft_log::{Now, Outgoing, RaftLog, read_election};
 use crate::recovery::{self, Recovered};
-use crate::retention::{self, RetentionLimits};
+use crate::replicated_log::ReplicatedLog;
+use crate::retention::RetentionLimits;
 use crate::snapshot::{self, QuorumRecords, SnapshotId};
 use crate::{bootstrap, integrity};
 
@@ -28,13 +30,18 @@ pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 /// The metadata topic's id, which is 1.
 const METADATA_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
-/// The metadata log of the leader of a single-node quorum.
+/// The metadata log of a voter or an observer.
 pub struct MetadataLog {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: MetadataLogOptions,
     raft: RaftLog,
     loader: MetadataLoader,
+    /// The encoded bootstrap records of a new cluster.
+    bootstrap: Vec<Vec<u8>>,
+    caught_up: bool,
+    /// The last epoch in which this replica led and had committed all that precedes its controller's records.
+    activated: Option<LeaderEpoch>,
 }
 
 impl std::fmt::Debug for MetadataLog {
@@ -44,57 +51,99 @@ impl std::fmt::Debug for MetadataLog {
 }
 
 impl MetadataLog {
-    /// Opens the metadata log of a formatted directory and makes this node its leader. Loads the newest snapshot and
-    /// the log, truncates a torn tail, wins the election for the next epoch, and commits the bootstrap records if the
-    /// log has none. `now_ms` is milliseconds since 1970.
+    /// Opens the metadata log of a formatted directory: loads the newest snapshot, and truncates a torn tail. The only
+    /// voter also loads its log, wins the election for the next epoch, and commits the bootstrap records if the log has
+    /// none. Any other replica starts with its first [`flush`](Self::flush). `now_ms` is milliseconds since 1970.
     ///
     /// # Errors
-    /// [`QuorumError`]; [`QuorumError::NotTheOnlyVoter`] when the quorum has other voters.
+    /// [`QuorumError`]; [`QuorumError::NotTheOnlyVoter`] for a controller whose quorum has other voters.
     pub fn open(disk: Arc<dyn Disk>, options: MetadataLogOptions, now_ms: i64) -> Result<Self, QuorumError> {
         let dir = options.metadata_dir.join(METADATA_DIR);
-        let local = ReplicaKey { id: options.node_id, directory_id: options.directory_id };
+        let (local, is_controller) = (options.local(), options.raft.is_controller);
         // Run the read-only checks first, so that their failure changes nothing.
-        let range = integrity::check(&*disk, &dir)?;
-        let Recovered { loader, bootstrap, restart_at } = recovery::load(&*disk, &options.metadata_dir, &dir, &range)?;
-        let voters = loader.voters.clone().unwrap_or_else(|| options.static_voters.clone());
-        if !voters.is_only_voter(local) {
-            return Err(not_the_only_voter(local, &voters));
+        let mut range = integrity::check(&*disk, &dir)?;
+        let recovered = recovery::load(&*disk, &options, &dir, &range);
+        let can_fetch_again = recovered.as_ref().is_ok_and(|found| !is_controller || found.voters.latest().len() > 1);
+        if let Some(corruption) = range.corruption.take().filter(|_| !can_fetch_again) {
+            return Err(corruption);
         }
-        let stored = read_election(&*disk, &dir)?;
+        let Recovered { mut loader, voters, bootstrap, snapshots, restart_at } = recovered?;
+        let is_only_voter = options.is_only_voter(voters.latest());
+        if is_controller && !is_only_voter {
+            return Err(not_the_only_voter(local, voters.latest()));
+        }
+        if is_only_voter && restart_at.is_none() {
+            // The whole log counts as committed: no other voter can make this one truncate it.
+            let start = loader.position.end_offset;
+            integrity::replay(&*disk, &dir, &range, start, |batch| loader.load(&dir, batch).map(drop))?;
+        }
+        let stored = read_election(&*disk, &dir)?.unwrap_or_default();
         let mut log = open_log(&disk, &dir, &options, now_ms)?;
-        if let Some(offset) = restart_at {
-            let end = log.log_end_offset();
-            tracing::warn!("the metadata log ends at {end}, before the snapshot at {offset}: truncating it fully");
-            log.truncate_fully_and_start_at(offset)?;
-        } else if log.log_end_offset() != range.end {
-            let reason = format!("the log was opened up to {} only", log.log_end_offset());
-            return Err(QuorumError::Batch { path: dir, offset: range.end, reason });
+        align(&mut log, range.end, restart_at)?;
+        if is_controller && !is_only_voter {
+            // A fetch acknowledges the log, which a killed process may have left in the page cache.
+            log.flush()?;
         }
-        let mut raft = RaftLog::new(disk.clone(), dir.clone(), log, Quorum::new(local, voters));
-        let mut first_records = Vec::new();
-        if loader.voters_unlogged {
-            first_records.push(ControlRecord::KRaftVersion(loader.kraft_version));
-            first_records.extend(loader.voters.clone().map(ControlRecord::Voters));
+        let mut rng = SimRng::new(options.seed);
+        let engine = Raft::new(local, options.raft.clone(), stored, Box::new(move || rng.next_u64()));
+        let raft = RaftLog::new(engine, ReplicatedLog::new(log, snapshots, voters, is_controller));
+        let mut opened = Self { disk, dir, options, raft, loader, bootstrap, caught_up: false, activated: None };
+        while is_only_voter && opened.active_epoch().is_none() {
+            opened.flush(Now { monotonic: Duration::ZERO, wall_ms: now_ms })?;
+            opened.load_committed()?;
         }
-        let start = Event::Start { stored, log_epoch: range.epoch.max(loader.position.epoch) };
-        raft.elect(start, local.id, loader.kraft_version, first_records)?;
-        let mut opened = Self { disk, dir, options, raft, loader };
-        opened.activate(&bootstrap, now_ms)?;
         Ok(opened)
     }
 
-    /// Commits a new leader's first records: its LeaderChange, the abort of a transaction that an earlier leader left
-    /// open, and the bootstrap records of a new cluster.
-    fn activate(&mut self, bootstrap: &[Vec<u8>], now_ms: i64) -> Result<(), QuorumError> {
+    /// Once a new leader's log is committed, appends the abort of a transaction that an earlier leader left open, and
+    /// the bootstrap records of a new cluster. Once those are committed too, the controller may append.
+    fn activate(&mut self) -> Result<(), QuorumError> {
+        if !self.engine().is_leader() || self.active_epoch().is_some() || self.high_watermark() < self.end_offset() {
+            return Ok(());
+        }
+        let mut records = Vec::new();
         if self.loader.images.in_transaction() {
             let reason = Some("A new leader began in the middle of the transaction".into());
-            self.append(&[VersionedRecord::new(AbortTransactionRecord { reason }.into(), 0)])?;
+            records.push(VersionedRecord::new(AbortTransactionRecord { reason }.into(), 0));
         }
         if !self.image().features().has_metadata_version() {
-            self.append(&bootstrap::first_records(bootstrap, self.options.min_insync_replicas)?)?;
+            records.extend(bootstrap::first_records(&self.bootstrap, self.options.min_insync_replicas)?);
         }
-        self.flush(now_ms)?;
-        self.load_committed().map(drop)
+        if records.is_empty() {
+            self.activated = Some(self.epoch());
+            return Ok(());
+        }
+        self.raft.append(records.iter().map(encode_value).collect::<Result<_, _>>()?, true)
+    }
+
+    /// The epoch that this replica leads, once its controller may append.
+    pub fn active_epoch(&self) -> Option<LeaderEpoch> {
+        self.activated.filter(|epoch| self.engine().is_leader() && *epoch == self.epoch())
+    }
+
+    /// Whether the image has reached a leader's high watermark since the log was opened.
+    pub fn has_caught_up(&self) -> bool {
+        self.caught_up
+    }
+
+    /// Whether this replica is a quorum by itself.
+    pub fn is_only_voter(&self) -> bool {
+        self.options.is_only_voter(self.voters())
+    }
+
+    /// Whether an error has left the log unusable.
+    pub fn has_failed(&self) -> bool {
+        self.raft.has_failed()
+    }
+
+    /// The replica's Raft state.
+    pub fn engine(&self) -> &Raft {
+        self.raft.engine()
+    }
+
+    /// The log as the Raft engine sees it.
+    pub fn view(&self) -> &dyn LogView {
+        self.raft.log()
     }
 
     /// The log directory that holds the metadata log.
@@ -119,22 +168,27 @@ impl MetadataLog {
 
     /// The first uncommitted offset.
     pub fn high_watermark(&self) -> Offset {
-        self.raft.high_watermark()
+        self.engine().high_watermark()
+    }
+
+    /// The first offset that is not loaded. It is the high watermark after a successful [load](Self::load_committed).
+    pub fn loaded_offset(&self) -> Offset {
+        self.loader.position.end_offset
     }
 
     /// The first offset in the log.
     pub fn log_start_offset(&self) -> Offset {
-        self.raft.log().log_start_offset()
+        self.view().start_offset()
     }
 
-    /// The epoch this node leads.
+    /// The current epoch.
     pub fn epoch(&self) -> LeaderEpoch {
-        self.raft.epoch()
+        self.engine().epoch()
     }
 
-    /// The voters.
+    /// The voters at the end of the log.
     pub fn voters(&self) -> &VoterSet {
-        self.raft.voters()
+        self.view().voters()
     }
 
     /// Whether the unflushed records need more than one batch, so that further appends save no fsync.
@@ -148,7 +202,7 @@ impl MetadataLog {
     /// # Errors
     /// [`QuorumError::Failed`].
     pub fn raise_kraft_version(&mut self, level: i16, endpoints: Vec<VoterEndpoint>) -> Result<(), QuorumError> {
-        let key = ReplicaKey { id: self.options.node_id, directory_id: self.options.directory_id };
+        let key = self.options.local();
         let voters = VoterSet::new([Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS }]);
         self.raft.append_control(vec![ControlRecord::KRaftVersion(level), ControlRecord::Voters(voters)])
     }
@@ -170,29 +224,94 @@ impl MetadataLog {
         self.raft.append(records.iter().map(encode_value).collect::<Result<_, _>>()?, false)
     }
 
-    /// Writes and fsyncs the appended records, which lets the Raft engine advance the high watermark.
+    /// Writes and fsyncs the appended records. Then polls the Raft engine, which may advance the high watermark and
+    /// queue [outgoing](Self::take_outgoing) messages. Call it after any input, and at the [deadline](Self::next_deadline).
     ///
     /// # Errors
-    /// The records above the high watermark are discarded. After [`QuorumError::Log`] for a full disk they may be
-    /// appended again. Any other error is fatal, and every later append fails with [`QuorumError::Failed`].
-    pub fn flush(&mut self, now_ms: i64) -> Result<(), QuorumError> {
-        self.raft.flush(now_ms)
+    /// The unwritten records are discarded. After [`QuorumError::Log`] for a full disk they may be appended again. Any
+    /// other error is fatal, and every later append fails with [`QuorumError::Failed`].
+    pub fn flush(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.raft.flush(now)
     }
 
-    /// Applies the newly committed batches to the image, and returns the changes to publish, in log order.
+    /// When the next [`flush`](Self::flush) is due, on the monotonic clock.
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.raft.next_deadline()
+    }
+
+    /// Handles another replica's request.
     ///
     /// # Errors
-    /// [`QuorumError::Replay`] when a committed record contradicts the image. This is fatal.
+    /// The log has failed, and the request gets no response.
+    pub fn on_request(&mut self, now: Now, id: RequestId, request: Request) -> Result<(), QuorumError> {
+        self.raft.on_request(now, id, request)
+    }
+
+    /// Handles the outcome of the request to `from`. The payload is the response's records or snapshot bytes.
+    ///
+    /// # Errors
+    /// The log has failed.
+    pub fn on_response(
+        &mut self,
+        now: Now,
+        from: &Address,
+        response: Response,
+        payload: &[u8],
+    ) -> Result<(), QuorumError> {
+        self.raft.on_response(now, from, response, payload)
+    }
+
+    /// Gives up leadership, and starts no more elections. Unflushed records are discarded.
+    ///
+    /// # Errors
+    /// The log has failed.
+    pub fn resign(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.raft.shut_down(now)
+    }
+
+    /// Removes and returns the requests and responses to send.
+    pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
+        self.raft.take_outgoing()
+    }
+
+    /// Applies a fetched snapshot and the newly committed batches to the image. Returns the changes to publish, in log
+    /// order. There are none up to and including the call in which the replica [catches up](Self::has_caught_up).
+    ///
+    /// # Errors
+    /// [`QuorumError::Replay`] when a committed record contradicts the image, or [`QuorumError::Batch`] when it is
+    /// unknown. Every error is fatal.
     pub fn load_committed(&mut self) -> Result<Vec<Update>, QuorumError> {
         let mut updates = Vec::new();
-        while let Some(bytes) = self.raft.take_committed() {
-            let batch = batches(&bytes).next().and_then(Result::ok).expect("this process built the batch");
-            updates.extend(self.loader.load(&self.dir, &batch).map_err(|error| self.raft.fail(error))?);
+        if !self.raft.is_load_failed() {
+            self.load(&mut updates).and_then(|()| self.activate()).map_err(|error| self.raft.fail_load(error))?;
         }
-        if let Some(voters) = self.loader.voters.as_ref().filter(|voters| *voters != self.raft.voters()) {
-            self.raft.change_voters(voters.clone());
-        }
+        self.caught_up |= self.engine().is_caught_up() && self.image().features().has_metadata_version();
         Ok(updates)
+    }
+
+    fn load(&mut self, updates: &mut Vec<Update>) -> Result<(), QuorumError> {
+        if let Some((id, snapshot)) = self.raft.take_installed() {
+            let before = self.loader.load_snapshot(id, snapshot);
+            if self.caught_up {
+                let loaded = Loaded { image: self.image().clone(), delta: Delta::between(&before, self.image()) };
+                updates.push(Update { loaded, kraft_version: self.kraft_version() });
+            }
+        }
+        let high_watermark = self.high_watermark();
+        while self.loader.position.end_offset < high_watermark {
+            let offset = self.loader.position.end_offset;
+            let bytes = self.raft.log().read(offset, MAX_BATCH_BYTES, high_watermark)?;
+            let valid = batches(&bytes).map_while(Result::ok).take_while(|batch| batch.verify_crc().is_ok());
+            for batch in valid.take_while(|batch| Offset(batch.next_offset()) <= high_watermark) {
+                let loaded = self.loader.load(&self.dir, &batch)?;
+                updates.extend(loaded.into_iter().filter(|_| self.caught_up));
+            }
+            if self.loader.position.end_offset == offset {
+                let reason = format!("it is corrupt, or it contains the high watermark {high_watermark}");
+                return Err(QuorumError::Batch { path: self.dir.clone(), offset, reason });
+            }
+        }
+        Ok(())
     }
 
     /// Writes a snapshot if the records loaded since the last one have reached the size or age limit.
@@ -203,13 +322,14 @@ impl MetadataLog {
         let (bytes, interval) = (self.loader.bytes_since_snapshot, self.options.snapshot_max_interval_ms);
         let age = self.loader.oldest_unsnapshotted.map_or(0, |oldest| now_ms.saturating_sub(oldest));
         let due = bytes >= self.options.snapshot_max_bytes || (interval > 0 && age >= interval);
-        if !due || bytes == 0 || self.loader.images.in_transaction() {
+        let is_settled = self.caught_up && !self.loader.images.in_transaction() && !self.raft.is_load_failed();
+        if !due || bytes == 0 || !is_settled || self.raft.log().is_downloading() {
             return Ok(None);
         }
         self.snapshot(now_ms).map(Some)
     }
 
-    /// Writes a snapshot of the image, and removes snapshots beyond the retention limits.
+    /// Writes a snapshot of the image, and removes the snapshots and segments beyond the retention limits.
     ///
     /// # Errors
     /// As [`maybe_snapshot`](Self::maybe_snapshot).
@@ -226,11 +346,11 @@ impl MetadataLog {
         self.loader.bytes_since_snapshot = 0;
         self.loader.oldest_unsnapshotted = None;
         let limits = RetentionLimits { bytes: self.options.retention_bytes, ms: self.options.retention_ms };
-        retention::clean(&*self.disk, &self.dir, self.raft.log().size(), limits, now_ms)?;
+        self.raft.log_mut().add_snapshot(id, limits, now_ms)?;
         Ok(id)
     }
 
-    /// Resigns leadership and closes the log cleanly. Unflushed records are discarded.
+    /// Closes the log cleanly. Unflushed records are discarded.
     ///
     /// # Errors
     /// [`QuorumError`] when the log cannot be closed. Committed records are still on disk.
@@ -261,6 +381,22 @@ fn open_log(disk: &Arc<dyn Disk>, dir: &Path, options: &MetadataLogOptions, now_
         write_topic_id(&**disk, dir, METADATA_TOPIC_ID)?;
     }
     Ok(log)
+}
+
+/// Makes the opened log end where its valid batches do, or restart at a snapshot that is ahead of it.
+fn align(log: &mut Log, valid_end: Offset, restart_at: Option<Offset>) -> Result<(), QuorumError> {
+    let end = log.log_end_offset();
+    if let Some(offset) = restart_at {
+        tracing::warn!("the metadata log ends at {end}, before the snapshot at {offset}: truncating it fully");
+        log.truncate_fully_and_start_at(offset)?;
+    } else if end < valid_end {
+        let reason = format!("the log was opened up to {end} only");
+        return Err(QuorumError::Batch { path: log.dir().to_owned(), offset: valid_end, reason });
+    } else if end > valid_end {
+        tracing::warn!("the metadata log has a gap at offset {valid_end}: truncating it there");
+        log.truncate_to(valid_end)?;
+    }
+    Ok(())
 }
 
 fn not_the_only_voter(local: ReplicaKey, voters: &VoterSet) -> QuorumError {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use milena_protocol::Uuid;
-use milena_raft::VoterSet;
+use milena_raft::{RaftConfig, ReplicaKey, VoterSet};
 use milena_types::BrokerId;
 
 use crate::batches::static_voter;
@@ -19,6 +19,10 @@ pub struct MetadataLogOptions {
     pub directory_id: Uuid,
     /// `controller.quorum.voters`, for a quorum whose voters are not in the log.
     pub static_voters: VoterSet,
+    /// This replica's role, addresses and timeouts.
+    pub raft: RaftConfig,
+    /// Seeds the election timeouts.
+    pub seed: u64,
     /// `min.insync.replicas`, recorded when a cluster with eligible leader replicas starts for the first time.
     pub min_insync_replicas: i32,
     /// `metadata.log.max.record.bytes.between.snapshots`.
@@ -36,13 +40,15 @@ pub struct MetadataLogOptions {
 }
 
 impl MetadataLogOptions {
-    /// Options with Kafka's defaults.
+    /// A controller's options, with Kafka's defaults.
     pub fn new(metadata_dir: PathBuf, node_id: BrokerId, directory_id: Uuid, static_voters: VoterSet) -> Self {
         Self {
             metadata_dir,
             node_id,
             directory_id,
             static_voters,
+            raft: RaftConfig::default(),
+            seed: 0,
             min_insync_replicas: 1,
             snapshot_max_bytes: 20 << 20,
             snapshot_max_interval_ms: 3_600_000,
@@ -51,6 +57,14 @@ impl MetadataLogOptions {
             segment_bytes: 1 << 30,
             segment_ms: 7 * 24 * 3_600_000,
         }
+    }
+
+    pub(crate) fn local(&self) -> ReplicaKey {
+        ReplicaKey { id: self.node_id, directory_id: self.directory_id }
+    }
+
+    pub(crate) fn is_only_voter(&self, voters: &VoterSet) -> bool {
+        self.raft.is_controller && voters.is_only_voter(self.local())
     }
 
     /// The voter set of `controller.quorum.voters` that names node ids only.

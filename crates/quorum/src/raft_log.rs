@@ -1,226 +1,268 @@
-//! The Raft log of the only voter: appends collect in memory, a flush writes them, and the Raft engine commits them.
-//!
-//! Each batch is fsynced before the next one is written, so only the last batch can be torn (see `integrity`). Appends
-//! therefore share an fsync by sharing a batch.
+//! Executes the Raft engine's effects on the log, and queues its messages.
 
-use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 
 use milena_io::Disk;
-use milena_log::{Log, LogError, read_file, replace_file};
-use milena_raft::{Effect, ElectionState, Event, Quorum, VoterSet};
-use milena_types::{BrokerId, LeaderEpoch, Offset};
+use milena_log::{read_file, replace_file};
+use milena_raft::{Address, Effect, ElectionState, LogView, Raft, Request, RequestId, Response};
+use milena_types::{BrokerId, Offset};
 
-use crate::batches::{BatchPosition, ControlRecord, MAX_BATCH_BYTES, MAX_BATCH_RECORDS, control_batch, data_batch};
+use crate::accumulator::{Accumulator, UnflushedBatch};
+use crate::batches::{BatchPosition, ControlRecord};
 use crate::error::QuorumError;
+use crate::replicated_log::ReplicatedLog;
+use crate::snapshot::{Snapshot, SnapshotId};
 
 const QUORUM_STATE: &str = "quorum-state";
-/// How often a write is retried while file descriptors are exhausted: for one minute in all.
-const MAX_OUT_OF_FILES_RETRIES: usize = 600;
-const OUT_OF_FILES_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A batch that is appended but not written yet.
-enum UnflushedBatch {
-    Control(Vec<ControlRecord>),
-    Data {
-        values: Vec<Vec<u8>>,
-        bytes: usize,
-        /// The previous batch holds the start of the append that this one continues.
-        continues_append: bool,
-    },
+/// The current time on both clocks.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// The monotonic clock, for timeouts.
+    pub monotonic: Duration,
+    /// Milliseconds since 1970, for timestamps.
+    pub wall_ms: i64,
+}
+
+/// A message for another replica.
+#[derive(Debug)]
+pub enum Outgoing {
+    /// A request. Its outcome must be reported, and no other request is in flight to that address.
+    Request(Address, Request),
+    /// A response, with its records or snapshot bytes.
+    Response(RequestId, Response, Vec<u8>),
 }
 
 pub(crate) struct RaftLog {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    log: Log,
-    quorum: Quorum,
-    unflushed: Vec<UnflushedBatch>,
-    /// Offset after the last appended record, flushed or not.
-    end_offset: Offset,
-    /// Flushed batches that were not taken yet, each with its end offset.
-    flushed: VecDeque<(Offset, Vec<u8>)>,
-    /// Set only by the Raft engine's effect.
-    high_watermark: Offset,
+    engine: Raft,
+    log: ReplicatedLog,
+    unflushed: Accumulator,
+    outgoing: Vec<Outgoing>,
+    /// A fetched snapshot that has replaced the log and is not loaded yet.
+    installed: Option<(SnapshotId, Snapshot)>,
+    /// The offset of the last invalid batch from a leader, so that it is logged once.
+    rejected_at: Option<Offset>,
     failure: Option<String>,
+    is_load_failed: bool,
 }
 
 impl RaftLog {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, log: Log, quorum: Quorum) -> Self {
-        let end_offset = log.log_end_offset();
-        let (unflushed, flushed) = (Vec::new(), VecDeque::new());
-        Self { disk, dir, log, quorum, unflushed, end_offset, flushed, high_watermark: Offset::ZERO, failure: None }
+    pub(crate) fn new(engine: Raft, log: ReplicatedLog) -> Self {
+        let (unflushed, outgoing) = (Accumulator::default(), Vec::new());
+        Self {
+            engine,
+            log,
+            unflushed,
+            outgoing,
+            installed: None,
+            rejected_at: None,
+            failure: None,
+            is_load_failed: false,
+        }
     }
 
-    pub(crate) fn log(&self) -> &Log {
+    pub(crate) fn engine(&self) -> &Raft {
+        &self.engine
+    }
+
+    pub(crate) fn log(&self) -> &ReplicatedLog {
         &self.log
     }
 
-    pub(crate) fn voters(&self) -> &VoterSet {
-        self.quorum.voters()
+    pub(crate) fn log_mut(&mut self) -> &mut ReplicatedLog {
+        &mut self.log
     }
 
-    pub(crate) fn change_voters(&mut self, voters: VoterSet) {
-        self.quorum.change_voters(voters);
-    }
-
-    pub(crate) fn epoch(&self) -> LeaderEpoch {
-        self.quorum.state().epoch()
-    }
-
+    /// Offset after the last appended record, flushed or not.
     pub(crate) fn end_offset(&self) -> Offset {
-        self.end_offset
-    }
-
-    pub(crate) fn high_watermark(&self) -> Offset {
-        self.high_watermark
+        self.log.end().end_offset + self.unflushed.records() as i64
     }
 
     pub(crate) fn unflushed_batches(&self) -> usize {
-        self.unflushed.len()
+        self.unflushed.batches.len()
     }
 
-    /// Runs the election of the only voter. Appends the new leader's LeaderChange record, followed by `first_records`.
-    pub(crate) fn elect(
-        &mut self,
-        start: Event,
-        leader_id: BrokerId,
-        kraft_version: i16,
-        first_records: Vec<ControlRecord>,
-    ) -> Result<(), QuorumError> {
-        let mut effects = VecDeque::from(self.quorum.on(start));
-        loop {
-            match effects.pop_front() {
-                Some(Effect::Persist(election)) => {
-                    let text = election.to_json(kraft_version, self.quorum.voters());
-                    replace_file(&*self.disk, &self.dir.join(QUORUM_STATE), text.as_bytes())?;
-                    effects.extend(self.quorum.on(Event::Persisted { log_end_offset: self.log.log_end_offset() }));
-                }
-                Some(Effect::Lead { voters, granting_voters, .. }) => {
-                    let mut records = vec![ControlRecord::LeaderChange { leader_id, voters, granting_voters }];
-                    records.extend(first_records);
-                    return self.append_control(records);
-                }
-                other => unreachable!("the only voter wins its election, but the next effect is {other:?}"),
-            }
-        }
+    pub(crate) fn next_deadline(&self) -> Option<Duration> {
+        let deadline =
+            if self.unflushed.batches.is_empty() { self.engine.next_deadline() } else { Some(Duration::ZERO) };
+        deadline.filter(|_| !self.has_failed())
+    }
+
+    pub(crate) fn take_outgoing(&mut self) -> Vec<Outgoing> {
+        std::mem::take(&mut self.outgoing)
+    }
+
+    pub(crate) fn take_installed(&mut self) -> Option<(SnapshotId, Snapshot)> {
+        self.installed.take()
     }
 
     /// Appends control records as a batch of their own.
     pub(crate) fn append_control(&mut self, records: Vec<ControlRecord>) -> Result<(), QuorumError> {
-        self.check_usable()?;
-        self.end_offset += records.len() as i64;
-        self.unflushed.push(UnflushedBatch::Control(records));
+        self.check_leads()?;
+        self.unflushed.append_control(records);
         Ok(())
     }
 
     /// Appends encoded records. If `atomic`, they all go into one batch. Nothing is appended after an error.
     pub(crate) fn append(&mut self, values: Vec<Vec<u8>>, atomic: bool) -> Result<(), QuorumError> {
-        self.check_usable()?;
-        let (records, bytes) = (values.len(), values.iter().map(Vec::len).sum::<usize>());
-        let exceeds_batch = records > MAX_BATCH_RECORDS || bytes > MAX_BATCH_BYTES;
-        if (atomic && exceeds_batch) || values.iter().any(|value| value.len() > MAX_BATCH_BYTES) {
-            return Err(QuorumError::TooLarge { records, bytes });
-        }
-        for (index, value) in values.into_iter().enumerate() {
-            // An append starts in the open batch only if all of it fits there.
-            let (needed_records, needed_bytes) = if index == 0 { (records, bytes) } else { (1, value.len()) };
-            match self.unflushed.last_mut() {
-                Some(UnflushedBatch::Data { values, bytes, .. })
-                    if values.len() + needed_records <= MAX_BATCH_RECORDS
-                        && *bytes + needed_bytes <= MAX_BATCH_BYTES =>
-                {
-                    *bytes += value.len();
-                    values.push(value);
-                }
-                _ => {
-                    let bytes = value.len();
-                    self.unflushed.push(UnflushedBatch::Data {
-                        values: vec![value],
-                        bytes,
-                        continues_append: index > 0,
-                    });
-                }
-            }
-        }
-        self.end_offset += records as i64;
-        Ok(())
+        self.check_leads()?;
+        self.unflushed.append(values, atomic)
     }
 
-    /// Writes and fsyncs the appended batches. After an error the remaining ones are discarded.
-    pub(crate) fn flush(&mut self, now_ms: i64) -> Result<(), QuorumError> {
-        let result = std::mem::take(&mut self.unflushed).iter().try_for_each(|batch| self.write(batch, now_ms));
-        if result.is_err() {
-            self.end_offset = self.high_watermark;
+    /// Writes and fsyncs the appended batches, and polls the engine. After an error the remaining ones are discarded.
+    pub(crate) fn flush(&mut self, now: Now) -> Result<(), QuorumError> {
+        while !self.has_failed() {
+            let written = self.unflushed.batches.pop_front().map_or(Ok(()), |batch| self.write(&batch, now.wall_ms));
+            if written.is_err() {
+                self.unflushed.batches.clear();
+            }
+            if !self.has_failed() {
+                self.step(now, None, |engine, log, effects| engine.poll(now.monotonic, log, effects))?;
+            }
+            if self.unflushed.batches.is_empty() {
+                return written;
+            }
         }
-        result
+        Ok(())
     }
 
     /// The only error that leaves the log usable is a full disk between two appends.
     fn write(&mut self, batch: &UnflushedBatch, now_ms: i64) -> Result<(), QuorumError> {
-        let epoch = self.epoch();
-        let at = BatchPosition { base_offset: self.log.log_end_offset(), epoch, timestamp: now_ms };
-        let (mut bytes, continues_append) = match batch {
-            UnflushedBatch::Control(records) => (control_batch(at, records)?, false),
-            UnflushedBatch::Data { values, continues_append, .. } => (data_batch(at, values)?, *continues_append),
-        };
-        // Apache Kafka opens the metadata log before it checks the directory lock. Do not overwrite data that it has
-        // written.
-        self.log.check_sole_writer().map_err(|error| self.fail(error.into()))?;
-        match retry_out_of_files(|| self.log.append(&mut [&mut bytes], &[], epoch, now_ms)) {
-            Ok(_) => {}
-            Err(error) if error.is_disk_full() && !continues_append => return Err(error.into()),
-            Err(error) => return Err(self.fail(error.into())),
+        let at =
+            BatchPosition { base_offset: self.log.end().end_offset, epoch: self.engine.epoch(), timestamp: now_ms };
+        let bytes = batch.encode(at)?;
+        match self.log.write(&bytes, now_ms) {
+            Err(error) if error.is_disk_full() && batch.can_be_discarded() => Err(error.into()),
+            written => written.and_then(|()| self.log.commit_write(&bytes)).map_err(|error| self.fail(error.into())),
         }
-        retry_out_of_files(|| self.log.flush()).map_err(|error| self.fail(error.into()))?;
-        let end_offset = self.log.log_end_offset();
-        self.flushed.push_back((end_offset, bytes));
-        for effect in self.quorum.on(Event::Flushed { end_offset }) {
-            let Effect::AdvanceHighWatermark(offset) = effect else { unreachable!("a flush caused {effect:?}") };
-            assert!((self.high_watermark..=end_offset).contains(&offset), "high watermark {offset} is out of range");
-            self.high_watermark = offset;
+    }
+
+    pub(crate) fn on_request(&mut self, now: Now, id: RequestId, request: Request) -> Result<(), QuorumError> {
+        self.step(now, None, |engine, log, effects| engine.on_request(now.monotonic, log, id, request, effects))
+    }
+
+    pub(crate) fn on_response(
+        &mut self,
+        now: Now,
+        from: &Address,
+        response: Response,
+        payload: &[u8],
+    ) -> Result<(), QuorumError> {
+        let received = Some((from, payload));
+        self.step(now, received, |engine, log, effects| engine.on_response(now.monotonic, log, from, response, effects))
+    }
+
+    pub(crate) fn shut_down(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.step(now, None, |engine, log, effects| engine.shut_down(now.monotonic, log, effects))
+    }
+
+    /// Calls the engine and executes its effects. After an error the engine is ahead of the disk, so the log fails.
+    fn step(
+        &mut self,
+        now: Now,
+        received: Option<(&Address, &[u8])>,
+        call: impl FnOnce(&mut Raft, &dyn LogView, &mut Vec<Effect>),
+    ) -> Result<(), QuorumError> {
+        self.check_usable()?;
+        let mut effects = Vec::new();
+        call(&mut self.engine, &self.log, &mut effects);
+        effects.into_iter().try_for_each(|effect| self.execute(effect, now, received)).map_err(|error| self.fail(error))
+    }
+
+    fn execute(&mut self, effect: Effect, now: Now, received: Option<(&Address, &[u8])>) -> Result<(), QuorumError> {
+        let received = || received.expect("only a response has a payload to write");
+        match effect {
+            Effect::Persist(election) => {
+                let text = election.to_json(self.log.voters.kraft_version(), self.log.voters());
+                replace_file(self.log.disk(), &self.log.dir().join(QUORUM_STATE), text.as_bytes())?;
+            }
+            Effect::Lead { granting_voters } => self.begin_epoch(granting_voters)?,
+            Effect::StopLeading => self.unflushed.batches.clear(),
+            Effect::Send(address, request) => self.outgoing.push(Outgoing::Request(address, request)),
+            Effect::Respond(id, response) => self.outgoing.push(Outgoing::Response(id, response, Vec::new())),
+            Effect::RespondWithRecords { id, response, offset, max_bytes } => {
+                let records = self.log.read(offset, max_bytes, self.log.end().end_offset)?;
+                self.outgoing.push(Outgoing::Response(id, response, records));
+            }
+            Effect::RespondWithSnapshot(id, leader, fetch) => {
+                let (result, bytes) = self.log.read_chunk(fetch);
+                self.outgoing.push(Outgoing::Response(id, Response { leader, result }, bytes));
+            }
+            Effect::Append => self.append_fetched(now, received())?,
+            Effect::Truncate(offset) => self.log.truncate(offset)?,
+            Effect::WriteSnapshot { snapshot, position } => self.log.write_chunk(snapshot, position, received().1)?,
+            Effect::InstallSnapshot(id) => self.installed = Some((id, self.log.install_snapshot(id)?)),
+            Effect::Fail(error) => return Err(error.into()),
         }
         Ok(())
     }
 
-    /// Removes and returns the oldest flushed batch, if it is committed.
-    pub(crate) fn take_committed(&mut self) -> Option<Vec<u8>> {
-        let (end_offset, _) = self.flushed.front()?;
-        if *end_offset > self.high_watermark {
-            return None;
-        }
-        self.flushed.pop_front().map(|(_, bytes)| bytes)
+    fn begin_epoch(&mut self, granting_voters: Vec<BrokerId>) -> Result<(), QuorumError> {
+        let leader_id = self.engine.current_leader().id.expect("this replica leads");
+        let voters = self.log.voters().iter().map(|voter| voter.key.id).collect();
+        let mut records = vec![ControlRecord::LeaderChange { leader_id, voters, granting_voters }];
+        records.extend(self.log.voters.unlogged_records());
+        self.unflushed.append_control(records);
+        self.log.abandon_download()
     }
 
-    /// Makes every later append fail.
-    pub(crate) fn fail(&mut self, error: QuorumError) -> QuorumError {
+    /// Appends the batches verbatim, up to the first invalid one.
+    fn append_fetched(&mut self, now: Now, (leader, bytes): (&Address, &[u8])) -> Result<(), QuorumError> {
+        self.log.abandon_download()?;
+        let (len, invalid) = self.log.valid_prefix(bytes, self.engine.epoch());
+        if len > 0 {
+            self.log.write(&bytes[..len], now.wall_ms)?;
+            self.log.commit_write(&bytes[..len])?;
+        }
+        if let Some(reason) = invalid {
+            let offset = self.log.end().end_offset;
+            if self.rejected_at.replace(offset) != Some(offset) {
+                tracing::warn!("the metadata batch at offset {offset} from {leader} is invalid ({reason}); retrying");
+            }
+            self.engine.back_off(now.monotonic, leader);
+        }
+        Ok(())
+    }
+
+    /// Makes every later append and input fail.
+    fn fail(&mut self, error: QuorumError) -> QuorumError {
         self.failure.get_or_insert_with(|| error.to_string());
         error
+    }
+
+    /// As `fail`, for an error after which no more records can be loaded.
+    pub(crate) fn fail_load(&mut self, error: QuorumError) -> QuorumError {
+        self.is_load_failed = true;
+        self.fail(error)
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub(crate) fn is_load_failed(&self) -> bool {
+        self.is_load_failed
     }
 
     fn check_usable(&self) -> Result<(), QuorumError> {
         self.failure.clone().map_or(Ok(()), |reason| Err(QuorumError::Failed { reason }))
     }
 
-    /// Resigns and closes the log. Unflushed appends are discarded.
-    pub(crate) fn close(mut self) -> Result<(), QuorumError> {
-        self.quorum.on(Event::Resign);
-        self.log.close()?;
+    fn check_leads(&self) -> Result<(), QuorumError> {
+        self.check_usable()?;
+        assert!(
+            self.engine.is_leader(),
+            "an append in epoch {}, which this replica does not lead",
+            self.engine.epoch()
+        );
         Ok(())
     }
-}
 
-/// Retries while file descriptors are exhausted, because a failure mid-write leaves the log unusable.
-fn retry_out_of_files<T>(mut call: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
-    for _ in 0..MAX_OUT_OF_FILES_RETRIES {
-        match call() {
-            Err(error) if error.is_out_of_files() => std::thread::sleep(OUT_OF_FILES_BACKOFF),
-            result => return result,
-        }
+    /// Closes the log. Unflushed appends are discarded.
+    pub(crate) fn close(self) -> Result<(), QuorumError> {
+        self.log.close()
     }
-    call()
 }
 
 /// Reads the election state from the file `quorum-state`. Returns `None` if there is no file.

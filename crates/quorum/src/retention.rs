@@ -1,5 +1,5 @@
 //! Removes old snapshots that exceed the age limit or, together with the metadata log, the size limit. The newest
-//! snapshot and the bootstrap snapshot are always kept. No log segments are deleted.
+//! snapshot and the bootstrap snapshot are always kept.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use milena_records::batches;
 
 use crate::batches::{BatchRecords, ControlRecord, decode};
 use crate::error::{IoContext, QuorumError};
-use crate::snapshot::{self, SnapshotId};
+use crate::snapshot;
 
 /// Bytes to read to get a snapshot's first batch.
 const HEADER_BYTES: usize = 4096;
@@ -32,17 +32,17 @@ pub(crate) fn clean(
 ) -> Result<usize, QuorumError> {
     snapshot::remove_leftovers(disk, dir)?;
     let mut ids = snapshot::list(disk, dir)?;
-    ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
+    ids.retain(|id| *id != snapshot::BOOTSTRAP);
     ids.pop();
     let mut sizes = Vec::with_capacity(ids.len());
-    for id in &ids {
-        let path = dir.join(id.file_name());
+    for &id in &ids {
+        let path = snapshot::path(dir, id);
         sizes.push(disk.metadata(&path).context("cannot read", &path)?.map_or(0, |m| m.len));
     }
     let mut total = log_bytes + sizes.iter().sum::<u64>();
     let mut removed = 0;
     for (id, size) in ids.into_iter().zip(sizes) {
-        let path = dir.join(id.file_name());
+        let path = snapshot::path(dir, id);
         let too_large = u64::try_from(limits.bytes).is_ok_and(|limit| total > limit);
         let too_old = limits.ms >= 0 && now_ms.saturating_sub(last_timestamp(disk, &path)?) > limits.ms;
         if !too_large && !too_old {

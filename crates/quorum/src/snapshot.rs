@@ -3,13 +3,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use milena_io::{Disk, FileExt, OpenMode};
+use milena_io::{Disk, File, FileExt, OpenMode};
 use milena_metadata::{Image, ImageBuilder, Provenance};
 use milena_protocol::MetadataRecord;
-use milena_raft::VoterSet;
+use milena_raft::{OffsetAndEpoch, VoterSet};
 use milena_records::batches;
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::Offset;
 
 use crate::batches::{BatchPosition, BatchRecords, ControlRecord, MAX_BATCH_BYTES, control_batch, data_batch, decode};
 use crate::error::{IoContext, QuorumError};
@@ -23,31 +24,63 @@ const SUFFIX: &str = ".checkpoint";
 const PART_SUFFIX: &str = ".checkpoint.part";
 
 /// Identifies a snapshot of all records below `end_offset`, the last of which has `epoch`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SnapshotId {
-    /// First offset that is not contained.
-    pub end_offset: Offset,
-    /// Leader epoch of the last record contained.
-    pub epoch: LeaderEpoch,
+pub type SnapshotId = OffsetAndEpoch;
+
+/// The snapshot that formatting writes. It holds the bootstrap records, not an image.
+pub(crate) const BOOTSTRAP: SnapshotId = SnapshotId::ZERO;
+
+/// The path of a snapshot's file.
+pub(crate) fn path(dir: &Path, id: SnapshotId) -> PathBuf {
+    dir.join(format!("{:020}-{:010}{SUFFIX}", id.end_offset, id.epoch))
 }
 
-impl SnapshotId {
-    /// The snapshot that formatting writes. It holds the bootstrap records, not an image.
-    pub(crate) const BOOTSTRAP: Self = Self { end_offset: Offset::ZERO, epoch: LeaderEpoch(0) };
+/// The id in a file's name; `None` for other files.
+fn id_from_file_name(name: &str) -> Option<SnapshotId> {
+    let (offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
+    let digits = |text: &str, len: usize| text.len() == len && text.bytes().all(|b| b.is_ascii_digit());
+    if !digits(offset, 20) || !digits(epoch, 10) {
+        return None;
+    }
+    Some(SnapshotId { end_offset: offset.parse().ok()?, epoch: epoch.parse().ok()? })
+}
 
-    /// The file's name.
-    pub(crate) fn file_name(self) -> String {
-        format!("{:020}-{:010}{SUFFIX}", self.end_offset, self.epoch)
+/// A snapshot that is being written or fetched, under its temporary name.
+pub(crate) struct PartialSnapshot {
+    file: Arc<dyn File>,
+    pub(crate) path: PathBuf,
+    size: u64,
+}
+
+impl PartialSnapshot {
+    pub(crate) fn create(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Self, QuorumError> {
+        let path = path(dir, id).with_extension(&PART_SUFFIX[1..]);
+        // A file of an earlier, interrupted attempt may be read-only already.
+        match disk.remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context("cannot remove", &path)?,
+            _ => {}
+        }
+        let file = disk.open(&path, OpenMode::CreateNew).context("cannot create", &path)?;
+        Ok(Self { file, path, size: 0 })
     }
 
-    /// The id in a file's name; `None` for other files.
-    pub(crate) fn from_file_name(name: &str) -> Option<Self> {
-        let (offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
-        let digits = |text: &str, len: usize| text.len() == len && text.bytes().all(|b| b.is_ascii_digit());
-        if !digits(offset, 20) || !digits(epoch, 10) {
-            return None;
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), QuorumError> {
+        let size = self.size + bytes.len() as u64;
+        if size > MAX_SNAPSHOT_BYTES {
+            let reason = format!("it is larger than {MAX_SNAPSHOT_BYTES} bytes");
+            return Err(QuorumError::UnusableSnapshot { path: self.path.clone(), reason });
         }
-        Some(Self { end_offset: offset.parse().ok()?, epoch: epoch.parse().ok()? })
+        self.file.write_at(bytes, self.size).context("cannot write", &self.path)?;
+        self.size = size;
+        Ok(())
+    }
+
+    /// Fsyncs the file and gives it its final name.
+    pub(crate) fn complete(self, disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
+        let (part, path) = (&self.path, self.path.with_extension(""));
+        self.file.sync_all().context("cannot fsync", part)?;
+        disk.set_read_only(part).context("cannot make read-only", part)?;
+        disk.rename(part, &path).context("cannot rename to", &path)?;
+        disk.sync_dir(dir).context("cannot fsync", dir)
     }
 }
 
@@ -81,9 +114,8 @@ pub(crate) fn write(
     values: impl Iterator<Item = Result<Vec<u8>, QuorumError>>,
     now_ms: i64,
 ) -> Result<(), QuorumError> {
-    let path = dir.join(id.file_name());
-    let part = dir.join(format!("{}.part", id.file_name()));
-    let mut writer = SnapshotWriter::create(disk, &part, id.epoch, now_ms)?;
+    let at = BatchPosition { base_offset: Offset::ZERO, epoch: id.epoch, timestamp: now_ms };
+    let mut writer = SnapshotWriter { file: PartialSnapshot::create(disk, dir, id)?, at };
     writer.control(&quorum.header())?;
     let mut pending = Vec::new();
     let mut bytes = 0;
@@ -101,30 +133,15 @@ pub(crate) fn write(
         writer.data(&pending)?;
     }
     writer.control(&[ControlRecord::SnapshotFooter])?;
-    writer.file.sync_all().context("cannot fsync", &part)?;
-    disk.set_read_only(&part).context("cannot make read-only", &part)?;
-    disk.rename(&part, &path).context("cannot rename to", &path)?;
-    disk.sync_dir(dir).context("cannot fsync", dir)
+    writer.file.complete(disk, dir)
 }
 
-struct SnapshotWriter<'a> {
-    file: std::sync::Arc<dyn milena_io::File>,
-    path: &'a Path,
+struct SnapshotWriter {
+    file: PartialSnapshot,
     at: BatchPosition,
-    size: u64,
 }
 
-impl<'a> SnapshotWriter<'a> {
-    fn create(disk: &dyn Disk, path: &'a Path, epoch: LeaderEpoch, timestamp: i64) -> Result<Self, QuorumError> {
-        // A file of an earlier, interrupted attempt may be read-only already.
-        match disk.remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context("cannot remove", path)?,
-            _ => {}
-        }
-        let file = disk.open(path, OpenMode::CreateNew).context("cannot create", path)?;
-        Ok(Self { file, path, at: BatchPosition { base_offset: Offset::ZERO, epoch, timestamp }, size: 0 })
-    }
-
+impl SnapshotWriter {
     fn control(&mut self, records: &[ControlRecord]) -> Result<(), QuorumError> {
         self.append(&control_batch(self.at, records)?, records.len())
     }
@@ -134,8 +151,7 @@ impl<'a> SnapshotWriter<'a> {
     }
 
     fn append(&mut self, batch: &[u8], records: usize) -> Result<(), QuorumError> {
-        self.file.write_at(batch, self.size).context("cannot write", self.path)?;
-        self.size += batch.len() as u64;
+        self.file.append(batch)?;
         self.at.base_offset += records as i64;
         Ok(())
     }
@@ -154,9 +170,9 @@ pub(crate) enum SnapshotReadError {
 }
 
 /// Reads a snapshot into an image. Its provenance is the snapshot's end.
-pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapshot, SnapshotReadError> {
+pub(crate) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> Result<Snapshot, SnapshotReadError> {
     let mut builder = ImageBuilder::new(&Image::default());
-    let quorum = read_records(disk, dir, id, |record| builder.replay(record).map_err(|e| e.to_string()))?;
+    let quorum = read_records(disk, path, |record| builder.replay(record).map_err(|e| e.to_string()))?;
     let provenance = Provenance {
         last_contained_offset: (id.end_offset > Offset::ZERO).then(|| id.end_offset - 1),
         last_contained_epoch: id.epoch,
@@ -167,15 +183,13 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Snapsh
 }
 
 /// Reads the records of a snapshot file, which must have its header and its footer.
-pub(crate) fn read_records(
+fn read_records(
     disk: &dyn Disk,
-    dir: &Path,
-    id: SnapshotId,
+    path: &Path,
     sink: impl FnMut(&MetadataRecord<'_>) -> Result<(), String>,
 ) -> Result<QuorumRecords, SnapshotReadError> {
-    let path = dir.join(id.file_name());
-    let file = disk.open(&path, OpenMode::Read).context("cannot open", &path).map_err(SnapshotReadError::Io)?;
-    let bytes = file.read_all(MAX_SNAPSHOT_BYTES).context("cannot read", &path).map_err(SnapshotReadError::Io)?;
+    let file = disk.open(path, OpenMode::Read).context("cannot open", path).map_err(SnapshotReadError::Io)?;
+    let bytes = file.read_all(MAX_SNAPSHOT_BYTES).context("cannot read", path).map_err(SnapshotReadError::Io)?;
     parse(&bytes, sink).map_err(SnapshotReadError::Content)
 }
 
@@ -218,11 +232,25 @@ pub(crate) fn parse(
     }
 }
 
+/// Reads up to `max_bytes` of a snapshot's file from `position`, and returns them with the file's size.
+pub(crate) fn read_chunk(
+    disk: &dyn Disk,
+    path: &Path,
+    position: u64,
+    max_bytes: usize,
+) -> Result<(Vec<u8>, u64), QuorumError> {
+    let file = disk.open(path, OpenMode::Read).context("cannot open", path)?;
+    let size = file.len().context("cannot read", path)?;
+    let mut bytes = vec![0; size.saturating_sub(position).min(max_bytes as u64) as usize];
+    file.read_exact_at(&mut bytes, position.min(size)).context("cannot read", path)?;
+    Ok((bytes, size))
+}
+
 /// The snapshots of a directory, ascending.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, QuorumError> {
     let entries = disk.list(dir).context("cannot list", dir)?;
     let files = entries.iter().filter(|entry| !entry.is_dir);
-    let mut ids: Vec<_> = files.filter_map(|entry| SnapshotId::from_file_name(&entry.name)).collect();
+    let mut ids: Vec<_> = files.filter_map(|entry| id_from_file_name(&entry.name)).collect();
     ids.sort_unstable();
     Ok(ids)
 }

@@ -1,307 +1,424 @@
-//! The state machine of one replica. It decides epochs, votes, leadership and the high watermark. The driver persists
-//! the election state and writes records to the log.
+//! The state machine of one replica: its inputs and effects, and the transitions between its roles.
 
+mod follower;
+mod leader;
+mod outbound;
+mod voting;
+
+use std::time::Duration;
+
+use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
+use crate::config::RaftConfig;
 use crate::election::ElectionState;
-use crate::voters::{ReplicaKey, VoterSet};
+use crate::log::{LogView, OffsetAndEpoch};
+use crate::message::{CurrentLeader, FetchSnapshot, Reply, Request, Response};
+use crate::voters::{Address, ReplicaKey};
+use follower::Follower;
+use leader::Leader;
+pub use leader::ReplicaProgress;
+use outbound::Outbound;
+use voting::{Ballot, Resigned};
 
-/// An input to the state machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
-    /// The replica starts. `stored` is the content of the file `quorum-state`. `log_epoch` is the epoch of the last
-    /// record in the log or its newest snapshot.
-    Start {
-        /// The stored election; `None` without a file.
-        stored: Option<ElectionState>,
-        /// Epoch at the log's end, 0 when it is empty.
-        log_epoch: LeaderEpoch,
-    },
-    /// The election of the last [`Effect::Persist`] is on disk.
-    Persisted {
-        /// The current log end offset, at which a new leader's epoch starts.
-        log_end_offset: Offset,
-    },
-    /// Everything below this offset is on disk.
-    Flushed {
-        /// Log end offset, exclusive.
-        end_offset: Offset,
-    },
-    /// This replica must give up leadership.
-    Resign,
-}
+/// Matches a response to its request. The driver chooses it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestId(pub u64);
 
-/// An action for the driver. Effects must be executed in order.
+/// An action for the driver. Effects must be executed in order, and before the next call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Write the election to disk and report [`Event::Persisted`]. Nothing else may be done before that.
+    /// Write the election to disk and fsync it.
     Persist(ElectionState),
-    /// This replica leads. The first thing appended in the epoch is a control batch with a LeaderChange of these voters.
+    /// This replica leads. The epoch's first record must be a LeaderChange.
     Lead {
-        /// The epoch, which every batch carries.
-        epoch: LeaderEpoch,
-        /// Ids of all voters.
-        voters: Vec<BrokerId>,
         /// Ids of the voters that voted for this replica.
         granting_voters: Vec<BrokerId>,
     },
-    /// Everything below this offset is committed.
-    AdvanceHighWatermark(Offset),
-    /// Leadership has ended; nothing may be appended any more.
+    /// Leadership has ended. Records that are not written yet must be discarded.
     StopLeading,
+    /// Send a request, and report its outcome with [`Raft::on_response`]. No other is in flight to that address.
+    Send(Address, Request),
+    /// Send a response without a payload.
+    Respond(RequestId, Response),
+    /// Send a Fetch response with the records from `offset`, if there are any.
+    RespondWithRecords {
+        /// The request.
+        id: RequestId,
+        /// The response.
+        response: Response,
+        /// The fetch offset.
+        offset: Offset,
+        /// Limit on the records, which the first batch may exceed.
+        max_bytes: usize,
+    },
+    /// Send the requested bytes of a snapshot, or the reason why they do not exist.
+    RespondWithSnapshot(RequestId, CurrentLeader, FetchSnapshot),
+    /// Append the payload of the response to the log.
+    Append,
+    /// Remove the records at and above this offset.
+    Truncate(Offset),
+    /// Write the payload of the response to an incomplete snapshot. Position 0 starts a new one.
+    WriteSnapshot {
+        /// The snapshot.
+        snapshot: OffsetAndEpoch,
+        /// Position of the first byte.
+        position: u64,
+    },
+    /// The snapshot is complete. Replace the log with it.
+    InstallSnapshot(OffsetAndEpoch),
+    /// The replica cannot continue.
+    Fail(RaftError),
 }
 
-/// The states of a replica, named as in Kafka.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// Knows an epoch, but no leader.
+/// Why a replica cannot continue.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RaftError {
+    /// Every known controller has rejected this node's cluster id.
+    #[error(
+        "the controller quorum at {addresses} belongs to another cluster (INCONSISTENT_CLUSTER_ID): compare cluster.id \
+         in meta.properties with the controllers'"
+    )]
+    OtherCluster {
+        /// The controllers' addresses.
+        addresses: String,
+    },
+    /// The leader has a broker's node id.
+    #[error("node.id {0} is also the id of the controller quorum's leader: give this broker another id")]
+    DuplicateNodeId(BrokerId),
+    /// A peer has named another leader than the known one.
+    #[error("the controller quorum reports node {reported} as the leader of epoch {epoch}, which node {known} leads")]
+    TwoLeaders {
+        /// The epoch.
+        epoch: LeaderEpoch,
+        /// The leader that was known first.
+        known: BrokerId,
+        /// The leader in the response.
+        reported: BrokerId,
+    },
+    /// The leader lacks committed records.
+    #[error(
+        "the leader's metadata log diverges from this node's at or before offset {offset}, but the records below \
+         {high_watermark} are committed: the controller quorum has lost data or was formatted again"
+    )]
+    DivergesBelowHighWatermark {
+        /// Where the leader's epoch or snapshot ends.
+        offset: Offset,
+        /// The local high watermark.
+        high_watermark: Offset,
+    },
+    /// No epoch is left for an election.
+    #[error("the controller quorum has reached the largest possible epoch")]
+    EpochOverflow,
+}
+
+/// The roles of a replica, named as in Kafka. A deadline is the time of the next election, which only voters start.
+#[derive(Debug)]
+enum Role {
+    /// Not polled yet.
+    Starting,
+    /// Knows no leader, or not its address.
     Unattached {
-        /// Known epoch.
-        epoch: LeaderEpoch,
+        deadline: Duration,
     },
-    /// Requests votes, including its own.
-    Candidate {
-        /// The epoch it wants to lead.
-        epoch: LeaderEpoch,
-    },
-    /// Leads the quorum.
-    Leader {
-        /// The epoch it leads.
-        epoch: LeaderEpoch,
-        /// Offset of the epoch's first record; `None` until the election is on disk.
-        epoch_start_offset: Option<Offset>,
-        /// The high watermark; `None` until a record of this epoch is committed.
-        high_watermark: Option<Offset>,
-    },
+    /// Requests pre-votes in the current epoch.
+    Prospective(Ballot),
+    /// Has voted for itself, and requests votes.
+    Candidate(Ballot),
+    Follower(Follower),
+    Leader(Leader),
     /// Has given up leadership, or was the leader before a restart.
-    Resigned {
-        /// The epoch it led.
-        epoch: LeaderEpoch,
-    },
+    Resigned(Resigned),
 }
 
-impl State {
-    /// The epoch of the state.
-    pub fn epoch(&self) -> LeaderEpoch {
-        match *self {
-            Self::Unattached { epoch }
-            | Self::Candidate { epoch }
-            | Self::Leader { epoch, .. }
-            | Self::Resigned { epoch } => epoch,
-        }
-    }
+/// The inputs and outputs of one call.
+struct Step<'a> {
+    now: Duration,
+    log: &'a dyn LogView,
+    effects: &'a mut Vec<Effect>,
 }
 
-/// One replica of the quorum.
-#[derive(Clone, Debug)]
-pub struct Quorum {
+/// One replica of the metadata log. All times are on the monotonic clock.
+pub struct Raft {
     local: ReplicaKey,
-    voters: VoterSet,
-    state: State,
+    config: RaftConfig,
+    random: Box<dyn FnMut() -> u64 + Send>,
+    election: ElectionState,
+    role: Role,
+    high_watermark: Offset,
+    outbound: Outbound,
+    /// The earliest time that the last poll found to be in the future.
+    deadline: Option<Duration>,
+    shutting_down: bool,
 }
 
-impl Quorum {
-    /// A replica that has not started.
-    pub fn new(local: ReplicaKey, voters: VoterSet) -> Self {
-        Self { local, voters, state: State::Unattached { epoch: LeaderEpoch(0) } }
+impl Raft {
+    /// A replica with the `stored` content of the file `quorum-state`. It starts with the first [`poll`](Self::poll).
+    pub fn new(
+        local: ReplicaKey,
+        config: RaftConfig,
+        stored: ElectionState,
+        mut random: Box<dyn FnMut() -> u64 + Send>,
+    ) -> Self {
+        Self {
+            local,
+            outbound: Outbound::new(config.retry_backoff, random()),
+            config,
+            random,
+            election: stored,
+            role: Role::Starting,
+            high_watermark: Offset::ZERO,
+            deadline: Some(Duration::ZERO),
+            shutting_down: false,
+        }
     }
 
-    /// The current state.
-    pub fn state(&self) -> State {
-        self.state
+    /// The current epoch.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.election.epoch
     }
 
-    /// The voters.
-    pub fn voters(&self) -> &VoterSet {
-        &self.voters
+    /// Whether this replica leads the current epoch and has not resigned.
+    pub fn is_leader(&self) -> bool {
+        matches!(self.role, Role::Leader(_))
     }
 
-    /// Replaces the voter set.
-    ///
-    /// # Panics
-    /// When this replica is not in the new set.
-    pub fn change_voters(&mut self, voters: VoterSet) {
-        assert!(voters.contains(self.local), "{:?} is not in {voters:?}", self.local);
-        self.voters = voters;
-    }
-
-    /// The high watermark, if this replica is the leader and has established one.
-    pub fn high_watermark(&self) -> Option<Offset> {
-        match self.state {
-            State::Leader { high_watermark, .. } => high_watermark,
+    /// The epoch and its leader. The address is known only to the leader and its followers.
+    pub fn current_leader(&self) -> CurrentLeader {
+        let address = match &self.role {
+            Role::Follower(follower) => Some(follower.leader.clone()),
+            Role::Leader(_) => self.config.address(&self.config.endpoints),
             _ => None,
+        };
+        CurrentLeader { epoch: self.election.epoch, id: self.election.leader_id, address }
+    }
+
+    /// The records below this offset are known to be committed. It never decreases.
+    pub fn high_watermark(&self) -> Offset {
+        self.high_watermark
+    }
+
+    /// Whether the high watermark is the one that the current leader has established or last reported.
+    pub fn is_caught_up(&self) -> bool {
+        match &self.role {
+            Role::Leader(leader) => self.high_watermark > leader.epoch_start_offset,
+            Role::Follower(follower) => follower.leader_high_watermark.is_some_and(|end| self.high_watermark >= end),
+            _ => false,
         }
     }
 
-    /// Handles an event and returns the effects to execute.
+    /// When to poll again, if nothing happens before.
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.deadline
+    }
+
+    /// Advances the high watermark, acts on expired timers, and sends the requests and responses that are due. Call it
+    /// after the effects of any other call, and after the leader has written records.
     ///
     /// # Panics
-    /// When an event cannot happen in the current state: the driver and the machine disagree.
-    pub fn on(&mut self, event: Event) -> Vec<Effect> {
-        match event {
-            Event::Start { stored, log_epoch } => self.start(stored, log_epoch),
-            Event::Persisted { log_end_offset } => self.persisted(log_end_offset),
-            Event::Flushed { end_offset } => self.flushed(end_offset),
-            Event::Resign => self.resign(),
+    /// If the log has lost committed records.
+    pub fn poll(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
+        let step = &mut Step { now, log, effects };
+        self.deadline = None;
+        self.high_watermark = self.high_watermark.max(log.latest_snapshot().unwrap_or_default().end_offset);
+        let before = std::mem::discriminant(&self.role);
+        match self.role {
+            Role::Starting => self.start(step),
+            Role::Unattached { deadline } => self.poll_unattached(deadline, step),
+            Role::Prospective(_) | Role::Candidate(_) => self.poll_ballot(step),
+            Role::Follower(_) => self.poll_follower(step),
+            Role::Leader(_) => self.poll_leader(step),
+            Role::Resigned(_) => self.poll_resigned(step),
+        }
+        if std::mem::discriminant(&self.role) != before {
+            self.deadline = Some(now);
+        }
+        let (high_watermark, end) = (self.high_watermark, log.end().end_offset);
+        assert!(high_watermark <= end, "the high watermark {high_watermark} is past the log end {end}");
+    }
+
+    /// Handles a request. It gets exactly one response, for a Fetch possibly from a later call.
+    pub fn on_request(
+        &mut self,
+        now: Duration,
+        log: &dyn LogView,
+        id: RequestId,
+        request: Request,
+        effects: &mut Vec<Effect>,
+    ) {
+        let step = &mut Step { now, log, effects };
+        if matches!(self.role, Role::Starting) {
+            self.start(step);
+        }
+        let result = match request {
+            _ if request.epoch() < self.epoch() => Err(ErrorCode::FENCED_LEADER_EPOCH),
+            Request::Fetch(fetch) => self.on_fetch(id, fetch, step),
+            Request::FetchSnapshot(fetch) => self.on_fetch_snapshot(id, fetch, step).map(|()| None),
+            Request::Vote(vote) => self.on_vote(vote, step).map(|granted| Some(Reply::Vote(granted))),
+            Request::BeginQuorumEpoch(begin) => self.on_begin_epoch(&begin, step).map(|()| Some(Reply::Acknowledged)),
+            Request::EndQuorumEpoch(end) => self.on_end_epoch(&end, step).map(|()| Some(Reply::Acknowledged)),
+        };
+        if let Some(result) = result.transpose() {
+            step.effects.push(Effect::Respond(id, Response { leader: self.current_leader(), result }));
         }
     }
 
-    fn start(&mut self, stored: Option<ElectionState>, log_epoch: LeaderEpoch) -> Vec<Effect> {
-        let stored = stored.unwrap_or_default();
-        self.state = if stored.epoch < log_epoch {
-            // The log's epoch shows that the file lost a write. No vote can have been cast since in an epoch this
-            // replica knows.
-            State::Unattached { epoch: log_epoch }
-        } else if stored.leader_id == Some(self.local.id) {
-            // A restarted leader never resumes leadership in its old epoch.
-            State::Resigned { epoch: stored.epoch }
+    /// Handles the outcome of the request to `from`. A request without a response is reported as an error code.
+    ///
+    /// # Panics
+    /// If no request to that address is in flight.
+    pub fn on_response(
+        &mut self,
+        now: Duration,
+        log: &dyn LogView,
+        from: &Address,
+        Response { leader, result }: Response,
+        effects: &mut Vec<Effect>,
+    ) {
+        let step = &mut Step { now, log, effects };
+        let request = self.outbound.complete(from, result.err(), now);
+        let responder_epoch = leader.epoch;
+        if let Err(error) = self.observe(leader, step) {
+            return step.effects.push(Effect::Fail(error));
+        }
+        if request.epoch() != self.epoch() {
+            return;
+        }
+        let result = result.and_then(|reply| {
+            if responder_epoch == self.epoch() { Ok(reply) } else { Err(ErrorCode::UNKNOWN_LEADER_EPOCH) }
+        });
+        match request {
+            Request::Fetch(fetch) => self.on_fetch_response(from, fetch, result, step),
+            Request::FetchSnapshot(fetch) => self.on_fetch_snapshot_response(fetch, result, step),
+            Request::Vote(vote) => self.on_vote_response(vote, result, step),
+            Request::BeginQuorumEpoch(begin) if result.is_ok() => self.on_begin_epoch_acknowledged(begin.voter, step),
+            Request::BeginQuorumEpoch(_) => {}
+            Request::EndQuorumEpoch(_) => self.on_end_epoch_response(from, result.is_ok()),
+        }
+    }
+
+    /// Delays the next request to `address`, because the payload of its last response was unusable.
+    pub fn back_off(&mut self, now: Duration, address: &Address) {
+        self.outbound.back_off(address, ErrorCode::CORRUPT_MESSAGE, now);
+    }
+
+    /// Gives up leadership, and starts no more elections.
+    pub fn shut_down(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
+        self.shutting_down = true;
+        self.resign(&mut Step { now, log, effects });
+    }
+
+    /// A restarted leader never resumes leadership in its old epoch.
+    fn start(&mut self, step: &mut Step<'_>) {
+        let log_epoch = step.log.end().epoch;
+        if self.election.epoch < log_epoch {
+            // The file is missing or has lost a write.
+            self.election = ElectionState { epoch: log_epoch, leader_id: None, voted: None };
+        }
+        if self.config.is_controller && step.log.voters().is_only_voter(self.local) {
+            self.become_candidate(step);
+        } else if self.config.is_controller && self.election.leader_id == Some(self.local.id) {
+            self.become_resigned(Vec::new(), step);
         } else {
-            State::Unattached { epoch: stored.epoch }
+            self.follow_or_detach(self.election, None, step);
+        }
+    }
+
+    /// Learns the epoch and leader that a peer has reported.
+    fn observe(&mut self, leader: CurrentLeader, step: &mut Step<'_>) -> Result<(), RaftError> {
+        let CurrentLeader { epoch, id, address } = leader;
+        if epoch < self.epoch() {
+            return Ok(());
+        }
+        if id == Some(self.local.id) && !self.config.is_controller {
+            return Err(RaftError::DuplicateNodeId(self.local.id));
+        }
+        let known = self.election.leader_id.filter(|_| epoch == self.epoch());
+        if let (Some(known), Some(reported)) = (known, id)
+            && known != reported
+        {
+            return Err(RaftError::TwoLeaders { epoch, known, reported });
+        }
+        // A replica that has lost its disk may be told that it leads.
+        let leader_id = id.filter(|id| *id != self.local.id);
+        let is_news = match &mut self.role {
+            _ if epoch > self.election.epoch => true,
+            _ if leader_id.is_none() => false,
+            Role::Follower(follower) => {
+                follower.observe_address(address);
+                return Ok(());
+            }
+            Role::Unattached { .. } => known.is_none() || address.is_some(),
+            _ => known.is_none(),
         };
-        if self.voters.is_only_voter(self.local) { self.become_candidate() } else { Vec::new() }
-    }
-
-    /// Becomes a candidate in the next epoch. The vote for itself must be on disk before it counts.
-    fn become_candidate(&mut self) -> Vec<Effect> {
-        let epoch =
-            self.state.epoch().0.checked_add(1).map(LeaderEpoch).expect("the epoch cannot overflow in practice");
-        self.state = State::Candidate { epoch };
-        vec![Effect::Persist(ElectionState { epoch, leader_id: None, voted: Some(self.local) })]
-    }
-
-    fn persisted(&mut self, log_end_offset: Offset) -> Vec<Effect> {
-        match self.state {
-            State::Candidate { epoch } if self.voters.is_only_voter(self.local) => {
-                self.state = State::Leader { epoch, epoch_start_offset: None, high_watermark: None };
-                let election = ElectionState { epoch, leader_id: Some(self.local.id), voted: None };
-                vec![Effect::Persist(election)]
-            }
-            State::Leader { epoch, epoch_start_offset: None, .. } => {
-                self.state = State::Leader { epoch, epoch_start_offset: Some(log_end_offset), high_watermark: None };
-                let voters: Vec<BrokerId> = self.voters.iter().map(|v| v.key.id).collect();
-                vec![Effect::Lead { epoch, voters, granting_voters: vec![self.local.id] }]
-            }
-            state => panic!("an election was persisted in state {state:?}, which persists none"),
+        if is_news {
+            self.follow_or_detach(ElectionState { epoch, leader_id, voted: None }, address, step);
         }
+        Ok(())
     }
 
-    /// With a single voter, everything flushed is committed, but only once it includes a record of the leader's own
-    /// epoch.
-    fn flushed(&mut self, end_offset: Offset) -> Vec<Effect> {
-        let State::Leader { epoch_start_offset: Some(start), ref mut high_watermark, .. } = self.state else {
-            return Vec::new();
+    /// Becomes a follower if the election has a leader whose address is known, and unattached otherwise.
+    fn follow_or_detach(&mut self, election: ElectionState, address: Option<Address>, step: &mut Step<'_>) {
+        let leader_id = election.leader_id.filter(|id| *id != self.local.id);
+        let address = leader_id.and_then(|id| address.or_else(|| self.voter_address(id, step.log)));
+        let role = match (address, &self.role) {
+            (Some(address), _) => Role::Follower(Follower::new(address, step.now + self.config.fetch_timeout)),
+            // A candidate that cannot win must not postpone this replica's own election.
+            (None, &Role::Unattached { deadline }) => Role::Unattached { deadline },
+            (None, _) => Role::Unattached { deadline: self.election_deadline(step.now) },
         };
-        if end_offset <= start || high_watermark.is_some_and(|hw| hw >= end_offset) {
-            return Vec::new();
+        self.transition(election, role, step);
+    }
+
+    fn transition(&mut self, election: ElectionState, role: Role, step: &mut Step<'_>) {
+        assert!(election.epoch >= self.epoch(), "epoch {} follows epoch {}", election.epoch, self.epoch());
+        if election != self.election {
+            self.election = election;
+            self.outbound.clear_backoffs();
+            step.effects.push(Effect::Persist(election));
         }
-        *high_watermark = Some(end_offset);
-        vec![Effect::AdvanceHighWatermark(end_offset)]
-    }
-
-    fn resign(&mut self) -> Vec<Effect> {
-        match self.state {
-            State::Leader { epoch, .. } => {
-                self.state = State::Resigned { epoch };
-                vec![Effect::StopLeading]
-            }
-            _ => Vec::new(),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::voters::Voter;
-    use milena_protocol::Uuid;
-
-    fn quorum(ids: &[i32]) -> Quorum {
-        let key = |id| ReplicaKey { id, directory_id: Uuid::ZERO };
-        let voter = |id: &i32| Voter { key: key(BrokerId(*id)), endpoints: vec![], kraft_versions: (0, 1) };
-        Quorum::new(key(BrokerId(1)), VoterSet::new(ids.iter().map(voter)))
-    }
-
-    fn local() -> ReplicaKey {
-        ReplicaKey { id: BrokerId(1), directory_id: Uuid::ZERO }
-    }
-
-    #[test]
-    fn a_sole_voter_votes_for_itself_on_disk_before_it_leads() {
-        let mut q = quorum(&[1]);
-        let effects = q.on(Event::Start { stored: None, log_epoch: LeaderEpoch(0) });
-        let vote = ElectionState { epoch: LeaderEpoch(1), leader_id: None, voted: Some(local()) };
-        assert_eq!(effects, [Effect::Persist(vote)]);
-        let leads = ElectionState { epoch: LeaderEpoch(1), leader_id: Some(BrokerId(1)), voted: None };
-        assert_eq!(q.on(Event::Persisted { log_end_offset: Offset(0) }), [Effect::Persist(leads)]);
-        let lead =
-            Effect::Lead { epoch: LeaderEpoch(1), voters: vec![BrokerId(1)], granting_voters: vec![BrokerId(1)] };
-        assert_eq!(q.on(Event::Persisted { log_end_offset: Offset(0) }), [lead]);
-    }
-
-    fn leader(stored: ElectionState, log_end_offset: Offset) -> Quorum {
-        let mut q = quorum(&[1]);
-        q.on(Event::Start { stored: Some(stored), log_epoch: stored.epoch });
-        q.on(Event::Persisted { log_end_offset });
-        q.on(Event::Persisted { log_end_offset });
-        q
-    }
-
-    #[test]
-    fn a_restarted_leader_leads_the_next_epoch() {
-        let mut q = quorum(&[1]);
-        let stored = ElectionState { epoch: LeaderEpoch(4), leader_id: Some(BrokerId(1)), voted: None };
-        let effects = q.on(Event::Start { stored: Some(stored), log_epoch: LeaderEpoch(4) });
-        let vote = ElectionState { epoch: LeaderEpoch(5), leader_id: None, voted: Some(local()) };
-        assert_eq!(effects, [Effect::Persist(vote)]);
-    }
-
-    #[test]
-    fn a_crash_after_the_vote_costs_one_epoch() {
-        let stored = ElectionState { epoch: LeaderEpoch(5), leader_id: None, voted: Some(local()) };
-        assert_eq!(leader(stored, Offset(10)).state().epoch(), LeaderEpoch(6));
-    }
-
-    #[test]
-    fn without_a_quorum_state_the_epoch_comes_from_the_log() {
-        let mut q = quorum(&[1]);
-        let effects = q.on(Event::Start { stored: None, log_epoch: LeaderEpoch(9) });
-        assert!(matches!(effects[..], [Effect::Persist(ElectionState { epoch: LeaderEpoch(10), .. })]));
-    }
-
-    #[test]
-    fn nothing_is_committed_before_a_record_of_the_leaders_own_epoch() {
-        let mut q =
-            leader(ElectionState { epoch: LeaderEpoch(1), leader_id: Some(BrokerId(1)), voted: None }, Offset(20));
-        assert_eq!(q.on(Event::Flushed { end_offset: Offset(20) }), []);
-        assert_eq!(q.high_watermark(), None);
-        assert_eq!(q.on(Event::Flushed { end_offset: Offset(21) }), [Effect::AdvanceHighWatermark(Offset(21))]);
-        assert_eq!(q.on(Event::Flushed { end_offset: Offset(21) }), []);
-        assert_eq!(q.high_watermark(), Some(Offset(21)));
-    }
-
-    #[test]
-    fn a_resigned_leader_commits_nothing() {
-        let mut q = leader(ElectionState::default(), Offset(0));
-        assert_eq!(q.on(Event::Resign), [Effect::StopLeading]);
-        assert_eq!(q.on(Event::Flushed { end_offset: Offset(5) }), []);
-        assert_eq!(q.on(Event::Resign), []);
-    }
-
-    #[test]
-    fn one_voter_of_three_and_a_node_outside_the_voters_stay_unattached() {
-        for ids in [&[1, 2, 3][..], &[2], &[]] {
-            let mut q = quorum(ids);
-            assert_eq!(q.on(Event::Start { stored: None, log_epoch: LeaderEpoch(3) }), []);
-            assert_eq!(q.state(), State::Unattached { epoch: LeaderEpoch(3) });
+        if let Role::Leader(leader) = std::mem::replace(&mut self.role, role) {
+            step.effects.push(Effect::StopLeading);
+            let response = Response { leader: self.current_leader(), result: Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
+            step.effects.extend(leader.into_waiting().map(|id| Effect::Respond(id, response.clone())));
         }
     }
 
-    #[test]
-    fn a_voter_of_another_directory_is_another_voter() {
-        let directory_id = "VUK78uoJyllVz-GqkcCBCA".parse().unwrap();
-        let key = ReplicaKey { id: BrokerId(1), directory_id };
-        let voters = VoterSet::new([Voter { key, endpoints: vec![], kraft_versions: (0, 1) }]);
-        assert!(voters.is_only_voter(key));
-        assert!(!voters.is_only_voter(local()));
+    fn may_start_election(&self, log: &dyn LogView) -> bool {
+        self.config.is_controller && !self.shutting_down && log.voters().contains(self.local)
+    }
+
+    fn voter_address(&self, id: BrokerId, log: &dyn LogView) -> Option<Address> {
+        self.config.address(&log.voters().get(id)?.endpoints)
+    }
+
+    /// The other voters that have an address.
+    fn peers(&self, log: &dyn LogView) -> Vec<(ReplicaKey, Address)> {
+        let others = log.voters().iter().filter(|voter| voter.key.id != self.local.id);
+        others.filter_map(|voter| Some((voter.key, self.config.address(&voter.endpoints)?))).collect()
+    }
+
+    /// One to two election timeouts from now.
+    fn election_deadline(&mut self, now: Duration) -> Duration {
+        let timeout = self.config.election_timeout.max(Duration::from_millis(1));
+        now + timeout + timeout * ((self.random)() % 1000) as u32 / 1000
+    }
+
+    /// Whether `time` has come. If not, the next poll is due by then.
+    fn is_due(&mut self, time: Duration, now: Duration) -> bool {
+        if time > now {
+            self.deadline = Some(self.deadline.map_or(time, |deadline| deadline.min(time)));
+        }
+        time <= now
+    }
+
+    /// Sends a request, unless one is in flight to that address or it is backing off.
+    fn try_send(&mut self, address: &Address, request: Request, step: &mut Step<'_>) -> bool {
+        let is_ready = self.outbound.ready_at(address).is_some_and(|time| self.is_due(time, step.now));
+        if is_ready {
+            self.outbound.start(address, request.clone());
+            step.effects.push(Effect::Send(address.clone(), request));
+        }
+        is_ready
     }
 }

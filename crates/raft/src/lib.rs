@@ -1,13 +1,21 @@
-//! The KRaft quorum as a state machine: events in, effects out.
+//! The KRaft protocol as a state machine, for voters and observers: events in, effects out.
 //!
-//! The crate uses no clock, disk or network. A driver executes the effects in order and reports back. Only elections
-//! with a single voter are implemented. The states, the persisted election and the voter set are Kafka's, so votes and
-//! fetches from other voters can be added as further events.
+//! The crate uses no clock, disk or network, and never sees a record. A driver executes the effects in order, and calls
+//! [`Raft::poll`] once they are on disk. [`wire`] converts requests and responses to and from Kafka's messages.
 
+mod config;
 mod election;
 mod engine;
+mod log;
+mod message;
 mod voters;
+pub mod wire;
 
+pub use config::RaftConfig;
 pub use election::{ElectionState, ElectionStateError};
-pub use engine::{Effect, Event, Quorum, State};
-pub use voters::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
+pub use engine::{Effect, Raft, RaftError, ReplicaProgress, RequestId};
+pub use log::{LogView, OffsetAndEpoch};
+pub use message::{
+    BeginQuorumEpoch, CurrentLeader, EndQuorumEpoch, Fetch, FetchSnapshot, Reply, Request, Response, Vote,
+};
+pub use voters::{Address, ReplicaKey, Voter, VoterEndpoint, VoterSet};

@@ -14,6 +14,13 @@ pub struct ReplicaKey {
     pub directory_id: Uuid,
 }
 
+impl ReplicaKey {
+    /// Whether this key names `replica`. A zero directory id matches any directory.
+    pub fn matches(self, replica: Self) -> bool {
+        self.id == replica.id && (self.directory_id.is_zero() || self.directory_id == replica.directory_id)
+    }
+}
+
 impl fmt::Display for ReplicaKey {
     /// The format that Kafka uses in its messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -22,6 +29,22 @@ impl fmt::Display for ReplicaKey {
             return write!(f, "ReplicaKey(id={id}, directoryId=<undefined>)");
         }
         write!(f, "ReplicaKey(id={id}, directoryId={directory_id})")
+    }
+}
+
+/// Where a replica accepts connections.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// Host name or IP address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
     }
 }
 
@@ -81,10 +104,19 @@ impl VoterSet {
         self.voters.is_empty()
     }
 
+    /// The voter with this id.
+    pub fn get(&self, id: BrokerId) -> Option<&Voter> {
+        self.voters.iter().find(|voter| voter.key.id == id)
+    }
+
     /// Whether a replica may vote.
     pub fn contains(&self, key: ReplicaKey) -> bool {
-        let matches = |v: &Voter| v.key.directory_id.is_zero() || v.key.directory_id == key.directory_id;
-        self.voters.iter().any(|v| v.key.id == key.id && matches(v))
+        self.voters.iter().any(|voter| voter.key.matches(key))
+    }
+
+    /// The smallest number of voters that is more than half of them.
+    pub fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
     }
 
     /// Whether a replica is the only voter.

@@ -5,16 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_config::Settings;
+use milena_config::{BrokerConfig, Settings};
 use milena_io::{Fault, FaultKind, FileExt, OpenMode, SimClock, SimDisk, StepKind};
-use milena_metadata::{MetadataVersion, VersionedRecord, bootstrap_features, features};
+use milena_metadata::{MetadataVersion, Update, VersionedRecord, bootstrap_features, features};
 use milena_protocol::messages::*;
-use milena_protocol::{ErrorCode, Message, Reader, Writer};
-use milena_quorum::{MetadataLogOptions, write_bootstrap_snapshot};
-use milena_runtime::{Fatal, block_on};
+use milena_protocol::{ErrorCode, Message, Reader, Uuid, Writer};
+use milena_quorum::{MetadataLog, MetadataLogOptions, write_bootstrap_snapshot};
+use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
 
 use super::*;
+use crate::quorum::Quorum;
 
 const DIR: &str = "/d";
 const NOW: i64 = 1_796_068_410_000;
@@ -291,10 +292,11 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
         let clock = Arc::new(SimClock::new(NOW));
         let env = Env::simulated(clock.clone(), Arc::new(formatted(1, None)), 1);
         tokio::time::pause();
-        let (controller, image, mut updates) =
-            Controller::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1)).unwrap();
+        let (controller, mut updates) =
+            Quorum::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1)).unwrap();
+        let image = updates.try_recv().unwrap().loaded.image;
         assert!(image.cluster().controller(BrokerId(1)).is_some() && updates.is_empty());
-        let handle = controller.handle();
+        let handle = controller.controller();
         let is_fenced = |update: Update| update.loaded.image.cluster().broker(BrokerId(2)).unwrap().fenced;
         let registered: BrokerRegistrationResponse =
             decoded(send(&handle, encoded(&registration(2, 7))).await.unwrap());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_metadata::{MetadataVersion, Update, VersionedRecord, bootstrap_features};
@@ -10,7 +11,7 @@ use milena_protocol::messages::{
     ConfigRecord, FeatureLevelRecord, PartitionRecord, ProducerIdsRecord, RemoveTopicRecord, TopicRecord,
 };
 use milena_protocol::{MetadataRecord, Uuid};
-use milena_quorum::{KRAFT_VERSIONS, MetadataLog, MetadataLogOptions, QuorumError, write_bootstrap_snapshot};
+use milena_quorum::{KRAFT_VERSIONS, MetadataLog, MetadataLogOptions, Now, QuorumError, write_bootstrap_snapshot};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use milena_types::BrokerId;
 
@@ -51,6 +52,11 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Result<MetadataLog, Quor
     MetadataLog::open(disk.clone(), log_options(dir), NOW)
 }
 
+/// The time for an only voter, which has no timeouts.
+pub(crate) fn at(wall_ms: i64) -> Now {
+    Now { monotonic: Duration::ZERO, wall_ms }
+}
+
 /// Appends, flushes and loads records.
 pub(crate) fn commit(
     log: &mut MetadataLog,
@@ -58,7 +64,7 @@ pub(crate) fn commit(
     now_ms: i64,
 ) -> Result<Vec<Update>, QuorumError> {
     log.append(records)?;
-    let flushed = log.flush(now_ms);
+    let flushed = log.flush(at(now_ms));
     let updates = log.load_committed()?;
     flushed.map(|()| updates)
 }

@@ -1,6 +1,8 @@
 //! The metadata log over a simulated disk.
 
+mod cluster;
 mod common;
 mod kafka_directory;
 mod metadata_log;
+mod observer;
 mod recovery;

@@ -12,8 +12,8 @@ use milena_records::batches;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::common::{
-    DIR, NOW, QuorumMode, commit, endpoint, file, format, log_options, open, producer_ids, remove_topic, reopen, sim,
-    topic, topics, uuid,
+    DIR, NOW, QuorumMode, at, commit, endpoint, file, format, log_options, open, producer_ids, remove_topic, reopen,
+    sim, topic, topics, uuid,
 };
 
 /// Base offset, number of records, epoch and control flag of every batch of the log.
@@ -336,7 +336,7 @@ fn appended_records_are_published_only_after_the_commit() {
     assert_eq!((log.end_offset().0, log.high_watermark().0), (13, 10));
     assert!(log.load_committed().unwrap().is_empty());
     assert_eq!((topics(&log), log.snapshot(NOW).unwrap().end_offset), (vec![], Offset(10)));
-    log.flush(NOW).unwrap();
+    log.flush(at(NOW)).unwrap();
     assert_eq!((log.high_watermark().0, topics(&log)), (13, vec![]));
     assert_eq!(log.load_committed().unwrap().len(), 1);
     assert_eq!(topics(&log), [("a".to_owned(), 1)]);

@@ -71,13 +71,11 @@ fn voter_list(quorum: &QuorumStatus<'_>) -> String {
 mod tests {
     use milena_protocol::Uuid;
     use milena_raft::{Voter, VoterSet};
-    use milena_types::{LeaderEpoch, Offset};
 
     use super::*;
 
     fn quorum(kraft_version: i16, voters: &VoterSet) -> QuorumStatus<'_> {
-        let (leader, epoch, high_watermark) = (BrokerId(1), LeaderEpoch(1), Offset(10));
-        QuorumStatus { cluster_id: "c", leader, epoch, high_watermark, kraft_version, voters }
+        QuorumStatus { cluster_id: "c", kraft_version, voters }
     }
 
     #[test]

@@ -1,0 +1,52 @@
+//! Compares two images, for when the records between them are not available or were not applied one by one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::delta::{Delta, TopicsDelta};
+use crate::image::Image;
+use crate::topics::Topics;
+
+impl Delta {
+    /// The changes that lead from `old` to `new`. It takes time in proportion to the size of the images.
+    pub fn between(old: &Image, new: &Image) -> Self {
+        let images = [old, new];
+        Self {
+            features: changed(images.map(|image| image.features.iter())).map(str::to_owned).collect(),
+            brokers: changed(images.map(|image| image.cluster.brokers.iter())).copied().collect(),
+            controllers: changed(images.map(|image| image.cluster.controllers.iter())).copied().collect(),
+            topics: topics(&old.topics, &new.topics),
+            configs: changed(images.map(|image| image.configs.iter())).cloned().collect(),
+            client_quotas: changed(images.map(|image| image.client_quotas.iter())).cloned().collect(),
+            acls: changed(images.map(|image| image.acls.iter())).collect(),
+            scram: changed(images.map(|image| image.scram.entries.iter())).cloned().collect(),
+            delegation_tokens: changed(images.map(|image| image.delegation_tokens.entries.iter())).cloned().collect(),
+            producer_ids: old.next_producer_id != new.next_producer_id,
+        }
+    }
+}
+
+/// The keys that are in only one of two maps, or that have different values.
+fn changed<K: Ord, V: PartialEq>([old, new]: [impl Iterator<Item = (K, V)>; 2]) -> impl Iterator<Item = K> {
+    let mut old: BTreeMap<K, V> = old.collect();
+    let written: Vec<K> =
+        new.filter(|(key, value)| old.remove(key).as_ref() != Some(value)).map(|(key, _)| key).collect();
+    written.into_iter().chain(old.into_keys())
+}
+
+fn topics(old: &Topics, new: &Topics) -> TopicsDelta {
+    let deleted = old.iter().filter(|topic| new.get_by_id(topic.id).is_none());
+    let mut delta =
+        TopicsDelta { deleted: deleted.map(|topic| (topic.id, topic.clone())).collect(), ..Default::default() };
+    for topic in new.iter() {
+        let before = old.get_by_id(topic.id);
+        if before.is_none() {
+            delta.created.insert(topic.id);
+        }
+        let differs = |index: &i32| before.and_then(|before| before.partition(*index)) != topic.partition(*index);
+        let partitions: BTreeSet<i32> = (0..).take(topic.partitions.len()).filter(differs).collect();
+        if !partitions.is_empty() {
+            delta.changed.insert(topic.id, partitions);
+        }
+    }
+    delta
+}

@@ -1,0 +1,156 @@
+//! The task that owns the metadata log. It exchanges Raft requests with other nodes, runs the controller while this node
+//! leads, and publishes committed metadata. All requests that are queued when a round starts share one fsync.
+
+mod leader;
+mod network;
+mod options;
+mod publisher;
+
+use std::future::pending;
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_metadata::Update;
+use milena_protocol::Uuid;
+use milena_quorum::{MetadataLog, QuorumError};
+use milena_runtime::{Env, Shutdown, Task};
+use tokio::sync::mpsc;
+
+use crate::controller::{ControllerHandle, ControllerTaskError, Driver, RequestQueues};
+pub(crate) use leader::{Leader, LeaderHandle};
+use network::{Network, Outcome};
+pub(crate) use options::metadata_options;
+use publisher::Publisher;
+
+/// Limit on the controller requests of one round.
+const MAX_REQUESTS_PER_ROUND: usize = 100;
+
+/// This node's running replica of the metadata log, as a voter or an observer.
+pub(crate) struct Quorum {
+    task: Task<Result<(), QuorumError>>,
+    controller: ControllerHandle,
+    leader: LeaderHandle,
+}
+
+impl Quorum {
+    /// Starts the task, without waiting for other nodes. The only voter first registers as a controller and fences the
+    /// broker of an earlier run. `config` is the static config. The broker in this process must register with the same
+    /// `incarnation_id`.
+    ///
+    /// The first update is the whole image, with an empty delta, once it has caught up with the leader. The only voter
+    /// has sent it already. It also sends each change before the responses that waited for it, so the task that receives
+    /// the changes must not wait for a response without receiving. Other replicas merge changes instead of waiting.
+    ///
+    /// # Errors
+    /// When the metadata log cannot be written or the thread cannot be started.
+    pub(crate) fn start(
+        env: &Env,
+        log: MetadataLog,
+        config: BrokerConfig,
+        cluster_id: String,
+        incarnation_id: Uuid,
+    ) -> Result<(Self, mpsc::Receiver<Update>), ControllerTaskError> {
+        let (is_alone, name) = (log.is_only_voter(), if config.is_controller() { "controller" } else { "raft" });
+        let network = Network::new(env, &config, &cluster_id);
+        let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id)?;
+        let (controller, queues) = ControllerHandle::new(&driver);
+        let (mut publisher, updates) = Publisher::new();
+        publisher.start(driver.log());
+        let leader = LeaderHandle::default();
+        leader.update(driver.log());
+        let replica = Replica { driver, queues, network, publisher, leader: leader.clone() };
+        let run = move |shutdown| replica.run(shutdown);
+        let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
+        Ok((Self { task: task.map_err(ControllerTaskError::Thread)?, controller, leader }, updates))
+    }
+
+    /// A handle for sending requests to the controller in this process.
+    pub(crate) fn controller(&self) -> ControllerHandle {
+        self.controller.clone()
+    }
+
+    /// A handle that follows the quorum's leader.
+    pub(crate) fn leader(&self) -> LeaderHandle {
+        self.leader.clone()
+    }
+
+    /// Resigns and closes the metadata log. Queued requests get no response.
+    ///
+    /// # Errors
+    /// When the log cannot be closed or the task has panicked. The next start recovers.
+    pub(crate) async fn stop(self) -> Result<(), ControllerTaskError> {
+        Ok(self.task.stop().await.ok_or(ControllerTaskError::Panicked)??)
+    }
+}
+
+struct Replica {
+    driver: Driver,
+    queues: RequestQueues,
+    network: Network,
+    publisher: Publisher,
+    leader: LeaderHandle,
+}
+
+impl Replica {
+    async fn run(mut self, shutdown: Shutdown) -> Result<(), QuorumError> {
+        let serve = async {
+            while !shutdown.is_requested() {
+                self.run_round().await;
+                self.driver.maybe_snapshot();
+            }
+        };
+        shutdown.unless_requested(serve).await;
+        self.publisher.close();
+        self.driver.resign();
+        let timeout = self.network.request_timeout();
+        let hand_over = async {
+            while self.driver.log().engine().is_resigning() && !self.driver.log().has_failed() {
+                self.run_round().await;
+            }
+        };
+        // The other voters elect a leader after their fetch timeout anyway.
+        _ = tokio::time::timeout(timeout, hand_over).await;
+        self.driver.stop()
+    }
+
+    /// Waits for an input or a deadline, and then handles all queued inputs.
+    async fn run_round(&mut self) {
+        let (accepts_requests, mut first) = (self.driver.accepts_requests(), None);
+        tokio::select! {
+            biased;
+            Some(outcome) = self.network.next() => self.on_outcome(&outcome),
+            Some((request, responder)) = self.queues.raft.recv() => self.driver.on_raft_request(&request, responder),
+            Some(request) = self.queues.controller.recv(), if accepts_requests => first = Some(request),
+            () = self.publisher.send_backlog() => {}
+            () = sleep(self.driver.time_to_deadline()) => {}
+        }
+        for _ in 0..self.queues.raft.len() {
+            let Ok((request, responder)) = self.queues.raft.try_recv() else { break };
+            self.driver.on_raft_request(&request, responder);
+        }
+        let requests = first.into_iter().chain(std::iter::from_fn(|| self.queues.controller.try_recv().ok()));
+        let output = self.driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
+        for (address, request) in output.requests {
+            self.network.send(address, request);
+        }
+        self.leader.update(self.driver.log());
+        self.publisher.publish(self.driver.log(), output.updates).await;
+        for (responder, response) in output.responses {
+            // The caller's connection may have closed.
+            let _ = responder.send(response);
+        }
+    }
+
+    fn on_outcome(&mut self, outcome: &Outcome) {
+        let (response, payload) = self.network.decode(outcome, self.driver.log());
+        self.driver.on_raft_response(&outcome.address, response, payload);
+    }
+}
+
+async fn sleep(timeout: Option<Duration>) {
+    match timeout {
+        Some(Duration::ZERO) => tokio::task::yield_now().await,
+        Some(timeout) => tokio::time::sleep(timeout).await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,64 @@
+//! Tells other tasks where the active controller is.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use milena_quorum::MetadataLog;
+use milena_raft::{Address, CurrentLeader};
+use milena_types::{BrokerId, LeaderEpoch};
+use tokio::sync::Notify;
+
+/// The leader of the metadata quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Leader {
+    pub id: BrokerId,
+    pub epoch: LeaderEpoch,
+    /// The host of its controller listener.
+    pub host: String,
+    pub port: u16,
+}
+
+/// Any number of tasks may wait on clones of it.
+#[derive(Clone, Default)]
+pub(crate) struct LeaderHandle(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    leader: Mutex<Option<Leader>>,
+    changed: Notify,
+}
+
+impl LeaderHandle {
+    /// The last known leader, which may be dead. `None` during an election.
+    pub(crate) fn current(&self) -> Option<Leader> {
+        self.lock().clone()
+    }
+
+    /// Returns the current leader as soon as it differs from `seen`.
+    pub(crate) async fn changed(&self, seen: Option<&Leader>) -> Option<Leader> {
+        loop {
+            let changed = self.0.changed.notified();
+            let current = self.current();
+            if current.as_ref() != seen {
+                return current;
+            }
+            changed.await;
+        }
+    }
+
+    pub(super) fn update(&self, log: &MetadataLog) {
+        let CurrentLeader { epoch, id, address } = log.engine().current_leader();
+        let leader = id.zip(address).map(|(id, Address { host, port })| Leader { id, epoch, host, port });
+        let before = std::mem::replace(&mut *self.lock(), leader.clone());
+        if before == leader {
+            return;
+        }
+        self.0.changed.notify_waiters();
+        if let Some(Leader { id, epoch, host, port }) = leader.filter(|_| !log.is_only_voter()) {
+            tracing::info!("node {id} at {} leads the controller quorum in epoch {epoch}", Address { host, port });
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Leader>> {
+        self.0.leader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

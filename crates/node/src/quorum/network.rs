@@ -1,0 +1,143 @@
+//! Sends Raft requests, over one connection per address, and logs when no leader can be fetched from.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_config::BrokerConfig;
+use milena_protocol::framing::decode_response_header;
+use milena_protocol::messages::RequestHeader;
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer, request_header_version};
+use milena_quorum::MetadataLog;
+use milena_raft::{Address, Request, Response, wire};
+use milena_rpc::{Peer, RpcError};
+use milena_runtime::Env;
+use tokio::task::JoinSet;
+
+use super::options::millis;
+
+/// Limit on the connections without a request in flight. It is reached only if controllers keep changing addresses.
+const MAX_IDLE_CONNECTIONS: usize = 64;
+
+/// The end of one request.
+pub(super) struct Outcome {
+    pub(super) address: Address,
+    key: ApiKey,
+    /// The response's version and frame.
+    result: Result<(i16, Bytes), RpcError>,
+}
+
+pub(super) struct Network {
+    env: Env,
+    client_id: String,
+    cluster_id: String,
+    request_timeout: Duration,
+    fetch_timeout: Duration,
+    next_correlation_id: i32,
+    idle: BTreeMap<Address, Peer>,
+    in_flight: JoinSet<(Peer, Outcome)>,
+    /// When this replica last started, led or fetched; `None` once the outage since then has been logged.
+    last_contact: Option<Duration>,
+}
+
+impl Network {
+    pub(super) fn new(env: &Env, config: &BrokerConfig, cluster_id: &str) -> Self {
+        Self {
+            env: env.clone(),
+            client_id: format!("raft-client-{}", config.node_id()),
+            cluster_id: cluster_id.to_owned(),
+            request_timeout: millis(config, "controller.quorum.request.timeout.ms"),
+            fetch_timeout: millis(config, "controller.quorum.fetch.timeout.ms"),
+            next_correlation_id: 0,
+            idle: BTreeMap::new(),
+            in_flight: JoinSet::new(),
+            last_contact: Some(env.monotonic()),
+        }
+    }
+
+    pub(super) fn request_timeout(&self) -> Duration {
+        self.request_timeout
+    }
+
+    pub(super) fn send(&mut self, address: Address, request: Request) {
+        let new_peer = || Peer::new(self.env.connector(), self.client_id.clone(), self.request_timeout);
+        let mut peer = self.idle.remove(&address).unwrap_or_else(new_peer);
+        self.next_correlation_id = self.next_correlation_id.checked_add(1).unwrap_or(1);
+        let header = RequestHeader {
+            request_api_key: request.key().0,
+            request_api_version: 0,
+            correlation_id: self.next_correlation_id,
+            client_id: Some(self.client_id.clone().into()),
+        };
+        let cluster_id = self.cluster_id.clone();
+        self.in_flight.spawn_local(async move {
+            let result = call(&mut peer, &address, header, &request, &cluster_id).await;
+            (peer, Outcome { address, key: request.key(), result })
+        });
+    }
+
+    /// Waits for a request to end. Returns `None` if none is in flight.
+    pub(super) async fn next(&mut self) -> Option<Outcome> {
+        let (peer, outcome) = self.in_flight.join_next().await?.expect("a request's task does not panic");
+        if self.idle.len() >= MAX_IDLE_CONNECTIONS {
+            self.idle.clear();
+        }
+        self.idle.insert(outcome.address.clone(), peer);
+        Some(outcome)
+    }
+
+    /// The response and its payload. A request without a valid response gets an error code.
+    pub(super) fn decode<'a>(&mut self, outcome: &'a Outcome, log: &MetadataLog) -> (Response, &'a [u8]) {
+        let Outcome { address, key, result } = outcome;
+        let decoded = result.as_ref().map_err(RpcError::clone).and_then(|(version, frame)| {
+            let decoded = decode_response_header(frame, *key, *version)
+                .and_then(|(_, mut body)| wire::decode_response(*key, *version, &mut body));
+            decoded.map_err(|source| RpcError::Decode { message: "a Raft response", source })
+        });
+        let is_fetch = [ApiKey::FETCH, ApiKey::FETCH_SNAPSHOT].contains(key);
+        match &decoded {
+            _ if log.engine().is_leader() => self.on_contact(),
+            Ok((Response { result: Ok(_), .. }, _)) if is_fetch => self.on_contact(),
+            // A response with a later epoch leads somewhere.
+            Ok((Response { leader, result: Err(code) }, _)) if is_fetch && leader.epoch <= log.epoch() => {
+                self.on_failure(log, format_args!("{address} returned {}", code.name()));
+            }
+            Err(error) if is_fetch => self.on_failure(log, format_args!("{error}")),
+            _ => {}
+        }
+        decoded.unwrap_or_else(|error| {
+            let is_unsupported = matches!(error, RpcError::UnsupportedVersion { .. });
+            let code = if is_unsupported { ErrorCode::UNSUPPORTED_VERSION } else { ErrorCode::NETWORK_EXCEPTION };
+            (Response::failure(code), &[][..])
+        })
+    }
+
+    fn on_contact(&mut self) {
+        if self.last_contact.replace(self.env.monotonic()).is_none() {
+            tracing::info!("the controller quorum is reachable again");
+        }
+    }
+
+    fn on_failure(&mut self, log: &MetadataLog, reason: std::fmt::Arguments<'_>) {
+        if self.last_contact.take_if(|last| self.env.monotonic() >= *last + self.fetch_timeout).is_some() {
+            let known = log.engine().known_controllers(log.view());
+            let known = known.iter().map(Address::to_string).collect::<Vec<_>>().join(", ");
+            tracing::warn!("cannot fetch metadata from the controller quorum at {known}: {reason}; retrying");
+        }
+    }
+}
+
+async fn call(
+    peer: &mut Peer,
+    Address { host, port }: &Address,
+    mut header: RequestHeader<'_>,
+    request: &Request,
+    cluster_id: &str,
+) -> Result<(i16, Bytes), RpcError> {
+    let version = peer.connect(host, *port).await?.highest(request.key(), &wire::versions(request))?;
+    header.request_api_version = version;
+    let mut frame = Writer::new();
+    header.encode(&mut frame, request_header_version(request.key(), version).expect("the version exists"))?;
+    wire::encode_request(&mut frame, request, version, cluster_id)?;
+    Ok((version, peer.call_frame(host, *port, frame.into_bytes()).await?))
+}

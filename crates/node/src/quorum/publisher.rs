@@ -1,0 +1,79 @@
+//! Sends committed metadata to this node's broker.
+
+use std::future::pending;
+
+use milena_metadata::{Delta, Image, Loaded, Update};
+use milena_quorum::MetadataLog;
+use tokio::sync::mpsc;
+
+/// Limit on committed changes that the broker has not received yet.
+const MAX_QUEUED_UPDATES: usize = 64;
+
+pub(super) struct Publisher {
+    /// `None` once the node has no broker.
+    sender: Option<mpsc::Sender<Update>>,
+    /// `None` until the first update is sent.
+    last_sent: Option<Image>,
+    /// The newest change, if the queue was full. Its delta does not cover the changes that it has replaced.
+    backlog: Option<Update>,
+}
+
+impl Publisher {
+    pub(super) fn new() -> (Self, mpsc::Receiver<Update>) {
+        let (sender, updates) = mpsc::channel(MAX_QUEUED_UPDATES);
+        (Self { sender: Some(sender), last_sent: None, backlog: None }, updates)
+    }
+
+    /// Sends the whole image, if the log has caught up.
+    pub(super) fn start(&mut self, log: &MetadataLog) {
+        if log.has_caught_up() {
+            let loaded = Loaded { image: log.image().clone(), delta: Delta::default() };
+            self.send_or_merge(Update { loaded, kraft_version: log.kraft_version() });
+        }
+    }
+
+    /// The only voter waits for space in the queue. Any other replica must keep up with its quorum, also while its
+    /// broker opens its logs.
+    pub(super) async fn publish(&mut self, log: &MetadataLog, updates: Vec<Update>) {
+        if self.last_sent.is_none() {
+            return self.start(log);
+        }
+        for update in updates {
+            if let Some(sender) = self.sender.as_ref().filter(|_| log.is_only_voter()) {
+                drop(sender.reserve().await);
+            }
+            self.send_or_merge(update);
+        }
+    }
+
+    fn send_or_merge(&mut self, mut update: Update) {
+        let Some(sender) = &self.sender else { return };
+        match sender.try_reserve() {
+            Ok(permit) => {
+                let image = &update.loaded.image;
+                let before = self.last_sent.replace(image.clone());
+                if let (Some(_), Some(before)) = (self.backlog.take(), before) {
+                    update.loaded.delta = Delta::between(&before, image);
+                }
+                return permit.send(update);
+            }
+            Err(mpsc::error::TrySendError::Full(())) => return self.backlog = Some(update),
+            Err(mpsc::error::TrySendError::Closed(())) => {}
+        }
+        self.close();
+    }
+
+    /// Waits until there is a backlog and space for it, and sends it.
+    pub(super) async fn send_backlog(&mut self) {
+        let (Some(sender), Some(Update { loaded, kraft_version })) = (&self.sender, &self.backlog) else {
+            return pending().await;
+        };
+        drop(sender.reserve().await);
+        self.send_or_merge(Update { loaded: loaded.clone(), kraft_version: *kraft_version });
+    }
+
+    /// Discards all further changes.
+    pub(super) fn close(&mut self) {
+        (self.sender, self.last_sent, self.backlog) = (None, None, None);
+    }
+}

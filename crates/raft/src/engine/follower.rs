@@ -1,0 +1,213 @@
+//! Finding the leader, and fetching its log and snapshots.
+
+use std::time::Duration;
+
+use milena_protocol::ErrorCode;
+use milena_types::Offset;
+
+use super::{Effect, Raft, RaftError, Role, Step};
+use crate::log::{LogView, OffsetAndEpoch};
+use crate::message::{Fetch, FetchSnapshot, Reply, Request};
+use crate::voters::Address;
+
+/// How long the leader may wait for records before it responds.
+const MAX_FETCH_WAIT: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) struct Follower {
+    pub(super) leader: Address,
+    /// When a voter gives up on the leader. An observer follows it until it learns of a later epoch.
+    pub(super) deadline: Duration,
+    /// Whether the leader is known to be alive, in which case pre-votes are rejected.
+    pub(super) has_fetched: bool,
+    /// The last one reported. It is set only once the log is known to be a prefix of the leader's.
+    pub(super) leader_high_watermark: Option<Offset>,
+    /// Whether the last request to the leader failed.
+    leader_failed: bool,
+    /// The snapshot being fetched, and the number of bytes received.
+    download: Option<(OffsetAndEpoch, u64)>,
+}
+
+impl Follower {
+    pub(super) fn new(leader: Address, deadline: Duration) -> Self {
+        Self { leader, deadline, has_fetched: false, leader_high_watermark: None, leader_failed: false, download: None }
+    }
+
+    /// An address that a peer reports for the leader replaces one that does not work.
+    pub(super) fn observe_address(&mut self, address: Option<Address>) {
+        if let Some(address) = address.filter(|_| self.leader_failed) {
+            self.leader = address;
+        }
+    }
+
+    fn heard_from_leader(&mut self, deadline: Duration) {
+        (self.deadline, self.has_fetched, self.leader_failed) = (deadline, true, false);
+    }
+}
+
+impl Raft {
+    /// The controllers that are asked for the leader: the bootstrap servers, then the voters.
+    pub fn known_controllers(&self, log: &dyn LogView) -> Vec<Address> {
+        let own = self.config.address(&self.config.endpoints);
+        let voters = self.peers(log).into_iter().map(|(_, address)| address);
+        let mut addresses = Vec::new();
+        for address in self.config.bootstrap_servers.iter().cloned().chain(voters) {
+            if own.as_ref() != Some(&address) && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
+    pub(super) fn poll_unattached(&mut self, deadline: Duration, step: &mut Step<'_>) {
+        if self.may_start_election(step.log) && self.is_due(deadline, step.now) {
+            self.become_prospective(step);
+        } else {
+            self.discover(None, step);
+        }
+    }
+
+    pub(super) fn poll_follower(&mut self, step: &mut Step<'_>) {
+        let Role::Follower(follower) = &self.role else { return };
+        let Follower { deadline, leader_high_watermark, leader_failed, download, .. } = *follower;
+        let leader = follower.leader.clone();
+        if let Some(committed) = leader_high_watermark {
+            self.high_watermark = self.high_watermark.max(committed.min(step.log.end().end_offset));
+        }
+        if self.may_start_election(step.log) && self.is_due(deadline, step.now) {
+            return self.become_prospective(step);
+        }
+        if leader_failed {
+            self.discover(Some(&leader), step);
+        }
+        let request = match download {
+            Some((snapshot, position)) => Request::FetchSnapshot(FetchSnapshot {
+                replica: self.local,
+                epoch: self.epoch(),
+                snapshot,
+                position,
+                max_bytes: self.config.fetch_snapshot_max_bytes,
+            }),
+            None => self.fetch_request(leader_high_watermark.map(|_| self.high_watermark), step.log),
+        };
+        self.try_send(&leader, request, step);
+    }
+
+    /// Sends a Fetch to one controller at a time, in turn. Its response names the leader.
+    fn discover(&mut self, except: Option<&Address>, step: &mut Step<'_>) {
+        let mut addresses = self.known_controllers(step.log);
+        addresses.retain(|address| Some(address) != except);
+        if self.outbound.is_fetching(&addresses, self.epoch()) {
+            return;
+        }
+        let first = self.outbound.discovery_cursor;
+        for index in (first..first + addresses.len()).map(|index| index % addresses.len()) {
+            if self.try_send(&addresses[index], self.fetch_request(None, step.log), step) {
+                self.outbound.discovery_cursor = index + 1;
+                return;
+            }
+        }
+    }
+
+    fn fetch_request(&self, high_watermark: Option<Offset>, log: &dyn LogView) -> Request {
+        Request::Fetch(Fetch {
+            replica: self.local,
+            epoch: self.epoch(),
+            log_end: log.end(),
+            high_watermark,
+            max_wait: MAX_FETCH_WAIT.min(self.config.fetch_timeout / 2),
+            max_bytes: self.config.fetch_max_bytes,
+        })
+    }
+
+    pub(super) fn on_fetch_response(
+        &mut self,
+        from: &Address,
+        fetch: Fetch,
+        result: Result<Reply, ErrorCode>,
+        step: &mut Step<'_>,
+    ) {
+        if result == Err(ErrorCode::INCONSISTENT_CLUSTER_ID) {
+            self.check_cluster_id(step);
+        }
+        let Role::Follower(follower) = &mut self.role else {
+            // The leader itself has responded without its address, or this replica has started an election.
+            return self.outbound.back_off(from, result.err().unwrap_or(ErrorCode::NONE), step.now);
+        };
+        let Ok(reply) = result else {
+            follower.leader_failed |= *from == follower.leader;
+            return;
+        };
+        follower.heard_from_leader(step.now + self.config.fetch_timeout);
+        // The leader may have been asked under two addresses.
+        if fetch.log_end != step.log.end() || follower.download.is_some() {
+            return;
+        }
+        let high_watermark = self.high_watermark;
+        let lost = |offset| Effect::Fail(RaftError::DivergesBelowHighWatermark { offset, high_watermark });
+        match reply {
+            Reply::Records { high_watermark, .. } => {
+                follower.leader_high_watermark = follower.leader_high_watermark.max(high_watermark);
+                step.effects.push(Effect::Append);
+            }
+            Reply::Diverging(leader_end) => match truncation_offset(leader_end, step.log) {
+                Some(offset) if offset >= fetch.log_end.end_offset => self.back_off(step.now, from),
+                Some(offset) if offset >= high_watermark => step.effects.push(Effect::Truncate(offset)),
+                _ => step.effects.push(lost(leader_end.end_offset)),
+            },
+            Reply::Snapshot(snapshot) if snapshot.end_offset < high_watermark => {
+                step.effects.push(lost(snapshot.end_offset));
+            }
+            Reply::Snapshot(snapshot) => follower.download = Some((snapshot, 0)),
+            _ => self.back_off(step.now, from),
+        }
+    }
+
+    pub(super) fn on_fetch_snapshot_response(
+        &mut self,
+        fetch: FetchSnapshot,
+        result: Result<Reply, ErrorCode>,
+        step: &mut Step<'_>,
+    ) {
+        let Role::Follower(follower) = &mut self.role else { return };
+        let requested = (fetch.snapshot, fetch.position);
+        if follower.download != Some(requested) {
+            return;
+        }
+        match result {
+            Ok(Reply::Chunk { snapshot, size, position, len })
+                if (snapshot, position) == requested && len > 0 && position + len <= size =>
+            {
+                follower.heard_from_leader(step.now + self.config.fetch_timeout);
+                follower.download = (position + len < size).then_some((snapshot, position + len));
+                step.effects.push(Effect::WriteSnapshot { snapshot, position });
+                if follower.download.is_none() {
+                    step.effects.push(Effect::InstallSnapshot(snapshot));
+                }
+            }
+            // The next Fetch names the leader's current snapshot.
+            Err(ErrorCode::SNAPSHOT_NOT_FOUND | ErrorCode::POSITION_OUT_OF_RANGE) => follower.download = None,
+            Err(_) => follower.leader_failed = true,
+            Ok(_) => {
+                follower.download = None;
+                self.outbound.back_off(&follower.leader, ErrorCode::CORRUPT_MESSAGE, step.now);
+            }
+        }
+    }
+
+    /// A broker gives up if no controller accepts its cluster id. One that has worked with its quorum keeps retrying.
+    fn check_cluster_id(&self, step: &mut Step<'_>) {
+        let has_fetched = matches!(&self.role, Role::Follower(follower) if follower.has_fetched);
+        let addresses = self.known_controllers(step.log);
+        let rejects = |address| self.outbound.last_error(address) == Some(ErrorCode::INCONSISTENT_CLUSTER_ID);
+        if !self.config.is_controller && !has_fetched && addresses.iter().all(rejects) {
+            let addresses = addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(", ");
+            step.effects.push(Effect::Fail(RaftError::OtherCluster { addresses }));
+        }
+    }
+}
+
+/// The offset from which the log cannot match a leader's whose epoch ends at `leader_end`.
+fn truncation_offset(leader_end: OffsetAndEpoch, log: &dyn LogView) -> Option<Offset> {
+    log.epoch_end(leader_end.epoch).map(|local_end| local_end.end_offset.min(leader_end.end_offset))
+}

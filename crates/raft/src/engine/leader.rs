@@ -1,0 +1,254 @@
+//! Leading: serving fetches, tracking the replicas' progress, advancing the high watermark, and checking the quorum.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_protocol::ErrorCode;
+use milena_types::{BrokerId, LeaderEpoch, Offset};
+
+use super::{Effect, Raft, RequestId, Role, Step};
+use crate::election::ElectionState;
+use crate::log::{LogView, OffsetAndEpoch};
+use crate::message::{BeginQuorumEpoch, Fetch, FetchSnapshot, Reply, Request, Response};
+use crate::voters::ReplicaKey;
+
+/// Limit on the fetches that wait for records. Further ones get their response at once.
+const MAX_WAITING_FETCHES: usize = 10_000;
+/// Limit on the replicas whose progress is tracked. Voters always are.
+const MAX_TRACKED_REPLICAS: usize = 10_000;
+/// How long an observer is remembered after its last fetch.
+const OBSERVER_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How far a replica has fetched the leader's log. Times are on the monotonic clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The last fetch offset.
+    pub end_offset: Offset,
+    /// The time of the last fetch.
+    pub last_fetch: Duration,
+    /// The last time at which the replica had the leader's whole log.
+    pub last_caught_up: Option<Duration>,
+    /// The leader's log end offset at the last fetch.
+    leader_end_offset: Offset,
+}
+
+#[derive(Debug)]
+struct WaitingFetch {
+    id: RequestId,
+    offset: Offset,
+    max_bytes: usize,
+    /// The response is due as soon as the leader's high watermark exceeds this one.
+    high_watermark: Option<Offset>,
+    deadline: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Leader {
+    pub(super) epoch_start_offset: Offset,
+    elected_at: Duration,
+    /// A voter is listed under its key in the voter set.
+    replicas: BTreeMap<ReplicaKey, ReplicaProgress>,
+    /// When each voter last sent a Fetch or FetchSnapshot, whatever its outcome.
+    last_contact: BTreeMap<BrokerId, Duration>,
+    /// When each voter last acknowledged BeginQuorumEpoch.
+    last_announced: BTreeMap<BrokerId, Duration>,
+    waiting: Vec<WaitingFetch>,
+}
+
+impl Leader {
+    pub(super) fn into_waiting(self) -> impl Iterator<Item = RequestId> {
+        self.waiting.into_iter().map(|fetch| fetch.id)
+    }
+
+    fn record_fetch(&mut self, replica: ReplicaKey, end_offset: Offset, step: &Step<'_>) {
+        let voter = step.log.voters().iter().map(|voter| voter.key).find(|voter| voter.matches(replica));
+        let key = voter.unwrap_or(replica);
+        if voter.is_none() && !self.replicas.contains_key(&key) {
+            let voters = step.log.voters();
+            self.replicas.retain(|key, seen| voters.contains(*key) || step.now < seen.last_fetch + OBSERVER_TIMEOUT);
+            if replica.id < BrokerId(0) || self.replicas.len() >= MAX_TRACKED_REPLICAS {
+                return;
+            }
+        }
+        let (before, leader_end_offset) = (self.replicas.get(&key), step.log.end().end_offset);
+        let last_caught_up = match before {
+            _ if end_offset >= leader_end_offset => Some(step.now),
+            Some(before) if end_offset >= before.leader_end_offset => Some(before.last_fetch),
+            _ => before.and_then(|before| before.last_caught_up),
+        };
+        self.replicas
+            .insert(key, ReplicaProgress { end_offset, last_fetch: step.now, last_caught_up, leader_end_offset });
+    }
+}
+
+impl Raft {
+    /// The progress of the voters and recent observers other than this replica, if it is the leader.
+    pub fn progress(&self, now: Duration, log: &dyn LogView) -> Vec<(ReplicaKey, ReplicaProgress)> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let replicas = leader.replicas.iter().map(|(key, progress)| (*key, *progress));
+        replicas.filter(|(key, seen)| log.voters().contains(*key) || now < seen.last_fetch + OBSERVER_TIMEOUT).collect()
+    }
+
+    pub(super) fn become_leader(&mut self, granting_voters: Vec<BrokerId>, step: &mut Step<'_>) {
+        let leader = Leader {
+            epoch_start_offset: step.log.end().end_offset,
+            elected_at: step.now,
+            replicas: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
+            last_announced: BTreeMap::new(),
+            waiting: Vec::new(),
+        };
+        let election = ElectionState { epoch: self.epoch(), leader_id: Some(self.local.id), voted: None };
+        self.transition(election, Role::Leader(leader), step);
+        step.effects.push(Effect::Lead { granting_voters });
+    }
+
+    /// Does nothing unless this replica leads.
+    pub(super) fn resign(&mut self, step: &mut Step<'_>) {
+        let Role::Leader(leader) = &self.role else { return };
+        let mut successors: Vec<_> = self.peers(step.log).into_iter().map(|(key, _)| key).collect();
+        successors.sort_by_key(|key| std::cmp::Reverse(leader.replicas.get(key).map(|progress| progress.end_offset)));
+        self.become_resigned(successors, step);
+    }
+
+    pub(super) fn poll_leader(&mut self, step: &mut Step<'_>) {
+        let Role::Leader(leader) = &self.role else { return };
+        let end_offset = |voter| leader.replicas.get(&voter).map_or(Offset::ZERO, |progress| progress.end_offset);
+        let replicated = self.reached_by_majority(step.log, step.log.end().end_offset, end_offset);
+        // Records of earlier epochs are committed only together with one of the leader's own.
+        if replicated > leader.epoch_start_offset {
+            self.high_watermark = self.high_watermark.max(replicated);
+        }
+        let last_contact = |voter: ReplicaKey| *leader.last_contact.get(&voter.id).unwrap_or(&leader.elected_at);
+        let majority_contact = self.reached_by_majority(step.log, Duration::MAX, last_contact);
+        let quorum_deadline = majority_contact.checked_add(self.config.fetch_timeout * 3 / 2);
+        self.complete_fetches(step);
+        if quorum_deadline.is_some_and(|deadline| self.is_due(deadline, step.now)) {
+            return self.resign(step);
+        }
+        self.announce_epoch(step);
+    }
+
+    /// The largest value that a majority of the voters has reached. This replica's is `own`.
+    fn reached_by_majority<T: Ord + Copy + Default>(
+        &self,
+        log: &dyn LogView,
+        own: T,
+        of: impl Fn(ReplicaKey) -> T,
+    ) -> T {
+        let value = |key: ReplicaKey| if key.matches(self.local) { own } else { of(key) };
+        let mut values: Vec<T> = log.voters().iter().map(|voter| value(voter.key)).collect();
+        values.sort_unstable();
+        values.into_iter().nth_back(log.voters().majority() - 1).unwrap_or_default()
+    }
+
+    /// Sends BeginQuorumEpoch to the voters that have been silent for half the fetch timeout.
+    fn announce_epoch(&mut self, step: &mut Step<'_>) {
+        for (voter, address) in self.peers(step.log) {
+            let Role::Leader(leader) = &self.role else { return };
+            let last = leader.last_contact.get(&voter.id).max(leader.last_announced.get(&voter.id)).copied();
+            if last.is_none_or(|last| self.is_due(last + self.config.fetch_timeout / 2, step.now)) {
+                let (leader_id, endpoints) = (self.local.id, self.config.endpoints.clone());
+                let begin = BeginQuorumEpoch { leader_id, voter: Some(voter), epoch: self.epoch(), endpoints };
+                self.try_send(&address, Request::BeginQuorumEpoch(begin), step);
+            }
+        }
+    }
+
+    pub(super) fn on_begin_epoch_acknowledged(&mut self, voter: Option<ReplicaKey>, step: &Step<'_>) {
+        if let (Role::Leader(leader), Some(voter)) = (&mut self.role, voter) {
+            leader.last_announced.insert(voter.id, step.now);
+        }
+    }
+
+    /// Returns `None` if the fetch is valid, in which case a poll responds to it.
+    pub(super) fn on_fetch(
+        &mut self,
+        id: RequestId,
+        fetch: Fetch,
+        step: &mut Step<'_>,
+    ) -> Result<Option<Reply>, ErrorCode> {
+        let OffsetAndEpoch { end_offset: offset, epoch } = fetch.log_end;
+        if offset < Offset::ZERO || epoch < LeaderEpoch(0) || epoch > fetch.epoch {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        // A version without the sender's high watermark waits for the next change of the leader's.
+        let high_watermark = fetch.high_watermark.min(self.established_high_watermark());
+        let max_bytes = fetch.max_bytes.min(self.config.fetch_max_bytes);
+        let max_wait = fetch.max_wait.min(self.config.fetch_timeout);
+        let is_local = fetch.replica.id == self.local.id;
+        let leader = self.accept_fetch(fetch.replica, fetch.epoch, step)?;
+        if let Some(reply) = mismatch(fetch.log_end, step.log) {
+            return Ok(Some(reply));
+        }
+        if !is_local {
+            leader.record_fetch(fetch.replica, offset, step);
+        }
+        let deadline = if leader.waiting.len() < MAX_WAITING_FETCHES { step.now + max_wait } else { step.now };
+        leader.waiting.push(WaitingFetch { id, offset, max_bytes, high_watermark, deadline });
+        Ok(None)
+    }
+
+    pub(super) fn on_fetch_snapshot(
+        &mut self,
+        id: RequestId,
+        fetch: FetchSnapshot,
+        step: &mut Step<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.accept_fetch(fetch.replica, fetch.epoch, step)?;
+        let max_bytes = fetch.max_bytes.min(self.config.fetch_snapshot_max_bytes);
+        step.effects.push(Effect::RespondWithSnapshot(id, self.current_leader(), FetchSnapshot { max_bytes, ..fetch }));
+        Ok(())
+    }
+
+    /// Checks that this replica leads `epoch`, and notes that the sender is alive.
+    fn accept_fetch(
+        &mut self,
+        from: ReplicaKey,
+        epoch: LeaderEpoch,
+        step: &Step<'_>,
+    ) -> Result<&mut Leader, ErrorCode> {
+        if epoch > self.epoch() {
+            return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
+        }
+        let Role::Leader(leader) = &mut self.role else { return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
+        if step.log.voters().contains(from) {
+            leader.last_contact.insert(from.id, step.now);
+        }
+        Ok(leader)
+    }
+
+    fn established_high_watermark(&self) -> Option<Offset> {
+        self.is_caught_up().then_some(self.high_watermark)
+    }
+
+    fn complete_fetches(&mut self, step: &mut Step<'_>) {
+        let (high_watermark, end_offset) = (self.established_high_watermark(), step.log.end().end_offset);
+        let Role::Leader(leader) = &mut self.role else { return };
+        let is_due = |fetch: &mut WaitingFetch| {
+            fetch.offset < end_offset || fetch.high_watermark < high_watermark || fetch.deadline <= step.now
+        };
+        let due: Vec<_> = leader.waiting.extract_if(.., is_due).collect();
+        if let Some(deadline) = leader.waiting.iter().map(|fetch| fetch.deadline).min() {
+            self.is_due(deadline, step.now);
+        }
+        for WaitingFetch { id, offset, max_bytes, .. } in due {
+            let result = Ok(Reply::Records { high_watermark, log_start_offset: step.log.start_offset() });
+            let response = Response { leader: self.current_leader(), result };
+            step.effects.push(Effect::RespondWithRecords { id, response, offset, max_bytes });
+        }
+    }
+}
+
+/// The reply to a replica whose log ends at `end`, unless that log is a prefix of the leader's.
+fn mismatch(end: OffsetAndEpoch, log: &dyn LogView) -> Option<Reply> {
+    let epoch_end = log.epoch_end(end.epoch);
+    // A snapshot is smaller than the log that it replaces, so a new replica always starts with one.
+    let needs_snapshot = end.end_offset == Offset::ZERO || end.end_offset < log.start_offset() || epoch_end.is_none();
+    match (log.latest_snapshot(), epoch_end) {
+        (Some(snapshot), _) if needs_snapshot => Some(Reply::Snapshot(snapshot)),
+        (_, Some(own)) if own.epoch == end.epoch && own.end_offset >= end.end_offset => None,
+        _ if end.end_offset == Offset::ZERO => None,
+        (_, own) => Some(Reply::Diverging(own.unwrap_or_default())),
+    }
+}

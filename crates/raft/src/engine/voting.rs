@@ -1,0 +1,224 @@
+//! Elections: pre-votes (KIP-996), votes, and the announcements that begin and end an epoch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_protocol::ErrorCode;
+use milena_types::{BrokerId, LeaderEpoch, Offset};
+
+use super::{Effect, Raft, RaftError, Role, Step};
+use crate::election::ElectionState;
+use crate::message::{BeginQuorumEpoch, CurrentLeader, EndQuorumEpoch, Reply, Request, Vote};
+use crate::voters::{Address, ReplicaKey, VoterEndpoint};
+
+/// One round of pre-votes or votes.
+#[derive(Debug)]
+pub(super) struct Ballot {
+    deadline: Duration,
+    /// Whether each voter that has responded granted its vote.
+    votes: BTreeMap<BrokerId, bool>,
+}
+
+#[derive(Debug)]
+pub(super) struct Resigned {
+    deadline: Duration,
+    successors: Vec<ReplicaKey>,
+    /// The voters that have yet to acknowledge EndQuorumEpoch.
+    unacknowledged: Vec<Address>,
+}
+
+impl Raft {
+    /// Whether this replica has resigned and has yet to notify some voter.
+    pub fn is_resigning(&self) -> bool {
+        matches!(&self.role, Role::Resigned(resigned) if !resigned.unacknowledged.is_empty())
+    }
+
+    pub(super) fn become_prospective(&mut self, step: &mut Step<'_>) {
+        let ballot = self.new_ballot(step.now);
+        self.transition(self.election, Role::Prospective(ballot), step);
+        self.count_votes(step);
+    }
+
+    pub(super) fn become_candidate(&mut self, step: &mut Step<'_>) {
+        let Some(epoch) = self.next_epoch(step) else { return };
+        let ballot = self.new_ballot(step.now);
+        self.transition(
+            ElectionState { epoch, leader_id: None, voted: Some(self.local) },
+            Role::Candidate(ballot),
+            step,
+        );
+        self.count_votes(step);
+    }
+
+    pub(super) fn become_resigned(&mut self, successors: Vec<ReplicaKey>, step: &mut Step<'_>) {
+        let unacknowledged = self.peers(step.log).into_iter().map(|(_, address)| address).collect();
+        let resigned = Resigned { deadline: self.election_deadline(step.now), successors, unacknowledged };
+        self.transition(self.election, Role::Resigned(resigned), step);
+    }
+
+    fn new_ballot(&mut self, now: Duration) -> Ballot {
+        Ballot { deadline: self.election_deadline(now), votes: BTreeMap::from([(self.local.id, true)]) }
+    }
+
+    fn next_epoch(&self, step: &mut Step<'_>) -> Option<LeaderEpoch> {
+        let next = self.epoch().0.checked_add(1).map(LeaderEpoch);
+        if next.is_none() {
+            step.effects.push(Effect::Fail(RaftError::EpochOverflow));
+        }
+        next
+    }
+
+    fn count_votes(&mut self, step: &mut Step<'_>) {
+        let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
+        let granting: Vec<_> = ballot.votes.iter().filter(|(_, granted)| **granted).map(|(id, _)| *id).collect();
+        let (voters, rejecting) = (step.log.voters(), ballot.votes.len() - granting.len());
+        let (is_won, is_lost) = (granting.len() >= voters.majority(), voters.len() - rejecting < voters.majority());
+        match self.role {
+            Role::Candidate(_) if is_won => self.become_leader(granting, step),
+            Role::Prospective(_) if is_won => self.become_candidate(step),
+            Role::Prospective(_) if is_lost => self.follow_or_detach(self.election, None, step),
+            _ => {}
+        }
+    }
+
+    pub(super) fn poll_ballot(&mut self, step: &mut Step<'_>) {
+        let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
+        let (deadline, pre_vote) = (ballot.deadline, matches!(self.role, Role::Prospective(_)));
+        let mut undecided = self.peers(step.log);
+        undecided.retain(|(voter, _)| !ballot.votes.contains_key(&voter.id));
+        let is_expired = self.is_due(deadline, step.now);
+        if self.shutting_down || (is_expired && pre_vote) {
+            return self.follow_or_detach(self.election, None, step);
+        }
+        if is_expired {
+            return self.become_prospective(step);
+        }
+        for (voter, address) in undecided {
+            let (candidate, epoch, log_end) = (self.local, self.epoch(), step.log.end());
+            self.try_send(
+                &address,
+                Request::Vote(Vote { candidate, voter: Some(voter), epoch, log_end, pre_vote }),
+                step,
+            );
+        }
+    }
+
+    pub(super) fn on_vote_response(&mut self, vote: Vote, result: Result<Reply, ErrorCode>, step: &mut Step<'_>) {
+        let ballot = match &mut self.role {
+            Role::Prospective(ballot) if vote.pre_vote => ballot,
+            Role::Candidate(ballot) if !vote.pre_vote => ballot,
+            _ => return,
+        };
+        match (result, vote.voter) {
+            (Ok(Reply::Vote(granted)), Some(voter)) => {
+                ballot.votes.insert(voter.id, granted);
+                self.count_votes(step);
+            }
+            // Kafka before 4.0 has no pre-vote.
+            (Err(ErrorCode::UNSUPPORTED_VERSION), _) if vote.pre_vote => self.become_candidate(step),
+            _ => {}
+        }
+    }
+
+    /// Returns whether the vote is granted.
+    pub(super) fn on_vote(&mut self, vote: Vote, step: &mut Step<'_>) -> Result<bool, ErrorCode> {
+        let Vote { candidate, epoch, log_end, pre_vote, .. } = vote;
+        let is_possible = log_end.epoch < epoch || (pre_vote && log_end.epoch == epoch);
+        if !is_possible || log_end.epoch < LeaderEpoch(0) || log_end.end_offset < Offset::ZERO {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        self.observe_sender(candidate.id, CurrentLeader { epoch, id: None, address: None }, step)?;
+        self.check_recipient(vote.voter)?;
+        let own = step.log.end();
+        let is_up_to_date = (log_end.epoch, log_end.end_offset) >= (own.epoch, own.end_offset);
+        let granted = match (&self.role, self.election) {
+            (Role::Leader(_), _) => false,
+            (Role::Follower(follower), _) => pre_vote && !follower.has_fetched && is_up_to_date,
+            _ if pre_vote => is_up_to_date,
+            (_, ElectionState { voted: Some(voted), .. }) => voted.matches(candidate),
+            (_, ElectionState { leader_id, .. }) => leader_id.is_none() && is_up_to_date,
+        };
+        if granted && !pre_vote && self.election.voted.is_none() {
+            let role = Role::Unattached { deadline: self.election_deadline(step.now) };
+            self.transition(ElectionState { epoch, leader_id: None, voted: Some(candidate) }, role, step);
+        }
+        Ok(granted)
+    }
+
+    pub(super) fn on_begin_epoch(&mut self, begin: &BeginQuorumEpoch, step: &mut Step<'_>) -> Result<(), ErrorCode> {
+        self.observe_leader(begin.leader_id, begin.epoch, &begin.endpoints, step)?;
+        self.check_recipient(begin.voter)
+    }
+
+    /// Brings the next election forward: to now for the first successor, and exponentially later for the others.
+    pub(super) fn on_end_epoch(&mut self, end: &EndQuorumEpoch, step: &mut Step<'_>) -> Result<(), ErrorCode> {
+        self.observe_leader(end.leader_id, end.epoch, &end.endpoints, step)?;
+        if let Role::Follower(follower) = &mut self.role {
+            let max = self.config.election_backoff_max;
+            let backoff = match end.successors.iter().position(|successor| successor.matches(self.local)) {
+                Some(0) => Duration::ZERO,
+                Some(position) => max / (1 << (end.successors.len() - position).min(16)),
+                None => max,
+            };
+            follower.deadline = follower.deadline.min(step.now + backoff);
+            follower.has_fetched = false;
+        }
+        Ok(())
+    }
+
+    fn observe_leader(
+        &mut self,
+        id: BrokerId,
+        epoch: LeaderEpoch,
+        endpoints: &[VoterEndpoint],
+        step: &mut Step<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.observe_sender(id, CurrentLeader { epoch, id: Some(id), address: self.config.address(endpoints) }, step)
+    }
+
+    /// A request that contradicts the known leader is rejected, and changes nothing.
+    fn observe_sender(
+        &mut self,
+        sender: BrokerId,
+        leader: CurrentLeader,
+        step: &mut Step<'_>,
+    ) -> Result<(), ErrorCode> {
+        if sender < BrokerId(0) || sender == self.local.id || leader.epoch.0 == i32::MAX {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        self.observe(leader, step).map_err(|_| ErrorCode::INVALID_REQUEST)
+    }
+
+    fn check_recipient(&self, voter: Option<ReplicaKey>) -> Result<(), ErrorCode> {
+        if voter.is_none_or(|voter| voter.matches(self.local)) { Ok(()) } else { Err(ErrorCode::INVALID_VOTER_KEY) }
+    }
+
+    pub(super) fn poll_resigned(&mut self, step: &mut Step<'_>) {
+        let Role::Resigned(resigned) = &self.role else { return };
+        let (deadline, unacknowledged) = (resigned.deadline, resigned.unacknowledged.clone());
+        let end = EndQuorumEpoch {
+            leader_id: self.local.id,
+            epoch: self.epoch(),
+            successors: resigned.successors.clone(),
+            endpoints: self.config.endpoints.clone(),
+        };
+        if !self.is_due(deadline, step.now) {
+            for address in unacknowledged {
+                self.try_send(&address, Request::EndQuorumEpoch(end.clone()), step);
+            }
+        } else if let Some(epoch) = self.next_epoch(step) {
+            // In its old epoch this replica would be named as the leader. It has waited an election timeout already.
+            let election = ElectionState { epoch, leader_id: None, voted: None };
+            self.transition(election, Role::Unattached { deadline: step.now }, step);
+        }
+    }
+
+    /// A replica that is shutting down makes one attempt per voter.
+    pub(super) fn on_end_epoch_response(&mut self, from: &Address, is_acknowledged: bool) {
+        if let Role::Resigned(resigned) = &mut self.role
+            && (is_acknowledged || self.shutting_down)
+        {
+            resigned.unacknowledged.retain(|address| address != from);
+        }
+    }
+}
