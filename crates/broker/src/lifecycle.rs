@@ -214,7 +214,7 @@ impl<'d> InFlight<'d> {
 pub(crate) fn explain(error: ErrorCode) -> String {
     if is_unanswered(error) {
         return "no active controller responds; check controller.quorum.bootstrap.servers or controller.quorum.voters, \
-                the cluster id, and that a majority of the controllers is running"
+                and that a majority of the controllers is running"
             .to_owned();
     }
     let meaning = match error {

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use milena_config::broker::UnreachableReplicas;
 use milena_config::{BrokerConfig, Settings, properties};
 
 use crate::failure::Multiple;
@@ -13,7 +14,7 @@ use crate::output::{escape, print_error};
 const IN_IMAGE: &str = "MILENA_IN_IMAGE";
 
 /// The configuration sources. Flags override the environment, which overrides the file.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 #[group(skip)]
 pub struct Arguments {
     /// A Kafka properties file (server.properties).
@@ -82,6 +83,12 @@ impl Arguments {
         settings.resolve()?;
         Ok(settings)
     }
+}
+
+/// The replication factors that a node which is a cluster by itself cannot meet.
+pub fn unreachable_replicas(config: &BrokerConfig) -> Vec<UnreachableReplicas> {
+    let is_alone = config.is_broker() && config.is_controller() && config.quorum_voters().len() <= 1;
+    if is_alone { config.unreachable_replicas(1) } else { Vec::new() }
 }
 
 /// Prints a warning to standard error, ignoring write errors.

@@ -2,6 +2,7 @@
 
 use std::future::{pending, poll_fn};
 use std::io::IsTerminal;
+use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -116,16 +117,21 @@ impl Signals {
     /// # Errors
     /// The output of `failed`, if it completes first.
     pub fn wait_unless<E>(&mut self, failed: impl Future<Output = E>) -> Result<Signal, E> {
-        let next = poll_fn(|cx| {
-            let mut streams = self.streams.iter_mut();
-            let received = streams.find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
-            received.map_or(Poll::Pending, Poll::Ready)
-        });
-        self.runtime.block_on(async {
+        self.block_on(async |next| {
             tokio::select! {
                 signal = next => Ok(signal),
                 error = failed => Err(error),
             }
         })
+    }
+
+    /// Runs `work`, which gets the next signal as a future. A signal that it does not wait for stays pending.
+    pub fn block_on<T>(&mut self, work: impl AsyncFnOnce(Pin<&mut dyn Future<Output = Signal>>) -> T) -> T {
+        let next = pin!(poll_fn(|cx| {
+            let mut streams = self.streams.iter_mut();
+            let received = streams.find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
+            received.map_or(Poll::Pending, Poll::Ready)
+        }));
+        self.runtime.block_on(work(next))
     }
 }

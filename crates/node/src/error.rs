@@ -1,6 +1,7 @@
 //! Errors of a node's startup and shutdown.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use milena_broker::BrokerError;
 use milena_format::{DirectoryError, FormatError};
@@ -14,8 +15,8 @@ use crate::controller::ControllerTaskError;
 /// Why a node fails to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The node is not configured as a combined broker and controller.
-    #[error("process.roles must be broker,controller: a node here is both")]
+    /// The node is configured as a controller without a broker.
+    #[error("process.roles must be broker or broker,controller: a controller without a broker is not supported")]
     Roles,
     /// The quorum has more than one voter.
     #[error("controller.quorum.voters has the nodes {voters}: only a quorum of one is supported")]
@@ -53,6 +54,17 @@ pub enum NodeError {
         dir: PathBuf,
         /// One of the partitions.
         partition: PathBuf,
+    },
+    /// The quorum has not sent the committed metadata in time.
+    #[error(
+        "the node has not caught up with the controller quorum within {} ms (initial.broker.registration.timeout.ms); \
+         check controller.quorum.bootstrap.servers or controller.quorum.voters, and that a majority of the controllers \
+         is running",
+        timeout.as_millis()
+    )]
+    NoQuorum {
+        /// `initial.broker.registration.timeout.ms`.
+        timeout: Duration,
     },
     /// A listener can't be opened.
     #[error(transparent)]

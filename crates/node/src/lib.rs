@@ -1,4 +1,4 @@
-//! A node: a controller and a broker in one process, with their startup and shutdown. This is the only crate that knows
+//! A node: a broker, alone or with a controller in the same process, with their startup and shutdown. This is the only crate that knows
 //! both sides.
 
 mod controller;
@@ -9,6 +9,7 @@ mod error;
 mod node;
 mod quorum;
 mod supported;
+mod transport;
 
 pub use controller::ControllerTaskError;
 pub use endpoints::controller_listener;

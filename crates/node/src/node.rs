@@ -1,25 +1,31 @@
 //! The order in which a node's parts start and stop.
 //!
 //! Startup: bind the listeners (first, so that a port conflict changes nothing), check and lock the directories, open the
-//! metadata log, start the controller, start the broker. Shutdown: stop the broker, stop the controller, close the
-//! logs and write the clean-shutdown markers.
+//! metadata log, join the quorum, wait for the committed metadata, start the broker. Shutdown: stop the broker, leave the
+//! quorum, close the logs and write the clean-shutdown markers.
 
+use std::future::pending;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena_broker::{Broker, BrokerSetup, net_config};
+use milena_broker::{Broker, BrokerError, BrokerSetup, net_config};
 use milena_config::BrokerConfig;
 use milena_io::Rng;
+use milena_metadata::Update;
 use milena_net::BoundServer;
 use milena_protocol::Uuid;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
+use tokio::sync::mpsc;
 
 use crate::controller_apis::InProcess;
 use crate::error::NodeError;
 use crate::quorum::{Quorum, metadata_options};
+use crate::transport::ActiveController;
 use crate::{directories, endpoints, supported};
 
 /// A running node.
@@ -43,50 +49,68 @@ pub struct StartReport {
 }
 
 impl Node {
-    /// Starts a node. With `may_format`, missing and empty log directories are formatted as a quorum of one.
+    /// Starts a node. With `may_format`, the missing and empty log directories of a controller are formatted as a quorum
+    /// of one.
     ///
     /// # Errors
     /// [`NodeError`]. Nothing was changed when the configuration, a listener or the directories are at fault.
     pub async fn start(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
+        Self::start_unless(config, env, may_format, pending()).await
+    }
+
+    /// [`start`](Self::start), which `interrupt` ends while it waits for other nodes.
+    ///
+    /// # Errors
+    /// As `start`, and [`BrokerError::Interrupted`].
+    pub async fn start_unless(
+        config: BrokerConfig,
+        env: Env,
+        may_format: bool,
+        interrupt: impl Future<Output = ()>,
+    ) -> Result<Self, NodeError> {
         supported::check_supported(&config)?;
         let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
-        let (mut directories, formatted) = directories::prepare(&env, &config, may_format)?;
+        let (mut directories, formatted) = directories::prepare(&env, &config, may_format && config.is_controller())?;
         let options = metadata_options(&env, &config, &directories);
         let usable = directories::in_order(&config, &mut directories);
         let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
         // Run the steps that fail without side effects first.
-        let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
-        storage.take_clean_markers();
-        env.fatal().check()?;
-        let clean = storage.previous_broker_epoch().is_some();
+        let log = open_metadata(&env, &config, options, &storage).inspect_err(|_| storage.unlock())?;
+        let is_alone = log.is_only_voter();
+        let mut interrupt = pin!(async { if is_alone { pending().await } else { interrupt.await } });
 
         let (cluster_id, incarnation_id) = (directories.cluster_id, Uuid::random(|bytes| env.rng().fill(bytes)));
         let (quorum, mut updates) = Quorum::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
-        let first = updates.try_recv().expect("the only voter has sent its image");
-        let transport = Arc::new(InProcess::new(quorum.controller(), &env));
-        let listeners = endpoints::advertised_listeners(&config, &bound.local_addrs());
-        let setup = BrokerSetup {
-            config,
-            cluster_id,
-            incarnation_id,
-            listeners,
-            bound,
-            storage,
-            transport,
-            image: first.loaded.image,
-            kraft_version: first.kraft_version,
-            updates,
+        let start_broker = async {
+            let Update { loaded, kraft_version } = first_image(&env, &config, &mut updates, &mut interrupt).await?;
+            storage.take_clean_markers();
+            env.fatal().check()?;
+            let local = InProcess::new(quorum.controller(), &env);
+            let setup = BrokerSetup {
+                transport: Arc::new(ActiveController::new(&env, &config, quorum.leader(), local)),
+                listeners: endpoints::advertised_listeners(&config, &bound.local_addrs()),
+                storage: Arc::clone(&storage),
+                image: loaded.image,
+                kraft_version,
+                updates,
+                config,
+                cluster_id,
+                incarnation_id,
+                bound,
+            };
+            Ok(Broker::start(setup, interrupt).await?)
         };
-        match Broker::start(setup, std::future::pending()).await {
+        match start_broker.await {
             Ok(broker) => {
+                let clean = storage.previous_broker_epoch().is_some();
                 let report = StartReport { formatted, found: broker.opened(), clean };
                 Ok(Self { broker, quorum, env, node_id, report })
             }
             Err(error) => {
                 // The broker's error is the one to report.
                 _ = quorum.stop().await;
-                Err(error.into())
+                Err(error)
             }
         }
     }
@@ -142,14 +166,39 @@ impl Node {
     }
 }
 
-/// Opens the metadata log. Fails if it was lost, so that the existing partitions are not set aside as strays.
-fn open_metadata(env: &Env, options: MetadataLogOptions, storage: &Storage) -> Result<MetadataLog, NodeError> {
+/// Opens the metadata log. Fails if it was lost and no other node has it, so that the existing partitions are not set
+/// aside as strays.
+fn open_metadata(
+    env: &Env,
+    config: &BrokerConfig,
+    options: MetadataLogOptions,
+    storage: &Storage,
+) -> Result<MetadataLog, NodeError> {
     env.fatal().check()?;
     let partition = storage.scan_log_dirs()?;
-    if milena_quorum::holds_no_metadata(&**env.disk(), &options.metadata_dir)?
+    if config.is_controller()
+        && config.quorum_voters().len() <= 1
+        && milena_quorum::holds_no_metadata(&**env.disk(), &options.metadata_dir)?
         && let Some(partition) = partition
     {
         return Err(NodeError::MetadataLost { dir: options.metadata_dir, partition });
     }
     Ok(MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?)
+}
+
+/// Waits until the node has caught up with the quorum. Kafka allows the same time for that and the registration.
+async fn first_image(
+    env: &Env,
+    config: &BrokerConfig,
+    updates: &mut mpsc::Receiver<Update>,
+    interrupt: impl Future<Output = ()>,
+) -> Result<Update, NodeError> {
+    let timeout = Duration::from_millis(u64::try_from(config.initial_broker_registration_timeout_ms()).unwrap_or(0));
+    tokio::select! {
+        biased;
+        fatal = env.fatal().wait() => Err(fatal.into()),
+        Some(update) = updates.recv() => Ok(update),
+        () = interrupt => Err(BrokerError::Interrupted.into()),
+        () = tokio::time::sleep(timeout) => Err(NodeError::NoQuorum { timeout }),
+    }
 }

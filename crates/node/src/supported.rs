@@ -11,20 +11,31 @@ use crate::error::NodeError;
 /// # Errors
 /// [`NodeError::Roles`], [`NodeError::Voters`], [`NodeError::Protocol`], [`NodeError::Unsupported`].
 pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
-    if !config.is_broker() || !config.is_controller() {
+    if !config.is_broker() {
         return Err(NodeError::Roles);
     }
     let voters = config.quorum_voters().iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>();
-    if voters.len() > 1 {
+    if config.is_controller() && voters.len() > 1 {
         return Err(NodeError::Voters { voters: voters.join(", ") });
     }
     if let Some(listener) = config.broker_listeners().find(|listener| listener.protocol != SecurityProtocol::Plaintext)
     {
         return Err(NodeError::Protocol { listener: listener.name.clone() });
     }
+    if let Some(listener) = secure_controller_listener(config).filter(|_| !config.is_controller()) {
+        return Err(NodeError::Protocol { listener: listener.to_owned() });
+    }
     let is_enabled = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
     match UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
         Some(name) => Err(NodeError::Unsupported { name }),
         None => Ok(()),
     }
+}
+
+/// The listener at which the controllers are reached, if it is not PLAINTEXT.
+fn secure_controller_listener(config: &BrokerConfig) -> Option<&str> {
+    let name = config.list("controller.listener.names").first()?;
+    let mut map = config.str("listener.security.protocol.map")?.split(',').filter_map(|entry| entry.rsplit_once(':'));
+    let (_, protocol) = map.rfind(|(listener, _)| listener.trim().eq_ignore_ascii_case(name))?;
+    (SecurityProtocol::from_name(protocol.trim())? != SecurityProtocol::Plaintext).then_some(name)
 }

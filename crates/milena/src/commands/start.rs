@@ -4,11 +4,14 @@ mod logging;
 
 use std::fmt;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use milena_node::{Node, check_supported};
+use milena_broker::BrokerError;
+use milena_node::{Node, NodeError, check_supported};
+use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::usage;
@@ -20,35 +23,53 @@ use crate::signal::{Signal, Signals};
 pub struct Arguments {
     #[command(flatten)]
     settings: settings::Arguments,
-    /// Catches a positional file, as passed to kafka-server-start, to suggest `--config`.
+    /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
-    file: Option<String>,
+    file: Option<PathBuf>,
 }
 
 /// Runs a broker until a signal stops it.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    if let Some(file) = &arguments.file {
-        return Err(usage!("`{file}`: a file is given as `milena start --config {file}`"));
+    let mut sources = arguments.settings.clone();
+    if let Some(file) = &arguments.file
+        && (sources.config.replace(file.clone()).is_some() || !file.exists())
+    {
+        let file = file.display();
+        return Err(usage!("`{file}`: give one existing file, as in `milena start --config {file}`"));
     }
     let started = Instant::now();
     logging::init(std::env::var("MILENA_LOG").ok().as_deref())?;
-    let (settings, config) = arguments.settings.load()?;
+    let (settings, config) = sources.load()?;
     check_supported(&config)?;
     let without_effect = settings.without_effect().map(|warning| warning.message);
-    let unreachable = config.unreachable_replicas(1).into_iter().map(|setting| format!("{setting}; set it to 1"));
+    let unreachable =
+        settings::unreachable_replicas(&config).into_iter().map(|setting| format!("{setting}; set it to 1"));
     without_effect.into_iter().chain(unreachable).for_each(|warning| settings::warn(&warning));
     let mut signals =
         Signals::listen(&[Signal::Interrupt, Signal::Terminate, Signal::HangUp]).context("listening for signals")?;
     let data_dirs = config.log_dirs().join(", ");
     raise_open_files_limit();
-    let node = Node::start_blocking(config, !settings.has_file())?;
+    let node = signals.block_on(async |signal| {
+        let interrupt = async { report_signal(signal.await) };
+        Node::start_unless(config, Env::real(), !settings.has_file(), interrupt).await
+    });
+    let node = match node {
+        Err(NodeError::Broker(BrokerError::Interrupted)) => {
+            print_line(format_args!("milena: stopped before it was ready"));
+            return Ok(ExitCode::SUCCESS);
+        }
+        node => node?,
+    };
     report_start(&node, &data_dirs, started);
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
-    let signal = signals.wait_unless(node.failed())?.name();
-    print_line(format_args!("milena: {signal} received, stopping"));
+    report_signal(signals.wait_unless(node.failed())?);
     node.stop_blocking()?;
     print_line(format_args!("milena: stopped in order; the next start has nothing to recover"));
     Ok(ExitCode::SUCCESS)
+}
+
+fn report_signal(signal: Signal) {
+    print_line(format_args!("milena: {} received, stopping", signal.name()));
 }
 
 /// Raises the soft limit on open files to the hard limit, as the JVM does. Every partition and connection needs a

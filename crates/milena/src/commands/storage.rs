@@ -115,6 +115,9 @@ impl Format {
 
     fn options(&self, config: &BrokerConfig) -> Result<FormatOptions> {
         let release = self.release_version.as_deref().map(MetadataVersion::from_name).transpose()?;
+        if self.cluster_id.is_none() && !config.is_controller() {
+            settings::warn("without --cluster-id the id is random, and the broker can join no existing cluster");
+        }
         let cluster_id = self.cluster_id.clone().unwrap_or_else(|| random_id().to_string());
         Ok(FormatOptions {
             cluster_id,

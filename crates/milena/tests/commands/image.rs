@@ -341,3 +341,21 @@ fn bad_input_is_one_line_with_its_sender_and_the_reason() {
     assert_logged_once(&server, &["peer="]);
     assert_logged_once(&server, &["peer=127.0.0.1:", "a frame of -7 bytes"]);
 }
+
+#[test]
+fn a_broker_only_node_is_formatted_without_a_quorum_of_its_own() {
+    let image = Image::new();
+    let mut command = image.run();
+    command.envs([
+        ("KAFKA_PROCESS_ROLES", "broker"),
+        ("KAFKA_NODE_ID", "1"),
+        ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:0"),
+        ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+        ("KAFKA_INITIAL_BROKER_REGISTRATION_TIMEOUT_MS", "1"),
+    ]);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", silent.local_addr().unwrap().to_string());
+    let output = command.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("has not caught up"), "{output:?}");
+    assert!(image.path("data/meta.properties").exists());
+}

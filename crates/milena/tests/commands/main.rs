@@ -5,6 +5,7 @@ mod doctor;
 mod escaping;
 mod image;
 mod input;
+mod joining;
 mod kafka_storage;
 mod released_data;
 mod signals;

@@ -53,8 +53,8 @@ pub(super) fn check(config: Option<PathBuf>, data_dir: Option<String>, findings:
                 Ok(()) if has_file => findings.ok("settings", "the node can start with these settings"),
                 Ok(()) => {}
             }
-            for setting in config.unreachable_replicas(1) {
-                let advice = "The node still starts. Set it to 1, because only single-node clusters are supported.";
+            for setting in settings::unreachable_replicas(&config) {
+                let advice = "The node still starts. Set it to 1, unless more brokers will join.";
                 findings.add(Level::Warning, "settings", setting.to_string(), advice);
             }
             directories(&config.all_dirs(), has_file, findings);

@@ -1,0 +1,66 @@
+//! A broker-only node whose quorum does not respond.
+
+use std::net::{TcpListener, TcpStream};
+
+use milena_testkit::ports;
+use tempfile::TempDir;
+
+use super::*;
+
+/// The formatted directory of a broker, and a controller that accepts connections and never responds.
+struct Joining {
+    dir: TempDir,
+    controller: TcpListener,
+    port: u16,
+}
+
+impl Joining {
+    fn new(settings: &str) -> Self {
+        let (dir, controller) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let (quorum, port) = (controller.local_addr().unwrap(), ports::free());
+        let config = format!(
+            "process.roles=broker\nnode.id=1\nlog.dirs=data\nlisteners=PLAINTEXT://127.0.0.1:{port}\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers={quorum}\n{settings}"
+        );
+        std::fs::write(dir.path().join("server.properties"), config).unwrap();
+        let joining = Self { dir, controller, port };
+        let formatted = joining.run("storage format -c server.properties -t cluster").wait_with_output().unwrap();
+        assert!(formatted.status.success(), "{formatted:?}");
+        joining
+    }
+
+    fn run(&self, line: &str) -> Child {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+        command.args(line.split(' ')).current_dir(self.dir.path());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    }
+}
+
+#[test]
+fn a_broker_that_waits_for_the_quorum_refuses_clients_and_stops_at_sigterm() {
+    let joining = Joining::new("initial.broker.registration.timeout.ms=3600000");
+    let marker = joining.dir.path().join("data/.kafka_cleanshutdown");
+    std::fs::write(&marker, r#"{"version":0,"brokerEpoch":7}"#).unwrap();
+    let broker = joining.run("start server.properties");
+    let _fetching = joining.controller.accept().unwrap();
+    assert!(TcpStream::connect(("127.0.0.1", joining.port)).is_err());
+    kill_process(Pid::from_child(&broker), Signal::TERM).unwrap();
+    let output = broker.wait_with_output().unwrap();
+    let log = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && log.ends_with("milena: stopped before it was ready\n"), "{output:?}");
+    assert!(!log.contains("there is 1 broker") && output.stderr.is_empty(), "{output:?}");
+    assert!(marker.exists());
+}
+
+#[test]
+fn a_broker_that_cannot_start_exits_with_the_reason() {
+    for (settings, reason) in [
+        ("initial.broker.registration.timeout.ms=100", "controller.quorum.bootstrap.servers"),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "listener CONTROLLER is not PLAINTEXT"),
+    ] {
+        let joining = Joining::new(settings);
+        let output = joining.run("start -c server.properties").wait_with_output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && error.contains(reason), "{output:?}");
+    }
+}

@@ -1,0 +1,70 @@
+//! How this node's broker reaches the active controller: within the process if this node is the one, and otherwise over
+//! the network.
+
+mod remote;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_broker::{ControllerTransport, TransportFuture};
+use milena_config::BrokerConfig;
+use milena_protocol::ErrorCode;
+use milena_rpc::NodeApiVersions;
+use milena_runtime::Env;
+use milena_types::BrokerId;
+use tokio::time::timeout;
+
+use crate::controller_apis::InProcess;
+use crate::quorum::{Leader, LeaderHandle};
+use remote::RemoteController;
+
+/// How long a request waits for the quorum to have a leader, before its caller decides whether to try again.
+const MAX_LEADER_WAIT: Duration = Duration::from_secs(2);
+
+/// Sends each request to the node that leads the quorum at that moment.
+pub(crate) struct ActiveController {
+    node_id: BrokerId,
+    leader: LeaderHandle,
+    local: InProcess,
+    remote: RemoteController,
+}
+
+impl ActiveController {
+    pub(crate) fn new(env: &Env, config: &BrokerConfig, leader: LeaderHandle, local: InProcess) -> Self {
+        Self { node_id: config.node_id(), leader, local, remote: RemoteController::new(env, config) }
+    }
+
+    /// Waits for a leader for which `accepts` holds.
+    async fn await_leader(&self, accepts: impl Fn(&Leader) -> bool) -> Leader {
+        let mut current = self.leader.current();
+        loop {
+            match current {
+                Some(leader) if accepts(&leader) => return leader,
+                seen => current = self.leader.changed(seen.as_ref()).await,
+            }
+        }
+    }
+}
+
+impl ControllerTransport for ActiveController {
+    fn send(&self, frame: Vec<u8>) -> TransportFuture<'_> {
+        Box::pin(async move {
+            let known = timeout(MAX_LEADER_WAIT, self.await_leader(|_| true)).await;
+            let leader = known.map_err(|_| ErrorCode::NOT_CONTROLLER)?;
+            if leader.id == self.node_id {
+                return self.local.send(frame).await;
+            }
+            tokio::select! {
+                biased;
+                response = self.remote.send(&leader.host, leader.port, frame) => response,
+                // A deposed controller may be silent until the timeout.
+                _ = self.await_leader(|next| next.id != leader.id) => Err(ErrorCode::NOT_CONTROLLER),
+            }
+        })
+    }
+
+    fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
+        let is_local = self.leader.current().is_some_and(|leader| leader.id == self.node_id);
+        self.remote.api_versions().filter(|_| !is_local)
+    }
+}
