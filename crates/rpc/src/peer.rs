@@ -1,12 +1,14 @@
 //! A connection to another node of the cluster, for a caller that sends one request at a time.
 
-use std::pin::Pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use milena_protocol::Request;
+use tokio::task::unconstrained;
 
 use crate::connection::response::Response;
 use crate::connection::{Connection, ConnectionConfig, RequestFrame};
@@ -98,23 +100,31 @@ impl Peer {
         exchange: impl AsyncFnOnce(&Connection) -> Result<T, RpcError>,
     ) -> Result<T, RpcError> {
         let mut open = self.take_or_open(host, port).await?;
+        let mut is_closed = false;
         let result = {
-            let mut response = std::pin::pin!(exchange(&open.connection));
-            tokio::select! {
-                biased;
-                result = &mut response => result,
-                // The response may have arrived just before the end of the stream.
-                error = &mut open.driver => return response.await.map_err(|_| error),
-            }
+            // Only the driver makes the response progress, so it needs no waker. Waking the own task costs system calls.
+            let mut response = pin!(unconstrained(exchange(&open.connection)));
+            poll_fn(|cx| {
+                if let Poll::Ready(result) = poll_now(response.as_mut()) {
+                    return Poll::Ready(result);
+                }
+                let closed = open.driver.as_mut().poll(cx);
+                is_closed = closed.is_ready();
+                match (poll_now(response.as_mut()), closed) {
+                    (Poll::Pending, Poll::Ready(error)) => Poll::Ready(Err(error)),
+                    (result, _) => result,
+                }
+            })
+            .await
         };
-        self.open = Some(open);
+        self.open = (!is_closed).then_some(open);
         result
     }
 
     async fn take_or_open(&mut self, host: &str, port: u16) -> Result<OpenConnection, RpcError> {
         if let Some(mut open) = self.open.take().filter(|open| open.connection.is_to(host, port)) {
             // Nothing has polled the driver since the last call, and the node may have closed the connection.
-            if std::future::poll_fn(|cx| Poll::Ready(open.driver.as_mut().poll(cx))).await.is_pending() {
+            if poll_now(open.driver.as_mut()).is_pending() {
                 return Ok(open);
             }
         }
@@ -130,4 +140,8 @@ impl Peer {
         let (connection, driver) = Box::pin(opening).await?;
         Ok(OpenConnection { connection, driver: Box::pin(driver) })
     }
+}
+
+fn poll_now<F: Future + ?Sized>(future: Pin<&mut F>) -> Poll<F::Output> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
 }
