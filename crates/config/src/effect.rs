@@ -1,5 +1,5 @@
 //! No broker setting is ignored silently. A static one without effect is reported at the start. A dynamic change without effect
-//! is rejected, unless a single Kafka node with plaintext listeners would not act on it either; then it is stored and logged.
+//! is rejected, unless a Kafka node with plaintext listeners would not act on it either; then it is stored and logged.
 
 use std::cell::LazyCell;
 
@@ -28,25 +28,13 @@ pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAware
 /// Keys that take effect with a listener's prefix.
 const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connections"];
 
-/// Prefixes of the keys for TLS, SASL, tiered storage and replication between brokers. Tools such as `kafka-reassign-partitions`
-/// set them on every cluster.
-const NOT_APPLICABLE: [&str; 8] = [
-    "follower.",
-    "leader.replication.",
-    "log.local.",
-    "log.remote.",
-    "num.replica.fetchers",
-    "remote.",
-    "sasl.",
-    "ssl.",
-];
+/// Prefixes of the keys for TLS, SASL and tiered storage.
+const NOT_APPLICABLE: [&str; 6] =
+    ["follower.fetch.last.tiered.", "log.local.", "log.remote.", "remote.", "sasl.", "ssl."];
 
-/// Values that suit a single node, so they need no warning although they have no effect. `None` matches any value.
-const SINGLE_NODE_VALUES: [(&str, Option<&str>); 3] = [
-    ("inter.broker.listener.name", None),
-    ("share.coordinator.state.topic.min.isr", Some("1")),
-    ("share.coordinator.state.topic.replication.factor", Some("1")),
-];
+/// Values that suit a single node, so they need no warning although they have no effect.
+const SINGLE_NODE_VALUES: [(&str, &str); 2] =
+    [("share.coordinator.state.topic.min.isr", "1"), ("share.coordinator.state.topic.replication.factor", "1")];
 
 impl Settings {
     /// A startup warning that lists the settings whose values have no effect.
@@ -66,12 +54,8 @@ impl Settings {
 
 fn is_without_effect(name: &str, setting: &Setting) -> bool {
     let value = setting.value.trim();
-    let suits_single_node =
-        |(key, expected): &(&str, Option<&str>)| *key == name && expected.is_none_or(|expected| expected == value);
     let is_ignored = |d: &Definition| {
-        !d.effective
-            && d.default_text().unwrap_or_default() != value
-            && !SINGLE_NODE_VALUES.iter().any(suits_single_node)
+        !d.effective && d.default_text().unwrap_or_default() != value && !SINGLE_NODE_VALUES.contains(&(name, value))
     };
     definition_of(name).is_some_and(is_ignored)
 }
@@ -137,10 +121,10 @@ mod tests {
     #[test]
     fn keys_without_effect_are_reported_unless_at_their_default() {
         let mut settings = Settings::new();
-        let text = "num.replica.fetchers=4\nlistener.name.x.ssl.key.password=s\nreplica.fetch.min.bytes=1\nlog.dirs=/d";
+        let text = "queued.max.requests=4\nlistener.name.x.ssl.key.password=s\nbackground.threads=10\nlog.dirs=/d";
         settings.file(Path::new("f"), text).unwrap();
         let message = settings.without_effect().unwrap().message;
-        assert_eq!(message, "without effect: listener.name.x.ssl.key.password, num.replica.fetchers");
+        assert_eq!(message, "without effect: listener.name.x.ssl.key.password, queued.max.requests");
         assert!(settings.warnings().is_empty());
     }
 }
