@@ -200,3 +200,54 @@ fn complete(
         error => (false, Err(error)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::{Message, framing};
+    use milena_replica::partition::Leadership;
+    use milena_replica::testing::partitions::{EPOCH, follower_fetch, led_by, topic};
+
+    use super::*;
+    use crate::controller_channel::testing::Scripted;
+
+    /// Proposes to add broker 2, and has the controller return these errors in turn. Returns whether the proposal is
+    /// still pending, and whether the follower is in the ISR.
+    async fn expand(errors: &[ErrorCode]) -> (bool, bool) {
+        let partition = Arc::clone(topic(&[&[]]).topics().partitions().next().unwrap());
+        let leadership = Leadership { replicas: vec![BrokerId(1), BrokerId(2)], ..led_by(1, EPOCH, &[1]) };
+        partition.apply_leadership(&leadership).unwrap();
+        assert!(follower_fetch(&partition, 2, 0, 0).has_proposed);
+        let left = Arc::new(Mutex::new(errors.to_vec()));
+        let script = Arc::clone(&left);
+        let controller = Scripted::new(move |frame| {
+            let (_, mut body) = framing::decode_request_header(frame).unwrap();
+            let topic = AlterPartitionRequest::decode(&mut body, 3).unwrap().topics.remove(0);
+            let members = topic.partitions[0].new_isr_with_epochs.iter().map(|it| (it.broker_id, it.broker_epoch));
+            assert_eq!(members.collect::<Vec<_>>(), [(1, 77), (2, -1)]);
+            let (error_code, isr) = (script.lock().remove(0).0, vec![1, 2].into());
+            let result = alter_partition_response::PartitionData {
+                error_code,
+                leader_epoch: EPOCH,
+                partition_epoch: 1,
+                isr,
+                ..Default::default()
+            };
+            let topics =
+                vec![alter_partition_response::TopicData { topic_id: topic.topic_id, partitions: vec![result] }];
+            Ok(AlterPartitionResponse { topics, ..Default::default() })
+        });
+        let (changes, channel) = (IsrChanges::default(), ControllerChannel::new(controller, BrokerId(1)));
+        channel.set_broker_epoch(BrokerEpoch(77));
+        changes.submit(&partition);
+        _ = tokio::time::timeout(Duration::from_secs(60), changes.send_proposals(&channel)).await;
+        assert_eq!(*left.lock(), []);
+        (partition.isr_proposal().is_some(), follower_fetch(&partition, 2, 0, 0).is_in_sync)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_proposal_is_retried_dropped_or_kept_as_the_error_requires() {
+        assert_eq!(expand(&[ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode::NONE]).await, (false, true));
+        assert_eq!(expand(&[ErrorCode::INELIGIBLE_REPLICA]).await, (false, false));
+        assert_eq!(expand(&[ErrorCode::INVALID_UPDATE_VERSION]).await, (true, false));
+    }
+}

@@ -12,6 +12,8 @@ mod check;
 mod plan;
 mod records;
 mod repeats;
+#[cfg(test)]
+mod replication_tests;
 mod reply;
 mod trace;
 mod verify;

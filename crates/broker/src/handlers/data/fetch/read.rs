@@ -109,7 +109,8 @@ impl Read {
 /// Reads all partitions within the limits of the request.
 pub(super) fn read(fetch: &Fetch, reach: Reach) -> Read {
     let mut partitions = fetch.partitions.lock();
-    match reach {
+    let has_parked = partitions.len() > partitions.slots().len();
+    let mut read = match reach {
         Reach::Memory => read_slots(partitions.slots(), fetch, reach),
         Reach::Disk => {
             // Release the lock, so that the session's next request does not wait for the disk. Building the response
@@ -118,7 +119,9 @@ pub(super) fn read(fetch: &Fetch, reach: Reach) -> Read {
             drop(partitions);
             read_slots(&slots, fetch, reach)
         }
-    }
+    };
+    read.nothing_to_wait_for &= !has_parked;
+    read
 }
 
 fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {

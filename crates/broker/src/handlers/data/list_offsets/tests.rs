@@ -2,7 +2,7 @@ use milena_io::{SimDisk, StepKind};
 use milena_protocol::messages::list_offsets_request::ListOffsetsTopic;
 
 use super::*;
-use milena_replica::testing::partitions::{EPOCH, append, topic, topic_on};
+use milena_replica::testing::partitions::{EPOCH, append, follower_fetch, led_by, topic, topic_on};
 use milena_types::{LeaderEpoch, Offset};
 
 fn requested(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
@@ -140,4 +140,26 @@ fn a_search_that_waits_for_the_disk_holds_no_append_up() {
         Ok(Some(TimestampOffset { timestamp: 4, offset: Offset(1), leader_epoch: Some(LeaderEpoch(EPOCH)) }))
     );
     assert_eq!(partition.high_watermark(), Offset(3));
+}
+
+#[test]
+fn a_new_leader_reports_no_end_offset_until_its_high_watermark_reaches_its_epoch() {
+    let replicas = topic(&[&[&[2]]]);
+    let topics = replicas.topics();
+    let partition = topics.by_name("t").unwrap().partition(0).unwrap();
+    partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
+    append(partition, &[4]);
+    partition.apply_leadership(&led_by(1, EPOCH + 1, &[1, 2])).unwrap();
+    let lookup = |replica_id, timestamp, version| {
+        let request = ListOffsetsRequest { replica_id, ..request(vec![requested(0, timestamp)]) };
+        let result = &response(&request, version, &topics).topics[0].partitions[0];
+        if result.error_code == 0 { Ok(result.offset) } else { Err(ErrorCode(result.error_code)) }
+    };
+    let unavailable = Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+    assert_eq!([LATEST, EARLIEST, 2, 4].map(|at| lookup(CONSUMER, at, 5)), [unavailable, Ok(0), Ok(0), unavailable]);
+    assert_eq!((lookup(CONSUMER, LATEST, 4), lookup(2, LATEST, 5)), (Err(ErrorCode::LEADER_NOT_AVAILABLE), Ok(2)));
+    follower_fetch(partition, 2, 2, 0);
+    assert_eq!(lookup(CONSUMER, LATEST, 5), Ok(2));
+    partition.apply_leadership(&led_by(2, EPOCH + 2, &[1, 2])).unwrap();
+    assert_eq!([CONSUMER, DEBUGGING].map(|id| lookup(id, LATEST, 5)), [Err(ErrorCode::NOT_LEADER_OR_FOLLOWER), Ok(2)]);
 }

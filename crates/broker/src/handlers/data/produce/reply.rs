@@ -55,7 +55,12 @@ fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestErr
     failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
 }
 
-fn put(request: &Request, plan: &Plan, leaders: LeaderLookup<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
+pub(super) fn put(
+    request: &Request,
+    plan: &Plan,
+    leaders: LeaderLookup<'_>,
+    out: &mut Outgoing,
+) -> Result<(), RequestError> {
     let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
     let mut response = ProduceResponse { responses, ..Default::default() };
     let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);

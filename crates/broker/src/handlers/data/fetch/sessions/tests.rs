@@ -131,3 +131,13 @@ fn recycled_partitions_keep_only_their_capacity() {
         reused.is_empty() && reused.topics.is_empty() && reused.positions.is_empty() && reused.slots.capacity() >= 3
     );
 }
+
+#[test]
+fn a_follower_evicts_a_consumer_but_no_consumer_evicts_a_follower() {
+    let (sessions, now) = (FetchSessions::new(1, Duration::from_secs(120), 0), Instant::now());
+    sessions.begin(&Arc::default(), 9, true, now);
+    let follower = sessions.begin_for_follower(&Arc::default(), 1, true, now);
+    let later = now + Duration::from_secs(121);
+    assert!(sessions.resume(follower, 1, true, later).is_ok());
+    assert_eq!(sessions.begin(&Arc::default(), 9, true, later), 0);
+}
