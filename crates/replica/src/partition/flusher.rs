@@ -2,7 +2,6 @@
 //! everything appended before it starts. The partition decides when a flush is due and what waits for it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_protocol::Uuid;
 use milena_runtime::{Env, Task, ThreadPool};
@@ -10,6 +9,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::Partition;
+use crate::millis::millis;
 
 /// Threads that reserve space and create files. They mostly wait for the disk.
 const PREPARER_THREADS: usize = 2;
@@ -113,8 +113,7 @@ impl Flusher {
         if interval_ms <= 0 || interval_ms == i64::MAX {
             return Ok(None);
         }
-        let ms = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
-        let (flusher, mut wait, every) = (Arc::clone(self), ms(delay_ms), ms(interval_ms));
+        let (flusher, mut wait, every) = (Arc::clone(self), millis(delay_ms), millis(interval_ms));
         let timer = self.env.spawn("flush-timer", move |shutdown| async move {
             while shutdown.sleep(wait).await {
                 flusher.tick();
@@ -147,4 +146,40 @@ fn flush(partition: &Arc<Partition>) {
     // After a panic the partition would never be queued again, and its producers would wait for ever.
     let _guard = partition.flusher.env.fatal().guard("flusher");
     partition.flush_now();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use milena_io::SimDisk;
+    use milena_records::BatchBuilder;
+
+    use super::*;
+    use crate::testing::partitions::{settings, topic_on};
+
+    #[test]
+    fn space_and_files_are_prepared_on_another_thread_and_no_append_waits_for_it() {
+        let disk = Arc::new(SimDisk::new(0));
+        let partition = Arc::clone(topic_on(&disk, &[&[]]).topics().partitions().next().unwrap());
+        partition.log().set_config(Arc::clone(&settings(&[("segment.bytes", "1048576")]).log));
+        let append = || {
+            let (mut builder, before) = (BatchBuilder::new(), disk.trace().len());
+            builder.push(0, None, Some(&vec![0; 600_000]), &[]);
+            partition.append_as_leader(&mut [&mut builder.build().unwrap()], &[], 0).unwrap();
+            let steps = disk.trace().split_off(before);
+            assert!(steps.iter().all(|step| step.contains("Write ") || step.contains("Rename ")), "{steps:?}");
+        };
+        let busy = Arc::new(Barrier::new(PREPARER_THREADS + 1));
+        for _ in 0..PREPARER_THREADS {
+            let busy = Arc::clone(&busy);
+            partition.flusher.preparers.run(move || _ = busy.wait());
+        }
+        append();
+        busy.wait();
+        partition.flusher.stop();
+        assert_eq!(disk.trace().iter().filter(|step| step.contains("Allocate ")).count(), 2);
+        append();
+        assert_eq!(partition.log().segment_base_offsets().count(), 2);
+    }
 }
