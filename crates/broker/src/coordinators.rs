@@ -23,10 +23,13 @@ mod markers;
 mod response;
 mod sender;
 mod shard;
+#[cfg(test)]
+pub(crate) mod testing;
 mod transactions;
 mod verify;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use milena_coordinator::group::Groups;
@@ -36,6 +39,7 @@ use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
+use milena_types::Offset;
 
 pub(crate) use coordinator::Coordinator;
 pub(crate) use markers::MarkerWriter;
@@ -72,13 +76,20 @@ trait HostedCoordinator: Send + Sync {
 }
 
 /// State shared by all engines.
-struct Shared {
+pub(crate) struct Shared {
     metadata: Arc<MetadataCache>,
     env: Env,
     alarm: Alarm,
+    /// The metadata offset of the last image that changed a topic. A controller quorum appends records even when it is
+    /// idle, and groups need not examine their subscriptions after those.
+    topics_offset: AtomicI64,
 }
 
 impl Shared {
+    fn new(metadata: Arc<MetadataCache>, env: Env) -> Arc<Self> {
+        Arc::new(Self { metadata, env, alarm: Alarm::default(), topics_offset: AtomicI64::new(i64::MAX) })
+    }
+
     /// The monotonic clock that timers use, in ms.
     fn ticks_ms(&self) -> i64 {
         i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
@@ -109,7 +120,7 @@ impl Coordinators {
         replicas: Arc<Replicas>,
         producer_ids: ProducerIds,
     ) -> Arc<Self> {
-        let shared = Arc::new(Shared { metadata, env: env.clone(), alarm: Alarm::default() });
+        let shared = Shared::new(metadata, env.clone());
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
         let (aborts, verifications) = (Arc::<PendingAborts>::default(), BrokerQueues::new());
@@ -161,8 +172,10 @@ impl Coordinators {
         [&*self.groups, &self.transactions]
     }
 
-    /// Loads and unloads engines to match the hosted partitions. Only the thread that applies metadata calls this.
+    /// Loads and unloads engines to match the hosted partitions. The thread that applies metadata calls this for every
+    /// image that changes a topic, before it is visible.
     pub(crate) fn follow(&self, topics: &Topics, image: &Image) {
+        self.shared.topics_offset.store(last_offset(image), Ordering::Release);
         self.all().into_iter().for_each(|coordinator| coordinator.follow(topics, image));
     }
 
@@ -241,6 +254,11 @@ impl Coordinators {
     pub(crate) fn stop(&self) {
         self.all().into_iter().for_each(HostedCoordinator::stop);
     }
+}
+
+/// The offset of an image's last record, or -1.
+fn last_offset(image: &Image) -> i64 {
+    Offset::to_wire(image.provenance().last_contained_offset)
 }
 
 /// The error code for a rejected transaction marker or coordinator batch.

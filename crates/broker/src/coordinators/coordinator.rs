@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 
 use super::shard::Shard;
 use super::{CoordinatorResponse, HostedCoordinator, Shared, load};
-use crate::metadata_cache::MetadataCache;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Topics;
 
@@ -42,7 +41,7 @@ pub(crate) trait CoordinatorEngine:
     fn empty() -> Self;
 
     /// The engine's settings, from the current broker configuration and cluster metadata.
-    fn settings(metadata: &MetadataCache) -> Self::Settings;
+    fn settings(shared: &Shared) -> Self::Settings;
 
     /// The compression codec of the engine's records.
     fn compression(config: &BrokerConfig) -> Compression;
@@ -102,7 +101,7 @@ impl<E: CoordinatorEngine> Coordinator<E> {
 
     /// The engines' settings, from the current broker configuration and metadata.
     pub(crate) fn settings(&self) -> E::Settings {
-        E::settings(&self.shared.metadata)
+        E::settings(&self.shared)
     }
 
     /// Sends a request to the engine that owns `key`.

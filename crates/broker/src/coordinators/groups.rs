@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_config::{BrokerConfig, Overrides, group};
 use milena_coordinator::group::consumer::{Metadata, TopicInfo};
@@ -9,9 +10,10 @@ use milena_coordinator::group::{GroupSettings, Groups, Migration, Request};
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
-use milena_types::{BrokerId, Offset};
+use milena_types::BrokerId;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine};
+use super::{Shared, last_offset};
 use crate::metadata_cache::MetadataCache;
 use crate::metadata_cache::Published;
 
@@ -22,8 +24,10 @@ impl CoordinatorEngine for Groups {
         Self::new()
     }
 
-    fn settings(metadata: &MetadataCache) -> GroupSettings {
-        let config = Arc::clone(&metadata.config());
+    fn settings(shared: &Shared) -> GroupSettings {
+        let (config, image) = (Arc::clone(&shared.metadata.config()), Arc::clone(&shared.metadata.image()));
+        // The last change may be in an image that is not visible yet.
+        let version = shared.topics_offset.load(Ordering::Acquire).min(last_offset(&image));
         let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
         GroupSettings {
             min_session_timeout_ms: config.group_min_session_timeout_ms(),
@@ -35,7 +39,7 @@ impl CoordinatorEngine for Groups {
             offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms(),
             consumer_max_size: limit(config.group_consumer_max_size()),
             migration: migration(&config),
-            metadata: Arc::new(Cluster { image: Arc::clone(&metadata.image()), config }),
+            metadata: Arc::new(Cluster { image, config, version }),
         }
     }
 
@@ -85,6 +89,7 @@ fn migration(config: &BrokerConfig) -> Migration {
 struct Cluster {
     image: Arc<Published>,
     config: Arc<BrokerConfig>,
+    version: i64,
 }
 
 impl fmt::Debug for Cluster {
@@ -95,7 +100,7 @@ impl fmt::Debug for Cluster {
 
 impl Metadata for Cluster {
     fn version(&self) -> i64 {
-        Offset::to_wire(self.image.provenance().last_contained_offset)
+        self.version
     }
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {
@@ -131,4 +136,28 @@ impl Metadata for Cluster {
 fn racks(image: &Image, partition: &Partition) -> Vec<String> {
     let broker = |id: &BrokerId| image.cluster().broker(*id);
     partition.replicas.iter().filter_map(broker).filter_map(|broker| broker.rack.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_replica::testing::image::topic;
+
+    use crate::coordinators::testing::TestCluster;
+
+    #[test]
+    fn groups_see_topics_without_a_local_replica_and_a_new_version_only_when_topics_change() {
+        TestCluster::run(async |cluster| {
+            let seen = || {
+                let metadata = cluster.coordinators.groups().settings().metadata;
+                (metadata.version(), metadata.topic("u").map(|topic| topic.partitions()))
+            };
+            cluster.apply(&[]);
+            assert_eq!(seen(), (0, None));
+            let image = cluster.apply_unpublished(&topic("u", 9, &[&[2], &[3]]));
+            assert_eq!(seen(), (1, None));
+            cluster.publish(image);
+            cluster.apply(&[]);
+            assert_eq!(seen(), (2, Some(2)));
+        });
+    }
 }

@@ -189,3 +189,6 @@ impl CommitListener for MarkerWait {
         false
     }
 }
+
+#[cfg(test)]
+mod tests;

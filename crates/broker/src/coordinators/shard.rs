@@ -371,7 +371,7 @@ impl<E: CoordinatorEngine> Shard<E> {
 
     fn with_input<R>(&self, run: impl FnOnce(&mut Input<'_, E::Settings>) -> R) -> R {
         let config = self.shared.metadata.config();
-        let settings = E::settings(&self.shared.metadata);
+        let settings = E::settings(&self.shared);
         let now = Now { wall_ms: self.shared.env.now_ms(), ticks_ms: self.shared.ticks_ms() };
         run(&mut Input {
             now,

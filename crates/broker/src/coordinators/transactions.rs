@@ -10,9 +10,8 @@ use milena_records::Compression;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::MarkerWriter;
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
-use crate::metadata_cache::MetadataCache;
+use super::{MarkerWriter, Shared};
 
 /// How long a read-only request waits for a commit, in ms. Kafka has no setting for this, because its reads do not
 /// wait.
@@ -25,7 +24,7 @@ impl CoordinatorEngine for Transactions {
         Self::new()
     }
 
-    fn settings(metadata: &MetadataCache) -> TransactionSettings {
+    fn settings(Shared { metadata, .. }: &Shared) -> TransactionSettings {
         let (config, image) = (metadata.config(), metadata.image());
         let feature = image.features().iter().find(|(name, _)| *name == "transaction.version");
         TransactionSettings {

@@ -172,36 +172,4 @@ impl TransactionSupportedOperation {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_are_mapped_to_codes_that_the_client_supports() {
-        let listed = |error| {
-            [
-                TransactionSupportedOperation::Plain,
-                TransactionSupportedOperation::Abortable,
-                TransactionSupportedOperation::Implicit,
-            ]
-            .map(|support| support.produce_error(error))
-        };
-        let (abortable, concurrent) = (ErrorCode::TRANSACTION_ABORTABLE, ErrorCode::CONCURRENT_TRANSACTIONS);
-        let retry = ErrorCode::NOT_ENOUGH_REPLICAS;
-        assert_eq!(listed(abortable), [ErrorCode::INVALID_TXN_STATE, abortable, abortable]);
-        assert_eq!(listed(concurrent), [retry, retry, concurrent]);
-        assert_eq!(listed(ErrorCode::NOT_COORDINATOR), [retry; 3]);
-        assert_eq!(listed(ErrorCode::NETWORK_EXCEPTION), [retry; 3]);
-        assert_eq!(listed(ErrorCode::PRODUCER_FENCED), [ErrorCode::INVALID_PRODUCER_EPOCH; 3]);
-        assert_eq!(listed(ErrorCode::INVALID_PRODUCER_ID_MAPPING), [ErrorCode::INVALID_PRODUCER_ID_MAPPING; 3]);
-    }
-
-    #[test]
-    fn an_offset_commit_gets_errors_that_its_client_retries() {
-        let (plain, implicit) = (TransactionSupportedOperation::Plain, TransactionSupportedOperation::Implicit);
-        let listed = |error| [plain, implicit].map(|support| support.offset_commit_error(error));
-        let concurrent = ErrorCode::CONCURRENT_TRANSACTIONS;
-        assert_eq!(listed(concurrent), [ErrorCode::COORDINATOR_NOT_AVAILABLE, concurrent]);
-        assert_eq!(listed(ErrorCode::NETWORK_EXCEPTION), [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS; 2]);
-        assert_eq!(listed(ErrorCode::PRODUCER_FENCED), [ErrorCode::INVALID_PRODUCER_EPOCH; 2]);
-    }
-}
+mod tests;

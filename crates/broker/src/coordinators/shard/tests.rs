@@ -13,7 +13,6 @@ use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommi
 use milena_runtime::Env;
 
 use super::{Arc, CoordinatorEngine, CoordinatorResponse, ErrorCode, Perform, Shard, Shared};
-use crate::coordinators::alarm::Alarm;
 use crate::coordinators::load::load;
 use crate::metadata_cache::MetadataCache;
 use milena_replica::testing::image::{id, image, topic};
@@ -32,8 +31,7 @@ impl<E: CoordinatorEngine> World<E> {
         let metadata = MetadataCache::for_test(image(topic("t", 1, &[&[1]])), overrides);
         let (disk, clock) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)));
         let partition = topic_on(&disk, &[&[]]).topics().by_name("t").unwrap().partition(0).cloned().unwrap();
-        let shared =
-            Arc::new(Shared { metadata, env: Env::threaded(clock.clone(), disk.clone()), alarm: Alarm::default() });
+        let shared = Shared::new(metadata, Env::threaded(clock.clone(), disk.clone()));
         let shard = Shard::new(partition, shared, perform);
         load(&shard);
         Self { disk, clock, shard }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use milena_coordinator::transaction::{Producer, Reply as TransactionReply, Request};
 use milena_metadata::Image;
 use milena_protocol::messages::AddPartitionsToTxnRequest;
-use milena_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use milena_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use milena_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
@@ -51,7 +53,6 @@ struct Submitted<'r> {
     response: CoordinatorResponse<TransactionReply>,
 }
 
-/// All transactions are submitted before the first wait, so that their records are replicated together.
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
@@ -70,26 +71,36 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
             };
             response.results_by_topic_v3_and_below = submit(one, version, &state).results(version).await;
         }
-        let (mut budget, mut submitted) = (YieldBudget::default(), Vec::with_capacity(requested.transactions.len()));
-        for transaction in &requested.transactions {
-            budget.tick().await;
-            let one = Requested {
-                id: &transaction.transactional_id,
-                producer: Producer { id: transaction.producer_id, epoch: transaction.producer_epoch },
-                verify_only: transaction.verify_only,
-                topics: &transaction.topics,
-            };
-            submitted.push(submit(one, version, &state));
-        }
-        for one in submitted {
-            budget.tick().await;
-            response.results_by_transaction.push(AddPartitionsToTxnResult {
-                transactional_id: one.requested.id.into(),
-                topic_results: one.results(version).await,
-            });
-        }
+        response.results_by_transaction = serve_all(&requested.transactions, version, &state).await;
         frame(|out| call.respond(out, &response))
     })
+}
+
+/// Serves a broker's request. All transactions are submitted before the first wait, so that their records are
+/// replicated together.
+async fn serve_all<'r>(
+    transactions: &'r [AddPartitionsToTxnTransaction<'r>],
+    version: i16,
+    state: &State,
+) -> Vec<AddPartitionsToTxnResult<'r>> {
+    let (mut budget, mut submitted) = (YieldBudget::default(), Vec::with_capacity(transactions.len()));
+    for transaction in transactions {
+        budget.tick().await;
+        let one = Requested {
+            id: &transaction.transactional_id,
+            producer: Producer { id: transaction.producer_id, epoch: transaction.producer_epoch },
+            verify_only: transaction.verify_only,
+            topics: &transaction.topics,
+        };
+        submitted.push(submit(one, version, state));
+    }
+    let mut results = Vec::with_capacity(submitted.len());
+    for one in submitted {
+        budget.tick().await;
+        let transactional_id = one.requested.id.into();
+        results.push(AddPartitionsToTxnResult { transactional_id, topic_results: one.results(version).await });
+    }
+    results
 }
 
 /// If one partition can't be added, none is.
@@ -180,4 +191,34 @@ fn send(
         Request::Add { id, producer, partitions, client_version }
     };
     coordinators.transactions().request(id, request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinators::testing::{TRANSACTIONS, TestCluster, producer, set_isr};
+
+    #[test]
+    fn the_transactions_of_a_brokers_request_are_replicated_together() {
+        TestCluster::run(async |cluster| {
+            for id in ["b", "d"] {
+                cluster.init(id).await.unwrap();
+            }
+            cluster.apply(&[set_isr(TRANSACTIONS, 0, &[1, 2])]);
+            let transactions = ["b", "a", "d"].map(|id| AddPartitionsToTxnTransaction {
+                transactional_id: id.into(),
+                producer_id: producer(id, 0).id,
+                topics: vec![AddPartitionsToTxnTopic { name: "t".into(), partitions: vec![1].into() }],
+                ..Default::default()
+            });
+            let state = (Arc::clone(&cluster.coordinators), Arc::clone(&cluster.metadata));
+            let (results, ()) = tokio::join!(biased; serve_all(&transactions, 5, &state), async {
+                let partition = cluster.partition(TRANSACTIONS, 0);
+                assert_eq!(partition.log().log_end_offset(), partition.high_watermark() + 2);
+                cluster.apply(&[set_isr(TRANSACTIONS, 0, &[1])]);
+            });
+            let errors = results.iter().map(|one| one.topic_results[0].results_by_partition[0].partition_error_code);
+            assert_eq!(errors.collect::<Vec<_>>(), [0, ErrorCode::NOT_COORDINATOR.0, 0]);
+        });
+    }
 }

@@ -42,30 +42,35 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
 /// A topic's partitions, each with its appended marker or its error.
 type AppendedTopic<'r> = (&'r str, Vec<(i32, Result<(Arc<Partition>, CommitTicket), ErrorCode>)>);
 
-/// All markers are appended before the first wait, so that they are replicated together.
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: WriteTxnMarkersRequest<'_> = call.request()?;
-        let deadline = Instant::now() + state.0.marker_timeout();
-        let mut appended = Vec::with_capacity(requested.markers.len());
-        let mut budget = YieldBudget::default();
-        // A marker without partitions is omitted from the response.
-        let has_partitions =
-            |marker: &&WritableTxnMarker<'_>| marker.topics.iter().any(|topic| !topic.partition_indexes.is_empty());
-        for marker in requested.markers.iter().filter(has_partitions) {
-            appended.push((marker.producer_id, append(marker, &state, &mut budget).await));
-        }
-        let mut markers = Vec::with_capacity(appended.len());
-        for (producer_id, appended) in appended {
-            let mut topics = Vec::with_capacity(appended.len());
-            for topic in appended {
-                topics.push(await_commits(topic, deadline).await);
-            }
-            markers.push(WritableTxnMarkerResult { producer_id, topics });
-        }
-        frame(|out| call.respond(out, &WriteTxnMarkersResponse { markers }))
+        let response = serve(&requested, &state).await;
+        frame(|out| call.respond(out, &response))
     })
+}
+
+/// All markers are appended before the first wait, so that they are replicated together.
+async fn serve<'r>(requested: &'r WriteTxnMarkersRequest<'r>, state: &State) -> WriteTxnMarkersResponse<'r> {
+    let deadline = Instant::now() + state.0.marker_timeout();
+    let mut appended = Vec::with_capacity(requested.markers.len());
+    let mut budget = YieldBudget::default();
+    // A marker without partitions is omitted from the response.
+    let has_partitions =
+        |marker: &&WritableTxnMarker<'_>| marker.topics.iter().any(|topic| !topic.partition_indexes.is_empty());
+    for marker in requested.markers.iter().filter(has_partitions) {
+        appended.push((marker.producer_id, append(marker, state, &mut budget).await));
+    }
+    let mut markers = Vec::with_capacity(appended.len());
+    for (producer_id, appended) in appended {
+        let mut topics = Vec::with_capacity(appended.len());
+        for topic in appended {
+            topics.push(await_commits(topic, deadline).await);
+        }
+        markers.push(WritableTxnMarkerResult { producer_id, topics });
+    }
+    WriteTxnMarkersResponse { markers }
 }
 
 /// Appends one marker to each of its partitions once.
@@ -122,4 +127,72 @@ async fn await_commits((name, appended): AppendedTopic<'_>, deadline: Instant) -
         partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
     }
     WritableTxnMarkerTopicResult { name: name.into(), partitions }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_coordinator::group::{Reply, Request};
+    use milena_coordinator::transaction::Producer;
+    use milena_log::VerificationStart;
+    use milena_protocol::messages::OffsetCommitRequest;
+    use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+    use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+    use milena_protocol::messages::write_txn_markers_request::WritableTxnMarkerTopic;
+    use milena_types::Offset;
+
+    use super::*;
+    use crate::coordinators::GROUPS_TOPIC;
+    use crate::coordinators::testing::{OFFSETS, T, TestCluster, elect, set_isr};
+
+    /// Sends a commit marker for each entry, from the producers 0, 1 and so on, and returns all errors.
+    async fn write(cluster: &TestCluster, markers: &[(&str, &[i32])]) -> Vec<ErrorCode> {
+        let markers = (0..).zip(markers).map(|(producer_id, (topic, indexes))| WritableTxnMarker {
+            producer_id,
+            transaction_result: true,
+            topics: vec![WritableTxnMarkerTopic { name: (*topic).into(), partition_indexes: indexes.to_vec().into() }],
+            ..Default::default()
+        });
+        let request = WriteTxnMarkersRequest { markers: markers.collect() };
+        let response = serve(&request, &(Arc::clone(&cluster.coordinators), Arc::clone(&cluster.replicas))).await;
+        let results = response.markers.iter().flat_map(|marker| &marker.topics[0].partitions);
+        results.map(|result| ErrorCode(result.error_code)).collect()
+    }
+
+    #[test]
+    fn all_markers_are_appended_at_once_and_share_one_timeout() {
+        TestCluster::run(async |cluster| {
+            let started = Instant::now();
+            let (errors, ()) = tokio::join!(biased; write(&cluster, &[("t", &[4]), ("t", &[4, 0, 1])]), async {
+                assert_eq!(cluster.partition(T, 0).high_watermark(), Offset(1));
+            });
+            let timed_out = ErrorCode::REQUEST_TIMED_OUT;
+            assert_eq!(errors, [timed_out, timed_out, ErrorCode::NONE, ErrorCode::NOT_LEADER_OR_FOLLOWER]);
+            assert_eq!(started.elapsed().as_secs(), 30);
+        });
+    }
+
+    #[test]
+    fn a_marker_completes_the_offsets_that_a_new_group_coordinator_has_loaded() {
+        TestCluster::run(async |cluster| {
+            let groups = cluster.coordinators.groups();
+            let partitions = vec![OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() }];
+            let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
+            let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
+            let start =
+                VerificationStart { producer_id: 0, epoch: 0, base_sequence: -1, epoch_bumps: false, now_ms: 0 };
+            let guard = cluster.partition(OFFSETS, 0).begin_verification(&start).unwrap();
+            let commit = Request::CommitInTransaction { request, version: 4, producer: Producer { id: 0, epoch: 0 } };
+            groups.request_verified("g", commit, guard).get().await.unwrap();
+
+            cluster.apply(&[set_isr(OFFSETS, 0, &[1]), elect(OFFSETS, 0, 1)]);
+            assert_eq!(write(&cluster, &[(GROUPS_TOPIC, &[0])]).await, [ErrorCode::NOT_LEADER_OR_FOLLOWER]);
+            while write(&cluster, &[(GROUPS_TOPIC, &[0])]).await != [ErrorCode::NONE] {
+                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            }
+            let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
+            let fetch = Request::Fetch { group, require_stable: true, max_bytes: usize::MAX };
+            let Ok(Reply::Fetch(fetched)) = groups.request("g", fetch).get().await else { panic!("another reply") };
+            assert_eq!(fetched.topics[0].1[0].offset, 7);
+        });
+    }
 }

@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 
 /// The cluster's metadata as groups see it.
 pub trait Metadata: Debug + Send + Sync {
-    /// The position in the metadata log. It changes whenever a result of the other methods changes.
+    /// A position in the metadata log. It grows whenever a topic changes.
     fn version(&self) -> i64;
 
     /// Looks up a topic by name.
