@@ -13,6 +13,7 @@ mod recorded;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
@@ -308,7 +309,10 @@ fn python(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
 }
 
 /// Returns a Python interpreter that has the package installed.
-fn python_with(package: &str) -> Result<String> {
+pub(crate) fn python_with(package: &str) -> Result<String> {
+    // Concurrent steps share the virtual environment.
+    static PIP: Mutex<()> = Mutex::new(());
+    let _pip = PIP.lock().unwrap_or_else(PoisonError::into_inner);
     tools::need("python3", "python3-venv")?;
     let venv = cache::dir().join("venv");
     let python = venv.join("bin/python");

@@ -32,7 +32,8 @@ pub(crate) struct Args {
     /// Skip these comma-separated steps
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
-    /// The binary of Milena for the steps syscalls, cases, requests, hostile, compat and files, instead of the debug build
+    /// The binary of Milena for the steps syscalls, cases, requests, hostile, compat, files and cluster, instead of the
+    /// debug build
     #[arg(long)]
     binary: Option<PathBuf>,
 }
@@ -116,6 +117,7 @@ const STEPS: &[Step] = &[
     Step::new("release", rust::release).in_background(),
     Step::new("oracle", servers::oracle),
     Step::new("tests", rust::tests).after(BUILD),
+    Step::new("cluster", servers::cluster).after(BUILD),
     Step::new("files", servers::files).after(BUILD),
     Step::new("cases", servers::cases).after(BUILD),
     Step::new("compat", servers::compat).after(BUILD),

@@ -19,7 +19,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The settings of nodes that do not run as in production: short timeouts, and small internal topics.
 const QUICK: [(&str, &str); 9] = [
     ("broker.session.timeout.ms", "6000"),
-    ("broker.heartbeat.interval.ms", "300"),
+    ("broker.heartbeat.interval.ms", "1000"),
     ("initial.broker.registration.timeout.ms", "120000"),
     ("replica.lag.time.max.ms", "2000"),
     ("replica.fetch.backoff.ms", "100"),

@@ -1,9 +1,10 @@
 //! Operates a cluster by hand, with one command per line of standard input.
 
-use anyhow::{Result, bail};
+use anyhow::{Error, Result, bail};
+use clap::ValueEnum;
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
 
-use super::Implementations;
+use super::{Implementation, Implementations};
 
 const USAGE: &str = "commands: stop ID, kill ID, pause ID, resume ID, start ID [kafka|milena]; end of input stops all";
 
@@ -33,7 +34,7 @@ fn execute(cluster: &mut Cluster, kinds: &Implementations, line: &str) -> Result
         ("start", _) if node.pid().is_some() => bail!("stop node {id} first"),
         ("start", []) => node.start(),
         ("start", [name]) => {
-            node.set_kind(kinds.named(name)?);
+            node.set_kind(kinds.kind(Implementation::from_str(name, false).map_err(Error::msg)?));
             node.start()
         }
         _ => bail!(USAGE),

@@ -11,6 +11,8 @@ use milena_testkit::{hostile, oracle};
 
 use super::rust::{cargo_test, count_tests, full_disks_unavailable};
 use super::{Level, Outcome, Settings, or_skip};
+use crate::cluster::scenarios::{self, Plan};
+use crate::cluster::{Implementation, Implementations, Programs};
 use crate::{compat, files, tools};
 
 /// A quick run replays one in this many recorded cases of each area against Apache Kafka.
@@ -119,6 +121,26 @@ pub(super) fn compat(settings: &Settings) -> Result<Outcome> {
     let summary = compat::run_level(&settings.milena()?, settings.level)?;
     let skipped = summary.missing.into_iter().map(|client| format!("{}: {}", client.name, client.reason)).collect();
     Ok(Outcome { passed: summary.phases, failures: Vec::new(), skipped })
+}
+
+/// Milena and Kafka brokers in one cluster. A full run adds a cluster of the oldest supported Kafka, in which Kafka
+/// brokers are the majority.
+pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
+    use Implementation::{Kafka, Milena};
+    settings.milena()?;
+    let programs = or_skip(Programs::install(kafka_libs()?))?;
+    programs.build()?;
+    let mut clusters = vec![(false, [Kafka, Milena, Milena])];
+    clusters.extend((settings.level > Level::Quick).then_some((true, [Kafka, Milena, Kafka])));
+    let mut outcome = Outcome::default();
+    for (is_oldest, brokers) in clusters {
+        let kinds = Implementations::new(settings.binary.clone(), is_oldest)?;
+        let brokers = brokers.map(|broker| kinds.kind(broker));
+        let plan = Plan { kinds: &kinds, brokers: &brokers, programs: &programs, only: &[], level: settings.level };
+        let summary = scenarios::run(&plan)?;
+        outcome.add(Outcome { passed: summary.passed, failures: summary.failures, skipped: Vec::new() });
+    }
+    Ok(outcome)
 }
 
 /// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{Cluster, wait_for};
 use crate::server::Server;
 
+const REQUEST_TIMED_OUT: i64 = 7;
 const TOPIC_ALREADY_EXISTS: i64 = 36;
 /// The `timeoutMs` of admin requests, below the client's timeout.
 const TIMEOUT_MS: i32 = 15_000;
@@ -81,7 +82,7 @@ impl Cluster {
     /// replica is the preferred leader.
     ///
     /// # Errors
-    /// When the controller keeps rejecting it.
+    /// When the controller rejects it.
     pub fn create_topic(&self, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) -> Result<()> {
         let assignments = replicas.iter().enumerate().map(|(at, ids)| json!({"partitionIndex": at, "brokerIds": ids}));
         let configs = configs.iter().map(|(name, value)| json!({"name": name, "value": value}));
@@ -89,12 +90,14 @@ impl Cluster {
             "name": name, "numPartitions": -1, "replicationFactor": -1,
             "assignments": assignments.collect::<Value>(), "configs": configs.collect::<Value>(),
         });
-        wait_for(&format!("the creation of {name}"), || {
+        let response = wait_for(&format!("the creation of {name}"), || {
             let response = self.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": TIMEOUT_MS}))?;
-            let code = &response["topics"][0]["errorCode"];
-            ensure!(code == 0 || code == TOPIC_ALREADY_EXISTS, "{response}");
-            Ok(())
+            ensure!(response["topics"][0]["errorCode"] != REQUEST_TIMED_OUT, "{response}");
+            Ok(response)
         })?;
+        // An attempt that timed out may have created it.
+        let code = &response["topics"][0]["errorCode"];
+        ensure!(code == 0 || code == TOPIC_ALREADY_EXISTS, "creating {name}: {response}");
         self.wait_for_partitions(name, "a leader", |_, partition| partition.leader >= 0).map(drop)
     }
 

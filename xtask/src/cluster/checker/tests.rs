@@ -1,0 +1,95 @@
+//! Plants each kind of fault in a correct history.
+
+use milena_testkit::batch::{Batch, Record};
+
+use super::*;
+
+/// Two plain records, a committed transaction and an aborted one.
+const LOG: [&str; 4] = ["plain:0:0", "plain:0:1", "txn:1:0", "txn:2:1"];
+const HISTORY: &str = "\
+plain ack 0 0 plain:0:0
+plain ack 0 1 plain:0:1
+txn ack 0 2 txn:1:0
+txn commit-transaction 1
+txn ack 0 3 txn:2:1
+reader fetch-offset 0 -1
+reader read 0 0 plain:0:0
+reader read 0 1 plain:0:1
+reader commit-offset 0 2
+reader fetch-offset 0 2
+reader read 0 2 txn:1:0
+plain done";
+
+fn replica(broker: i32, values: &[&str], leader_epoch: i32) -> ReplicaLog {
+    let batch = |(base_offset, value): (i64, &&str)| {
+        Batch { base_offset, leader_epoch, ..Batch::new(0, vec![Record::text(0, 0, "", value)]) }.build()
+    };
+    ReplicaLog { broker, bytes: (0..).zip(values).flat_map(batch).collect() }
+}
+
+fn anomalies_of(history: &str, replicas: Vec<ReplicaLog>) -> Vec<Anomaly> {
+    let history: Vec<_> = history.lines().map(|line| Entry::parse(line).unwrap()).collect();
+    let violations = check(&history, &[replicas]).unwrap();
+    assert_eq!(expect_none(&violations).is_ok(), violations.is_empty());
+    violations.into_iter().map(|(anomaly, _)| anomaly).collect()
+}
+
+fn anomalies(history: &str, log: &[&str]) -> Vec<Anomaly> {
+    anomalies_of(history, vec![replica(1, log, 0), replica(2, log, 0)])
+}
+
+fn with_event(line: &str) -> Vec<Anomaly> {
+    anomalies(&format!("{HISTORY}\n{line}"), &LOG)
+}
+
+#[test]
+fn a_correct_history_passes() {
+    assert_eq!(anomalies(HISTORY, &LOG), []);
+}
+
+#[test]
+fn a_missing_or_overwritten_record_is_a_lost_write() {
+    assert_eq!(anomalies(HISTORY, &LOG[..3]), [Anomaly::LostWrite]);
+    assert_eq!(anomalies(HISTORY, &[&LOG[..3], &["plain:0:2"]].concat()), [Anomaly::LostWrite]);
+}
+
+#[test]
+fn a_record_stored_twice_is_a_duplicate() {
+    assert_eq!(anomalies(HISTORY, &[&LOG[..], &["plain:0:1"]].concat()), [Anomaly::DuplicateWrite]);
+}
+
+#[test]
+fn swapped_records_are_reordered() {
+    assert_eq!(anomalies(HISTORY, &[&LOG[..], &["plain:0:3", "plain:0:2"]].concat()), [Anomaly::ReorderedWrite]);
+}
+
+#[test]
+fn a_record_of_an_aborted_transaction_must_not_be_read() {
+    assert_eq!(with_event("reader read 0 3 txn:2:1"), [Anomaly::AbortedRead]);
+}
+
+#[test]
+fn a_read_of_a_record_that_was_truncated_is_a_phantom() {
+    assert_eq!(with_event("reader read 0 4 plain:0:2"), [Anomaly::PhantomRead]);
+}
+
+#[test]
+fn every_committed_record_must_be_read() {
+    assert_eq!(with_event("txn commit-transaction 2"), [Anomaly::MissedRead]);
+    assert_eq!(anomalies(&HISTORY.replace("reader read 0 1 plain:0:1\n", ""), &LOG), [Anomaly::MissedRead]);
+}
+
+#[test]
+fn a_group_must_stay_at_its_last_commit() {
+    for line in ["reader fetch-offset 0 -1", "reader fetch-offset 0 3", "reader read 0 1 plain:0:1"] {
+        assert_eq!(with_event(line), [Anomaly::ForgottenCommit], "{line}");
+    }
+    assert_eq!(with_event("reader read 0 2 txn:1:0"), [], "an uncommitted record may be read again");
+}
+
+#[test]
+fn replicas_must_hold_the_same_bytes() {
+    for other in [replica(2, &LOG[..3], 0), replica(2, &LOG, 1), replica(2, &[&LOG[..], &["plain:0:2"]].concat(), 0)] {
+        assert_eq!(anomalies_of(HISTORY, vec![replica(1, &LOG, 0), other]), [Anomaly::DivergentReplicas]);
+    }
+}

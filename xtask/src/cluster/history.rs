@@ -1,0 +1,86 @@
+//! The events that clients observed. `compat/README.md` describes the lines that they print.
+
+use anyhow::{Context, Result, bail};
+
+/// The value of a record, which is unique in its topic.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RecordId {
+    pub(super) producer: String,
+    /// 0 outside a transaction.
+    pub(super) transaction: u64,
+    /// Increases in the order in which the producer sent its records.
+    pub(super) sequence: u64,
+}
+
+impl RecordId {
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let [producer, transaction, sequence] = text.split(':').collect::<Vec<_>>()[..] else {
+            bail!("no client wrote the value {text:?}");
+        };
+        Ok(Self { producer: producer.to_owned(), transaction: transaction.parse()?, sequence: sequence.parse()? })
+    }
+}
+
+impl std::fmt::Display for RecordId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}:{}", self.producer, self.transaction, self.sequence)
+    }
+}
+
+/// A partition and an offset in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) partition: usize,
+    pub(super) offset: i64,
+}
+
+impl std::fmt::Display for Position {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "offset {} of partition {}", self.offset, self.partition)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Event {
+    /// A write was acknowledged.
+    Ack(Position, RecordId),
+    /// A `read_committed` consumer received a record.
+    Read(Position, RecordId),
+    CommitTransaction(u64),
+    CommitOffset(Position),
+    /// The coordinator returned the group's committed offset, -1 for none.
+    FetchOffset(Position),
+    /// An error reached the application.
+    Error(String),
+    /// A producer has stopped, and all its writes have completed.
+    Done,
+}
+
+/// An event of one producer or consumer. A client's events are in the order in which it observed them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) client: String,
+    pub(super) event: Event,
+}
+
+impl Entry {
+    pub(super) fn parse(line: &str) -> Result<Self> {
+        let (client, event) = line.split_once(' ').with_context(|| format!("no event in {line:?}"))?;
+        Ok(Self { client: client.to_owned(), event: parse_event(event).with_context(|| format!("{line:?}"))? })
+    }
+}
+
+fn parse_event(text: &str) -> Result<Event> {
+    let position =
+        |partition: &str, offset: &str| anyhow::Ok(Position { partition: partition.parse()?, offset: offset.parse()? });
+    Ok(match text.split(' ').collect::<Vec<_>>()[..] {
+        ["ack", partition, offset, value] => Event::Ack(position(partition, offset)?, RecordId::parse(value)?),
+        ["read", partition, offset, value] => Event::Read(position(partition, offset)?, RecordId::parse(value)?),
+        ["commit-transaction", number] => Event::CommitTransaction(number.parse()?),
+        ["commit-offset", partition, offset] => Event::CommitOffset(position(partition, offset)?),
+        ["fetch-offset", partition, offset] => Event::FetchOffset(position(partition, offset)?),
+        ["error", ref words @ ..] => Event::Error(words.join(" ")),
+        ["done"] => Event::Done,
+        _ => bail!("unknown event"),
+    })
+}

@@ -1,0 +1,133 @@
+//! Raw requests about one partition to one broker. They use versions that Apache Kafka 3.9 has too.
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::batch::{Batch, Record, Stored};
+use milena_testkit::client::RawClient;
+use milena_testkit::cluster::Cluster;
+use milena_testkit::wire;
+use serde_json::{Value, json};
+
+pub(super) const NOT_LEADER_OR_FOLLOWER: i64 = 6;
+pub(super) const REQUEST_TIMED_OUT: i64 = 7;
+pub(super) const NOT_ENOUGH_REPLICAS: i64 = 19;
+
+pub(super) const ACKS_ALL: i16 = -1;
+/// A request timeout that is not meant to expire.
+pub(super) const LONG_TIMEOUT_MS: i32 = 100_000;
+/// The timestamp of records. It is fixed, so that the batches of two partitions are equal.
+pub(super) const TIMESTAMP: i64 = 1_700_000_000_000;
+pub(super) const EARLIEST: i64 = -2;
+pub(super) const LATEST: i64 = -1;
+
+const PRODUCE_VERSION: i16 = 11;
+
+/// A partition on one broker.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Replica<'a> {
+    pub(super) broker: i32,
+    pub(super) topic: &'a str,
+    pub(super) partition: usize,
+}
+
+/// A Produce request whose response has not been read.
+pub(super) struct PendingProduce {
+    client: RawClient,
+    correlation: i32,
+}
+
+impl PendingProduce {
+    pub(super) fn response(mut self) -> Result<Value> {
+        let mut response = self.client.receive("Produce", PRODUCE_VERSION, self.correlation)?;
+        let partition = response["responses"][0]["partitionResponses"][0].take();
+        Ok(with_endpoints(partition, "index", &response))
+    }
+}
+
+/// A batch of one record.
+pub(super) fn batch(value: &str) -> Batch {
+    Batch::new(TIMESTAMP, vec![Record::text(0, 0, "key", value)])
+}
+
+/// The values of the records in the response of [`Replica::fetch`].
+pub(super) fn values(response: &Value) -> Result<Vec<String>> {
+    let bytes = wire::from_base64(response["records"].as_str().unwrap_or_default())?;
+    let records = Stored::split(&bytes)?.iter().map(Stored::records).collect::<Result<Vec<_>>>()?.concat();
+    Ok(records.iter().map(|record| record["v"].as_str().unwrap_or_default().to_owned()).collect())
+}
+
+/// Each method returns the partition's part of the response, without its index.
+impl Replica<'_> {
+    fn client(&self, cluster: &Cluster) -> Result<RawClient> {
+        let mut client = cluster.node(self.broker).client()?;
+        client.timeout = std::time::Duration::from_millis(2 * LONG_TIMEOUT_MS as u64);
+        Ok(client)
+    }
+
+    pub(super) fn send(&self, cluster: &Cluster, batch: &Batch, acks: i16, timeout_ms: i32) -> Result<PendingProduce> {
+        let data = json!([{"index": self.partition, "records": wire::base64(&batch.build())}]);
+        let topics = json!([{"name": self.topic, "partitionData": data}]);
+        let mut client = self.client(cluster)?;
+        let body = json!({"acks": acks, "timeoutMs": timeout_ms, "topicData": topics});
+        Ok(PendingProduce { correlation: client.send("Produce", PRODUCE_VERSION, &body)?, client })
+    }
+
+    pub(super) fn produce(&self, cluster: &Cluster, value: &str, acks: i16, timeout_ms: i32) -> Result<Value> {
+        self.send(cluster, &batch(value), acks, timeout_ms)?.response()
+    }
+
+    /// Writes a record with acks=all and returns its offset.
+    pub(super) fn write(&self, cluster: &Cluster, value: &str) -> Result<i64> {
+        self.write_batch(cluster, &batch(value))
+    }
+
+    pub(super) fn write_batch(&self, cluster: &Cluster, batch: &Batch) -> Result<i64> {
+        let response = self.send(cluster, batch, ACKS_ALL, LONG_TIMEOUT_MS)?.response()?;
+        ensure!(response["errorCode"] == 0, "writing to {self:?}: {response}");
+        response["baseOffset"].as_i64().context("a response has a base offset")
+    }
+
+    /// A consumer's fetch that does not wait.
+    pub(super) fn fetch(&self, cluster: &Cluster, offset: i64) -> Result<Value> {
+        self.fetch_with(cluster, json!({"fetchOffset": offset}), "")
+    }
+
+    /// As [`Self::fetch`], with these fields for the partition and from a consumer in this rack.
+    pub(super) fn fetch_with(&self, cluster: &Cluster, mut fields: Value, rack: &str) -> Result<Value> {
+        let mut client = self.client(cluster)?;
+        let metadata = client.call("Metadata", 12, &json!({"topics": [{"name": self.topic}]}))?;
+        fields["partition"] = self.partition.into();
+        fields["partitionMaxBytes"] = (1 << 20).into();
+        let topics = json!([{"topicId": metadata["topics"][0]["topicId"], "partitions": [fields]}]);
+        let mut response = client.call("Fetch", 16, &json!({"topics": topics, "rackId": rack}))?;
+        let partition = response["responses"][0]["partitions"][0].take();
+        Ok(with_endpoints(partition, "partitionIndex", &response))
+    }
+
+    /// The offset for [`EARLIEST`] or [`LATEST`].
+    pub(super) fn list_offset(&self, cluster: &Cluster, timestamp: i64) -> Result<i64> {
+        let topics =
+            json!([{"name": self.topic, "partitions": [{"partitionIndex": self.partition, "timestamp": timestamp}]}]);
+        let response = self.client(cluster)?.call("ListOffsets", 7, &json!({"replicaId": -1, "topics": topics}))?;
+        let partition = &response["topics"][0]["partitions"][0];
+        ensure!(partition["errorCode"] == 0, "ListOffsets to {self:?}: {partition}");
+        partition["offset"].as_i64().context("a response has an offset")
+    }
+
+    pub(super) fn delete_records(&self, cluster: &Cluster, offset: i64, timeout_ms: i32) -> Result<Value> {
+        let topics =
+            json!([{"name": self.topic, "partitions": [{"partitionIndex": self.partition, "offset": offset}]}]);
+        let body = json!({"topics": topics, "timeoutMs": timeout_ms});
+        let mut response = self.client(cluster)?.call("DeleteRecords", 2, &body)?;
+        let partition = response["topics"][0]["partitions"][0].take();
+        Ok(with_endpoints(partition, "partitionIndex", &response))
+    }
+}
+
+/// Replaces the index in a partition's response by the leader endpoints of the whole response.
+fn with_endpoints(mut partition: Value, index: &str, response: &Value) -> Value {
+    if let Some(fields) = partition.as_object_mut() {
+        fields.remove(index);
+        fields.extend(response.get("nodeEndpoints").map(|endpoints| ("nodeEndpoints".to_owned(), endpoints.clone())));
+    }
+    partition
+}

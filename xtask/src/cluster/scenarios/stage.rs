@@ -1,0 +1,127 @@
+//! The running cluster and the steps that scenarios share.
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::cluster::{Cluster, wait_for};
+use serde_json::Value;
+
+use super::Plan;
+use crate::cluster::requests::{LATEST, Replica};
+use crate::cluster::{checker, logs};
+
+/// The error of a scenario whose precondition a timeout broke, which proves nothing about the brokers.
+#[derive(Debug)]
+pub(super) struct Disturbed(pub(super) &'static str);
+
+impl std::fmt::Display for Disturbed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for Disturbed {}
+
+pub(super) struct Stage<'a> {
+    pub(super) cluster: Cluster,
+    pub(super) plan: &'a Plan<'a>,
+    /// A topic name that only the running scenario uses.
+    pub(super) topic: String,
+}
+
+impl Stage<'_> {
+    /// Creates a topic that keeps its records, and waits until each partition's first replica serves it.
+    pub(super) fn create_topic(&self, topic: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) -> Result<()> {
+        self.cluster.create_topic(topic, replicas, &[configs, &[("retention.ms", "-1")]].concat())?;
+        self.wait_for_leaders(topic)
+    }
+
+    /// Waits until all replicas are in sync and each partition's first replica serves it.
+    pub(super) fn wait_for_leaders(&self, topic: &str) -> Result<()> {
+        for (partition, state) in self.cluster.wait_for_preferred_leaders(topic)?.iter().enumerate() {
+            self.wait_until_served(Replica { broker: state.leader, topic, partition })?;
+        }
+        Ok(())
+    }
+
+    /// A broker's metadata names it as the leader shortly before it acts as one.
+    pub(super) fn wait_until_served(&self, leader: Replica<'_>) -> Result<()> {
+        wait_for("the new leader", || leader.list_offset(&self.cluster, LATEST)).map(drop)
+    }
+
+    /// Moves each partition to these replicas, and makes the first one its leader.
+    pub(super) fn move_to(&self, topic: &str, replicas: &[&[i32]]) -> Result<()> {
+        for (partition, replicas) in (0..).zip(replicas) {
+            wait_for("the reassignment to start", || self.cluster.reassign(topic, partition, Some(replicas)))?;
+        }
+        self.cluster
+            .wait_for_partitions(topic, "the new replicas", |index, state| state.replicas == replicas[index])?;
+        self.wait_for_leaders(topic)
+    }
+
+    /// Checks that the replicas of each partition hold the same batches from this offset on.
+    pub(super) fn expect_identical_replicas(&self, topic: &str, from: i64) -> Result<()> {
+        checker::expect_none(&checker::check_replicas(&logs::settled(&self.cluster, topic)?, from)?)
+    }
+
+    /// Sends the same request to two replicas, and returns the response if both give the same.
+    pub(super) fn compare(
+        &self,
+        what: &str,
+        replicas: [Replica<'_>; 2],
+        mut request: impl FnMut(&Replica<'_>) -> Result<Value>,
+    ) -> Result<Value> {
+        let [first, second] = replicas.map(|replica| request(&replica).context(what.to_owned()));
+        let (first, second) = (first?, second?);
+        let [one, other] = replicas.map(|replica| self.cluster.node(replica.broker).kind().name());
+        ensure!(first == second, "{what}:\n  {one}: {first}\n  {other}: {second}");
+        Ok(first)
+    }
+
+    /// Describes the nodes that have exited by themselves.
+    pub(super) fn crashes(&mut self) -> Vec<String> {
+        let crashed = self.cluster.nodes_mut().filter_map(|node| {
+            let status = node.exit_status().ok()??;
+            Some(format!("{} on {} ended with {status}:\n{}", node.kind().name(), node.addr(), node.log_tail(10)))
+        });
+        crashed.collect()
+    }
+
+    /// The first panic in each broker's log.
+    pub(super) fn panics(&self) -> Vec<String> {
+        let panic = |id| {
+            let log = self.cluster.node(id).log();
+            let lines: Vec<_> = log.lines().skip_while(|line| !line.contains("panicked")).take(2).collect();
+            (!lines.is_empty()).then(|| format!("broker {id}: {}", lines.join(" ")))
+        };
+        self.cluster.broker_ids().into_iter().filter_map(panic).collect()
+    }
+
+    /// Brings back the cluster that the run started with.
+    pub(super) fn restore(&mut self) -> Result<()> {
+        let kinds = std::iter::once(&self.plan.kinds.kafka).chain(self.plan.brokers);
+        for (node, kind) in self.cluster.nodes_mut().zip(kinds) {
+            if node.pid().is_some() && node.kind() != kind {
+                node.kill()?;
+            }
+            if node.pid().is_some() {
+                node.resume()?;
+            } else {
+                node.set_kind(kind.clone());
+                node.launch()?;
+            }
+        }
+        self.cluster.nodes_mut().try_for_each(|node| node.wait_until_ready())?;
+        self.cluster.wait_for_brokers()
+    }
+}
+
+/// Partition 0 on broker 1 and partition 1 on broker 2.
+pub(super) fn leaders(topic: &str) -> [Replica<'_>; 2] {
+    [Replica { broker: 1, topic, partition: 0 }, Replica { broker: 2, topic, partition: 1 }]
+}
+
+/// Checks that a response has these fields.
+pub(super) fn expect(response: &Value, fields: &Value) -> Result<()> {
+    let mut expected = fields.as_object().context("the fields are an object")?.iter();
+    ensure!(expected.all(|(name, value)| response[name] == *value), "expected {fields} in {response}");
+    Ok(())
+}
