@@ -342,6 +342,7 @@ impl Cluster {
         let (leader, directories) = (replicas[0], Some(directories.collect()));
         self.follow(&[PartitionChangeRecord {
             topic_id: id(1),
+            partition_id: 0,
             leader,
             replicas: list(),
             isr: list(),

@@ -14,10 +14,10 @@ use milena_types::{LeaderEpoch, Offset};
 use tokio::time::sleep;
 
 use crate::storage::MoveRequest;
-use crate::testing::image::{broker, topic, topic_config};
+use crate::testing::image::{broker, topic_config};
 use crate::testing::partitions::append;
 use leader::batch;
-use world::{BROKER_EPOCH, World, config, metadata_version, run, until};
+use world::{BROKER_EPOCH, World, config, metadata_version, run, topic, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Well below `replica.fetch.wait.max.ms` and `replica.fetch.backoff.ms`.
@@ -27,7 +27,7 @@ impl World {
     /// Creates partitions that broker 2 leads, each with these batches, and waits until they are copied.
     async fn follow(&mut self, partitions: i32, batches: &[usize]) {
         (0..partitions).for_each(|index| self.leaders.partition(2, index).append(batches));
-        self.apply(&topic("t", 1, &vec![&[2, 1, 3][..]; partitions as usize]));
+        self.apply(&topic(&vec![&[2, 1, 3][..]; partitions as usize]));
         for index in 0..partitions {
             self.caught_up(2, index).await;
         }
@@ -101,7 +101,7 @@ fn without_a_session_the_partitions_take_turns_and_idle_requests_wait() {
     run(0, &["replica.fetch.max.bytes=1", "replica.fetch.response.max.bytes=1"], async |world| {
         world.leaders.broker(2).refuses_sessions = true;
         (0..3).for_each(|index| world.leaders.partition(2, index).append(&[1; 20]));
-        world.apply(&topic("t", 1, &[&[2, 1][..]; 3]));
+        world.apply(&topic(&[&[2, 1][..]; 3]));
         world.caught_up(2, 0).await;
         assert!([1, 2].iter().all(|index| world.offsets(*index).2 >= 18));
         sleep(SECOND).await;
@@ -253,7 +253,7 @@ fn a_new_partition_waits_neither_for_the_pending_request_nor_for_a_full_backoff(
     run(0, &[], async |world| {
         world.follow(1, &[1]).await;
         sleep(PROMPTLY).await;
-        world.apply(&topic("t", 1, &[&[2, 1], &[2, 1]])[2..]);
+        world.apply(&topic(&[&[2, 1], &[2, 1]])[2..]);
         sleep(Duration::from_millis(30)).await;
         world.leaders.partition(2, 1).append(&[1]);
         assert!(world.caught_up(2, 1).await < PROMPTLY);

@@ -10,7 +10,7 @@ use milena_io::{Clock, SimDisk};
 use milena_log::{Checkpoint, Log};
 use milena_metadata::{Image, METADATA_VERSION};
 use milena_protocol::MetadataRecord;
-use milena_protocol::messages::{FeatureLevelRecord, PartitionChangeRecord};
+use milena_protocol::messages::{FeatureLevelRecord, PartitionChangeRecord, PartitionRecord};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, Offset};
 use tokio::time::{Instant, sleep};
@@ -57,6 +57,15 @@ pub(super) fn config(overrides: &[&str]) -> Arc<BrokerConfig> {
 
 pub(super) fn metadata_version(feature_level: i16) -> MetadataRecord<'static> {
     FeatureLevelRecord { name: METADATA_VERSION.into(), feature_level }.into()
+}
+
+/// The topic `t`. The first replica of each partition leads it in epoch 0.
+pub(super) fn topic(partitions: &[&[i32]]) -> Vec<MetadataRecord<'static>> {
+    let in_first_epoch = |record| match record {
+        MetadataRecord::Partition(record) => PartitionRecord { leader_epoch: 0, partition_epoch: 0, ..record }.into(),
+        other => other,
+    };
+    crate::testing::image::topic("t", 1, partitions).into_iter().map(in_first_epoch).collect()
 }
 
 /// Runs a test with these broker settings and the log directories `/a` and `/b`.
