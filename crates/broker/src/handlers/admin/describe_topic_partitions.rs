@@ -133,11 +133,11 @@ fn describe<'r>(
     partition: &'r Partition,
     view: &ClusterView<'r>,
 ) -> DescribeTopicPartitionsResponsePartition<'r> {
-    let leader = view.leader(partition);
     DescribeTopicPartitionsResponsePartition {
-        error_code: leader.err().map_or(0, |error| error.0),
+        // Unlike in Metadata, a missing leader is no error.
+        error_code: ErrorCode::NONE.0,
         partition_index: index,
-        leader_id: BrokerId::to_wire(leader.ok()),
+        leader_id: BrokerId::to_wire(view.leader(partition).ok()),
         leader_epoch: partition.leader_epoch.0,
         replica_nodes: Cow::Borrowed(BrokerId::list_to_wire(&partition.replicas)),
         isr_nodes: Cow::Borrowed(BrokerId::list_to_wire(&partition.isr)),

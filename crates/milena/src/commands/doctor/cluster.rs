@@ -56,7 +56,8 @@ pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> 
             partitions(&topics, findings);
             let rejecting = writes::check(admin, &reachable, &topics, findings).await;
             let factors = replication_factors(admin, &reachable).await;
-            internal_topics(&topics, brokers.len(), &factors, findings);
+            // The controller places replicas on fenced brokers too.
+            internal_topics(&topics, brokers.len() + fenced.len(), &factors, findings);
             transactions(admin, &topics, &rejecting, findings).await;
             groups(admin, &topics, findings).await;
         }

@@ -55,3 +55,10 @@ fn a_cursor_must_name_a_requested_topic_and_a_partition() {
     assert_eq!(send(&request(&[], 9, Some(("ab", -1)))), "");
     assert_eq!(send(&request(&[], 9, Some(("ab", 0)))), "0 b [0]");
 }
+
+#[test]
+fn a_partition_without_a_leader_has_no_error() {
+    let (request, image) = (request(&["a"], 10, None), image(topic("a", 1, &[&[2]])));
+    let partition = &response(&request, &image, LISTENER, 2000).topics[0].partitions[0];
+    assert_eq!((partition.error_code, partition.leader_id, &*partition.offline_replicas), (0, -1, &[2][..]));
+}
