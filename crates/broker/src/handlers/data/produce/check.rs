@@ -237,9 +237,7 @@ fn check_batch(part: &mut ProducePart, batch: &Batch<'_>, partition: &Partition)
     if part.awaits_isr
         && let Err(error) = partition.check_min_isr()
     {
-        part.fail_at_log(error);
-        part.message = Some("The ISR is smaller than min.insync.replicas");
-        return;
+        return part.fail_at_log(error);
     }
     if batch.base_offset() != 0 {
         return part.fail_at_log(ErrorCode::INVALID_RECORD);
