@@ -90,7 +90,7 @@ impl ReplicatedLog {
         // Apache Kafka opens the metadata log before it checks the directory lock. Do not overwrite data that it has
         // written.
         self.log.check_sole_writer()?;
-        retry_out_of_files(|| self.log.append_as_follower(bytes, now_ms)).map(drop)
+        retry_out_of_files(|| self.log.append_copy(bytes, now_ms)).map(drop)
     }
 
     /// Fsyncs the written batches if that is needed, and shows them to the Raft engine.
