@@ -122,12 +122,4 @@ impl Log {
         let batches = FetchedBatches::verify(bytes, LeaderEpoch(i32::MAX))?;
         self.append_fetched(batches, now_ms).map(|()| batches.bytes.len())
     }
-
-    /// The old name of [`append_copy`](Self::append_copy).
-    ///
-    /// # Errors
-    /// As `append_copy`.
-    pub fn append_as_follower(&mut self, bytes: &[u8], now_ms: i64) -> Result<usize> {
-        self.append_copy(bytes, now_ms)
-    }
 }

@@ -79,7 +79,7 @@ impl Flusher {
 
     /// Queues the preparation that the partition's log has [requested](milena_log::Log::request_preparation). A log
     /// requests one at a time.
-    pub fn queue_preparation(&self, partition: Arc<Partition>) {
+    pub(crate) fn queue_preparation(&self, partition: Arc<Partition>) {
         self.preparers.run(move || {
             let preparation = partition.log.lock().begin_preparation(partition.flusher.now_ms());
             if let Some(preparation) = preparation.filter(|_| partition.check_online().is_ok()) {
