@@ -53,6 +53,8 @@ pub enum Event {
     LeadershipLost,
     /// All uncommitted records were discarded. Deferred requests fail with KAFKA_STORAGE_ERROR.
     WriteFailed,
+    /// The leader has appended a Voters control record, which takes one offset.
+    VotersAppended,
     /// A request. It gets exactly one [`Effect::Respond`].
     Request(RequestId, Request),
     /// The time of [`Engine::next_deadline`] may have come.
@@ -157,6 +159,7 @@ impl Engine {
                     active.sessions.restore(&self.committed.image, now);
                 }
             }
+            Event::VotersAppended => self.active.as_mut().expect("only the leader appends").pending.end_offset += 1,
             Event::Request(id, request) => self.on_request(now, id, request, effects),
             Event::Tick => self.on_tick(now, effects),
         }
