@@ -1,5 +1,9 @@
 //! The controller listener's registry, and the transport with which this node's broker reaches it.
 
+mod api_versions;
+mod describe_cluster;
+mod listener;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -14,8 +18,11 @@ use milena_protocol::{
     ApiKey, DecodeError, ErrorCode, Message, Reader, Writer, api_info, framing, response_header_version,
 };
 use milena_runtime::Env;
+use milena_types::BrokerId;
 
 use crate::controller::{ControllerError, ControllerHandle};
+use crate::quorum::{LeaderHandle, Quorum};
+pub(crate) use listener::ControllerListener;
 
 const ALTER: Access = Access::Cluster(Operation::Alter);
 const DESCRIBE: Access = Access::Cluster(Operation::Describe);
@@ -23,6 +30,7 @@ const CLUSTER_ACTION: Access = Access::Cluster(Operation::ClusterAction);
 
 /// The APIs that the controller's thread serves, with their oldest and newest versions.
 const APIS: &[(ApiKey, i16, i16, Access)] = &[
+    (ApiKey::FETCH, 13, 18, CLUSTER_ACTION),
     (ApiKey::CREATE_TOPICS, 2, 7, Access::PerResource),
     (ApiKey::DELETE_TOPICS, 1, 6, Access::PerResource),
     (ApiKey::ALTER_CONFIGS, 0, 2, Access::PerResource),
@@ -31,9 +39,13 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, 0, 1, Access::PerResource),
     (ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0, 1, ALTER),
     (ApiKey::LIST_PARTITION_REASSIGNMENTS, 0, 0, DESCRIBE),
+    (ApiKey::VOTE, 0, 2, CLUSTER_ACTION),
+    (ApiKey::BEGIN_QUORUM_EPOCH, 0, 1, CLUSTER_ACTION),
+    (ApiKey::END_QUORUM_EPOCH, 0, 1, CLUSTER_ACTION),
     (ApiKey::DESCRIBE_QUORUM, 0, 2, DESCRIBE),
     (ApiKey::ALTER_PARTITION, 2, 3, CLUSTER_ACTION),
     (ApiKey::UPDATE_FEATURES, 0, 2, ALTER),
+    (ApiKey::FETCH_SNAPSHOT, 0, 1, CLUSTER_ACTION),
     (ApiKey::BROKER_REGISTRATION, 0, 4, CLUSTER_ACTION),
     (ApiKey::BROKER_HEARTBEAT, 0, 2, CLUSTER_ACTION),
     (ApiKey::UNREGISTER_BROKER, 0, 0, ALTER),
@@ -46,35 +58,48 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
 ];
 
 /// A client's request, forwarded by a broker (KIP-590).
-const ENVELOPE: Api<Forwardable> =
+const ENVELOPE: Api<(Forwardable, ControllerApis)> =
     Api::new(ApiKey::ENVELOPE, 0..=0, ListenerKind::Controller, CLUSTER_ACTION, Handler::Later(envelope));
 
-struct Services {
+/// The state of the handlers.
+#[derive(Clone)]
+pub(crate) struct ControllerApis {
     controller: ControllerHandle,
+    leader: LeaderHandle,
+    node_id: BrokerId,
+    cluster_id: Arc<str>,
     env: Env,
 }
 
-impl Services {
-    /// Serves `extra`, and those of [`APIS`] that `include` accepts.
-    fn dispatch(&self, include: fn(ApiKey) -> bool, extra: Option<Route<Self>>) -> Dispatch {
-        let route = |&(key, min, max, access): &_| {
-            Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route()
-        };
-        let routes = APIS.iter().filter(|api| include(api.0)).map(route).chain(extra).collect();
-        Dispatch::new(
-            ListenerKind::Controller,
-            routes,
-            self,
-            false,
-            self.env.pool("worker", 1),
-            self.env.fatal().clone(),
-        )
+impl ControllerApis {
+    pub(crate) fn new(quorum: &Quorum, node_id: BrokerId, cluster_id: &str, env: &Env) -> Self {
+        let (controller, leader) = (quorum.controller(), quorum.leader());
+        Self { controller, leader, node_id, cluster_id: cluster_id.into(), env: env.clone() }
+    }
+
+    fn dispatch(&self, routes: Vec<Route<Self>>) -> Dispatch {
+        let (workers, fatal) = (self.env.pool("worker", 1), self.env.fatal().clone());
+        Dispatch::new(ListenerKind::Controller, routes, self, false, workers, fatal)
     }
 }
 
-impl FromServices<Services> for ControllerHandle {
-    fn from_services(services: &Services) -> Self {
-        services.controller.clone()
+/// All APIs of the controller listener.
+fn routes() -> Vec<Route<ControllerApis>> {
+    let submitted = APIS.iter().map(|&(key, min, max, access)| {
+        Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route()
+    });
+    submitted.chain([ENVELOPE.route(), api_versions::API.route(), describe_cluster::API.route()]).collect()
+}
+
+impl FromServices<ControllerApis> for ControllerApis {
+    fn from_services(apis: &ControllerApis) -> Self {
+        apis.clone()
+    }
+}
+
+impl FromServices<ControllerApis> for ControllerHandle {
+    fn from_services(apis: &ControllerApis) -> Self {
+        apis.controller.clone()
     }
 }
 
@@ -82,9 +107,11 @@ impl FromServices<Services> for ControllerHandle {
 #[derive(Clone)]
 struct Forwardable(Arc<Dispatch>);
 
-impl FromServices<Services> for Forwardable {
-    fn from_services(services: &Services) -> Self {
-        Self(Arc::new(services.dispatch(|key| api_info(key).is_some_and(|api| api.forwardable), None)))
+impl FromServices<ControllerApis> for Forwardable {
+    fn from_services(apis: &ControllerApis) -> Self {
+        let mut routes = routes();
+        routes.retain(|route| api_info(route.spec.key).is_some_and(|api| api.forwardable));
+        Self(Arc::new(apis.dispatch(routes)))
     }
 }
 
@@ -106,7 +133,7 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
     })
 }
 
-fn envelope(request: OwnedRequest, Forwardable(forwardable): Forwardable) -> HandlerFuture {
+fn envelope(request: OwnedRequest, (Forwardable(forwardable), apis): (Forwardable, ControllerApis)) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let (header, envelope) = (call.header.detached(), call.request::<EnvelopeRequest<'_>>()?);
@@ -117,14 +144,17 @@ fn envelope(request: OwnedRequest, Forwardable(forwardable): Forwardable) -> Han
             Ok(client) => async { forwardable.call(request.unwrap_envelope(inner, client)?).await }.await,
             Err(error) => Err(error.into()),
         };
+        let is_active = apis.leader.current().is_some_and(|leader| leader.id == apis.node_id);
         let error = match &response {
-            Ok(_) => ErrorCode::NONE,
+            Ok(_) if is_active => ErrorCode::NONE,
+            // A broker looks only at this code to decide whether to try the next controller.
+            Ok(_) | Err(RequestError::Abandoned) => ErrorCode::NOT_CONTROLLER,
             Err(RequestError::Malformed(_) | RequestError::Unsupported { .. }) => ErrorCode::INVALID_REQUEST,
             Err(RequestError::Denied(_)) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             Err(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
         let response = EnvelopeResponse {
-            response_data: response.ok().map(|out| without_prefix(out).into()),
+            response_data: response.ok().filter(|_| is_active).map(|out| without_prefix(out).into()),
             error_code: error.0,
         };
         frame(|out| milena_api::write_response(&header, out, &response).map(drop))
@@ -157,8 +187,8 @@ pub(crate) struct InProcess {
 }
 
 impl InProcess {
-    pub(crate) fn new(controller: ControllerHandle, env: &Env) -> Self {
-        let dispatch = Services { controller, env: env.clone() }.dispatch(|_| true, Some(ENVELOPE.route()));
+    pub(crate) fn new(apis: &ControllerApis) -> Self {
+        let dispatch = apis.dispatch(routes());
         let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0);
         let peer = Peer { id: 0, listener: "in-process".into(), local: address, remote: address, reactor: 0 };
         Self { dispatch, session: Arc::new(Session { peer, principal: Some(Principal::ANONYMOUS) }) }
@@ -185,7 +215,7 @@ mod tests {
         for &(key, min, max, access) in APIS {
             let info = api_info(key).unwrap();
             assert!(info.on_controller && info.min <= min && max <= info.max, "{key}");
-            assert!(access != CLUSTER_ACTION || !info.on_broker, "{key}");
+            assert!(access != CLUSTER_ACTION || !info.on_broker || key == ApiKey::FETCH, "{key}");
         }
         let forwarded: Vec<_> =
             milena_broker::apis().into_iter().filter(|api| api.access == Access::Forwarded).collect();

@@ -15,9 +15,6 @@ use crate::controller::ControllerTaskError;
 /// Why a node fails to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The node is configured as a controller without a broker.
-    #[error("process.roles must be broker or broker,controller: a controller without a broker is not supported")]
-    Roles,
     /// The quorum has more than one voter.
     #[error("controller.quorum.voters has the nodes {voters}: only a quorum of one is supported")]
     Voters {

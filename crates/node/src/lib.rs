@@ -1,5 +1,5 @@
-//! A node: a broker, alone or with a controller in the same process, with their startup and shutdown. This is the only crate that knows
-//! both sides.
+//! A node: a broker, a controller or both in one process, with their startup and shutdown. This is the only crate that
+//! knows both sides.
 
 mod controller;
 mod controller_apis;
@@ -8,6 +8,7 @@ mod endpoints;
 mod error;
 mod node;
 mod quorum;
+mod quorum_member;
 mod supported;
 mod transport;
 

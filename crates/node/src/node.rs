@@ -2,7 +2,8 @@
 //!
 //! Startup: bind the listeners (first, so that a port conflict changes nothing), check and lock the directories, open the
 //! metadata log, join the quorum, wait for the committed metadata, start the broker. Shutdown: stop the broker, leave the
-//! quorum, close the logs and write the clean-shutdown markers.
+//! quorum, close the logs and write the clean-shutdown markers. A controller-only node has only the steps of the
+//! quorum.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -10,28 +11,30 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::{Broker, BrokerError, BrokerSetup, net_config};
+use milena_broker::{Broker, BrokerError, BrokerSetup, StoppedBroker, net_config};
 use milena_config::BrokerConfig;
-use milena_io::Rng;
+use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
-use milena_protocol::Uuid;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
 use tokio::sync::mpsc;
 
-use crate::controller_apis::InProcess;
+use crate::controller_apis::{ControllerListener, InProcess};
 use crate::error::NodeError;
-use crate::quorum::{Quorum, metadata_options};
+use crate::quorum::metadata_options;
+use crate::quorum_member::QuorumMember;
 use crate::transport::ActiveController;
 use crate::{directories, endpoints, supported};
 
 /// A running node.
 pub struct Node {
-    broker: Broker,
-    quorum: Quorum,
+    broker: Option<Broker>,
+    member: QuorumMember,
+    /// The lock of a controller-only node. A broker locks its directories itself.
+    _metadata_dir: Option<LogDirectory>,
     env: Env,
     node_id: BrokerId,
     report: StartReport,
@@ -69,8 +72,12 @@ impl Node {
         interrupt: impl Future<Output = ()>,
     ) -> Result<Self, NodeError> {
         supported::check_supported(&config)?;
+        if !config.is_broker() {
+            return Self::start_controller(config, env, may_format).await;
+        }
         let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
+        let listener = ControllerListener::bind(&config, &env)?;
         let (mut directories, formatted) = directories::prepare(&env, &config, may_format && config.is_controller())?;
         let options = metadata_options(&env, &config, &directories);
         let usable = directories::in_order(&config, &mut directories);
@@ -80,15 +87,15 @@ impl Node {
         let is_alone = log.is_only_voter();
         let mut interrupt = pin!(async { if is_alone { pending().await } else { interrupt.await } });
 
-        let (cluster_id, incarnation_id) = (directories.cluster_id, Uuid::random(|bytes| env.rng().fill(bytes)));
-        let (quorum, mut updates) = Quorum::start(&env, log, config.clone(), cluster_id.clone(), incarnation_id)?;
+        let cluster_id = directories.cluster_id;
+        let (member, mut updates) = QuorumMember::start(&env, &config, log, &cluster_id, listener).await?;
         let start_broker = async {
             let Update { loaded, kraft_version } = first_image(&env, &config, &mut updates, &mut interrupt).await?;
             storage.take_clean_markers();
             env.fatal().check()?;
-            let local = InProcess::new(quorum.controller(), &env);
+            let local = InProcess::new(&member.apis);
             let setup = BrokerSetup {
-                transport: Arc::new(ActiveController::new(&env, &config, quorum.leader(), local)),
+                transport: Arc::new(ActiveController::new(&env, &config, member.quorum.leader(), local)),
                 listeners: endpoints::advertised_listeners(&config, &bound.local_addrs()),
                 storage: Arc::clone(&storage),
                 image: loaded.image,
@@ -96,7 +103,7 @@ impl Node {
                 updates,
                 config,
                 cluster_id,
-                incarnation_id,
+                incarnation_id: member.incarnation_id,
                 bound,
             };
             Ok(Broker::start(setup, interrupt).await?)
@@ -105,14 +112,25 @@ impl Node {
             Ok(broker) => {
                 let clean = storage.previous_broker_epoch().is_some();
                 let report = StartReport { formatted, found: broker.opened(), clean };
-                Ok(Self { broker, quorum, env, node_id, report })
+                Ok(Self { broker: Some(broker), member, _metadata_dir: None, env, node_id, report })
             }
             Err(error) => {
                 // The broker's error is the one to report.
-                _ = quorum.stop().await;
+                _ = member.stop().await;
                 Err(error)
             }
         }
+    }
+
+    async fn start_controller(config: BrokerConfig, env: Env, may_format: bool) -> Result<Self, NodeError> {
+        let listener = ControllerListener::bind(&config, &env)?;
+        let (directories, formatted) = directories::prepare(&env, &config, may_format)?;
+        let options = metadata_options(&env, &config, &directories);
+        let metadata_dir = LogDirectory::open(Arc::clone(env.disk()), &options.metadata_dir)?;
+        let log = MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?;
+        let (member, _) = QuorumMember::start(&env, &config, log, &directories.cluster_id, listener).await?;
+        let report = StartReport { formatted, found: OpenReport::default(), clean: true };
+        Ok(Self { broker: None, member, _metadata_dir: Some(metadata_dir), env, node_id: config.node_id(), report })
     }
 
     /// [`start`](Self::start) on real threads, for callers that are not async.
@@ -123,9 +141,10 @@ impl Node {
         block_on(|| Self::start(config, Env::real(), may_format))
     }
 
-    /// Names and addresses that clients connect to.
+    /// Names and addresses that clients connect to. Those of a controller-only node are its controller listeners.
     pub fn addresses(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
-        self.broker.addresses()
+        let controller = self.member.addresses().filter(|_| self.broker.is_none());
+        self.broker.iter().flat_map(Broker::addresses).chain(controller)
     }
 
     /// `node.id`.
@@ -148,13 +167,17 @@ impl Node {
     /// # Errors
     /// When a write fails or an essential thread has panicked. The next start then runs recovery.
     pub async fn stop(self) -> Result<(), NodeError> {
-        let (broker, controller) = (self.broker.stop().await, self.quorum.stop().await);
+        let broker = match self.broker {
+            Some(broker) => broker.stop().await.map(Some),
+            None => Ok(None),
+        };
+        let controller = self.member.stop().await;
         let broker = broker?;
         controller?;
         if let Err(panic @ Fatal::Panic { .. }) = self.env.fatal().check() {
             return Err(panic.into());
         }
-        Ok(broker.close()?)
+        Ok(broker.map_or(Ok(()), StoppedBroker::close)?)
     }
 
     /// [`stop`](Self::stop), for callers that are not async.

@@ -9,17 +9,16 @@ use crate::error::NodeError;
 /// Rejects a configuration that needs unsupported features. This is the first step of startup.
 ///
 /// # Errors
-/// [`NodeError::Roles`], [`NodeError::Voters`], [`NodeError::Protocol`], [`NodeError::Unsupported`].
+/// [`NodeError::Voters`], [`NodeError::Protocol`], [`NodeError::Unsupported`].
 pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
-    if !config.is_broker() {
-        return Err(NodeError::Roles);
-    }
     let voters = config.quorum_voters().iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>();
     if config.is_controller() && voters.len() > 1 {
         return Err(NodeError::Voters { voters: voters.join(", ") });
     }
-    if let Some(listener) = config.broker_listeners().find(|listener| listener.protocol != SecurityProtocol::Plaintext)
-    {
+    // A node with both roles leaves such a controller listener closed.
+    let mut needed =
+        config.listeners().iter().filter(|it| !config.is_broker() || !config.is_controller_listener(&it.name));
+    if let Some(listener) = needed.find(|listener| listener.protocol != SecurityProtocol::Plaintext) {
         return Err(NodeError::Protocol { listener: listener.name.clone() });
     }
     if let Some(listener) = secure_controller_listener(config).filter(|_| !config.is_controller()) {

@@ -9,6 +9,7 @@ mod cases;
 mod client_settings;
 mod compaction;
 mod connections;
+mod controller_listener;
 mod damage;
 mod deletion;
 mod directories;
