@@ -69,6 +69,10 @@ pub(super) fn respond(
     if fetch.version >= FIRST_LEADER_VERSION && read.partitions.iter().any(|read| is_misdirected(read.error)) {
         let leaders = LeaderLookup { replicas: &state.replicas, metadata: &state.metadata, listener: &fetch.listener };
         add_leaders(&mut response, LeaderHints::new(leaders));
+        if fetch.follower.is_some() {
+            // A broker has the addresses in its metadata.
+            response.node_endpoints.clear();
+        }
     }
     let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));

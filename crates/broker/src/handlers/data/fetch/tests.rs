@@ -131,7 +131,7 @@ fn a_stale_unknown_or_diverging_follower_commits_nothing() {
 }
 
 #[test]
-fn a_follower_serves_consumers_and_names_the_leader_to_other_followers() {
+fn a_follower_serves_consumers_and_names_the_leader() {
     let (state, partitions) = leader(1, &[1], &[]);
     append(&partitions[0], &[1]);
     partitions[0].apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap();
@@ -139,11 +139,15 @@ fn a_follower_serves_consumers_and_names_the_leader_to_other_followers() {
     consumer.topics[0].partitions[0].current_leader_epoch += 1;
     follower.topics[0].partitions[0].current_leader_epoch += 1;
     assert_eq!(summary(&state, &consumer), (ErrorCode::NONE, 1, true));
-    let response = send(&state, &follower);
-    let (data, endpoint) = (&response.responses[0].partitions[0], &response.node_endpoints[0]);
-    assert_eq!(data.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
-    assert_eq!((data.current_leader.leader_id, data.current_leader.leader_epoch), (2, EPOCH + 1));
-    assert_eq!((endpoint.node_id, &*endpoint.host, endpoint.rack.as_deref()), (2, "broker2", Some("2")));
+    consumer.topics[0].partitions[0].current_leader_epoch -= 1;
+    let errors = [ErrorCode::FENCED_LEADER_EPOCH, ErrorCode::NOT_LEADER_OR_FOLLOWER];
+    for ((request, error), expected) in [consumer, follower].iter().zip(errors).zip([vec![(2, "broker2")], vec![]]) {
+        let response = send(&state, request);
+        let data = &response.responses[0].partitions[0];
+        let (leader, endpoints) = (&data.current_leader, response.node_endpoints.iter());
+        assert_eq!((ErrorCode(data.error_code), leader.leader_id, leader.leader_epoch), (error, 2, EPOCH + 1));
+        assert_eq!(endpoints.map(|it| (it.node_id, &*it.host)).collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]
