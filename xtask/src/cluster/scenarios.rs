@@ -52,11 +52,13 @@ const SCENARIOS: &[Scenario] = &[
 ];
 
 /// The settings of every broker, besides its rack.
-const BROKER_SETTINGS: [(&str, &str); 5] = [
+const BROKER_SETTINGS: [(&str, &str); 6] = [
     ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
     ("auto.create.topics.enable", "false"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.heartbeat.interval.ms", "500"),
+    // Each replica compacts on its own, so the coordinators' topics stay identical only without compaction.
+    ("log.cleaner.min.compaction.lag.ms", "86400000"),
     ("log.segment.delete.delay.ms", "1000"),
 ];
 

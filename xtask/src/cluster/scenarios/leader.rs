@@ -95,12 +95,7 @@ pub(super) fn isr(stage: &mut Stage<'_>) -> Result<String> {
     cluster.wait_for_partitions(topic, "a smaller ISR", |_, state| state.isr == [state.leader])?;
     let listed = cluster.call("Metadata", 12, &json!({"topics": []}))?;
     ensure!(listed["brokers"][2].is_object(), Disturbed("the follower was fenced before the leaders removed it"));
-    let rejected = stage.compare("acks=all below the minimum ISR", pair, |one| {
-        // The message names the partition and its ISR.
-        let mut response = one.produce(cluster, "rejected", ACKS_ALL, 100)?;
-        response["errorMessage"] = response["errorMessage"].is_string().into();
-        Ok(response)
-    })?;
+    let rejected = stage.compare("acks=all below the minimum", pair, |one| one.produce(cluster, "x", ACKS_ALL, 100))?;
     ensure!(rejected["errorCode"] != REQUEST_TIMED_OUT, Disturbed("the leaders had not applied the smaller ISR"));
     expect(&rejected, &json!({"errorCode": NOT_ENOUGH_REPLICAS}))?;
     let unreplicated = stage.compare("acks=1", pair, |one| one.produce(cluster, "d", 1, LONG_TIMEOUT_MS))?;
