@@ -5,13 +5,14 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_metadata::MetadataVersion;
 use milena_rpc::TcpConnector;
+use tokio::time::Instant;
 
 use crate::millis::millis;
 
 /// The first backoff. Most failures mean that the leader applies a metadata change a moment later than this broker.
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
-/// A failure that a metadata change explains is logged only if it occurs this often in a row, which takes about 5 s.
-const QUIET_FAILURES: u32 = 12;
+/// A failure that a metadata change explains is logged only if it lasts this long.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 const RECEIVE_BUFFER: &str = "replica.socket.receive.buffer.bytes";
 
 /// The settings that can't change while the broker runs.
@@ -58,6 +59,7 @@ pub(super) fn fetch_version(metadata_version: MetadataVersion) -> i16 {
 #[derive(Default)]
 pub(super) struct Failures {
     count: u32,
+    since: Option<Instant>,
     is_logged: bool,
 }
 
@@ -66,7 +68,8 @@ impl Failures {
     pub(super) fn add(&mut self, is_transient: bool, max_backoff: Duration) -> (Duration, bool) {
         let doubled = MIN_BACKOFF.saturating_mul(2u32.saturating_pow(self.count));
         self.count = self.count.saturating_add(1);
-        let should_log = !self.is_logged && (!is_transient || self.count >= QUIET_FAILURES);
+        let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= QUIET_PERIOD;
+        let should_log = !self.is_logged && (!is_transient || has_lasted);
         self.is_logged |= should_log;
         (if is_transient { doubled.min(max_backoff) } else { max_backoff }, should_log)
     }
@@ -74,5 +77,33 @@ impl Failures {
     /// Notes a success. Returns whether a failure was logged since the previous one.
     pub(super) fn clear(&mut self) -> bool {
         std::mem::take(self).is_logged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX: Duration = Duration::from_millis(30);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transient_failure_is_retried_soon_and_logged_once_if_it_lasts() {
+        let mut failures = Failures::default();
+        let first = [(); 4].map(|()| failures.add(true, MAX));
+        assert_eq!(first, [5, 10, 20, 30].map(|ms| (Duration::from_millis(ms), false)));
+        tokio::time::sleep(QUIET_PERIOD).await;
+        assert_eq!([(); 2].map(|()| failures.add(true, MAX)), [(MAX, true), (MAX, false)]);
+        assert_eq!([failures.clear(), failures.clear()], [true, false]);
+        assert_eq!([(); 2].map(|()| failures.add(false, MAX)), [(MAX, true), (MAX, false)]);
+    }
+
+    #[test]
+    fn the_receive_buffer_is_left_to_the_kernel_unless_it_is_set() {
+        let buffer = |bytes: Option<i32>| {
+            let mut settings = milena_config::Settings::new();
+            bytes.iter().for_each(|bytes| settings.override_flag(&format!("{RECEIVE_BUFFER}={bytes}")).unwrap());
+            FetchSettings::new(&BrokerConfig::load(&settings).unwrap()).socket.receive_buffer
+        };
+        assert_eq!([None, Some(-1), Some(65536)].map(buffer), [None, None, Some(65536)]);
     }
 }
