@@ -31,8 +31,10 @@ pub(super) struct FetchSession {
     changed: Vec<PartitionId>,
     /// Removed since the last request.
     forgotten: BTreeSet<PartitionId>,
-    /// The responses since the session began.
+    /// The responses so far, in all sessions.
     responses: u64,
+    /// Whether a response has arrived since the last restart.
+    is_established: bool,
 }
 
 impl FetchSession {
@@ -42,7 +44,7 @@ impl FetchSession {
 
     /// Whether no response has arrived since the session began or restarted.
     pub(super) fn is_new(&self) -> bool {
-        self.responses == 0
+        !self.is_established
     }
 
     pub(super) fn position(&self, id: PartitionId) -> Option<FetchPosition> {
@@ -70,7 +72,7 @@ impl FetchSession {
 
     /// Makes the next request a full one. Call it when a response is lost or has an error.
     pub(super) fn restart(&mut self) {
-        (self.epoch, self.responses) = (FULL, 0);
+        (self.epoch, self.is_established) = (FULL, false);
         self.forgotten.clear();
     }
 
@@ -78,7 +80,7 @@ impl FetchSession {
     pub(super) fn advance(&mut self, id: i32) {
         let is_kept = id != NO_SESSION && (self.epoch == FULL || id == self.id);
         self.epoch = if is_kept { self.epoch.checked_add(1).unwrap_or(1) } else { FULL };
-        self.id = id;
+        (self.id, self.is_established) = (id, true);
         self.responses += 1;
     }
 
@@ -130,5 +132,53 @@ fn fetch_partition(index: i32, position: FetchPosition, partition_max_bytes: i32
         log_start_offset: position.log_start.0,
         partition_max_bytes,
         ..FetchPartition::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_types::Offset;
+
+    use super::*;
+
+    fn set(session: &mut FetchSession, index: i32, offset: i64) {
+        let (offset, log_start) = (Offset(offset), Offset::ZERO);
+        session.set(
+            (Uuid::ONE, index),
+            FetchPosition { leader_epoch: LeaderEpoch(0), offset, last_epoch: None, log_start },
+        );
+    }
+
+    /// The session epoch, the partitions and the forgotten partitions of the next request.
+    fn request(session: &mut FetchSession) -> (i32, Vec<i32>, Vec<i32>) {
+        let request = session.request(1);
+        let partitions = request.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.partition);
+        let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.to_vec());
+        (request.session_epoch, partitions.collect(), forgotten.collect())
+    }
+
+    #[test]
+    fn a_full_request_has_the_last_served_partition_last_also_after_a_restart() {
+        let mut session = FetchSession::default();
+        (0..5).for_each(|_| session.advance(NO_SESSION));
+        set(&mut session, 1, 0);
+        session.restart();
+        session.advance(NO_SESSION);
+        set(&mut session, 0, 7);
+        assert_eq!(request(&mut session), (FULL, vec![1, 0], vec![]));
+    }
+
+    #[test]
+    fn a_partition_that_returns_before_it_is_forgotten_restarts_the_session() {
+        let mut session = FetchSession::default();
+        (0..3).for_each(|index| set(&mut session, index, 0));
+        assert_eq!(request(&mut session), (FULL, vec![0, 1, 2], vec![]));
+        session.advance(9);
+        session.remove((Uuid::ONE, 0));
+        assert_eq!(request(&mut session), (1, vec![], vec![0]));
+        session.advance(9);
+        session.remove((Uuid::ONE, 1));
+        set(&mut session, 1, 0);
+        assert_eq!(request(&mut session), (FULL, vec![2, 1], vec![]));
     }
 }

@@ -1,5 +1,6 @@
 //! Fetchers against mock leaders. All times are simulated, so they are exact.
 
+mod high_watermark;
 mod leader;
 mod world;
 
@@ -187,6 +188,28 @@ fn a_follower_outside_of_the_leaders_log_restarts_in_it() {
         world.elect_with(0, &[3]);
         until("the log ends with the leader's", || world.offsets(0) == (3, 3, 3)).await;
         assert_eq!(world.checkpointed(Checkpoint::LogStart), None);
+    });
+}
+
+#[test]
+fn a_log_without_epochs_is_truncated_to_its_high_watermark() {
+    run(0, &[], async |world| {
+        let without_epoch = |offset, records| batch(BatchBuilder::new().leader_epoch(-1).base_offset(offset), records);
+        world.leaders.partition(2, 0).log.append_copy(&[without_epoch(0, 2), without_epoch(2, 2)].concat(), 0).unwrap();
+        world.leaders.partition(2, 0).high_watermark = Some(2);
+        world.follow(1, &[]).await;
+        world.elect_with(2, &[1, 1, 1]);
+        world.caught_up(2, 0).await;
+    });
+}
+
+#[test]
+fn the_gaps_of_a_compacted_log_are_copied() {
+    run(0, &["log.cleanup.policy=compact", "replica.fetch.max.bytes=1"], async |world| {
+        let batches = [3, 10, 1 << 32].map(|offset| batch(BatchBuilder::new().leader_epoch(0).base_offset(offset), 2));
+        world.leaders.partition(2, 0).log.append_copy(&batches.concat(), 0).unwrap();
+        world.follow(1, &[]).await;
+        assert_eq!(world.offsets(0), (0, (1 << 32) + 2, (1 << 32) + 2));
     });
 }
 

@@ -202,3 +202,27 @@ impl Partition {
         Ok(Some((left, copy.dir().to_owned())))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::follower::Truncation;
+    use crate::testing::partitions::{EPOCH, led_by, topic};
+
+    #[test]
+    fn a_chunk_that_was_located_before_a_truncation_is_not_copied() {
+        let [source, empty] = [topic(&[&[&[1], &[2]]]), topic(&[&[]])]
+            .map(|replicas| Arc::clone(replicas.topics().by_name("t").unwrap().partition(0).unwrap()));
+        let empty = Arc::into_inner(empty).unwrap();
+        let future = FutureReplica::new(empty.directory.into_inner(), empty.log.into_inner());
+        source.set_future(Arc::clone(&future));
+        source.apply_leadership(&led_by(2, EPOCH + 1, &[2])).unwrap();
+        let chunk = future.find(&source.log()).unwrap().unwrap();
+        let from = source.fetch_position(source.leader_epoch()).unwrap();
+        source.truncate_as_follower(&from, Truncation::LeaderEnd(Offset(1))).unwrap();
+        source.copy(&future, &chunk, 0).unwrap();
+        assert_eq!(future.log().log_end_offset(), Offset(0));
+        source.copy_chunk(&future, 0).unwrap();
+        assert_eq!(future.log().log_end_offset(), Offset(1));
+    }
+}
