@@ -269,6 +269,7 @@ impl Cluster {
             return Err(format!("broker {at} shows other records than were committed"));
         }
         for (ticket, record) in std::mem::take(&mut broker.waiting) {
+            let ticket = broker.state.carry_over(ticket).unwrap_or(ticket);
             let epoch = if self.fault == Some(Fault::IgnoreTicketEpoch) { ticket.leader_epoch } else { epoch };
             match ticket.is_committed(offset(broker.high_watermark), epoch) {
                 None => broker.waiting.push((ticket, record)),

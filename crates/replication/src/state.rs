@@ -3,6 +3,7 @@
 use milena_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 use crate::leader::Leader;
+use crate::ticket::CommitTicket;
 
 /// The controller's decision about a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,12 +39,14 @@ pub struct ReplicaState {
     leader_epoch: Option<LeaderEpoch>,
     leader_id: Option<BrokerId>,
     leading: Option<Leader>,
+    /// The first of the consecutive epochs that this replica has led, up to the current one.
+    leading_since: Option<LeaderEpoch>,
 }
 
 impl ReplicaState {
     /// The replica on broker `id`. It knows no leader yet.
     pub fn new(id: BrokerId) -> Self {
-        Self { id, leader_epoch: None, leader_id: None, leading: None }
+        Self { id, leader_epoch: None, leader_id: None, leading: None, leading_since: None }
     }
 
     /// What [`apply`](Self::apply) would change.
@@ -64,12 +67,22 @@ impl ReplicaState {
     pub fn apply(&mut self, leadership: &Leadership, log_end: Offset) {
         let (transition, epoch) = (self.transition(leadership), leadership.leader_epoch);
         if transition != Transition::SameEpoch {
+            // Another broker may have led in an epoch that was skipped.
+            let since = self.leading_since.filter(|_| self.leader_epoch.map(LeaderEpoch::next) == Some(epoch));
+            self.leading_since = (transition == Transition::Leader).then_some(since.unwrap_or(epoch));
             (self.leader_id, self.leader_epoch) = (leadership.leader, Some(epoch));
             self.leading = (transition == Transition::Leader).then(|| Leader::new(self.id, leadership, log_end));
         } else if Some(epoch) == self.leader_epoch {
             assert_eq!(leadership.leader, self.leader_id, "leader epoch {epoch} has two leaders");
             self.leading.iter_mut().for_each(|leader| leader.apply(leadership));
         }
+    }
+
+    /// Moves the ticket of an earlier epoch into the current one, if this replica has led ever since. A reassignment that
+    /// removes a follower begins such an epoch.
+    pub fn carry_over(&self, ticket: CommitTicket) -> Option<CommitTicket> {
+        let (since, leader_epoch) = self.leading_since.zip(self.leader_epoch)?;
+        (since..leader_epoch).contains(&ticket.leader_epoch).then_some(CommitTicket { leader_epoch, ..ticket })
     }
 
     /// The partition's leader, if there is one.
@@ -114,6 +127,22 @@ pub(crate) mod tests {
         assert_eq!(apply(leadership(-1, 3, &[])), (Transition::Follower, -1, false));
         assert_eq!(apply(leadership(1, 4, &[1])), (Transition::Leader, 1, true));
         assert_eq!(apply(leadership(1, 5, &[1])), (Transition::Leader, 1, true));
+    }
+
+    #[test]
+    fn a_ticket_is_carried_over_only_consecutive_epochs_of_the_same_leader() {
+        let carried = |epochs: &[(i32, i32)]| {
+            let mut state = ReplicaState::new(BrokerId(1));
+            epochs.iter().for_each(|&(leader, epoch)| state.apply(&leadership(leader, epoch, &[leader]), Offset(0)));
+            state
+                .carry_over(CommitTicket { leader_epoch: LeaderEpoch(0), end_offset: Offset(1) })
+                .map(|it| it.leader_epoch.0)
+        };
+        assert_eq!(carried(&[(1, 0), (1, 1), (1, 2)]), Some(2));
+        assert_eq!(
+            [&[(1, 0)][..], &[(1, 0), (1, 2)], &[(1, 0), (2, 1)], &[(1, 0), (2, 1), (1, 2)]].map(carried),
+            [None; 4]
+        );
     }
 
     #[test]

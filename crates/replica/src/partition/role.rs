@@ -122,6 +122,11 @@ impl Partition {
         self.status(ticket, self.written_to.load(Ordering::Acquire))
     }
 
+    /// The ticket for the same records in the current leader epoch, if this broker has led ever since they were appended.
+    pub fn carry_over(&self, ticket: CommitTicket) -> Option<CommitTicket> {
+        self.state.lock().carry_over(ticket)
+    }
+
     #[inline]
     fn status(&self, ticket: CommitTicket, reached: Offset) -> Option<Result<(), ErrorCode>> {
         match ticket.is_committed(reached, self.leader_epoch()) {

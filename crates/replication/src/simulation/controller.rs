@@ -58,10 +58,12 @@ impl Controller {
         });
     }
 
-    /// Moves the leadership, as an election of the preferred replica does.
+    /// Begins a leader epoch, as an election of the preferred replica or the end of a reassignment does.
     pub(super) fn elect_another(&mut self, broker: usize) {
         if self.current().leadership.isr.contains(&id(broker)) {
-            self.change(|next| next.leadership.leader = Some(id(broker)));
+            self.change(|Metadata { leadership, .. }| {
+                (leadership.leader, leadership.leader_epoch) = (Some(id(broker)), leadership.leader_epoch.next())
+            });
         }
     }
 
@@ -103,7 +105,7 @@ impl Controller {
         eligible.extend(&before.leadership.isr);
         eligible.retain(|member| leadership.isr.len() < MIN_ISR && !leadership.isr.contains(member));
         if leadership.leader != before.leadership.leader {
-            leadership.leader_epoch = leadership.leader_epoch.next();
+            leadership.leader_epoch = before.leadership.leader_epoch.next();
         }
         if (&*leadership, &*eligible) != (&before.leadership, &before.eligible) {
             leadership.partition_epoch = leadership.partition_epoch.next();

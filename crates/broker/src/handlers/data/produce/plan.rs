@@ -197,6 +197,10 @@ impl ProducePart {
             }
             Some(Ok(())) => {}
             Some(Err(error)) => {
+                if let Some(ticket) = partition.carry_over(ticket) {
+                    self.ticket = Some(ticket);
+                    return self.poll_complete(is_late);
+                }
                 (self.base_offset, self.append_time, self.log_start_offset) = (-1, -1, -1);
                 self.fail(error, None);
             }

@@ -73,6 +73,16 @@ fn under_min_isr_acks_all_fails_before_and_after_the_append_and_nothing_is_commi
 }
 
 #[test]
+fn a_write_survives_a_new_epoch_of_the_same_leader() {
+    let (replicas, partition) = leader();
+    let mut plan = produce(&replicas, -1);
+    partition.apply_leadership(&led_by(1, EPOCH + 1, &[1, 2])).unwrap();
+    assert_eq!(outcome(&mut plan, false), None);
+    follower_fetch(&partition, 2, 1, 0);
+    assert_eq!(outcome(&mut plan, false), Some(ErrorCode::NONE));
+}
+
+#[test]
 fn a_deposed_leader_names_its_successor_to_waiting_and_new_requests() {
     let (replicas, partition) = leader();
     let waiting = produce(&replicas, -1);
