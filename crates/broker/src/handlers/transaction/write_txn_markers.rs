@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use milena_log::TxnMarker;
 use milena_protocol::messages::WriteTxnMarkersRequest;
 use milena_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -54,13 +55,16 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
 /// All markers are appended before the first wait, so that they are replicated together.
 async fn serve<'r>(requested: &'r WriteTxnMarkersRequest<'r>, state: &State) -> WriteTxnMarkersResponse<'r> {
     let deadline = Instant::now() + state.0.marker_timeout();
-    let mut appended = Vec::with_capacity(requested.markers.len());
+    // Kafka's coordinator reads only one result per producer id, and may send several markers for one.
+    let mut appended: IndexMap<i64, IndexMap<&str, Vec<_>>> = IndexMap::new();
     let mut budget = YieldBudget::default();
     // A marker without partitions is omitted from the response.
     let has_partitions =
         |marker: &&WritableTxnMarker<'_>| marker.topics.iter().any(|topic| !topic.partition_indexes.is_empty());
     for marker in requested.markers.iter().filter(has_partitions) {
-        appended.push((marker.producer_id, append(marker, state, &mut budget).await));
+        for (topic, partitions) in append(marker, state, &mut budget).await {
+            appended.entry(marker.producer_id).or_default().entry(topic).or_default().extend(partitions);
+        }
     }
     let mut markers = Vec::with_capacity(appended.len());
     for (producer_id, appended) in appended {
@@ -168,6 +172,20 @@ mod tests {
             let timed_out = ErrorCode::REQUEST_TIMED_OUT;
             assert_eq!(errors, [timed_out, timed_out, ErrorCode::NONE, ErrorCode::NOT_LEADER_OR_FOLLOWER]);
             assert_eq!(started.elapsed().as_secs(), 30);
+        });
+    }
+
+    #[test]
+    fn the_markers_of_one_producer_have_one_result() {
+        TestCluster::run(async |cluster| {
+            let marker = |index: i32| WritableTxnMarker {
+                topics: vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![index].into() }],
+                ..Default::default()
+            };
+            let request = WriteTxnMarkersRequest { markers: vec![marker(0), marker(1)] };
+            let response = serve(&request, &(Arc::clone(&cluster.coordinators), Arc::clone(&cluster.replicas))).await;
+            let (markers, topics) = (&response.markers, &response.markers[0].topics);
+            assert_eq!((markers.len(), topics.len(), topics[0].partitions.len()), (1, 1, 2));
         });
     }
 
