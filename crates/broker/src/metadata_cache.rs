@@ -1,6 +1,7 @@
 //! The committed cluster metadata and the broker's settings, as requests see them.
 
 mod published;
+mod unenforced;
 
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ pub(crate) struct MetadataCache {
 
 impl MetadataCache {
     pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
+        unenforced::warn(&Image::default(), &image);
         let (image, config) = (ArcSwap::from_pointee(image), Arc::new(ArcSwap::from_pointee(config)));
         Arc::new(Self { node, image, config, published: Notify::new() })
     }
@@ -63,6 +65,7 @@ impl MetadataCache {
             before.last_contained_offset <= after.last_contained_offset,
             "the metadata offset decreased: {before:?}, {after:?}"
         );
+        unenforced::warn(&self.image(), &image);
         self.image.store(Arc::new(Published::new(image, kraft_version)));
         self.published.notify_one();
     }
