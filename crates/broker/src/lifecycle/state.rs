@@ -132,6 +132,8 @@ pub(super) struct Lifecycle {
     began: Duration,
     /// The metadata version under which the broker last registered. A newer one may store more of the registration.
     registered_in: Option<MetadataVersion>,
+    /// When a rejected renewal of the registration is tried again. Heartbeats continue until then.
+    register_at: Duration,
     /// The last heartbeat sent, and the last one that the controller accepted.
     sent: Option<Heartbeat>,
     accepted: Option<Heartbeat>,
@@ -165,6 +167,7 @@ impl Lifecycle {
             reports: Schedule::default(),
             wants_report: false,
             is_ready: false,
+            register_at: Duration::ZERO,
             was_unfenced: false,
             has_failed: false,
             unreported_since: None,
@@ -186,6 +189,10 @@ impl Lifecycle {
             Event::Registered(Ok(())) => {
                 self.registered_in = Some(self.facts.metadata_version);
                 self.heartbeats.succeeded(now);
+            }
+            Event::Registered(Err(_)) if self.state == BrokerState::Running => {
+                self.register_at = now + self.timeouts.session;
+                self.heartbeats.failed(now);
             }
             Event::Heartbeat(Ok(reply)) => self.heartbeat_accepted(now, reply),
             Event::Registered(Err(error)) | Event::Heartbeat(Err(error)) => self.request_failed(now, error, effects),
@@ -306,7 +313,7 @@ impl Lifecycle {
             return None;
         }
         let is_stopping = self.state == BrokerState::PendingControlledShutdown;
-        if self.registered_in != Some(self.facts.metadata_version) && !is_stopping {
+        if self.registered_in != Some(self.facts.metadata_version) && !is_stopping && now >= self.register_at {
             self.heartbeats.in_flight = true;
             return Some(Effect::Register);
         }

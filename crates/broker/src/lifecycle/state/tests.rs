@@ -120,6 +120,16 @@ fn a_new_metadata_version_makes_the_broker_register_again() {
 }
 
 #[test]
+fn heartbeats_continue_while_a_new_registration_is_rejected() {
+    let mut broker = Broker::running();
+    broker.change(|facts| facts.metadata_version = MetadataVersion::LATEST);
+    broker.step(Event::Registered(Err(ErrorCode::INVALID_REGISTRATION)));
+    heartbeat(broker.wait(SECOND));
+    broker.reply(true, false, false);
+    assert_eq!(broker.wait(60 * SECOND), [Effect::Register]);
+}
+
+#[test]
 fn registration_is_retried_until_its_timeout_unless_the_error_is_permanent() {
     let mut broker = Broker::new();
     let duplicate = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
